@@ -6,17 +6,17 @@ from typing import Any
 
 from protocol import inputs as ip
 from protocol.limits import SECOND
-from tests.protocol.lives import record
+from tests.protocol.setups import record
 from tests.protocol.several import Several
 
-PATIENCE = 5 * SECOND
+REPLACE_AFTER = 5 * SECOND
 
 
 def created(count: int = 4, **settings: Any) -> Several:
     """A database on p1, p2 and p3. p1 leads its Raft group."""
-    world = Several(count, 3, **{"replace_after": PATIENCE, "hibernation_timeout": 0} | settings)
+    world = Several(count, 3, **{"replace_after": REPLACE_AFTER, "hibernation_timeout": 0} | settings)
     world.run(2 * SECOND)
-    world.ask("p1")
+    world.query("p1")
     world.run(2 * SECOND)
     assert record(world).peers == ("p1", "p2", "p3")
     return world
@@ -27,11 +27,11 @@ def voters(world: Several) -> set[str]:
     return group.voters
 
 
-def born(count: int, replicas: int, hibernation_timeout: int = 0) -> Several:
-    settings = {"replace_after": PATIENCE, "hibernation_timeout": hibernation_timeout}
+def created_with(count: int, replicas: int, hibernation_timeout: int = 0) -> Several:
+    settings = {"replace_after": REPLACE_AFTER, "hibernation_timeout": hibernation_timeout}
     world = Several(count, replicas, **settings)
     world.run(2 * SECOND)
-    world.ask("p1")
+    world.query("p1")
     world.run(2 * SECOND)
     assert len(record(world).peers) == replicas
     return world

@@ -246,7 +246,7 @@ class Several:
         assert not broken, (peer, broken)
         self.log += [(self.now, peer, decision) for decision in effects.decisions]
         for action in effects.actions:
-            self.carry_out(machine, action)
+            self.execute(machine, action)
         for send in effects.sends:
             self.deliver(peer, send.to, send.message)
         self.broadcasts += sum(
@@ -268,7 +268,7 @@ class Several:
                 delay, lambda: self.step(to, ip.Received, sender=signer, message=codec.decode(data))
             )
 
-    def carry_out(self, machine: Machine, action: Any) -> None:
+    def execute(self, machine: Machine, action: Any) -> None:
         peer, node = machine.peer, machine.node
         assert node is not None
 
@@ -296,22 +296,22 @@ class Several:
             case fx.Trash():
                 self.trash.add((peer, action.incarnation))
             case fx.Start(mode="restart") if (peer, action.incarnation) in self.trash:
-                gone = {"code": None, "cause": "data_missing", "wal_empty": False}
+                dead = {"code": None, "cause": "data_missing", "wal_empty": False}
                 back(
-                    START, ip.ProcessExited, incarnation=action.incarnation, run=action.run, **gone
+                    START, ip.ProcessExited, incarnation=action.incarnation, run=action.run, **dead
                 )
             case fx.Start(mode="restart") if peer in self.damaged:
-                gone = {"code": 1, "cause": "crashed", "wal_empty": False}
+                dead = {"code": 1, "cause": "crashed", "wal_empty": False}
                 back(
-                    START, ip.ProcessExited, incarnation=action.incarnation, run=action.run, **gone
+                    START, ip.ProcessExited, incarnation=action.incarnation, run=action.run, **dead
                 )
             case fx.Start() if peer in self.foreign or (
                 peer in self.wiped and action.mode != "join"
             ):
                 cause = "data_missing" if peer in self.wiped else "data_foreign"
-                gone = {"code": None, "cause": cause, "wal_empty": False}
+                dead = {"code": None, "cause": cause, "wal_empty": False}
                 back(
-                    START, ip.ProcessExited, incarnation=action.incarnation, run=action.run, **gone
+                    START, ip.ProcessExited, incarnation=action.incarnation, run=action.run, **dead
                 )
             case fx.Start():
                 group = self.groups.setdefault(action.incarnation, Group())
@@ -474,12 +474,12 @@ class Several:
 
     # What a test says.
 
-    def ask(
+    def query(
         self, peer: str, name: str = "users", forwarded: bool = False, elsewhere: bool = False
     ) -> int:
         self.requests += 1
-        said = {"name": name, "forwarded": forwarded, "elsewhere": elsewhere}
-        self.step(peer, ip.DatabaseRequest, request=self.requests, app="myapp", **said)
+        message_with = {"name": name, "forwarded": forwarded, "elsewhere": elsewhere}
+        self.step(peer, ip.DatabaseRequest, request=self.requests, app="myapp", **message_with)
         return self.requests
 
     def read(self, peer: str) -> fx.SealedCopy:

@@ -51,7 +51,7 @@ class Solo:
         )
         for peer in self.config.known:
             if peer != self.config.peer:
-                self.hear(peer)
+                self.heartbeat_from(peer)
         for worker in self.workers:
             self.step(ip.WorkerJoined, worker=worker)
         return effects
@@ -79,10 +79,10 @@ class Solo:
             elif type(action) in self.hold:
                 self.held.append(action)
             else:
-                self.carry_out(action)
+                self.execute(action)
         return effects
 
-    def carry_out(self, action: Any) -> None:
+    def execute(self, action: Any) -> None:
         match action:
             case fx.ReservePorts():
                 http, raft = (
@@ -129,7 +129,7 @@ class Solo:
             case _:
                 pass
 
-    def hear(self, peer: str) -> Effects:
+    def heartbeat_from(self, peer: str) -> Effects:
         """A heartbeat of a peer that hears everyone."""
         known = self.config.known
         beat = ms.Heartbeat(self.config.cluster, "bb", 0, known, known, 9, b"", False)
@@ -212,7 +212,7 @@ class Solo:
         )
         return copy
 
-    def ask(self, name: str = "users", app: str = "myapp") -> int:
+    def query(self, name: str = "users", app: str = "myapp") -> int:
         self.requests += 1
         self.step(ip.DatabaseRequest, request=self.requests, app=app, name=name)
         return self.requests
@@ -248,7 +248,7 @@ class Solo:
         return [entry for entry in self.log if isinstance(entry, kind)]
 
     def awake(self) -> Solo:
-        assert self.answers[self.ask()].problem is None
+        assert self.answers[self.query()].problem is None
         return self
 
     def asleep(self) -> Solo:

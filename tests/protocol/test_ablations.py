@@ -21,12 +21,12 @@ from sim.scenario.play import play
 from tests.protocol import (
     test_absent,
     test_admission,
-    test_births,
+    test_creation,
+    test_creation_outcome,
     test_directory,
     test_dropping,
     test_dropping_half_way,
     test_endings,
-    test_fate,
     test_keys,
     test_large,
     test_leftovers,
@@ -224,28 +224,28 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
         test_lifecycle.test_P12_an_unacknowledged_birth_is_dropped_at_boot
     ),
     "P12 a birth's outcome is told before a majority has stored it": (
-        test_fate.test_P12_a_drop_that_no_majority_has_stored_is_not_one
+        test_creation_outcome.test_P12_a_drop_that_no_majority_has_stored_is_not_one
     ),
     "P11 a coordinator counts whom it knows, not whom those know that answer": (
-        test_births.test_F104_P11_nodes_that_join_between_a_denial_and_the_birth_are_counted
+        test_creation.test_F104_P11_nodes_that_join_between_a_denial_and_the_birth_are_counted
     ),
     "P11 what a lost store has promised counts": (
-        test_births.test_F104_P62_what_a_store_had_promised_before_it_was_lost_counts_no_more
+        test_creation.test_F104_P62_what_a_store_had_promised_before_it_was_lost_counts_no_more
     ),
     "P11 who lost its disk uses an attempt again": (
-        test_births.test_F105_P11_a_coordinator_that_lost_its_disk_uses_no_attempt_twice
+        test_creation.test_F105_P11_a_coordinator_that_lost_its_disk_uses_no_attempt_twice
     ),
     "P12 a birth whose members are retired keeps its name": (
-        lambda: test_births.test_F106_P12_a_birth_whose_members_are_retired_gives_its_name_back(1)
+        lambda: test_creation.test_F106_P12_a_birth_whose_members_are_retired_gives_its_name_back(1)
     ),
     "P61 who was answered is not taken to have joined": (
-        test_births.test_F104_P61_who_joins_counts_those_that_may_have_joined_and_were_not_heard_to_say_so
+        test_creation.test_F104_P61_who_joins_counts_those_that_may_have_joined_and_were_not_heard_to_say_so
     ),
     "P61 the first round counts as the whole directory": (
         test_many_databases.test_P61_a_directory_counts_after_its_last_round_and_only_whole_stores_move_the_cursor
     ),
     "P12 what was decided of a birth is decided anew": (
-        test_fate.test_P12_a_drop_that_nobody_has_heard_of_is_carried_on
+        test_creation_outcome.test_P12_a_drop_that_nobody_has_heard_of_is_carried_on
     ),
     "P15 two databases of one name both go on": (
         test_quarantine.test_F11_P15_of_two_databases_one_is_chosen_and_the_other_is_stopped_and_kept
@@ -408,7 +408,7 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
         test_admission.test_F129_only_a_few_databases_start_at_one_time
     ),
     "F156 a member that has not joined yet is waited for": (
-        test_fate.test_F156_a_member_that_has_no_copy_yet_is_not_waited_for
+        test_creation_outcome.test_F156_a_member_that_has_no_copy_yet_is_not_waited_for
     ),
     "F111 a deadline outlives its sleep": (
         test_endings.test_F111_the_deadline_of_a_sleep_that_a_rollback_ended_ends_no_other_one

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from protocol.limits import SECOND
 from protocol.wire.messages import JoinRequest
-from tests.protocol.lives import all_asleep, asleep
+from tests.protocol.setups import all_asleep, asleep
 from tests.protocol.several import only
 
 
@@ -15,7 +15,7 @@ def test_F112_a_member_that_has_its_data_again_is_reckoned_with_again() -> None:
     world = asleep()
     world.wiped.add("p1")
     world.lose = only(JoinRequest)
-    request = world.ask("p2")
+    request = world.query("p2")
     world.run(3 * SECOND)
     assert world.problem(request) is None
     assert "member absent" in {decision.event for _now, _peer, decision in world.log}
@@ -23,6 +23,6 @@ def test_F112_a_member_that_has_its_data_again_is_reckoned_with_again() -> None:
     world.crash("p1")
     world.boot("p1")
     world.run(3 * SECOND)
-    world.ask("p1")
+    world.query("p1")
     world.run(40 * SECOND)
     all_asleep(world)

@@ -11,7 +11,7 @@ from protocol import limits
 from protocol.limits import MILLISECOND, SECOND
 from protocol.node import Config
 from protocol.wire.messages import SleepRequest
-from tests.protocol.lives import until
+from tests.protocol.setups import until
 from tests.protocol.several import Several
 from tests.protocol.solo import Solo
 
@@ -25,11 +25,11 @@ def starts(solo: Solo) -> int:
 def test_F129_only_a_few_databases_start_at_one_time() -> None:
     solo = Solo(evolve(FEW, hibernation_timeout=0))
     for name in "abcde":
-        solo.ask(name)
+        solo.query(name)
     solo.hold, solo.log = {fx.Start}, []
     solo.boot()
     assert starts(solo) == 2
-    solo.carry_out(solo.release(fx.Start))
+    solo.execute(solo.release(fx.Start))
     assert starts(solo) == 3, "the next one begins when one is ready"
     solo.wait(limits.START_SHARE)
     assert starts(solo) == 5, "a start that takes long does not keep the others waiting for ever"
@@ -38,12 +38,12 @@ def test_F129_only_a_few_databases_start_at_one_time() -> None:
 def test_F129_a_start_that_a_client_asked_for_goes_first() -> None:
     solo = Solo(evolve(FEW, starts=1, hibernation_timeout=0))
     for name in "abc":
-        solo.ask(name)
+        solo.query(name)
     solo.hold = {fx.Start}
     solo.boot()
     before = solo.release(fx.Start)
-    solo.ask("d")
-    solo.carry_out(before)
+    solo.query("d")
+    solo.execute(before)
     assert solo.release(fx.Start).internal.endswith("_d")
 
 
@@ -51,32 +51,32 @@ def test_F129_more_starts_than_clients_would_wait_for_are_refused_at_once() -> N
     solo = Solo(evolve(FEW, starts=1, hibernation_timeout=SECOND))
     names = [f"d{number}" for number in range(limits.STARTS_WAITING + 2)]
     for name in names:
-        solo.ask(name)
+        solo.query(name)
     solo.wait(5 * SECOND)
     solo.hold = {fx.Start}
-    asked = [solo.ask(name) for name in names]
-    assert solo.answers.keys() & asked == {asked[-1]}
-    assert solo.answers[asked[-1]].problem == "busy"
-    assert f"{limits.STARTS_WAITING} databases wait" in solo.answers[asked[-1]].detail
+    requested = [solo.query(name) for name in names]
+    assert solo.answers.keys() & requested == {requested[-1]}
+    assert solo.answers[requested[-1]].problem == "busy"
+    assert f"{limits.STARTS_WAITING} databases wait" in solo.answers[requested[-1]].detail
 
 
 def test_F129_starts_that_have_no_ports_yet_wait_too() -> None:
     solo = Solo(evolve(FEW, starts=1, hibernation_timeout=SECOND))
     names = [f"d{number}" for number in range(limits.STARTS_WAITING + 2)]
     for name in names:
-        solo.ask(name)
+        solo.query(name)
     solo.wait(5 * SECOND)
     solo.hold = {fx.ReservePorts}
-    asked = [solo.ask(name) for name in names]
-    assert solo.answers.keys() & asked == {asked[-1]}
+    requested = [solo.query(name) for name in names]
+    assert solo.answers.keys() & requested == {requested[-1]}
 
 
 def one_asleep_and_one_in_use(max_databases: int = 100) -> Several:
     world = Several(3, max_databases=max_databases)
     world.run(2 * SECOND)
-    world.ask("p1", "sleeper")
+    world.query("p1", "sleeper")
     world.run(15 * SECOND)
-    world.ask("p1", "other")
+    world.query("p1", "other")
     until(world, "database created", 2)
     world.run(5 * MILLISECOND)
     world.sent.clear()
@@ -85,7 +85,7 @@ def one_asleep_and_one_in_use(max_databases: int = 100) -> Several:
 
 def test_F158_a_node_without_room_does_not_let_the_others_wake_a_database_for_nobody() -> None:
     world = one_asleep_and_one_in_use(max_databases=1)
-    request = world.ask("p2", "sleeper")
+    request = world.query("p2", "sleeper")
     assert world.problem(request) == "max-databases"
     assert "WakeIntent" not in [kind for kind, _size in world.sent]
 
@@ -94,7 +94,7 @@ def test_F158_a_member_without_room_wakes_as_soon_as_it_can_what_another_one_wak
     world = one_asleep_and_one_in_use()
     state = world.state("p3")
     state.config = evolve(state.config, max_databases=1)
-    request = world.ask("p1", "sleeper")
+    request = world.query("p1", "sleeper")
     world.run(2 * SECOND)
     assert world.problem(request) is None
     assert not world.events("wake refused")
@@ -102,20 +102,20 @@ def test_F158_a_member_without_room_wakes_as_soon_as_it_can_what_another_one_wak
 
 def test_F129_new_databases_are_created_a_few_at_a_time() -> None:
     solo = Solo(FEW, hold={fx.Start})
-    asked = [solo.ask(f"d{number}") for number in range(limits.CREATIONS_WAITING + 2)]
+    requested = [solo.query(f"d{number}") for number in range(limits.CREATIONS_WAITING + 2)]
     assert starts(solo) == 1
-    assert solo.answers[asked[-1]].problem == "busy", "it would wait for longer than its client"
+    assert solo.answers[requested[-1]].problem == "busy", "it would wait for longer than its client"
     solo.hold = set()
-    solo.carry_out(solo.release(fx.Start))
-    assert all(solo.answers[one].problem is None for one in asked[:-1])
+    solo.execute(solo.release(fx.Start))
+    assert all(solo.answers[one].problem is None for one in requested[:-1])
 
 
 def test_F49_the_database_that_was_idle_for_longest_makes_room() -> None:
     solo = Solo(evolve(FEW, max_databases=2))
     for name in "ab":
-        assert solo.answers[solo.ask(name)].problem is None
+        assert solo.answers[solo.query(name)].problem is None
         solo.wait(2 * SECOND)
-    assert solo.answers[solo.ask("c")].problem is None
+    assert solo.answers[solo.query("c")].problem is None
     states = {view.name: view.state for view in solo.node.view()}
     assert states == {"a": "hibernating", "b": "active", "c": "active"}
 
@@ -124,19 +124,19 @@ def test_F49_no_room_is_made_where_all_are_in_use() -> None:
     solo = Solo(evolve(FEW, max_databases=1)).awake()
     solo.wait(2 * SECOND)
     solo.used(in_flight=1)
-    assert solo.answers[solo.ask("other")].problem == "max-databases"
+    assert solo.answers[solo.query("other")].problem == "max-databases"
     solo.used(in_flight=0)
-    assert solo.answers[solo.ask("other")].problem == "max-databases", "it was used just now"
+    assert solo.answers[solo.query("other")].problem == "max-databases", "it was used just now"
     solo.wait(2 * SECOND)
-    assert solo.answers[solo.ask("other")].problem is None
+    assert solo.answers[solo.query("other")].problem is None
 
 
 def test_R4_a_database_that_never_sleeps_makes_no_room() -> None:
     solo = Solo(evolve(FEW, max_databases=1, hibernation_timeout=0)).awake()
     solo.wait(60 * SECOND)
-    assert solo.answers[solo.ask("other")].problem == "max-databases"
-    wish = SleepRequest(solo.db.incarnation, limits.LEAST_AWAKE)
-    solo.step(ip.Received, sender="p1", message=wish)
+    assert solo.answers[solo.query("other")].problem == "max-databases"
+    preference = SleepRequest(solo.db.incarnation, limits.LEAST_AWAKE)
+    solo.step(ip.Received, sender="p1", message=preference)
     assert solo.db.state == "active"
 
 
@@ -162,7 +162,7 @@ def test_F130_after_a_restart_a_database_sleeps_until_somebody_asks_for_it() -> 
     solo.wait(SECOND)
     assert (solo.db.state, solo.db.phase, solo.db.seal) == ("hibernating", "hibernating", None)
     assert starts(solo) == before
-    assert solo.answers[solo.ask()].problem is None
+    assert solo.answers[solo.query()].problem is None
     assert starts(solo) == before + 1
 
 
@@ -175,7 +175,7 @@ def test_R4_after_a_restart_a_database_that_never_sleeps_starts_by_itself() -> N
 def test_R4_one_that_never_sleeps_and_waits_for_the_others_is_looked_at_in_peace() -> None:
     world = Several(3, hibernation_timeout=0)
     world.run(3 * SECOND)
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(3 * SECOND)
     assert world.problem(request) is None
     (incarnation,) = world.incarnations()

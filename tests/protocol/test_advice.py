@@ -7,8 +7,8 @@ from attrs import evolve
 from protocol.inputs import Decommission, PutToSleep
 from protocol.limits import SECOND
 from protocol.report import advice, views
-from tests.protocol.lives import record, said, until
-from tests.protocol.replaced import born, created, want
+from tests.protocol.replaced import created, created_with, want
+from tests.protocol.setups import message_with, record, until
 from tests.protocol.several import Several
 from tests.protocol.test_overload import lag, with_databases
 
@@ -24,18 +24,18 @@ def test_R61_the_worst_finding_comes_first_and_all_go_with_their_causes() -> Non
         world.crash(peer)
     world.run(10 * SECOND)
     assert [one.severity for one in findings(world)] == ["critical", "critical", "info"]
-    assert "p2 is down. 1 database has 1 of 3 replicas and no quorum." in said(world)
+    assert "p2 is down. 1 database has 1 of 3 replicas and no quorum." in message_with(world)
     world.command("p1", Decommission, peer="p4", begin=False)
     for peer in ("p2", "p3"):
         world.boot(peer)
     world.run(60 * SECOND)
-    assert not said(world)
+    assert not message_with(world)
 
 
 def test_R61_the_cpu_warning_is_one_line_and_ends_with_the_overload() -> None:
     solo = with_databases(40, starts=1)
     lag(solo, 14)
-    assert [solo.answers[solo.ask(name)].problem for name in ("d0", "d1")] == ["busy", "busy"]
+    assert [solo.answers[solo.query(name)].problem for name in ("d0", "d1")] == ["busy", "busy"]
     assert [one.kind for one in views.node(solo.node.state, solo.now).advice] == ["overloaded"]
     solo.step(PutToSleep, request=-1)
     solo.wait(10 * SECOND)
@@ -45,22 +45,22 @@ def test_R61_the_cpu_warning_is_one_line_and_ends_with_the_overload() -> None:
 def test_R61_the_status_asks_for_a_node_only_until_one_has_joined() -> None:
     world = Several(4, up=("p1", "p2", "p3"), hibernation_timeout=0)
     world.run(2 * SECOND)
-    world.ask("p1")
+    world.query("p1")
     world.run(2 * SECOND)
     world.crash("p3")
     world.retire("p1", "p3")
-    assert "add a node" in said(world)
+    assert "add a node" in message_with(world)
     world.boot("p4")
     seen: set[str] = set()
     while not world.events("copy complete"):
         assert world.now < 60 * SECOND
         world.run(SECOND // 200)
         if "p4" in world.state("p1").peers:
-            seen.add(said(world))
+            seen.add(message_with(world))
     world.run(SECOND)
     assert len(seen) > 1
     assert not [text for text in seen if "add a node" in text]
-    assert not said(world)
+    assert not message_with(world)
 
 
 def test_R44_the_status_counts_down_to_the_replacement() -> None:
@@ -76,12 +76,12 @@ def test_R44_the_status_counts_down_to_the_replacement() -> None:
     assert down.age is not None
     assert 10 * SECOND <= down.age <= 11 * SECOND
     world.run(290 * SECOND)
-    assert "Replacement starts in 5 min" in said(world)
+    assert "Replacement starts in 5 min" in message_with(world)
     world.retire("p1", "p3")
-    assert "1 database has 2 of 3 replicas. Replacement is in progress" in said(world)
+    assert "1 database has 2 of 3 replicas. Replacement is in progress" in message_with(world)
     until(world, "copy complete")
     world.run(5 * SECOND)
-    assert not said(world)
+    assert not message_with(world)
 
 
 def test_R44_the_status_says_that_no_other_node_has_room() -> None:
@@ -90,10 +90,10 @@ def test_R44_the_status_says_that_no_other_node_has_room() -> None:
     state.config = evolve(state.config, max_databases=0)
     world.crash("p3")
     until(world, "no replacement")
-    assert "1 database has found no room for a replica on any other node" in said(world)
+    assert "1 database has found no room for a replica on any other node" in message_with(world)
     state.config = evolve(state.config, max_databases=10)
     world.run(120 * SECOND)
-    assert "room" not in said(world)
+    assert "room" not in message_with(world)
 
 
 def test_times_are_said_as_people_do() -> None:
@@ -105,9 +105,9 @@ def test_P64_the_status_asks_to_retire_a_machine_that_was_replaced() -> None:
     world = created()
     world.crash("p3")
     until(world, "replacement needed")
-    assert "has no replicas" not in said(world)
+    assert "has no replicas" not in message_with(world)
     until(world, "copy complete")
-    assert "p3 is down. It has no replicas, but counts" in said(world)
+    assert "p3 is down. It has no replicas, but counts" in message_with(world)
 
 
 def test_F33_the_status_promises_no_repair_while_half_of_the_nodes_are_silent() -> None:
@@ -115,7 +115,7 @@ def test_F33_the_status_promises_no_repair_while_half_of_the_nodes_are_silent() 
     for peer in ("p3", "p5", "p6"):
         world.crash(peer)
     world.run(20 * SECOND)
-    assert "2 of 3 replicas. Nothing is replaced until a majority" in said(world)
+    assert "2 of 3 replicas. Nothing is replaced until a majority" in message_with(world)
 
 
 def test_F67_the_status_promises_no_repair_without_a_quorum() -> None:
@@ -123,11 +123,11 @@ def test_F67_the_status_promises_no_repair_without_a_quorum() -> None:
     for peer in ("p2", "p3"):
         world.crash(peer)
     world.run(20 * SECOND)
-    assert "Nothing can be replaced without a quorum" in said(world)
+    assert "Nothing can be replaced without a quorum" in message_with(world)
     for peer in ("p2", "p3"):
         world.retire("p1", peer)
-    assert "of 3 replicas" not in said(world)
-    assert "torpor recover myapp/users, on p1" in said(world)
+    assert "of 3 replicas" not in message_with(world)
+    assert "torpor recover myapp/users, on p1" in message_with(world)
 
 
 def test_F298_the_status_of_the_last_copy_names_the_way_out() -> None:
@@ -135,10 +135,10 @@ def test_F298_the_status_of_the_last_copy_names_the_way_out() -> None:
     for peer in ("p2", "p3"):
         world.wiped.add(peer)
     world.run(30 * SECOND)  # it falls asleep
-    world.ask("p1")
+    world.query("p1")
     world.run(3 * SECOND)
-    assert "have no replica. If it stalls: torpor recover myapp/users" in said(world)
-    assert "Most members" not in said(world, "p2")
+    assert "have no replica. If it stalls: torpor recover myapp/users" in message_with(world)
+    assert "Most members" not in message_with(world, "p2")
 
 
 def lose_stores(world: Several, *peers: str) -> None:
@@ -153,71 +153,71 @@ def lose_stores(world: Several, *peers: str) -> None:
 def test_F321_every_status_says_that_most_nodes_have_lost_their_stores() -> None:
     world = created(3)
     lose_stores(world, "p2", "p3")
-    assert "while these nodes sync: p2, p3" in said(world)
+    assert "while these nodes sync: p2, p3" in message_with(world)
     for peer in ("p1", "p2"):
-        assert "stores: p2, p3. On another node, retire one of them" in said(world, peer)
+        assert "stores: p2, p3. On another node, retire one of them" in message_with(world, peer)
     world.retire("p1", "p3")
     world.run(10 * SECOND)
-    assert "sync" not in said(world) + said(world, "p2")
+    assert "sync" not in message_with(world) + message_with(world, "p2")
 
 
 def test_F320_the_status_names_a_database_whose_members_cannot_promise() -> None:
     world = created(5)
     lose_stores(world, "p2")
-    assert "never sleep" not in said(world, "p2")
+    assert "never sleep" not in message_with(world, "p2")
     lose_stores(world, "p2", "p3")
-    assert "are not repaired. If this lasts: torpor recover myapp/users" in said(world, "p2")
+    assert "are not repaired. If this lasts: torpor recover myapp/users" in message_with(world, "p2")
 
 
 def test_F327_the_status_says_that_a_sleeper_needs_a_member_that_is_silent() -> None:
     world = created(5, hibernation_timeout=5 * SECOND, replace_after=600 * SECOND)
     world.run(30 * SECOND)
     lose_stores(world, "p2")
-    assert "no quorum" not in said(world, "p2")
+    assert "no quorum" not in message_with(world, "p2")
     world.crash("p3")
     world.run(20 * SECOND)
     advised = "start p3, or retire what is dead, and torpor recover myapp/users"
-    assert advised in said(world, "p2")
+    assert advised in message_with(world, "p2")
 
 
 def test_R68_an_only_copy_that_has_moved_is_not_missed() -> None:
     world = Several(2, 1, hibernation_timeout=0)
     world.run(2 * SECOND)
-    world.ask("p1")
+    world.query("p1")
     world.run(2 * SECOND)
     world.command("p1", Decommission, peer="p1")
     until(world, "member left")
     world.run(SECOND)
-    assert "recover" not in said(world, "p2")
+    assert "recover" not in message_with(world, "p2")
 
 
 def test_R9_a_second_copy_that_is_complete_is_not_missed() -> None:
-    world = born(2, 1)
+    world = created_with(2, 1)
     want(world, 2)
     until(world, "copy complete")
     world.run(SECOND)
-    assert not said(world)
+    assert not message_with(world)
 
 
 def test_F67_the_status_names_first_what_can_be_recovered() -> None:
     world = Several(5, 1, hibernation_timeout=0)
     world.run(2 * SECOND)
-    world.ask("p1")
+    world.query("p1")
     world.run(2 * SECOND)
     (alone,) = record(world).peers
     other = min(world.machines.keys() - {alone})
     world.crash(alone)
     world.retire(other, alone)
-    assert "lost all replicas for good. torpor drop myapp/users frees" in said(world, other)
+    assert "lost all replicas for good. torpor drop myapp/users frees" in message_with(world, other)
     state, lost = world.state(other), record(world)
     members = (*lost.members, evolve(lost.members[0], peer=other))
     creation = evolve(lost.creation, incarnation="later", name="two")
     state.records["later"] = evolve(lost.of(members), creation=creation)
     state.catalog.put(state.records["later"])
-    assert f"torpor recover myapp/two, on {other}" in said(world, other)
+    assert f"torpor recover myapp/two, on {other}" in message_with(world, other)
 
 
 def test_F33_a_node_that_has_reached_nobody_blames_no_store() -> None:
     world = Several(2, up=("p2",))
     world.run(10 * SECOND)
-    assert "reached no other node: see discovery.bootstrap_peers" in said(world, "p2")
+    assert "reached no other node: see discovery.bootstrap_peers" in message_with(world, "p2")

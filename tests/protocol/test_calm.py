@@ -24,9 +24,9 @@ from protocol.wire.messages import (
     SyncRequest,
     WakeIntent,
 )
-from tests.protocol.lives import (
+from tests.protocol.setups import (
     asleep,
-    being_born,
+    being_created,
     created,
     formed,
     lose,
@@ -56,15 +56,15 @@ def test_R40_R42_R43_the_messages_of_each_operation_are_counted() -> None:
     what it costs."""
     world = formed(4)
     counted(world)
-    world.ask("p4")
+    world.query("p4")
     world.run(2 * SECOND)
-    born = ("CreateRequest", "CreateResponse", "StoreCreation", "CreationStored", "CreateConfirm")
+    new_database = ("CreateRequest", "CreateResponse", "StoreCreation", "CreationStored", "CreateConfirm")
     directories = {
         "SyncRequest": 2,
         "SyncDone": 2,
     }  # a heartbeat comes while the news is on its way
     assert counted(world) == {
-        **dict.fromkeys(born, 3),
+        **dict.fromkeys(new_database, 3),
         "RecordUpdate": 3,
         "Report": 2,
         **directories,
@@ -82,7 +82,7 @@ def test_R40_R42_R43_the_messages_of_each_operation_are_counted() -> None:
         "SleepReport",
     )
     assert counted(world) == {**stood, **promised, **dict.fromkeys(voted, 2), "RecordUpdate": 3}
-    world.ask("p1")
+    world.query("p1")
     world.run(3 * SECOND)
     assert counted(world) == {"WakeIntent": 3, **promised, "RecordUpdate": 3}
 
@@ -93,20 +93,20 @@ def test_R7_P21_who_has_nothing_to_do_is_silent(life: Any) -> None:
     world.run(SECOND)
     counted(world)
     world.written.clear()
-    told = len(world.log)
+    notified = len(world.log)
     world.run(SECOND if life is created else 60 * SECOND)
     assert counted(world) == {}
     assert not world.written
-    assert [decision.event for _now, _peer, decision in world.log[told:]] == []
+    assert [decision.event for _now, _peer, decision in world.log[notified:]] == []
 
 
 def test_P4_nobody_asks_itself_what_only_others_know() -> None:
-    said = set[type]()
+    message_with = set[type]()
     send = Turn.send
 
     def reachable(turn: Turn, to: str, message: Any) -> None:
         if to == turn.me:
-            said.add(type(message))
+            message_with.add(type(message))
         send(turn, to, message)
 
     with patch.object(Turn, "send", reachable):
@@ -120,8 +120,8 @@ def test_P4_nobody_asks_itself_what_only_others_know() -> None:
         world.crash("p2")
         world.run(20 * SECOND)
         world = formed(4)
-        being_born(world)
+        being_created(world)
         world.crash("p1")
         world.run(20 * SECOND)
-    assert said
-    assert not said & set(OTHERS_ALONE)
+    assert message_with
+    assert not message_with & set(OTHERS_ALONE)

@@ -34,10 +34,10 @@ from protocol.wire.messages import (
 )
 from protocol.wire.records import Attempt, Creation, Member, Stamp, Version, initial_record
 from protocol.wire.rows import NamePromise, Outcome
-from tests.protocol.lives import (
+from tests.protocol.setups import (
     all_asleep,
     asleep,
-    being_born,
+    being_created,
     created,
     dies_unseen,
     formed,
@@ -50,7 +50,7 @@ from tests.protocol.lives import (
 from tests.protocol.several import Several, only
 
 
-def born(attempt: int) -> Creation:
+def new_database(attempt: int) -> Creation:
     """A birth that p2 made in this attempt, and that was not confirmed."""
     members = (Member("p2", "hp2", 7009),)
     return Creation(f"aa-{attempt}-00", "myapp", "users", 1, "p2", members, Attempt(attempt, "p2"))
@@ -86,7 +86,7 @@ def test_P61_a_directory_is_merged_once_its_records_have_come() -> None:
     it denies no name."""
     world = Several(3, 1, up=("p1", "p2"))
     world.run(2 * SECOND)
-    world.ask("p1")
+    world.query("p1")
     world.run(SECOND)
     world.lose = only(SyncRecords, to="p3")
     world.boot("p3")
@@ -102,9 +102,9 @@ def test_P61_P10_P11_of_each_name_the_highest_attempt_and_the_last_birth_are_tak
     birth under a higher attempt."""
     world = Several(3, 1, up=("p1", "p2"))
     world.run(2 * SECOND)
-    births = born(1), born(2)
-    high = NamePromise("myapp_users", Attempt(9, "p1"), births[1], Attempt(3, "p1"))
-    late = NamePromise("myapp_users", Attempt(5, "p2"), births[0], Attempt(4, "p2"))
+    creations = new_database(1), new_database(2)
+    high = NamePromise("myapp_users", Attempt(9, "p1"), creations[1], Attempt(3, "p1"))
+    late = NamePromise("myapp_users", Attempt(5, "p2"), creations[0], Attempt(4, "p2"))
     world.lose = only(SyncDone)
     world.boot("p3")
     world.run(1100 * MILLISECOND)
@@ -147,7 +147,7 @@ def test_P62_P12_who_may_have_promised_above_stores_no_outcome() -> None:
     """p3 had promised epoch 7 before its store was put back. Under epoch 5 it may decide nothing:
     who holds 7 may have decided the opposite."""
     world = formed(4)
-    incarnation = being_born(world)
+    incarnation = being_created(world)
     copy = dict(world.machines["p3"].rows)
     world.step(
         "p3",
@@ -157,11 +157,11 @@ def test_P62_P12_who_may_have_promised_above_stores_no_outcome() -> None:
     )
     world.run(1500 * MILLISECOND)
     world.cut = {("p3", "p2"), ("p2", "p3")}
-    said: list[Any] = []
+    message_with: list[Any] = []
 
     def lose(sender: str, _to: str, message: object) -> bool:
         if sender == "p3" and isinstance(message, OutcomeStored):
-            said.append(message)
+            message_with.append(message)
         return isinstance(message, Report)
 
     world.lose = lose
@@ -171,7 +171,7 @@ def test_P62_P12_who_may_have_promised_above_stores_no_outcome() -> None:
     assert here(world, "p3", incarnation).record.phase == "creating"
     world.step("p3", ip.Received, sender="p1", message=StoreOutcome(Outcome(incarnation, 5, False)))
     assert here(world, "p3", incarnation).creation.outcome is None
-    assert not said
+    assert not message_with
 
 
 def test_P62_every_other_member_has_to_tell_and_the_highest_that_is_told_is_spent() -> None:
@@ -185,7 +185,7 @@ def test_P62_every_other_member_has_to_tell_and_the_highest_that_is_told_is_spen
     assert world.syncing() == set()
     assert set(world.state("p3").forgotten) == {incarnation}
 
-    def tell(sender: str, epoch: int, of: str = incarnation) -> None:
+    def notify(sender: str, epoch: int, of: str = incarnation) -> None:
         world.step(
             "p3",
             ip.Received,
@@ -193,15 +193,15 @@ def test_P62_every_other_member_has_to_tell_and_the_highest_that_is_told_is_spen
             message=LostPromisesResponse((HighestPromise(of, epoch),)),
         )
 
-    tell("p1", 40)
-    tell("p4", 90)
-    tell("p2", 30, of="of-no-database")
+    notify("p1", 40)
+    notify("p4", 90)
+    notify("p2", 30, of="of-no-database")
     assert set(world.state("p3").forgotten) == {incarnation}, "p4 is no member, and p2 has not told"
-    tell("p2", 30)
+    notify("p2", 30)
     assert world.state("p3").forgotten == {}
     promise = here(world, "p3", incarnation).epochs.promise
     assert (promise.epoch, promise.holder) == (40, "")
-    tell("p2", 99)
+    notify("p2", 99)
     assert here(world, "p3", incarnation).epochs.promise == promise, "it was not asked"
 
 
@@ -236,8 +236,8 @@ def test_F22_P33_news_of_an_earlier_epoch_wakes_nobody_who_has_stopped_since() -
     assert (asleep_in, record.phase, record.version.epoch) == (7, "active", 1)
     for epoch in (asleep_in - 1, asleep_in + 2):
         assert not world.events("started after the others")
-        news = RecordUpdate(record.at(Version(0, epoch, 9, "ff"), "active"))
-        world.step("p2", ip.Received, sender="p3", message=news)
+        record_update = RecordUpdate(record.at(Version(0, epoch, 9, "ff"), "active"))
+        world.step("p2", ip.Received, sender="p3", message=record_update)
     assert world.events("started after the others") == ["p2"]
     assert replica.epochs.promise.epoch > asleep_in, "the sleep's epoch is spent (P41)"
 
@@ -290,7 +290,7 @@ def test_P33_P4_who_sleeps_since_before_its_restart_says_in_which_epoch() -> Non
         return False
 
     world.lose = lose
-    request = world.ask("p3")
+    request = world.query("p3")
     world.run(6 * SECOND)
     assert called == ["p1", "p2"]
     assert world.problem(request) is None, world.story()
@@ -303,18 +303,18 @@ def test_P11_the_birth_that_was_stored_under_the_highest_attempt_is_carried_on()
     """The first attempt's birth was carried on by the third, which stored it on a majority; that of
     the second reached p5 alone."""
     world = formed(5, 1)
-    first, second = (born(n) for n in (1, 2))
+    first, second = (new_database(n) for n in (1, 2))
     for peer in ("p2", "p3", "p4"):
         world.step(peer, ip.Received, sender="p1", message=StoreCreation(first, Attempt(3, "p1")))
     world.step("p5", ip.Received, sender="p2", message=StoreCreation(second, Attempt(2, "p2")))
     carried: set[str] = set()
 
-    def watch(_sender: str, _to: str, message: object) -> bool:
+    def intercept(_sender: str, _to: str, message: object) -> bool:
         if isinstance(message, StoreCreation):
             carried.add(message.creation.incarnation)
         return isinstance(message, StoreCreation)
 
-    world.lose = watch
+    world.lose = intercept
     for peer in world.machines:
         world.deliver("p2", peer, CreateRequest(Attempt(4, "p1"), "myapp", "users", 1))
     world.run(3 * SECOND)
@@ -325,7 +325,7 @@ def test_P11_how_a_birth_goes_is_reported_to_the_highest_attempt_that_carries_it
     """p4 carries on what p1 began; a repeated confirm of p1 comes late, and then p2's copy
     fails."""
     world = formed(4)
-    incarnation = being_born(world)
+    incarnation = being_created(world)
     replica = here(world, "p2", incarnation)
     replica.creation.complete = False
     for attempt in (Attempt(3, "p4"), Attempt(1, "p1")):
@@ -353,7 +353,7 @@ def test_P12_a_member_that_has_not_seen_all_voters_drops_nothing_that_others_hav
     """p1 and p2 have seen them, and success may have been told; p3, which has not, looks after the
     birth."""
     world = formed(4)
-    incarnation = being_born(world)
+    incarnation = being_created(world)
     assert here(world, "p1", incarnation).creation.complete
     assert here(world, "p2", incarnation).creation.complete
     dies_unseen(world, "p3", incarnation)
@@ -366,7 +366,7 @@ def test_P13_P12_who_restarts_in_a_birth_may_have_seen_it_complete() -> None:
     restart, and cannot start their copies yet."""
     world = formed(4)
     world.lose = only(RecordUpdate)
-    world.ask("p1")
+    world.query("p1")
     until(world, "database created")
     (incarnation,) = world.incarnations()
     for peer in ("p1", "p2", "p3"):
@@ -426,7 +426,7 @@ def test_P11_a_member_that_restarts_reports_to_the_last_coordinator_of_its_birth
     """p4 carried on what p2 had begun."""
     world = formed(4)
     members = (Member("p2", "hp2", 7009), Member("p3", "hp3", 7010))
-    creation = evolve(born(1), members=members, replication_factor=2)
+    creation = evolve(new_database(1), members=members, replication_factor=2)
     confirm = CreateConfirm(initial_record(creation), Attempt(3, "p4"))
     world.step("p2", ip.Received, sender="p4", message=confirm)
     world.crash("p2")

@@ -28,7 +28,7 @@ from protocol.wire.records import (
     join,
 )
 
-BIRTH = Creation(
+CREATION = Creation(
     "aa-1-bb", "myapp", "users", 1, "p1", (Member("p1", "127.0.0.1", 7001),), Attempt(1, "p1")
 )
 
@@ -44,7 +44,7 @@ def records(draw: st.DrawFn) -> Record:
     phase = "active" if version.sequence % 2 else "hibernating"
     members = (Member("p1", "127.0.0.1", 7000 + 10 * stamp.epoch + stamp.sequence),)
     return Record(
-        BIRTH,
+        CREATION,
         version,
         phase,
         members,
@@ -63,7 +63,7 @@ def test_F20_merging_is_a_join(a: Record, b: Record, c: Record) -> None:
 
 
 def test_P5_a_record_only_moves_forward() -> None:
-    record = Record(BIRTH, Version(0, 2, 0, "aa"), "active", BIRTH.members, Stamp(0, 0, 0))
+    record = Record(CREATION, Version(0, 2, 0, "aa"), "active", CREATION.members, Stamp(0, 0, 0))
     with pytest.raises(AssertionError):
         record.at(Version(0, 1, 9, "zz"), "hibernating")
 
@@ -91,9 +91,9 @@ def turn() -> Turn:
 
 def test_F26_F31_what_was_dropped_never_comes_back() -> None:
     here = turn()
-    record = Record(BIRTH, Version(0, 1, 0, "aa"), "active", BIRTH.members, Stamp(0, 0, 0))
+    record = Record(CREATION, Version(0, 1, 0, "aa"), "active", CREATION.members, Stamp(0, 0, 0))
     assert directory.merge(here, record) == record
-    assert directory.drop(here, BIRTH.incarnation) == record
+    assert directory.drop(here, CREATION.incarnation) == record
     later = evolve(record, version=Version(0, 99, 0, "zz"))
     assert directory.merge(here, later) is None
     assert here.state.living("myapp_users") == []
@@ -101,8 +101,8 @@ def test_F26_F31_what_was_dropped_never_comes_back() -> None:
 
 def test_F32_two_nonces_on_one_dot_are_two_incarnations() -> None:
     here = turn()
-    clone = evolve(BIRTH, incarnation="aa-1-cc")
-    record = Record(BIRTH, Version(0, 1, 0, "aa"), "active", BIRTH.members, Stamp(0, 0, 0))
+    clone = evolve(CREATION, incarnation="aa-1-cc")
+    record = Record(CREATION, Version(0, 1, 0, "aa"), "active", CREATION.members, Stamp(0, 0, 0))
     directory.merge(here, record)
     with pytest.raises(AssertionError):
         join(record, evolve(record, creation=clone))
@@ -110,20 +110,20 @@ def test_F32_two_nonces_on_one_dot_are_two_incarnations() -> None:
 
 def test_F20_repetition_writes_nothing() -> None:
     here = turn()
-    record = Record(BIRTH, Version(0, 1, 0, "aa"), "active", BIRTH.members, Stamp(0, 0, 0))
+    record = Record(CREATION, Version(0, 1, 0, "aa"), "active", CREATION.members, Stamp(0, 0, 0))
     directory.merge(here, record)
     writes = len(here.writes)
     directory.merge(here, record)
     assert len(here.writes) == writes
     assert {write.key for write in here.effects().writes} == {
         "seen/aa",
-        f"record/{BIRTH.incarnation}",
+        f"record/{CREATION.incarnation}",
     }
     assert all(isinstance(write, effects.Write) for write in here.writes)
 
 
 def test_P5_P11_the_first_two_records_of_a_birth_are_the_same_whoever_writes_them() -> None:
     """Another version of Torpor may carry the birth on, so these numbers may never change."""
-    born = initial_record(BIRTH)
-    assert (born.version, born.stamp) == (Version(0, 1, 0, "aa"), Stamp(0, 0, 0))
-    assert acknowledged(born).version == Version(0, 1, 1, "aa")
+    created = initial_record(CREATION)
+    assert (created.version, created.stamp) == (Version(0, 1, 0, "aa"), Stamp(0, 0, 0))
+    assert acknowledged(created).version == Version(0, 1, 1, "aa")

@@ -13,16 +13,16 @@ from protocol.wire.messages import (
     PrepareDrop,
     RecordUpdate,
 )
-from tests.protocol.lives import (
+from tests.protocol.setups import (
     agreed,
     asleep,
     created,
     drop,
     formed,
+    message_with,
     nothing,
     order,
     record,
-    said,
     until,
 )
 from tests.protocol.several import Several, only
@@ -36,7 +36,7 @@ def test_R8_F10_a_dropped_database_is_gone_everywhere_and_its_name_is_free() -> 
     agreed(world)
     assert not world.incarnations()
     assert {peer for peer, _ in world.trash} == {*before.peers}
-    request = world.ask("p5")
+    request = world.query("p5")
     world.run(3 * SECOND)
     assert world.problem(request) is None
     assert record(world).incarnation != before.incarnation
@@ -68,7 +68,7 @@ def test_F67_what_no_majority_can_agree_on_any_more_is_dropped_by_the_operator()
     assert drop(world, "p3") == "members-unheard", "they may come back"
     world.retire("p3", "p1")
     world.retire("p3", "p2")
-    assert "torpor recover myapp/users, on p3" in said(world, "p3")
+    assert "torpor recover myapp/users, on p3" in message_with(world, "p3")
     assert drop(world, "p3") == ""
     world.run(SECOND)
     assert not world.incarnations()
@@ -86,21 +86,21 @@ def wiped(world: Several, peer: str) -> None:
 def test_F328_an_only_member_without_its_store_agrees_once_it_has_asked_every_node() -> None:
     world = created(5, rf=1)
     (alone,) = record(world).peers
-    asked, away, *_ = sorted(world.machines.keys() - {alone})
+    requested, away, *_ = sorted(world.machines.keys() - {alone})
     world.crash(away)
     wiped(world, alone)
-    assert drop(world, asked) == "members-unheard"
-    refusal = world.answers[-world.requests]
-    assert f"has lost its store, start or retire {away}" in str(refusal)
+    assert drop(world, requested) == "members-unheard"
+    rejection = world.answers[-world.requests]
+    assert f"has lost its store, start or retire {away}" in str(rejection)
     world.boot(away)
-    assert drop(world, asked) == ""
+    assert drop(world, requested) == ""
     world.run(SECOND)
     assert not world.incarnations()
 
 
 def test_F328_a_member_that_only_seems_to_be_alone_drops_nothing() -> None:
     world = formed(7, rf=1)
-    world.ask("p1")
+    world.query("p1")
     world.run(2 * SECOND)
     old = record(world)
     (first,) = old.peers
@@ -164,7 +164,7 @@ def test_F165_a_drop_of_which_most_members_never_heard_comes_to_nothing() -> Non
     assert world.states()["p1"] == "dropping", "it cannot know what became of it"
     assert not world.events("database dropped")
     world.cut.clear()
-    client = world.ask("p1")
+    client = world.query("p1")
     world.run(12 * SECOND)
     assert world.incarnations() == {before}
     assert world.problem(client) is None
@@ -182,14 +182,14 @@ def test_F165_a_drop_that_others_may_know_of_is_carried_on() -> None:
         world.run(SECOND // 1000)
     world.crash("p1")
     world.lose = nothing
-    client = world.ask("p2")
+    client = world.query("p2")
     world.run(15 * SECOND)
     assert not world.incarnations() & {one for _, one in world.trash}
     assert {peer for peer, _ in world.trash} >= {"p2", "p3"}
     assert client in world.answers
 
 
-def only_p1_withdraws(world: Several) -> None:
+def only_p1_prepares(world: Several) -> None:
     """An operator's drop fails, since its orders are lost. Meanwhile p3 has crashed."""
     world.lose = only(PrepareDrop)
     order(world, "p1")
@@ -204,7 +204,7 @@ def only_p1_withdraws(world: Several) -> None:
 def test_F336_a_member_that_has_lost_its_store_holds_no_drop_up() -> None:
     """p1 has withdrawn it, p2 has not, and p3 will never know whether it had."""
     world = asleep()
-    only_p1_withdraws(world)
+    only_p1_prepares(world)
     wiped(world, "p3")
     world.run(20 * SECOND)
     assert not world.incarnations()
@@ -213,11 +213,11 @@ def test_F336_a_member_that_has_lost_its_store_holds_no_drop_up() -> None:
 def test_F165_what_a_silent_member_may_know_is_waited_for_or_ordered_again() -> None:
     """p1 has withdrawn it, p2 has not, and p3 is silent: perhaps p1 and p3 were a majority."""
     world = created()
-    only_p1_withdraws(world)
+    only_p1_prepares(world)
     world.run(20 * SECOND)
     assert len(world.incarnations()) == 1
     assert world.states()["p1"] == "dropping"
-    assert "drop it again" in said(world, "p1")
+    assert "drop it again" in message_with(world, "p1")
     assert drop(world, "p2") == ""
     world.run(SECOND)
     assert not world.incarnations()
@@ -230,7 +230,7 @@ def test_R8_R1_who_waits_for_a_database_that_is_dropped_gets_a_new_one() -> None
     order(world, "p1")
     world.run(SECOND // 10)
     assert world.states()["p3"] == "dropping"
-    client = world.ask("p3")
+    client = world.query("p3")
     world.lose = nothing
     world.run(5 * SECOND)
     assert world.problem(client) is None
@@ -252,22 +252,22 @@ def test_F328_a_newcomer_beside_an_only_member_without_its_store_holds_no_drop_u
     world = created(3, rf=1)
     (alone,) = record(world).peers
     world.lose = only(JoinRequest)
-    wish = {"incarnation": record(world).incarnation, "sleep_after": -1, "replicas": 2}
-    world.command(alone, ip.SetPreference, **wish)
+    preference = {"incarnation": record(world).incarnation, "sleep_after": -1, "replicas": 2}
+    world.command(alone, ip.SetPreference, **preference)
     until(world, "candidate nominated")
     while record(world).phase != "hibernating":
         world.run(SECOND // 100)
     wiped(world, alone)
-    assert "is the only member" in said(world, alone)
+    assert "is the only member" in message_with(world, alone)
     assert drop(world, alone) == ""
 
 
 def test_F339_a_member_that_was_stopping_for_a_quarantine_stores_its_withdrawal() -> None:
     world = created()
     old = record(world)
-    news = RecordUpdate(old.at(old.version._replace(sequence=9), "quarantined", None))
+    record_update = RecordUpdate(old.at(old.version._replace(sequence=9), "quarantined", None))
     for peer in world.machines:
-        world.step(peer, ip.Received, sender="p2" if peer == "p1" else "p1", message=news)
+        world.step(peer, ip.Received, sender="p2" if peer == "p1" else "p1", message=record_update)
     order(world, "p1")
     for _ in range(30):
         world.run(limits.MILLISECOND)  # each run ends with a look at what is on the disks

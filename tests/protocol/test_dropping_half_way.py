@@ -5,16 +5,16 @@ from __future__ import annotations
 from protocol import inputs as ip
 from protocol.limits import SECOND
 from protocol.wire.messages import DropRequest, PrepareDrop, PromiseRequest, RecordUpdate
-from tests.protocol.lives import (
+from tests.protocol.setups import (
     asleep,
     created,
     drop,
     lose,
+    message_with,
     nothing,
     order,
     record,
     run_until,
-    said,
     slept_and_woken,
 )
 from tests.protocol.several import COPY_BYTES, Several, only
@@ -23,7 +23,7 @@ from tests.protocol.several import COPY_BYTES, Several, only
 def sleepless(members: int) -> Several:
     world = Several(members, members, hibernation_timeout=0)
     world.run(2 * SECOND)
-    world.ask("p1")
+    world.query("p1")
     world.run(3 * SECOND)
     return world
 
@@ -78,8 +78,8 @@ def test_F340_a_drop_that_has_begun_is_not_called_done_while_others_could_serve(
     world.partition("p1", "p2")
     world.run(30 * SECOND)
     assert not world.events("database dropped")
-    assert "retire the silent ones" in said(world, "p3")
-    assert "drop it again" not in said(world, "p3"), "that would be refused"
+    assert "retire the silent ones" in message_with(world, "p3")
+    assert "drop it again" not in message_with(world, "p3"), "that would be refused"
     for peer in ("p1", "p2"):
         world.crash(peer)
         world.retire("p3", peer)
@@ -104,7 +104,7 @@ def test_F340_two_of_five_that_have_lost_their_promises_hold_a_drop_up_and_say_s
         world.boot(peer)
     world.run(10 * SECOND)
     assert drop(world, "p1") == "members-unheard"
-    assert "torpor node retire p5 --force" in said(world, "p4")
+    assert "torpor node retire p5 --force" in message_with(world, "p4")
     world.retire("p1", "p5")
     assert drop(world, "p1") == ""
 
@@ -115,8 +115,8 @@ def test_F346_a_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_le
     fewer = {"incarnation": record(world).incarnation, "sleep_after": -1, "replicas": 6}
     world.command("p1", ip.SetPreference, **fewer)
     run_until(world, lambda: len(group.voters) == 6)
-    world.lose = lambda _from, _to, ask: (
-        isinstance(ask, PromiseRequest) and ask.purpose == "replace"
+    world.lose = lambda _from, _to, request: (
+        isinstance(request, PromiseRequest) and request.purpose == "replace"
     )
     for peer in sorted(one.partition(".")[0] for one in group.voters)[3:]:
         world.crash("p1")  # it forgets for how long the one that leaves has had no vote
@@ -125,7 +125,7 @@ def test_F346_a_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_le
     assert (len(record(world).joined), len(group.voters)) == (7, 4)
 
 
-def p1_withdraws(world: Several) -> None:
+def p1_prepares(world: Several) -> None:
     order(world, "p1")
     run_until(world, lambda: world.states()["p1"] == "dropping")
 
@@ -135,17 +135,17 @@ def is_ended_while_p2_serves(world: Several) -> bool:
     world.partition("p1")
     world.lose = nothing
     for _ in range(30):
-        world.ask("p2")
+        world.query("p2")
         world.run(SECOND)
-    (withdrawn,), (serving,) = (world.state(peer).replicas.values() for peer in ("p1", "p2"))
+    (prepared,), (serving,) = (world.state(peer).replicas.values() for peer in ("p1", "p2"))
     assert serving.record.phase == "active"
-    return serving.record.version.epoch > withdrawn.drop.epoch
+    return serving.record.version.epoch > prepared.drop.epoch
 
 
 def test_F344_a_failed_drop_is_ended_by_members_that_were_restarted_after_a_vain_try() -> None:
     world = sleepless(3)
     world.lose = only(PrepareDrop)
-    p1_withdraws(world)
+    p1_prepares(world)
     world.lose = lambda _from, _to, message: isinstance(message, PromiseRequest | PrepareDrop)
     world.run(20 * SECOND)
     for peer in ("p2", "p3"):
@@ -164,9 +164,9 @@ def test_F344_a_failed_drop_is_ended_if_it_has_overtaken_the_record_of_a_wake() 
         return isinstance(message, RecordUpdate | PrepareDrop)
 
     world.lose = hold
-    world.ask("p2")
+    world.query("p2")
     run_until(world, lambda: held)
-    p1_withdraws(world)
-    for sender, to, news in held.copy():
-        world.step(to, ip.Received, sender=sender, message=news)
+    p1_prepares(world)
+    for sender, to, record_update in held.copy():
+        world.step(to, ip.Received, sender=sender, message=record_update)
     assert is_ended_while_p2_serves(world)

@@ -6,7 +6,7 @@ from __future__ import annotations
 from protocol import inputs as ip
 from protocol.limits import SECOND
 from protocol.wire.messages import RollbackNotice, SleepVote
-from tests.protocol.lives import created, until
+from tests.protocol.setups import created, until
 
 
 def test_F111_the_deadline_of_a_sleep_that_a_rollback_ended_ends_no_other_one() -> None:
@@ -22,7 +22,7 @@ def test_F111_the_deadline_of_a_sleep_that_a_rollback_ended_ends_no_other_one() 
         message=RollbackNotice("elsewhere", world.state("p1").life + 1, "", 0),
     )
     world.run(SECOND)
-    world.ask("p2")
+    world.query("p2")
     world.run(4 * SECOND)
     world.lose = lambda _sender, to, message: to == "p1" and isinstance(message, SleepVote)
     world.run(15 * SECOND)
@@ -41,9 +41,9 @@ def test_F111_a_vote_that_the_death_of_a_process_ended_leaves_no_deadline() -> N
     state = world.state("p1")
     (replica,) = state.replicas.values()
     assert state.timers.is_set("votes", replica.incarnation)
-    gone = {"code": -9, "cause": "crashed", "wal_empty": False}
+    dead = {"code": -9, "cause": "crashed", "wal_empty": False}
     world.step(
-        "p1", ip.ProcessExited, incarnation=replica.incarnation, run=replica.process.run, **gone
+        "p1", ip.ProcessExited, incarnation=replica.incarnation, run=replica.process.run, **dead
     )
     assert replica.sleep.round is None
     assert not state.timers.is_set("votes", replica.incarnation)

@@ -38,7 +38,7 @@ def restart(world: Several, *peers: str, wiped: tuple[str, ...] = ()) -> None:
 
 def creates(world: Several, peer: str, name: str = "new") -> bool:
     """Whether a new name becomes a database, wherever it is then."""
-    request = world.ask(peer, name)
+    request = world.query(peer, name)
     world.run(12 * SECOND)
     return world.problem(request) in (None, "not-a-member")
 
@@ -70,12 +70,12 @@ def test_P61_a_joiner_counts_for_its_teachers_before_it_says_anything() -> None:
     world = Several(3, 1)
     seen: list[tuple[str, ...]] = []
 
-    def watch(sender: str, _to: str, message: object) -> bool:
+    def intercept(sender: str, _to: str, message: object) -> bool:
         if isinstance(message, Heartbeat) and sender != "p1" and not message.syncing:
             seen.append(world.state("p1").known)
         return False
 
-    world.lose = watch
+    world.lose = intercept
     world.run(SECOND)
     assert seen
     assert all("p2" in known or "p3" in known for known in seen)
@@ -133,9 +133,9 @@ def test_P11_P61_a_coordinator_that_missed_joiners_counts_them_before_it_counts_
     world.cut = {(peer, "p3") for peer in ("p2", "p4", "p5")} | {
         ("p3", peer) for peer in ("p2", "p4", "p5")
     }
-    asked = CreateRequest(Attempt(9, "p3"), "myapp", "users", 1)
+    requested = CreateRequest(Attempt(9, "p3"), "myapp", "users", 1)
     for peer in ("p1", "p3"):
-        world.step(peer, ip.Received, sender="p2", message=asked)
+        world.step(peer, ip.Received, sender="p2", message=requested)
     world.run(SECOND // 2)
     assert world.groups == {}, "two of five made a database"
 
@@ -200,7 +200,7 @@ def test_F33_a_majority_that_comes_back_is_enough_and_a_minority_is_not() -> Non
 
 def test_F33_who_listens_serves_and_starts_what_is_intact() -> None:
     world = formed(3, 1)
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(2 * SECOND)
     (host,) = world.states()
     assert world.problem(request) in (None, "not-a-member")
@@ -211,7 +211,7 @@ def test_F33_who_listens_serves_and_starts_what_is_intact() -> None:
     world.run(3 * SECOND)
     assert world.syncing() == {host}
     assert world.states() == {host: "hibernating"}
-    request = world.ask(host)
+    request = world.query(host)
     world.run(2 * SECOND)
     assert world.problem(request) is None
     assert world.states() == {host: "active"}
@@ -240,7 +240,7 @@ def test_F34_a_wiped_founder_founds_nothing_and_joins_its_own_cluster() -> None:
     world.run(7 * SECOND)
     assert world.syncing() == set()
     assert len(world.roots()) == 1
-    request = world.ask("p1", "before")
+    request = world.query("p1", "before")
     world.run(9 * SECOND)
     assert world.problem(request) == "members-unheard", (
         "its only replica is lost, and no empty one takes its place (F14)"
@@ -282,7 +282,7 @@ def test_P61_who_listens_creates_nothing_and_is_not_waited_for() -> None:
     restart(world, "p1")
     world.run(3 * SECOND)
     assert world.syncing() == {"p1"}
-    request = world.ask("p2")
+    request = world.query("p2")
     world.run(SECOND)
     assert world.problem(request) in (None, "not-a-member"), world.story()
 
@@ -295,7 +295,7 @@ def test_P10_P61_who_still_listens_is_asked_again_within_the_same_request() -> N
     restart(world, "p3")
     world.run(2 * SECOND)
     assert world.syncing() == {"p3"}
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(SECOND)
     assert request not in world.answers
     world.lose = lambda _s, _to, _m: False
@@ -309,7 +309,7 @@ def test_P10_R38_who_listens_for_ever_is_not_waited_for_longer_than_the_request(
     world.lose = lambda _s, to, m: to == "p3" and isinstance(m, SyncDone)
     restart(world, "p3")
     world.run(2 * SECOND)
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(10 * SECOND)
     assert world.problem(request) == "insufficient-nodes"
     assert world.answers[request].detail == "insufficient nodes responded: got 2, need 3"
@@ -326,8 +326,8 @@ def test_F33_the_known_nodes_and_the_cluster_survive_restarts() -> None:
 def test_P60_a_heartbeat_of_another_cluster_changes_nothing() -> None:
     world = formed()
     before = dict(world.machines["p2"].rows)
-    stranger = Heartbeat("other", "ff", 1, ("q1", "q2"), ("q1",), 9, b"", False)
-    world.step("p2", ip.Received, sender="q1", message=stranger)
+    outsider = Heartbeat("other", "ff", 1, ("q1", "q2"), ("q1",), 9, b"", False)
+    world.step("p2", ip.Received, sender="q1", message=outsider)
     assert world.machines["p2"].rows == before
     assert world.state("p2").known == ("p1", "p2", "p3")
     assert world.events("heartbeat refused") == ["p2"]
@@ -386,8 +386,8 @@ def test_F81_P61_who_is_named_in_the_settings_counts_before_it_was_heard() -> No
     node.step(ip.Boot(0, b"e" * 32, found=True))
     reachable = []
     for now, peer in enumerate(("p2", "p9", "p1"), 1):
-        asked = CreateRequest(Attempt(1, peer), "myapp", f"of-{peer}", 1)
-        reachable.append(bool(node.step(ip.Received(now, peer, asked)).actions))
+        requested = CreateRequest(Attempt(1, peer), "myapp", f"of-{peer}", 1)
+        reachable.append(bool(node.step(ip.Received(now, peer, requested)).actions))
     assert reachable == [True, False, False]
     fields = (b"k" * 32, "myapp", "read")
     (answer,) = [
@@ -403,15 +403,15 @@ def test_P61_a_node_that_joins_is_asked_by_nobody() -> None:
     world = formed(3)
     world.crash("p3")
     world.machines["p3"].rows.clear()
-    asked: list[str] = []
+    requested: list[str] = []
 
-    def watch(_sender: str, to: str, message: object) -> bool:
+    def intercept(_sender: str, to: str, message: object) -> bool:
         if to == "p3" and isinstance(message, SyncRequest):
-            asked.append(to)
+            requested.append(to)
         return isinstance(message, SyncDone)
 
-    world.lose = watch
+    world.lose = intercept
     world.boot("p3")
     world.run(8 * SECOND)
     assert world.syncing() == {"p3"}
-    assert not asked
+    assert not requested

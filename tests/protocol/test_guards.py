@@ -10,8 +10,8 @@ from protocol import inputs as ip
 from protocol import limits
 from protocol.drop.newest import newest
 from protocol.limits import SECOND
-from tests.protocol.lives import record
 from tests.protocol.replaced import created
+from tests.protocol.setups import record
 
 RECOVERS = (("myapp/users", "p3"),)
 

@@ -44,7 +44,7 @@ from protocol.wire.messages import (
     SyncWant,
 )
 from protocol.wire.records import Stamp
-from tests.protocol.lives import being_born, formed, here, lose, port_of, until
+from tests.protocol.setups import being_created, formed, here, lose, port_of, until
 from tests.protocol.several import Several
 from tests.protocol.solo import Solo
 
@@ -96,11 +96,11 @@ def interfere(world: Several) -> set[str]:
 def test_P8_who_is_no_member_counts_for_nothing_in_a_databases_life() -> None:
     world = formed(5)
     seen = interfere(world)
-    world.ask("p1")
+    world.query("p1")
     world.run(12 * SECOND)
     assert set(world.states().values()) == {"hibernating"}, world.story()
     world.taken.add(("p2", port_of(world, "p2")))
-    world.ask("p1")
+    world.query("p1")
     world.run(4 * SECOND)
     assert set(world.states().values()) == {"active"}, world.story()
     wanted = {
@@ -117,7 +117,7 @@ def test_P8_who_is_no_member_counts_for_nothing_in_a_databases_life() -> None:
 
 def test_P8_P12_who_is_no_member_counts_for_nothing_in_a_births_fate() -> None:
     world = formed(5)
-    incarnation = being_born(world)
+    incarnation = being_created(world)
     seen = interfere(world)
     world.crash("p1")
     world.run(20 * SECOND)
@@ -127,7 +127,7 @@ def test_P8_P12_who_is_no_member_counts_for_nothing_in_a_births_fate() -> None:
 
 def test_P8_P54_nobody_but_a_member_is_taken_in_anew() -> None:
     world = formed(5)
-    world.ask("p1")
+    world.query("p1")
     world.run(2 * SECOND)
     seen = interfere(world)
     lose(world, "p3")
@@ -146,7 +146,7 @@ def test_F22_F45_outcomes_of_runs_that_are_over_change_nothing(run: int) -> None
     incarnation = solo.db.incarnation
     solo.hold |= {fx.Start, fx.Terminate}
     solo.exited(incarnation, 1, "crashed")
-    solo.ask()
+    solo.query()
     solo.wait(20 * SECOND)
     assert (solo.db.run, solo.db.process) == (2, "stopping")
     of = {"incarnation": incarnation, "run": run}
@@ -168,7 +168,7 @@ def test_F22_F45_outcomes_of_runs_that_are_over_change_nothing(run: int) -> None
 def test_F22_F84_ports_that_are_refused_after_a_wake_was_given_up_change_nothing() -> None:
     solo = Solo().asleep()
     solo.hold.add(fx.ReservePorts)
-    request = solo.ask()
+    request = solo.query()
     wanted = solo.release(fx.ReservePorts)
     solo.wait(10 * SECOND)
     assert solo.answers[request].problem is not None
@@ -228,7 +228,7 @@ ABOUT_NODES = (
 )
 
 
-def overhear(world: Several) -> list[tuple[str, str, Any]]:
+def capture(world: Several) -> list[tuple[str, str, Any]]:
     """All messages about databases from now on: (sender, receiver, message)."""
     reachable: list[tuple[str, str, Any]] = []
     deliver = world.deliver
@@ -246,10 +246,10 @@ def overhear(world: Several) -> list[tuple[str, str, Any]]:
 def test_F44_P4_a_whole_life_that_is_told_again_changes_nothing(again: str) -> None:
     """Every message of a birth, a sleep and a wake comes once more, in its order."""
     world = formed(4)
-    reachable = overhear(world)
-    world.ask("p1")
+    reachable = capture(world)
+    world.query("p1")
     world.run(12 * SECOND)
-    world.ask("p1")
+    world.query("p1")
     world.run(3 * SECOND)
     late = [one for one in reachable if not isinstance(one[2], IdleUpdate | CreateRequest)]
     if again == "asleep":
@@ -270,10 +270,10 @@ def test_P8_a_node_without_a_copy_takes_no_part_whatever_it_is_told(knows: bool)
     world = formed(5)
     if not knows:
         world.partition("p5")
-    reachable = overhear(world)
-    world.ask("p1")
+    reachable = capture(world)
+    world.query("p1")
     world.run(12 * SECOND)
-    world.ask("p1")
+    world.query("p1")
     world.run(2 * SECOND)
     lose(world, "p3")
     until(world, "copy complete")

@@ -35,8 +35,8 @@ def fields(of: str = ID, **others: Any) -> dict[str, Any]:
 
 
 def key(n: int = 0, **others: Any) -> ApiKey:
-    born = {"expires": 0, "name": "", "store": "aa", **fields(f"{n:08x}"), **others}
-    return ApiKey(**born)
+    created = {"expires": 0, "name": "", "store": "aa", **fields(f"{n:08x}"), **others}
+    return ApiKey(**created)
 
 
 def formed(count: int = 3, **settings: Any) -> Several:
@@ -116,7 +116,7 @@ def test_P23_P61_a_newcomer_has_all_keys_when_it_has_listened() -> None:
 def test_P23_P62_a_store_that_went_back_does_not_take_its_keys_for_all() -> None:
     world = formed()
     before = dict(world.machines["p3"].rows)
-    world.ask("p3")
+    world.query("p3")
     world.run(3 * SECOND)
     world.command("p1", ip.CreateKey, **fields())
     world.run(SECOND)
@@ -246,7 +246,7 @@ class Rings(Three):
                 known = self.states[peer].keys[key(n).digest]
                 self.turn(peer, lambda turn: turn.broadcast(KeyUpdate(evolve(known, revoked=True))))
             case ("ask", peer, other) if peer != other:
-                self.ask(peer, other)
+                self.sync(peer, other)
             case ("deliver", n, again) if self.flying:
                 at = n % len(self.flying)
                 self.deliver(*(self.flying[at] if again else self.flying.pop(at)))
@@ -321,7 +321,7 @@ def test_F25_who_misses_one_key_of_many_is_told_of_one_leaf() -> None:
         rings.flying = [one for one in rings.flying if n and one[1] == "p2"]
         while rings.flying:
             rings.deliver(*rings.flying.pop(0))
-    rings.ask("p2", "p1")
+    rings.query("p2", "p1")
     sent: list[Any] = []
     while rings.flying:
         sent.append(rings.flying[0][2])

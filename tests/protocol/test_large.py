@@ -18,7 +18,7 @@ GIGABYTE = 10**9
 def waking() -> tuple[Solo, int, fx.Start]:
     solo = Solo().asleep()
     solo.hold |= {fx.Start, fx.CheckRestore}
-    request = solo.ask()
+    request = solo.query()
     return solo, request, solo.release(fx.Start)
 
 
@@ -55,9 +55,9 @@ def test_F392_the_runtime_says_whether_a_start_can_have_written(restoring: bool)
 def test_F392_a_reader_asks_again_until_the_first_start_has_begun_but_not_for_a_second() -> None:
     solo = Solo().asleep()
     solo.hold |= {fx.ReservePorts, fx.Start}
-    solo.ask()
+    solo.query()
     assert newest(solo) == (fx.SealedCopy(1, "myapp", "users", retry=True),)
-    solo.carry_out(solo.release(fx.ReservePorts))
+    solo.execute(solo.release(fx.ReservePorts))
     start = solo.release(fx.Start)
     solo.exited(start.incarnation, start.run, "crashed")
     solo.wait(SECOND)
@@ -77,9 +77,9 @@ def test_F392_a_member_whose_first_run_has_ended_does_not_say_that_nothing_was_w
         return send.message.asleep
 
     solo.hold |= {fx.ReservePorts, fx.Start}
-    solo.ask()
+    solo.query()
     assert unwritten()
-    solo.carry_out(solo.release(fx.ReservePorts))
+    solo.execute(solo.release(fx.ReservePorts))
     start = solo.release(fx.Start)
     solo.exited(start.incarnation, start.run, "crashed")
     solo.wait(SECOND)
@@ -92,7 +92,7 @@ def test_F393_a_large_database_gets_more_time_for_its_snapshot() -> None:
     solo.step(ip.PutToSleep, request=-1)
     taken = solo.release(fx.Snapshot)
     solo.wait(45 * SECOND)
-    solo.carry_out(taken)
+    solo.execute(taken)
     assert solo.db.seal
 
 

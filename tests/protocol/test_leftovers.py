@@ -12,13 +12,13 @@ from protocol.limits import SECOND
 from protocol.report import views
 from protocol.wire import codec
 from protocol.wire.rows import Known
-from tests.protocol.lives import asleep, created, drop, record, said
+from tests.protocol.setups import asleep, created, drop, message_with, record
 from tests.protocol.several import Several
 
 INTERNAL = "myapp_users"
 
 
-def look(world: Several, peer: str, *incarnations: str) -> None:
+def poll(world: Several, peer: str, *incarnations: str) -> None:
     """The node finds data of these. The next look comes later than the time of grace."""
     with patch.object(limits, "ORPHAN_GRACE", SECOND):
         world.step(peer, ip.DataFound, places=tuple((INTERNAL, one) for one in incarnations))
@@ -42,9 +42,9 @@ def test_F80_R51_data_of_a_dropped_database_goes_to_the_trash_at_the_second_look
     assert drop(world, "p1") == ""
     forgetful(world, "p3")
     assert not world.syncing()
-    look(world, "p3", incarnation)
+    poll(world, "p3", incarnation)
     assert ("p3", incarnation) not in world.trash, "the first look moves nothing"
-    look(world, "p3", incarnation)
+    poll(world, "p3", incarnation)
     assert ("p3", incarnation) in world.trash
 
 
@@ -52,7 +52,7 @@ def test_F325_data_goes_to_the_trash_at_once_when_its_database_is_dropped() -> N
     world = asleep()
     incarnation = record(world).incarnation
     forgetful(world, "p3")
-    look(world, "p3", incarnation)
+    poll(world, "p3", incarnation)
     assert incarnation in world.state("p3").orphans
     assert drop(world, "p1") == ""
     world.run(SECOND)
@@ -62,9 +62,9 @@ def test_F325_data_goes_to_the_trash_at_once_when_its_database_is_dropped() -> N
 def test_F80_what_no_node_knows_stays_until_an_operator_drops_it() -> None:
     world = created()
     for _ in range(3):
-        look(world, "p1", "ffff-7-00", "no incarnation")
+        poll(world, "p1", "ffff-7-00", "no incarnation")
         assert not world.trash
-    advice = said(world, "p1").splitlines()
+    advice = message_with(world, "p1").splitlines()
     assert any("torpor drop myapp/users --incarnation ffff-7-00" in one for one in advice), advice
     assert world.command("p1", ip.DropDatabase, incarnation="ffff-7-00").problem is None
     assert world.trash == {("p1", "ffff-7-00")}
@@ -75,7 +75,7 @@ def test_F80_a_database_that_is_hosted_or_needs_its_member_is_no_leftover() -> N
     world = created()
     incarnation = record(world).incarnation
     for _ in range(3):
-        look(world, "p1", incarnation)
+        poll(world, "p1", incarnation)
         assert not world.trash
     assert not world.state("p1").orphans
 
@@ -86,12 +86,12 @@ def test_F80_the_copy_of_a_former_member_goes_only_while_the_members_are_there(
 ) -> None:
     world = created(4)
     incarnation = record(world).incarnation
-    look(world, "p4", incarnation)
+    poll(world, "p4", incarnation)
     if not reachable:
         world.crash("p1")
         world.crash("p2")
         world.run(10 * SECOND)
-    look(world, "p4", incarnation)
+    poll(world, "p4", incarnation)
     assert (("p4", incarnation) in world.trash) == reachable
     needed = views.scarce(world.state("p4"), world.now)
     assert (incarnation in needed) != reachable, "what is in the trash is not deleted either"

@@ -38,7 +38,7 @@ from tests.protocol.solo import CONFIG, Solo
 
 def test_R1_R40_first_access_creates_and_opens_the_door() -> None:
     solo = Solo()
-    request = solo.ask()
+    request = solo.query()
     assert solo.answers[request].problem is None
     assert (solo.db.state, solo.db.phase, solo.db.open, solo.db.epoch) == (
         "active",
@@ -51,7 +51,7 @@ def test_R1_R40_first_access_creates_and_opens_the_door() -> None:
 
 def test_F12_nobody_is_answered_before_a_strong_read_passed() -> None:
     solo = Solo(hold={fx.Start})
-    request = solo.ask()
+    request = solo.query()
     assert request not in solo.answers
     assert not solo.db.open
     solo.ready(solo.release(fx.Start))
@@ -60,7 +60,7 @@ def test_F12_nobody_is_answered_before_a_strong_read_passed() -> None:
 
 def test_P11_birth_promise_and_record_are_durable_before_the_founder_starts() -> None:
     solo = Solo(hold={fx.ReservePorts})
-    solo.ask()
+    solo.query()
     ticket = solo.release(fx.ReservePorts).ticket
     effects = solo.step(ip.PortsReserved, ticket=ticket, http=5001, raft=7001)
     kinds = {write.key.split("/")[0] for write in effects.writes}
@@ -70,7 +70,7 @@ def test_P11_birth_promise_and_record_are_durable_before_the_founder_starts() ->
 
 def test_F1_too_few_nodes_names_got_and_need_and_frees_the_offer() -> None:
     solo = Solo(Config("p1", replication_factor=3))
-    answer = solo.answers[solo.ask()]
+    answer = solo.answers[solo.query()]
     assert answer.problem == "insufficient-nodes"
     assert "insufficient nodes responded: got 1, need 3" in answer.detail
     assert solo.actions(fx.ReleasePorts)
@@ -94,7 +94,7 @@ def test_F2_an_offer_that_no_confirm_reaches_ends_by_its_lease() -> None:
 
 def test_F8_a_coordinator_that_is_silent_is_followed_by_the_next() -> None:
     solo = Solo(BEHIND_ANOTHER)
-    request = solo.ask()  # p0 is expected to coordinate, and says nothing
+    request = solo.query()  # p0 is expected to coordinate, and says nothing
     solo.wait(COORDINATOR_TIMEOUT + SECOND)
     answer = CreateResponse(Attempt(2, "p1"), "myapp", "users", 1, "denied")
     solo.step(ip.Received, sender="p0", message=answer)
@@ -109,7 +109,7 @@ def test_F8_a_coordinator_that_is_silent_is_followed_by_the_next() -> None:
 @pytest.mark.parametrize("cause", ["binary_missing", "disk", "crashed"])
 def test_F9_a_failed_start_names_its_cause_and_the_name_is_free_again(cause: str) -> None:
     solo = Solo(hold={fx.Start})
-    request = solo.ask()
+    request = solo.query()
     start = solo.release(fx.Start)
     solo.exited(start.incarnation, start.run, cause, "no space left on device")
     assert solo.answers[request].problem == "instance-failed"
@@ -119,14 +119,14 @@ def test_F9_a_failed_start_names_its_cause_and_the_name_is_free_again(cause: str
     assert solo.actions(fx.Trash)
     assert solo.actions(fx.ReleasePorts)
     solo.hold.clear()
-    again = solo.ask()
+    again = solo.query()
     assert solo.answers[again].problem is None
     assert solo.db.incarnation != start.incarnation, "F10: a fresh incarnation"
 
 
 def test_F9_a_stolen_port_is_replaced_within_the_same_request() -> None:
     solo = Solo(hold={fx.Start})
-    request = solo.ask()
+    request = solo.query()
     first = solo.release(fx.Start)
     solo.exited(first.incarnation, first.run, "port_taken", "address already in use")
     second = solo.release(fx.Start)
@@ -138,7 +138,7 @@ def test_F9_a_stolen_port_is_replaced_within_the_same_request() -> None:
 
 def test_R40_creation_that_takes_too_long_is_given_up_and_leaves_nothing() -> None:
     solo = Solo(hold={fx.Start})
-    request = solo.ask()
+    request = solo.query()
     start = solo.release(fx.Start)
     solo.wait(CREATION_DEADLINE + SECOND)
     assert solo.answers[request].problem == "create-timeout"
@@ -149,14 +149,14 @@ def test_R40_creation_that_takes_too_long_is_given_up_and_leaves_nothing() -> No
 def test_F6_offers_in_flight_count_against_max_databases() -> None:
     config = Config("p1", replication_factor=1, max_databases=2, starts=8)
     solo = Solo(config, hold={fx.ReservePorts})
-    requests = [solo.ask(name) for name in ("one", "two", "three")]
+    requests = [solo.query(name) for name in ("one", "two", "three")]
     assert solo.answers[requests[2]].problem == "max-databases"
     assert "max_databases (2) reached" in solo.answers[requests[2]].detail
 
 
 def test_R61_exhausted_port_ranges_are_named() -> None:
     solo = Solo(hold={fx.ReservePorts})
-    request = solo.ask()
+    request = solo.query()
     ticket = solo.release(fx.ReservePorts).ticket
     solo.step(ip.PortsRefused, ticket=ticket, detail="no free port in 5001-5999")
     assert solo.answers[request].problem == "no-ports"
@@ -166,7 +166,7 @@ def test_R61_exhausted_port_ranges_are_named() -> None:
 def test_F82_a_name_that_is_no_name_is_refused_with_the_rule() -> None:
     solo = Solo()
     for name in ("", "../etc", "a/b", "A", "x" * 64, "a\x00", "-a", "a_"):
-        answer = solo.answers[solo.ask(name)]
+        answer = solo.answers[solo.query(name)]
         assert answer.problem == "invalid-name", name
     assert not solo.actions(fx.ReservePorts)
 
@@ -209,7 +209,7 @@ def test_F40_requests_that_no_door_saw_keep_it_awake() -> None:
 
 def test_P30_F56_no_vote_before_every_worker_acknowledged_this_generation() -> None:
     solo = Solo(workers=(1, 2), hold={fx.Gate})
-    solo.ask()
+    solo.query()
     solo.held.clear()
     solo.wait(3 * SECOND)
     closed = solo.release(fx.Gate)
@@ -230,11 +230,11 @@ def test_P30_F56_no_vote_before_every_worker_acknowledged_this_generation() -> N
 
 def test_F41_a_query_during_the_drain_vetoes_and_is_served_at_once() -> None:
     solo = Solo(hold={fx.Gate})
-    solo.ask()
+    solo.query()
     solo.held.clear()
     solo.wait(3 * SECOND)
     closed = solo.release(fx.Gate)
-    request = solo.ask()
+    request = solo.query()
     assert solo.answers[request].problem is None
     reopened = solo.release(fx.Gate)
     assert (reopened.open, reopened.generation) == (True, closed.generation + 1)
@@ -247,7 +247,7 @@ def test_F41_a_query_during_the_drain_vetoes_and_is_served_at_once() -> None:
 
 def test_F41_a_drain_that_does_not_end_reopens_the_door() -> None:
     solo = Solo(hold={fx.Gate})
-    solo.ask()
+    solo.query()
     solo.held.clear()
     solo.wait(3 * SECOND)
     solo.ack(solo.release(fx.Gate), in_flight=1)
@@ -258,7 +258,7 @@ def test_F41_a_drain_that_does_not_end_reopens_the_door() -> None:
 
 def test_P31_a_request_counted_while_the_door_was_closing_is_a_veto() -> None:
     solo = Solo(hold={fx.Gate})
-    solo.ask()
+    solo.query()
     solo.held.clear()
     solo.wait(3 * SECOND)
     solo.counter[solo.db.incarnation] = 1
@@ -272,11 +272,11 @@ def test_P32_F52_a_commit_of_a_vetoed_epoch_stops_nobody() -> None:
         Config("p1", known=("p1", "p2"), replication_factor=1, hibernation_timeout=2 * SECOND),
         hold={fx.Gate},
     )
-    solo.ask()
+    solo.query()
     solo.held.clear()
     solo.wait(3 * SECOND)
     solo.release(fx.Gate)
-    solo.ask()
+    solo.query()
     solo.step(ip.Received, sender="p2", message=SleepCommit(solo.db.incarnation, 2, 5))
     assert solo.db.open
     assert not solo.actions(fx.Terminate)
@@ -289,7 +289,7 @@ def test_F41_P32_a_query_before_sigterm_cancels_the_stop() -> None:
     assert solo.db.process == "snapshotting"
     (replica,) = solo.node.state.replicas.values()
     slept = replica.stopping
-    request = solo.ask()
+    request = solo.query()
     assert solo.answers[request].problem is None, "the same run serves on"
     assert replica.epochs.promise.epoch == slept + 1, "P41: the epoch after that sleep is spent"
     assert solo.db.run == 1
@@ -303,7 +303,7 @@ def test_F41_P32_a_query_before_sigterm_cancels_the_stop() -> None:
 def test_F41_P32_P41_a_query_after_sigterm_starts_once_the_exit_is_observed() -> None:
     solo = Solo(hold={fx.Terminate}).awake()
     solo.wait(3 * SECOND)
-    request = solo.ask()
+    request = solo.query()
     assert request not in solo.answers
     assert len(solo.actions(fx.Start)) == 1, "F45: never two processes on one directory"
     stop = solo.release(fx.Terminate)
@@ -327,7 +327,7 @@ def test_P34_a_killed_stop_is_not_sealed() -> None:
 def test_R43_a_query_wakes_it_on_its_old_ports() -> None:
     solo = Solo().asleep()
     http, raft = solo.db.http, solo.db.raft
-    request = solo.ask()
+    request = solo.query()
     assert solo.answers[request].problem is None
     assert (solo.db.state, solo.db.phase, solo.db.http, solo.db.raft) == (
         "active",
@@ -342,7 +342,7 @@ def test_R43_a_query_wakes_it_on_its_old_ports() -> None:
 def test_P40_P41_the_wake_spends_the_epoch_after_the_sleep_and_writes_under_the_next() -> None:
     solo = Solo().asleep()
     solo.hold.add(fx.Start)
-    solo.ask()
+    solo.query()
     assert (solo.db.epoch, solo.db.promised) == (2, 3)
     solo.ready(solo.release(fx.Start))
     assert (solo.db.epoch, solo.db.promised) == (4, 4)
@@ -351,7 +351,7 @@ def test_P40_P41_the_wake_spends_the_epoch_after_the_sleep_and_writes_under_the_
 def test_F51_a_thousand_queries_cause_one_wake() -> None:
     solo = Solo().asleep()
     solo.hold.add(fx.Start)
-    requests = [solo.ask() for _ in range(1000)]
+    requests = [solo.query() for _ in range(1000)]
     solo.ready(solo.release(fx.Start))
     assert all(solo.answers[request].problem is None for request in requests)
     assert len(solo.actions(fx.Start)) == 2
@@ -361,7 +361,7 @@ def test_F51_a_thousand_queries_cause_one_wake() -> None:
 def test_F46_a_wake_that_cannot_start_is_retried_then_named_and_stays_asleep() -> None:
     solo = Solo().asleep()
     solo.hold.add(fx.Start)
-    request = solo.ask()
+    request = solo.query()
     tries = 0
     for _second in range(20):
         if solo.held:
@@ -374,13 +374,13 @@ def test_F46_a_wake_that_cannot_start_is_retried_then_named_and_stays_asleep() -
     assert "out of memory" in solo.answers[request].detail
     assert (solo.db.state, solo.db.process) == ("hibernating", "none")
     solo.hold.clear()
-    assert solo.answers[solo.ask()].problem is None, "the next query tries anew"
+    assert solo.answers[solo.query()].problem is None, "the next query tries anew"
 
 
 def test_F46_a_missing_binary_is_said_at_once() -> None:
     solo = Solo().asleep()
     solo.hold.add(fx.Start)
-    request = solo.ask()
+    request = solo.query()
     start = solo.release(fx.Start)
     solo.exited(start.incarnation, start.run, "binary_missing", "rqlited not found")
     assert "rqlited not found" in solo.answers[request].detail
@@ -390,13 +390,13 @@ def test_F46_a_missing_binary_is_said_at_once() -> None:
 def test_F47_P42_a_taken_raft_port_is_replaced_under_a_promised_epoch() -> None:
     solo = Solo().asleep()
     solo.hold |= {fx.ReservePorts, fx.Start}
-    request = solo.ask()
-    asked = solo.release(fx.ReservePorts)
-    assert solo.step(ip.PortsReserved, ticket=asked.ticket, http=5001, raft=7001).actions == (), (
+    request = solo.query()
+    requested = solo.release(fx.ReservePorts)
+    assert solo.step(ip.PortsReserved, ticket=requested.ticket, http=5001, raft=7001).actions == (), (
         "an earlier answer, once more (F84)"
     )
     effects = solo.step(
-        ip.PortsReserved, ticket=asked.ticket, http=5050, raft=7777, reservation=asked.reservation
+        ip.PortsReserved, ticket=requested.ticket, http=5050, raft=7777, reservation=requested.reservation
     )
     start = solo.release(fx.Start)
     assert start.peers == ((start.node_id, "127.0.0.1:7777"),)
@@ -410,8 +410,8 @@ def test_F49_waking_respects_max_databases() -> None:
     solo = Solo(
         Config("p1", replication_factor=1, max_databases=1, hibernation_timeout=2 * SECOND)
     ).asleep()
-    assert solo.answers[solo.ask("other")].problem is None
-    answer = solo.answers[solo.ask("users")]
+    assert solo.answers[solo.query("other")].problem is None
+    answer = solo.answers[solo.query("users")]
     assert answer.problem == "max-databases"
 
 
@@ -419,7 +419,7 @@ def test_F44_P40_a_repeated_shutdown_does_nothing_to_a_woken_database() -> None:
     solo = Solo(
         Config("p1", known=("p1", "p2"), replication_factor=1, hibernation_timeout=2 * SECOND)
     ).asleep()
-    solo.ask()
+    solo.query()
     solo.step(ip.Received, sender="p2", message=SleepCommit(solo.db.incarnation, 2, 5))
     assert solo.db.open
     assert solo.db.state == "active"
@@ -433,7 +433,7 @@ def test_F60_a_crash_is_restarted_at_once_and_waiters_are_served() -> None:
     solo.hold.add(fx.Start)
     solo.exited(solo.db.incarnation, solo.db.run, "crashed", "signal 9")
     assert not solo.db.open
-    request = solo.ask()
+    request = solo.query()
     solo.ready(solo.release(fx.Start))
     assert solo.answers[request].problem is None
     assert solo.db.run == 2
@@ -468,7 +468,7 @@ def test_F46_F60_a_restart_that_hangs_is_ended_and_tried_again() -> None:
     solo.hold |= {fx.Start, fx.Terminate}
     solo.exited(solo.db.incarnation, solo.db.run, "crashed", "signal 9")
     hung = solo.release(fx.Start)
-    request = solo.ask()
+    request = solo.query()
     solo.wait(20 * SECOND)
     assert solo.answers[request].problem == "wake-timeout"
     stop = solo.release(fx.Terminate)
@@ -481,9 +481,9 @@ def test_F46_F60_a_restart_that_hangs_is_ended_and_tried_again() -> None:
 
 def test_R38_clients_that_wait_for_a_birth_are_told_when_it_comes_to_nothing() -> None:
     solo = Solo(hold={fx.Start})
-    first = solo.ask()
+    first = solo.query()
     start = solo.release(fx.Start)
-    second = solo.ask()
+    second = solo.query()
     solo.exited(start.incarnation, start.run, "disk", "no space left on device")
     assert {solo.answers[request].problem for request in (first, second)} == {"instance-failed"}
 
@@ -497,7 +497,7 @@ def test_F114_a_start_that_takes_long_is_given_twice_the_time_at_each_try() -> N
     needed = 40 * SECOND
     for _ in range(10):
         start, began = solo.release(fx.Start), solo.now
-        request = solo.ask()
+        request = solo.query()
         while not solo.held and solo.now - began < needed:
             solo.wait(SECOND)
         if not solo.held:
@@ -508,7 +508,7 @@ def test_F114_a_start_that_takes_long_is_given_twice_the_time_at_each_try() -> N
         solo.exited(start.incarnation, start.run, "killed")
         solo.wait(SECOND)
     assert solo.db.state == "active"
-    assert solo.answers[solo.ask()].problem is None
+    assert solo.answers[solo.query()].problem is None
 
 
 def test_F45_outcomes_of_an_older_run_change_nothing() -> None:
@@ -539,12 +539,12 @@ def test_F24_a_new_process_leaves_what_slept_asleep_and_keeps_its_raft_port() ->
     assert solo.db.state == "hibernating"
     assert len(solo.actions(fx.Start)) == starts
     assert solo.actions(fx.HoldPort)[-1].raft == solo.db.raft
-    assert solo.answers[solo.ask()].problem is None
+    assert solo.answers[solo.query()].problem is None
 
 
 def test_F84_a_new_process_holds_every_raft_port_before_it_looks_for_one() -> None:
     solo = Solo(evolve(CONFIG, hibernation_timeout=0)).awake()
-    assert solo.answers[solo.ask("orders")].problem is None
+    assert solo.answers[solo.query("orders")].problem is None
     effects = solo.boot()
     kinds = [
         type(one) for one in effects.actions if isinstance(one, (fx.HoldPort, fx.ReservePorts))
@@ -554,14 +554,14 @@ def test_F84_a_new_process_holds_every_raft_port_before_it_looks_for_one() -> No
 
 def test_P12_an_unacknowledged_birth_is_dropped_at_boot() -> None:
     solo = Solo(hold={fx.Start})
-    solo.ask()
+    solo.query()
     start = solo.release(fx.Start)
     solo.hold.clear()
     solo.boot()
     assert not solo.node.view()
     assert solo.actions(fx.Trash)[-1].incarnation == start.incarnation
     assert not any(key.startswith(("record/", "promise/", "instance/")) for key in solo.rows)
-    assert solo.answers[solo.ask()].problem is None
+    assert solo.answers[solo.query()].problem is None
     assert solo.db.incarnation != start.incarnation, "P14: a birth's number never repeats"
 
 
@@ -574,12 +574,12 @@ def test_P32_a_vote_dies_with_its_process() -> None:
     solo.boot()
     solo.wait(SECOND)
     assert solo.db.seal is None, "nobody knows how that process ended"
-    assert solo.answers[solo.ask()].problem is None
+    assert solo.answers[solo.query()].problem is None
 
 
 def test_P7_deadlines_expire_before_the_input_is_looked_at() -> None:
     solo = Solo(hold={fx.Gate})
-    solo.ask()
+    solo.query()
     solo.held.clear()
     solo.wait(3 * SECOND)
     closed = solo.release(fx.Gate)
@@ -603,15 +603,15 @@ def test_F29_a_node_alone_hears_its_own_events() -> None:
 
 def test_R35_databases_are_listed_by_application() -> None:
     solo = Solo()
-    solo.ask("users", "myapp")
-    solo.ask("a", "other")
-    solo.ask("books", "myapp")
+    solo.query("users", "myapp")
+    solo.query("a", "other")
+    solo.query("books", "myapp")
     assert solo.node.databases("myapp") == ("books", "users")
 
 
 def test_R35_a_database_that_is_being_born_is_not_listed() -> None:
     solo = Solo(hold={fx.Start})
-    solo.ask()
+    solo.query()
     assert solo.node.databases("myapp") == ()
     solo.ready(solo.release(fx.Start))
     assert solo.node.databases("myapp") == ("users",)
@@ -619,7 +619,7 @@ def test_R35_a_database_that_is_being_born_is_not_listed() -> None:
 
 def test_R60_the_events_of_the_guide_are_there() -> None:
     solo = Solo().asleep()
-    solo.ask()
+    solo.query()
     wanted = {
         "cluster manager started",
         "create request received",
@@ -670,7 +670,7 @@ def test_F114_a_start_that_hangs_is_ended_after_one_two_and_four_deadlines() -> 
 
 def test_F8_P10_a_birth_that_takes_long_is_not_asked_for_again() -> None:
     solo = Solo(hold={fx.Start})
-    solo.ask()
+    solo.query()
     solo.wait(2 * COORDINATOR_TIMEOUT)
     assert "creation requested again" not in solo.events()
     assert solo.node.state.names["myapp_users"].attempt == Attempt(1, "p1")
@@ -678,13 +678,13 @@ def test_F8_P10_a_birth_that_takes_long_is_not_asked_for_again() -> None:
 
 def test_P30_F56_a_worker_that_joins_before_the_vote_is_waited_for() -> None:
     solo = Solo(hold={fx.Gate})
-    solo.ask()
+    solo.query()
     solo.held.clear()
     solo.wait(3 * SECOND)
     solo.hold.add(fx.Probe)
     solo.ack(solo.release(fx.Gate))
     solo.step(ip.WorkerJoined, worker=2)
-    solo.carry_out(solo.release(fx.Probe))
+    solo.execute(solo.release(fx.Probe))
     (replica,) = solo.node.state.replicas.values()
     assert (replica.closing, replica.vote) == (2, 0)
 
@@ -694,7 +694,7 @@ def test_P32_a_commit_that_comes_before_the_vote_stops_nobody() -> None:
         Config("p1", known=("p1", "p2"), replication_factor=1, hibernation_timeout=2 * SECOND),
         hold={fx.Gate},
     )
-    solo.ask()
+    solo.query()
     solo.held.clear()
     solo.wait(3 * SECOND)
     (replica,) = solo.node.state.replicas.values()
@@ -718,11 +718,11 @@ def test_F24_P20_what_a_drop_had_left_when_the_node_died_is_cleared_away() -> No
 
 def test_F9_a_port_that_is_taken_again_and_again_is_given_up_after_three_births() -> None:
     solo = Solo(hold={fx.Start})
-    request, births = solo.ask(), 0
+    request, creations = solo.query(), 0
     while request not in solo.answers:
-        start, births = solo.release(fx.Start), births + 1
+        start, creations = solo.release(fx.Start), creations + 1
         solo.exited(start.incarnation, start.run, "port_taken", "address already in use")
-    assert births == CREATION_ATTEMPTS
+    assert creations == CREATION_ATTEMPTS
     assert solo.answers[request].problem == "instance-failed"
 
 
@@ -752,7 +752,7 @@ def test_F51_who_is_wanted_by_many_while_it_stops_is_wanted_once() -> None:
 def test_F132_who_is_wanted_while_it_stops_has_no_long_time_left() -> None:
     solo = Solo(hold={fx.Terminate}).awake()
     solo.wait(3 * SECOND)
-    solo.ask()
+    solo.query()
     first, second = solo.actions(fx.Terminate)
     assert (first.run, second.run) == (1, 1)
     assert first.kill_after > 3 * SECOND > SECOND > second.kill_after > 0
@@ -762,10 +762,10 @@ def test_F22_a_strong_read_that_is_reported_twice_wakes_once() -> None:
     solo = Solo(hold={fx.Snapshot}).awake()
     solo.wait(3 * SECOND)
     solo.hold.add(fx.Probe)
-    solo.ask()
-    look = solo.release(fx.Probe)
+    solo.query()
+    poll = solo.release(fx.Probe)
     for _ in range(2):
-        solo.carry_out(look)
+        solo.execute(poll)
     assert solo.events().count("woken") == 1
 
 
@@ -790,13 +790,13 @@ def test_F51_waiting_for_a_database_is_bounded_in_number(
     monkeypatch.setattr(limits, "WAITERS", 2)
     solo = Solo() if waits == "for its birth" else Solo().asleep()
     solo.hold.add(fx.Start)
-    requests = [solo.ask() for _ in range(3)]
+    requests = [solo.query() for _ in range(3)]
     assert [solo.answers[one].problem for one in requests if one in solo.answers] == ["busy"]
 
 
 def test_F24_R61_a_new_process_says_what_it_has_found() -> None:
     solo = Solo().asleep()
-    solo.ask("books")
+    solo.query("books")
     solo.log.clear()
     solo.boot()
     (found,) = [one for one in solo.log if getattr(one, "event", "") == "reconciliation results"]

@@ -37,21 +37,21 @@ def test_F49_what_waits_for_its_next_start_counts_as_awake() -> None:
     assert solo.node.state.load() == 1
 
 
-def looks(databases: int) -> int:
+def polls(databases: int) -> int:
     """How often three nodes ask in ten seconds whether sleeping databases lack a member."""
     world = Several(3)
     world.run(2 * SECOND)
     for number in range(databases):
-        world.ask("p1", f"d{number}")
+        world.query("p1", f"d{number}")
         world.run(2 * SECOND)
     world.run(15 * SECOND)
     assert len(world.state("p1").replicas) == databases
     assert set(world.states().values()) == {"hibernating"}
     curable = schedule._repairable
-    with patch.object(schedule, "_repairable", side_effect=curable) as look:
+    with patch.object(schedule, "_repairable", side_effect=curable) as poll:
         world.run(10 * SECOND)
-    return look.call_count
+    return poll.call_count
 
 
 def test_F159_a_look_for_missing_members_takes_no_longer_with_more_sleeping_databases() -> None:
-    assert looks(5) == looks(1) > 0
+    assert polls(5) == polls(1) > 0

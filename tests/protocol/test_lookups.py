@@ -27,7 +27,7 @@ def test_R23_a_read_that_waited_while_its_node_listened_creates_nothing() -> Non
 
 def test_R23_a_read_waits_with_the_write_that_creates() -> None:
     world = Several(3)
-    world.ask("p2")
+    world.query("p2")
     look_up(world)
     world.run(20 * SECOND)
     assert world.problem(REQUEST) is None
@@ -51,7 +51,7 @@ def formed() -> Several:
 def test_F203_a_node_that_has_missed_a_birth_finds_the_database() -> None:
     world = formed()
     world.lose = lambda _from, to, message: to == "p2" and type(message).__name__ != "Heartbeat"
-    created = world.ask("p1")
+    created = world.query("p1")
     world.run(4 * SECOND)
     assert (world.problem(created), world.state("p2").records) == (None, {})
     world.lose = lambda _from, _to, message: type(message).__name__.startswith("Sync")

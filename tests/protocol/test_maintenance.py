@@ -6,18 +6,18 @@ from protocol import effects as fx
 from protocol import inputs as ip
 from protocol.limits import SECOND
 from protocol.wire.messages import Heartbeat, StoreMembers
-from tests.protocol.lives import agreed, all_asleep, nothing, record, said, until
-from tests.protocol.replaced import PATIENCE, created, voters
+from tests.protocol.replaced import REPLACE_AFTER, created, voters
+from tests.protocol.setups import agreed, all_asleep, message_with, nothing, record, until
 from tests.protocol.several import Several, only
 
 
-def drain(world: Several, on: str, peer: str, *, begin: bool = True) -> fx.Answer:
+def decommission(world: Several, on: str, peer: str, *, begin: bool = True) -> fx.Answer:
     return world.command(on, ip.Decommission, peer=peer, begin=begin)
 
 
 def test_R68_another_node_takes_the_place_of_one_that_drains() -> None:
     world = created()
-    assert drain(world, "p2", "p3").problem is None
+    assert decommission(world, "p2", "p3").problem is None
     until(world, "replaced here")
     assert record(world).peers == ("p1", "p2", "p4")
     named = {one.node_id(record(world).incarnation) for one in record(world).members}
@@ -30,15 +30,15 @@ def test_R68_another_node_takes_the_place_of_one_that_drains() -> None:
 
 def test_R68_the_status_does_not_wait_for_a_machine_that_is_there() -> None:
     world = created()
-    drain(world, "p1", "p3")
+    decommission(world, "p1", "p3")
     until(world, "candidate nominated")
-    (line,) = [one for one in said(world, "p1").splitlines() if "p3" in one]
+    (line,) = [one for one in message_with(world, "p1").splitlines() if "p3" in one]
     assert "They move a few at a time" in line
 
 
 def test_R68_a_leader_first_leaves_the_lead_to_another_member() -> None:
     world = created()
-    drain(world, "p1", "p1")
+    decommission(world, "p1", "p1")
     until(world, "leader stepped down")
     assert world.events("copy complete")
     until(world, "replaced here")
@@ -52,7 +52,7 @@ def test_R68_what_sleeps_moves_too_and_sleeps_again() -> None:
     world = created(hibernation_timeout=5 * SECOND)
     world.run(15 * SECOND)
     all_asleep(world)
-    drain(world, "p1", "p1")
+    decommission(world, "p1", "p1")
     until(world, "replaced here")
     world.run(20 * SECOND)
     assert sorted(record(world).peers) == ["p2", "p3", "p4"]
@@ -64,12 +64,12 @@ def test_R68_F68_without_another_machine_nothing_moves_and_nothing_is_woken() ->
     world = created(3, hibernation_timeout=5 * SECOND)
     world.run(15 * SECOND)
     all_asleep(world)
-    drain(world, "p1", "p3")
+    decommission(world, "p1", "p3")
     world.run(60 * SECOND)
     assert not world.events("woken for a repair")
     assert not world.events("leader stepped down")
     assert record(world).peers == ("p1", "p2", "p3")
-    request = world.ask("p3")
+    request = world.query("p3")
     world.run(3 * SECOND)
     assert world.problem(request) is None
 
@@ -78,7 +78,7 @@ def test_R68_a_member_that_is_gone_is_replaced_before_one_that_drains() -> None:
     """Without the two others, the one that is left would be no majority."""
     world = created(5)
     world.crash("p2")
-    drain(world, "p1", "p3")
+    decommission(world, "p1", "p3")
     until(world, "member replaced")
     assert "p2" not in record(world).peers
     assert "p3" in record(world).peers
@@ -89,7 +89,7 @@ def test_R68_a_member_that_is_gone_is_replaced_before_one_that_drains() -> None:
 def test_F170_a_member_fails_while_another_one_joins_beside_it() -> None:
     """p1 and p3 have stored the list with p4. p2 has not, and never will."""
     world = created()
-    drain(world, "p1", "p3")
+    decommission(world, "p1", "p3")
     until(world, "new member")
     world.lose = only(StoreMembers, "p2")
     world.run(SECOND // 10)
@@ -97,36 +97,36 @@ def test_F170_a_member_fails_while_another_one_joins_beside_it() -> None:
     world.lose = nothing
     world.run(60 * SECOND)
     assert sorted(record(world).peers) == ["p1", "p3", "p4"]
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(3 * SECOND)
     assert world.problem(request) is None
 
 
 def test_R68_nothing_new_comes_to_a_node_that_drains_and_what_is_born_lacks_a_copy() -> None:
-    world = Several(3, 3, hibernation_timeout=0, replace_after=PATIENCE)
+    world = Several(3, 3, hibernation_timeout=0, replace_after=REPLACE_AFTER)
     world.run(2 * SECOND)
-    drain(world, "p1", "p2")
+    decommission(world, "p1", "p2")
     world.run(2 * SECOND)
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(3 * SECOND)
     assert world.problem(request) is None
     assert not world.state("p2").replicas
     assert [one.peer for one in record(world).joined] == ["p1", "p3"]
-    drain(world, "p1", "p2", begin=False)
+    decommission(world, "p1", "p2", begin=False)
     until(world, "copy complete")
     assert sorted(one.peer for one in record(world).joined) == ["p1", "p2", "p3"]
 
 
 def test_R68_it_drains_on_after_a_restart_until_an_operator_wants_it_to_stay() -> None:
     world = created(3)
-    drain(world, "p3", "p3")
+    decommission(world, "p3", "p3")
     world.run(SECOND)
     world.crash("p3")
     world.boot("p3")
     world.run(3 * SECOND)
     assert world.state("p3").decommissioning
     assert world.state("p1").peers["p3"].decommissioning
-    drain(world, "p1", "p3", begin=False)
+    decommission(world, "p1", "p3", begin=False)
     world.run(2 * SECOND)
     assert not world.state("p3").decommissioning
     assert not world.state("p1").peers["p3"].decommissioning
@@ -136,7 +136,7 @@ def test_R61_R68_a_node_that_is_not_heard_cannot_be_drained() -> None:
     world = created()
     world.crash("p3")
     world.run(5 * SECOND)
-    answer = drain(world, "p1", "p3")
+    answer = decommission(world, "p1", "p3")
     assert answer.problem == "not-drained"
     assert "torpor node retire p3" in answer.detail
 

@@ -68,11 +68,11 @@ def test_F159_heartbeats_status_and_metrics_cost_the_same_with_many_databases(
             for row in replica_rows(members, f"s9-{n + 1}-00", name=f"d{n}")
         ]
         others = "02345" if "0" in members else "2345"
-        bench = Bench(*stored, others=others, replace_after=SECOND).listened()
+        bench = Bench(*stored, others=others, replace_after=SECOND).synced()
         node, state = bench.node, bench.state
         everyone = tuple(f"p{n}" for n in f"1{others}")
         for _ in range(5):
-            bench.waits(state.config.health_interval - 1).is_live(reachable, reachable=everyone)
+            bench.waits(state.config.health_interval - 1).heartbeats(reachable, reachable=everyone)
 
         def work() -> None:
             now = bench.now + state.config.health_interval
@@ -172,7 +172,7 @@ def joined(world: Several, lose: Callable[[str, Any], bool], within: int) -> Cou
     """Let p4 join. Returns how many records and promises reached it, and the most in one round."""
     counts, rounds = Counter[str](), Counter[tuple[str, int]]()
 
-    def watch(sender: str, to: str, message: Any) -> bool:
+    def intercept(sender: str, to: str, message: Any) -> bool:
         if to != "p4" or lose(sender, message):
             return to == "p4"
         counts["records"] += len(message.records) if isinstance(message, ms.SyncRecords) else 0
@@ -181,7 +181,7 @@ def joined(world: Several, lose: Callable[[str, Any], bool], within: int) -> Cou
             rounds[sender, message.number] += len(message.promises)
         return False
 
-    world.lose = watch
+    world.lose = intercept
     world.boot("p4")
     end = world.now + within
     while world.state("p4").syncing:
@@ -241,7 +241,7 @@ def test_P61_a_directory_counts_after_its_last_round_and_only_whole_stores_move_
 ):
     bench, rest = Bench(JOINING, others="2"), ms.SyncCursor(7, "myapp_d")
     assert bench.merges("2", whole=False, life=2, rest=rest).state.syncing
-    assert bench.is_live("2").first(ms.SyncRequest).cursor == ms.SyncCursor()
+    assert bench.heartbeats("2").first(ms.SyncRequest).cursor == ms.SyncCursor()
     assert bench.merges("2", rest=rest).first(ms.SyncRequest).cursor == rest
     assert bench.state.syncing
     assert not bench.merges("2").state.syncing

@@ -10,7 +10,7 @@ from protocol import limits
 from protocol.config import Config
 from protocol.limits import LATE, MILLISECOND, SECOND
 from protocol.wire.messages import SleepVote
-from tests.protocol.lives import all_asleep, lose, nothing, until
+from tests.protocol.setups import all_asleep, lose, nothing, until
 from tests.protocol.several import Several, only
 from tests.protocol.solo import Solo
 
@@ -20,7 +20,7 @@ TIMEOUT = 20 * SECOND
 def in_use() -> Several:
     world = Several(3, hibernation_timeout=TIMEOUT)
     world.run(2 * SECOND)
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(2 * SECOND)
     assert world.problem(request) is None
     return world
@@ -46,7 +46,7 @@ def test_F176_a_member_that_gets_its_copy_does_not_keep_the_others_awake() -> No
 
 def test_F178_where_a_node_is_late_databases_sleep_after_a_quarter_of_their_time() -> None:
     solo = Solo(Config("p1", replication_factor=1, hibernation_timeout=TIMEOUT))
-    solo.ask()
+    solo.query()
     solo.wait(TIMEOUT // 2)
     assert solo.db.state == "active"
     deadline = solo.node.deadline
@@ -75,7 +75,7 @@ def with_databases(count: int, starts: int) -> Solo:
         )
     )
     for number in range(count):
-        solo.ask(f"d{number}")
+        solo.query(f"d{number}")
     solo.wait(2 * SECOND)
     return solo
 
@@ -102,7 +102,7 @@ def test_F274_a_strained_node_makes_room_for_each_start(
     solo = with_databases(awake, starts=1)
     lag(solo, late)
     solo.wait(then * SECOND)
-    assert solo.answers[solo.ask("new")].problem is None
+    assert solo.answers[solo.query("new")].problem is None
     solo.wait(2 * SECOND)
     assert asleep(solo) == sleepers
 
@@ -111,23 +111,23 @@ def test_F274_under_strain_creations_take_turns_and_none_begins_too_late() -> No
     solo = with_databases(30, starts=4)
     lag(solo, 7)
     solo.hold, solo.log = {fx.Start}, []
-    asked = [solo.ask(name) for name in "abcdefgh"]
+    requested = [solo.query(name) for name in "abcdefgh"]
     solo.wait(limits.START_SHARE + SECOND // 4)
     assert len(solo.actions(fx.Start)) == 1
     solo.wait(limits.CREATION_WAIT - limits.START_SHARE)
-    assert solo.answers[asked[-1]].problem == "busy"
+    assert solo.answers[requested[-1]].problem == "busy"
 
 
 def test_F284_a_choked_node_begins_nothing_for_who_fills_it_and_lets_idle_ones_sleep() -> None:
     solo = with_databases(40, starts=1)
     lag(solo, 14)
     assert "d0" in asleep(solo), "although no client has asked for room"
-    assert solo.answers[solo.ask("d0")].problem == "busy"
-    new = solo.ask("new")
+    assert solo.answers[solo.query("d0")].problem == "busy"
+    new = solo.query("new")
     assert new not in solo.answers
-    assert solo.answers[solo.ask("users", "other")].problem is None
+    assert solo.answers[solo.query("users", "other")].problem is None
     solo.wait(300 * SECOND)
-    assert solo.answers[solo.ask("new")].problem is None
+    assert solo.answers[solo.query("new")].problem is None
 
 
 def test_F275_wakes_behind_reads_leave_room_for_one_that_a_client_waits_for() -> None:
@@ -137,7 +137,7 @@ def test_F275_wakes_behind_reads_leave_room_for_one_that_a_client_waits_for() ->
     for view in solo.node.view()[:9]:
         solo.step(ip.SealedReadServed, incarnation=view.incarnation)
     solo.wait(solo.config.wake_behind + MILLISECOND)
-    solo.ask("d9")
+    solo.query("d9")
     assert [one.internal[-2:] for one in solo.actions(fx.Start)] == ["d0", "d1", "d9"]
 
 
@@ -145,25 +145,25 @@ def test_F275_wakes_behind_reads_leave_room_for_one_that_a_client_waits_for() ->
 def test_F277_another_application_passes_a_full_queue(exist: bool) -> None:
     solo = with_databases(12 * exist, starts=1)
     if exist:
-        solo.ask("users", "other")
+        solo.query("users", "other")
     solo.wait(700 * SECOND)
     solo.hold = {fx.Start}
-    asked = [solo.ask(f"d{number}") for number in range(12)]
-    assert solo.answers[asked[-1]].problem == "busy"
-    assert solo.ask("users", "other") not in solo.answers
-    solo.carry_out(solo.release(fx.Start))
+    requested = [solo.query(f"d{number}") for number in range(12)]
+    assert solo.answers[requested[-1]].problem == "busy"
+    assert solo.query("users", "other") not in solo.answers
+    solo.execute(solo.release(fx.Start))
     assert solo.release(fx.Start).internal == "other_users"
 
 
 def test_F277_one_application_never_has_all_places_for_awake_databases() -> None:
     solo = Solo(Config("p1", replication_factor=1, max_databases=10, hibernation_timeout=TIMEOUT))
-    solo.ask("users", "other")
+    solo.query("users", "other")
     solo.wait(2 * TIMEOUT)
-    told = [solo.answers[solo.ask(f"d{number}")].problem for number in range(10)]
-    assert told == [None] * 9 + ["max-databases"]
+    notified = [solo.answers[solo.query(f"d{number}")].problem for number in range(10)]
+    assert notified == [None] * 9 + ["max-databases"]
     assert "myapp_d9" not in solo.node.state.names, "nothing remains of a name that was refused"
     solo.wait(2 * SECOND)
-    assert solo.answers[solo.ask("d9")].problem is None
+    assert solo.answers[solo.query("d9")].problem is None
     assert asleep(solo) == ["d0", "users"], "it makes room among its own"
-    assert solo.answers[solo.ask("users", "other")].problem is None
+    assert solo.answers[solo.query("users", "other")].problem is None
     assert asleep(solo) == ["d0"]

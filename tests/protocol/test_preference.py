@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from protocol import inputs as ip
 from protocol.limits import SECOND
-from tests.protocol.lives import agreed, created, record, until
+from tests.protocol.setups import agreed, created, record, until
 from tests.protocol.several import Several
 
 

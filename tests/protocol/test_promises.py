@@ -38,7 +38,7 @@ def with_another_member(*more: str) -> Solo:
     is answered to p2."""
     solo = Solo(TWO).awake()
     for peer in more:
-        solo.hear(peer)
+        solo.heartbeat_from(peer)
     record: Record = solo.node.state.records[solo.db.incarnation]
     others = [Member(peer, "127.0.0.1", 7009 + number) for number, peer in enumerate(("p2", *more))]
     members = (*record.members, *others)
@@ -52,7 +52,7 @@ def answers(effects: fx.Effects, kind: type) -> list[object]:
     return [send.message for send in effects.sends if isinstance(send.message, kind)]
 
 
-def ask(solo: Solo, epoch: int, sender: str = "p2", stamp: Stamp = STAMP) -> PromiseResponse:
+def solicit(solo: Solo, epoch: int, sender: str = "p2", stamp: Stamp = STAMP) -> PromiseResponse:
     message = PromiseRequest(solo.db.incarnation, epoch, "sleep", stamp)
     (answer,) = answers(solo.step(ip.Received, sender=sender, message=message), PromiseResponse)
     assert isinstance(answer, PromiseResponse)
@@ -61,10 +61,10 @@ def ask(solo: Solo, epoch: int, sender: str = "p2", stamp: Stamp = STAMP) -> Pro
 
 def test_P1_an_epoch_is_promised_to_the_first_that_asks() -> None:
     solo = with_another_member("p3")
-    assert ask(solo, 5).granted
-    assert ask(solo, 5).granted, "asking again is answered alike"
-    assert not ask(solo, 5, sender="p3").granted, "it is promised to p2"
-    refused = ask(solo, 4)
+    assert solicit(solo, 5).granted
+    assert solicit(solo, 5).granted, "asking again is answered alike"
+    assert not solicit(solo, 5, sender="p3").granted, "it is promised to p2"
+    refused = solicit(solo, 4)
     assert not refused.granted
     status = refused.status
     assert (status.promised, status.state, status.record is not None) == (
@@ -76,22 +76,22 @@ def test_P1_an_epoch_is_promised_to_the_first_that_asks() -> None:
 
 def test_P1_who_knows_newer_members_refuses() -> None:
     solo = with_another_member()
-    refused = ask(solo, 5, stamp=Stamp(0, 0, 9))
+    refused = solicit(solo, 5, stamp=Stamp(0, 0, 9))
     assert not refused.granted
     assert solo.db.promised == 1, "a promise under old members binds nobody"
     assert refused.status.record is not None
     assert refused.status.record.stamp == STAMP, "P4: the asker learns of them"
-    assert ask(solo, 5).granted
+    assert solicit(solo, 5).granted
 
 
 def test_P1_a_promise_survives_its_process() -> None:
     solo = with_another_member()
-    assert ask(solo, 5).granted
+    assert solicit(solo, 5).granted
     solo.hold.add(fx.ReservePorts)  # the restart itself spends an epoch; look before it does
     solo.boot()
     assert solo.db.promised >= 5
     assert (
-        not ask(solo, 5).granted
+        not solicit(solo, 5).granted
         or solo.node.state.replicas[solo.db.incarnation].epochs.promise.holder == "p2"
     )
 
@@ -102,12 +102,12 @@ def test_P2_a_coordinator_asks_for_one_more_than_it_was_told() -> None:
     solo.step(ip.Received, sender="p2", message=status)
     solo.wait(3 * SECOND)
     effects = solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, 1, True))
-    asked = [
+    requested = [
         message.epoch
         for message in answers(effects, PromiseRequest)
         if isinstance(message, PromiseRequest)
     ]
-    assert asked == [10]
+    assert requested == [10]
 
 
 def test_P2_one_that_refuses_takes_no_epoch_from_a_majority() -> None:
@@ -153,7 +153,7 @@ def test_P5_an_epoch_that_was_lost_while_it_was_asked_for_is_not_used() -> None:
     solo.wait(3 * SECOND)
     solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, 1, True))
     wanted = solo.db.promised
-    assert ask(solo, wanted + 3).granted, "p2 asks higher, before it answers"
+    assert solicit(solo, wanted + 3).granted, "p2 asks higher, before it answers"
     granted = PromiseResponse(
         solo.db.incarnation, wanted, True, ReplicaStatus(solo.db.incarnation, wanted, "idle")
     )
@@ -184,7 +184,7 @@ def test_P32_a_commit_without_this_processs_vote_stops_nobody() -> None:
     solo.hold.add(fx.Gate)
     solo.wait(3 * SECOND)
     assert solo.db.state == "idle"
-    assert ask(solo, 9).granted
+    assert solicit(solo, 9).granted
     solo.step(ip.Received, sender="p2", message=SleepProposal(solo.db.incarnation, 9))
     solo.step(ip.Received, sender="p2", message=SleepCommit(solo.db.incarnation, 9, 5))
     assert not solo.actions(fx.Snapshot)
@@ -204,7 +204,7 @@ def test_P32_P5_a_coordinator_that_has_promised_above_commits_nothing() -> None:
     solo.step(ip.Received, sender="p2", message=granted)
     solo.step(ip.Received, sender="p2", message=SleepVote(solo.db.incarnation, epoch, True))
     assert solo.node.state.replicas[solo.db.incarnation].sleep.round.index >= 0
-    assert ask(solo, epoch + 3).granted
+    assert solicit(solo, epoch + 3).granted
     solo.wait(COMPARE_WINDOW)
     assert solo.node.state.replicas[solo.db.incarnation].sleep.round is None
     assert "commit ignored" not in solo.events()
@@ -212,7 +212,7 @@ def test_P32_P5_a_coordinator_that_has_promised_above_commits_nothing() -> None:
 
 def test_P32_a_vote_of_a_node_that_is_no_member_counts_for_nothing() -> None:
     solo = with_another_member()
-    solo.hear("p3")
+    solo.heartbeat_from("p3")
     assert "p3" in solo.node.state.known
     solo.wait(3 * SECOND)
     solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, 1, True))
@@ -221,8 +221,8 @@ def test_P32_a_vote_of_a_node_that_is_no_member_counts_for_nothing() -> None:
         solo.db.incarnation, epoch, True, ReplicaStatus(solo.db.incarnation, epoch, "idle")
     )
     solo.step(ip.Received, sender="p2", message=granted)
-    asked = solo.node.state.replicas[solo.db.incarnation].sleep.round
-    assert asked is not None
+    requested = solo.node.state.replicas[solo.db.incarnation].sleep.round
+    assert requested is not None
     solo.step(
         ip.Received,
         sender="p3",
@@ -231,8 +231,8 @@ def test_P32_a_vote_of_a_node_that_is_no_member_counts_for_nothing() -> None:
     solo.step(
         ip.Received, sender="p3", message=SleepVote(solo.db.incarnation, epoch, True, leader=True)
     )
-    assert solo.node.state.replicas[solo.db.incarnation].sleep.round is asked
-    assert asked.votes.keys() == {"p1"}
+    assert solo.node.state.replicas[solo.db.incarnation].sleep.round is requested
+    assert requested.votes.keys() == {"p1"}
 
 
 def test_P30_a_proposal_under_another_epoch_than_the_promised_is_refused() -> None:
@@ -284,7 +284,7 @@ def test_P30_P33_a_worker_that_joins_while_a_door_closes_is_told_so(vote: bool) 
     solo.hold.add(fx.Gate)
     if vote:
         solo.wait(2500 * MILLISECOND)
-        ask(solo, 7)
+        solicit(solo, 7)
         solo.step(ip.Received, sender="p2", message=SleepProposal(solo.db.incarnation, 7))
     else:
         slept_without_it(solo)
@@ -300,12 +300,12 @@ def test_P30_P33_a_worker_that_joins_while_a_door_closes_is_told_so(vote: bool) 
 
 def test_P33_what_comes_late_of_a_sleep_that_is_recorded_keeps_nobody_awake() -> None:
     solo = with_another_member()
-    solo.hear("p2")
+    solo.heartbeat_from("p2")
     solo.wait(3 * SECOND)
     assert solo.db.state == "idle"
     solo.hold.add(fx.Gate)
     slept_without_it(solo)
-    assert ask(solo, 7).granted
+    assert solicit(solo, 7).granted
     effects = solo.step(ip.Received, sender="p2", message=SleepProposal(solo.db.incarnation, 7))
     (vote,) = answers(effects, SleepVote)
     assert isinstance(vote, SleepVote)
@@ -320,7 +320,7 @@ def test_P33_P41_a_member_that_is_used_does_not_follow_a_sleep_and_calls_the_oth
     solo = with_another_member()
     solo.hold.add(fx.Gate)
     slept_without_it(solo)
-    request = solo.ask()
+    request = solo.query()
     assert solo.answers[request].problem is None
     assert solo.db.state == "replacing", "it serves, with more members than its replication factor"
     assert not solo.actions(fx.Terminate)

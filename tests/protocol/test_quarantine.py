@@ -34,7 +34,7 @@ from protocol.wire.records import (
     quarantined,
 )
 from protocol.wire.rows import ReplicaPorts
-from tests.protocol.lives import agreed, asleep, created, formed
+from tests.protocol.setups import agreed, asleep, created, formed
 from tests.protocol.several import Group, Machine, Several
 
 LATE, EARLY = Attempt(9, "p9"), Attempt(0, "p0")
@@ -55,11 +55,11 @@ def other(attempt: Attempt, members: tuple[Member, ...] = ELSEWHERE, name: str =
     return Record(creation, Version(0, 3, 0, "ff"), "active", members, Stamp(0, 0, 0))
 
 
-def tell(world: Several, record: Record, *peers: str) -> None:
-    hear(world, RecordUpdate(record), *peers)
+def notify(world: Several, record: Record, *peers: str) -> None:
+    receive(world, RecordUpdate(record), *peers)
 
 
-def hear(world: Several, message: object, *peers: str) -> None:
+def receive(world: Several, message: object, *peers: str) -> None:
     """Each of these nodes (none: all) hears it from another one."""
     for peer in peers or tuple(world.machines):
         sender = next(one for one in world.machines if one != peer)
@@ -78,14 +78,14 @@ def test_F11_P15_of_two_databases_one_is_chosen_and_the_other_is_stopped_and_kep
     world = created(4)
     (mine,) = world.incarnations()
     acts: list[tuple[str, object]] = []
-    carry_out = world.carry_out
+    execute = world.execute
 
-    def watch(machine: Machine, action: object) -> None:
+    def intercept(machine: Machine, action: object) -> None:
         acts.append((machine.peer, action))
-        carry_out(machine, action)
+        execute(machine, action)
 
-    world.carry_out = watch
-    tell(world, other(LATE), "p2")
+    world.execute = intercept
+    notify(world, other(LATE), "p2")
     world.run(5 * SECOND)
     assert phase(world, mine) == {"quarantined"}, world.story()
     assert phase(world, other(LATE).incarnation) == {"active"}
@@ -98,7 +98,7 @@ def test_F11_P15_of_two_databases_one_is_chosen_and_the_other_is_stopped_and_kep
     assert set(world.events("quarantined")) == {"p1", "p2", "p3"}
     assert set(world.events("conflict")) >= {"p2"}
     agreed(world)
-    late = world.ask("p1")
+    late = world.query("p1")
     world.run(SECOND)
     assert world.hops(late) == ["p4"], "clients of the name are served by the chosen one"
     for peer in world.machines:
@@ -117,11 +117,11 @@ def test_F11_P15_of_two_databases_one_is_chosen_and_the_other_is_stopped_and_kep
 def test_P15_the_older_one_is_the_other_one_and_traffic_on_it_changes_nothing() -> None:
     world = created(4)
     (mine,) = world.incarnations()
-    tell(world, evolve(other(EARLY), version=Version(0, 99, 7, "zz")))
+    notify(world, evolve(other(EARLY), version=Version(0, 99, 7, "zz")))
     world.run(2 * SECOND)
     assert phase(world, mine) == {"active"}
     assert phase(world, other(EARLY).incarnation) == {"quarantined"}
-    assert world.problem(world.ask("p1")) is None
+    assert world.problem(world.query("p1")) is None
     world.run(20 * SECOND)
     assert phase(world, mine) == {"hibernating"}, "it goes on as if nothing were"
 
@@ -129,7 +129,7 @@ def test_P15_the_older_one_is_the_other_one_and_traffic_on_it_changes_nothing() 
 def test_P15_a_quarantine_outlives_restarts_and_the_chosen_one_and_nobody_makes_a_third() -> None:
     world = created(4)
     (mine,) = world.incarnations()
-    tell(world, other(LATE))
+    notify(world, other(LATE))
     world.run(2 * SECOND)
     for peer in world.machines:
         world.crash(peer)
@@ -139,12 +139,12 @@ def test_P15_a_quarantine_outlives_restarts_and_the_chosen_one_and_nobody_makes_
     world.run(5 * SECOND)
     assert phase(world, mine) == {"quarantined"}
     assert not world.groups[mine].running
-    hear(world, Dropped(other(LATE).incarnation))
+    receive(world, Dropped(other(LATE).incarnation))
     world.run(5 * SECOND)
     assert world.incarnations() == {mine}
     assert phase(world, mine) == {"quarantined"}
     for peer in ("p1", "p4"):
-        answer = world.answers[world.ask(peer)]
+        answer = world.answers[world.query(peer)]
         assert isinstance(answer, fx.Answer)
         assert "quarantined until an operator decides" in answer.detail
         assert mine in answer.detail
@@ -156,10 +156,10 @@ def test_P15_a_quarantine_outlives_restarts_and_the_chosen_one_and_nobody_makes_
 def test_P15_clients_that_wait_for_the_other_one_are_sent_to_the_chosen_one() -> None:
     world = asleep(4)
     (mine,) = world.incarnations()
-    inside, outside = world.ask("p1"), world.ask("p4")
+    inside, outside = world.query("p1"), world.query("p4")
     assert {inside, outside}.isdisjoint(world.answers), "both wait for the wake"
     chosen = evolve(other(LATE), members=(Member("p3", "hp3", 7999),))
-    tell(world, chosen)
+    notify(world, chosen)
     world.run(2 * SECOND)
     assert phase(world, mine) == {"quarantined"}
     assert [world.hops(one) for one in (inside, outside)] == [["p3"], ["p3"]], world.story()
@@ -168,20 +168,20 @@ def test_P15_clients_that_wait_for_the_other_one_are_sent_to_the_chosen_one() ->
 def test_P15_a_node_that_has_both_opens_the_door_of_the_chosen_one_again() -> None:
     """A worker knows a name by the door that opened last, which was that of the other one."""
     world = formed(2, 1)
-    world.ask("p1")
+    world.query("p1")
     world.run(2 * SECOND)
     (first,) = world.incarnations()
     state = world.state("p1")
     older = other(EARLY, (Member("p1", "hp1", 7999),))
     gates: list[fx.Gate | fx.Forget] = []
-    carry_out = world.carry_out
+    execute = world.execute
 
-    def watch(machine: Machine, action: object) -> None:
+    def intercept(machine: Machine, action: object) -> None:
         if isinstance(action, fx.Gate | fx.Forget):
             gates.append(action)
-        carry_out(machine, action)
+        execute(machine, action)
 
-    world.carry_out = watch
+    world.execute = intercept
     world.groups[older.incarnation] = Group()
     replica = state.replicas[first]
     copy = evolve(deepcopy(replica), record=older, ticket=99)
@@ -194,7 +194,7 @@ def test_P15_a_node_that_has_both_opens_the_door_of_the_chosen_one_again() -> No
             ReplicaPorts(older.incarnation, older.creation.internal, 0, 0)
         ),
     }
-    tell(world, older, "p1")
+    notify(world, older, "p1")
     world.run(SECOND)
     assert state.replicas[older.incarnation].state == "quarantined"
     last = gates[-1]
@@ -205,7 +205,7 @@ def test_P15_a_node_that_has_both_opens_the_door_of_the_chosen_one_again() -> No
 def test_P15_a_birth_that_is_not_acknowledged_is_no_second_database() -> None:
     world = created(4)
     (mine,) = world.incarnations()
-    tell(world, evolve(other(LATE), phase="creating", version=Version(0, 1, 0, "ff")), "p4")
+    notify(world, evolve(other(LATE), phase="creating", version=Version(0, 1, 0, "ff")), "p4")
     world.run(SECOND)
     assert phase(world, mine) == {"active"}
     assert world.events("conflict") == []
@@ -214,7 +214,7 @@ def test_P15_a_birth_that_is_not_acknowledged_is_no_second_database() -> None:
 # --- the choice -----------------------------------------------------------------------------------
 
 
-def births(draws: list[tuple[int, int, int]]) -> list[Record]:
+def creations(draws: list[tuple[int, int, int]]) -> list[Record]:
     found: dict[str, Record] = {}
     for n, (attempt, coordinator, store) in enumerate(draws):
         creation = other(Attempt(attempt, f"p{coordinator}")).creation
@@ -233,7 +233,7 @@ def births(draws: list[tuple[int, int, int]]) -> list[Record]:
 def test_P15_every_order_of_learning_chooses_the_same_one(
     draws: list[tuple[int, int, int]], nodes: list[int], chance: random.Random
 ) -> None:
-    records = births(draws)
+    records = creations(draws)
     chosen = max(records, key=by_creation)
     states: list[NodeState] = []
     for _node in nodes:

@@ -107,12 +107,12 @@ def test_R69_creations_in_progress_count_and_a_recovery_is_exempt() -> None:
     (passed,) = [one for one in effects.actions if isinstance(one, fx.Limits)]
     assert [one.value for one in passed.changed] == [2]
     solo.hold = {fx.ReservePorts}
-    requests = [solo.ask(name) for name in ("a", "b", "c", "a")]
+    requests = [solo.query(name) for name in ("a", "b", "c", "a")]
     solo.hold = set()
     while solo.held:
-        solo.carry_out(solo.held.pop(0))
+        solo.execute(solo.held.pop(0))
     solo.wait(2 * SECOND)
     solo.now = solo.node.now
     assert [solo.answers[one].problem for one in requests] == [None, None, "no-such-database", None]
     solo.step(ip.Recovering, names=(("myapp/c", "p1"),))
-    assert solo.answers[solo.ask("c")].problem is None
+    assert solo.answers[solo.query("c")].problem is None

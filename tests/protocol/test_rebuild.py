@@ -17,7 +17,7 @@ from protocol.membership import change, join
 from protocol.turn import Turn
 from protocol.wire.messages import JoinOrder, JoinRequest, RecordUpdate, SealRequest, StoreMembers
 from protocol.wire.records import Stamp
-from tests.protocol.lives import created, die, formed, lose, record, until
+from tests.protocol.setups import created, die, formed, lose, record, until
 from tests.protocol.several import Group, Several, only
 
 COPYING = ("starting", "ready")
@@ -26,14 +26,14 @@ COPYING = ("starting", "ready")
 def starts(world: Several, peer: str) -> list[fx.Start]:
     """All starts on this machine from now on."""
     seen: list[fx.Start] = []
-    carry_out = world.carry_out
+    execute = world.execute
 
-    def watched(machine: Any, action: Any) -> None:
+    def intercept(machine: Any, action: Any) -> None:
         if machine.peer == peer and isinstance(action, fx.Start):
             seen.append(action)
-        carry_out(machine, action)
+        execute(machine, action)
 
-    world.carry_out = watched  # type: ignore[method-assign]
+    world.execute = intercept  # type: ignore[method-assign]
     return seen
 
 
@@ -63,7 +63,7 @@ def test_F70_P6_nobody_joins_before_a_majority_has_stored_the_new_members() -> N
     assert len(group.voters) == 2, "the former node id has left"
     assert not world.events("copy begun")
     world.lose = lambda _from, _to, _message: False
-    world.ask("p1")
+    world.query("p1")
     until(world, "copy complete")
 
 
@@ -119,8 +119,8 @@ def test_F70_P53_who_was_taken_in_twice_at_one_time_follows_the_record() -> None
     anew = tuple(evolve(one, join=9) if one.peer == "p3" else one for one in old.members)
     world.wiped.add("p3")  # what is there has the marker of another node id
     for peer in world.machines:
-        news = RecordUpdate(evolve(old, members=anew, stamp=Stamp(0, 0, old.stamp.sequence + 1)))
-        world.step(peer, ip.Received, sender="p1" if peer != "p1" else "p2", message=news)
+        record_update = RecordUpdate(evolve(old, members=anew, stamp=Stamp(0, 0, old.stamp.sequence + 1)))
+        world.step(peer, ip.Received, sender="p1" if peer != "p1" else "p2", message=record_update)
     assert world.events("join superseded") == ["p3"]
     until(world, "copy complete")
     (group,) = world.groups.values()
@@ -153,7 +153,7 @@ def test_F119_P54_a_copy_on_which_no_rqlited_lives_is_made_anew() -> None:
     world.damaged.add("p3")
     die(world, "p3")
     for _ in range(12):
-        world.ask("p1")  # while it sleeps nothing is made anew
+        world.query("p1")  # while it sleeps nothing is made anew
         world.run(SECOND)
     assert world.events("replica unusable") == world.events("copy complete") == ["p3"]
     until(world, "sleep sealed")
@@ -179,7 +179,7 @@ def test_F70_P12_a_member_that_lost_its_disk_in_a_birth_finishes_it_and_is_rebui
     """All were voters, and p1, which coordinates, dies before it tells anybody. Two others have the
     data: p3 does not bury the replica."""
     world = formed(3)
-    world.ask("p1")
+    world.query("p1")
     until(world, "instance started", 3)
     world.crash("p1")
     world.crash("p3")
@@ -209,7 +209,7 @@ def test_F70_a_node_that_lost_many_copies_makes_two_at_a_time() -> None:
     world = Several(3, hibernation_timeout=300 * SECOND)
     world.run(2 * SECOND)
     for name in ("one", "two", "three", "four"):
-        world.ask("p1", name)
+        world.query("p1", name)
         world.run(2 * SECOND)
     replica = world.state("p3").replicas
     assert len(replica) == 4

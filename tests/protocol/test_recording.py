@@ -35,7 +35,7 @@ def recorded() -> tuple[bytes, list[tuple[Any, Effects]]]:
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Node, "step", step)
-        Solo().awake().asleep().ask()
+        Solo().awake().asleep().query()
     writer = Writer()
     data = writer.begin(HEADER, recording.checkpoint(Node(Solo().config)))
     return data + b"".join(writer.step(fed, wanted) for fed, wanted in steps), steps
@@ -150,7 +150,7 @@ def test_F82_well_framed_nonsense_is_refused(payload: Any) -> None:
 def test_a_restored_state_equals_the_one_taken_and_gives_the_same_bytes() -> None:
     solo = Solo(workers=(3, 1, 2)).awake()
     for name in ("orders", "stock"):
-        solo.ask(name)
+        solo.query(name)
     solo.wait(SECOND)
     data = recording.checkpoint(solo.node)
     again = recording.restored(data)

@@ -21,15 +21,15 @@ from protocol.wire.messages import (
     StoreMembers,
 )
 from protocol.wire.records import Version
-from tests.protocol.lives import agreed, all_asleep, lose, nothing, record, said, until
-from tests.protocol.replaced import PATIENCE, created, voters
+from tests.protocol.replaced import REPLACE_AFTER, created, voters
+from tests.protocol.setups import agreed, all_asleep, lose, message_with, nothing, record, until
 from tests.protocol.several import COPY_BYTES, Group, Several, only
 
 
 def test_R44_P51_who_is_silent_for_too_long_is_replaced() -> None:
     world = created()
     world.crash("p3")
-    world.run(PATIENCE - SECOND)
+    world.run(REPLACE_AFTER - SECOND)
     assert not world.events("replacement needed")
     world.lose = only(ReplacementOffer)
     until(world, "no replacement")
@@ -48,9 +48,9 @@ def test_F329_a_node_offers_no_room_for_a_copy_that_would_fill_its_disk() -> Non
     world = created()
     world.step("p4", ip.DiskChanged, short=False, spare=COPY_BYTES - 1)
     world.crash("p3")
-    world.run(2 * PATIENCE)
+    world.run(2 * REPLACE_AFTER)
     assert not world.events("candidate nominated")
-    advice = said(world, "p1")
+    advice = message_with(world, "p1")
     assert "A replica of myapp/users needs 100 MiB" in advice
     world.step("p4", ip.DiskChanged, short=False, spare=COPY_BYTES)
     world.run(limits.ROOMLESS)
@@ -64,7 +64,7 @@ def test_F329_a_member_whose_new_disk_is_too_small_waits_for_room() -> None:
     world.run(60 * SECOND)
     assert not world.events("copy begun")
     assert len(world.events("member readmitted")) == 1, "it asks no more"
-    advice = said(world, "p3")
+    advice = message_with(world, "p3")
     assert "on this node's disk. A replica of myapp/users needs 100 MiB" in advice
     world.step("p3", ip.DiskChanged, short=False, spare=COPY_BYTES)
     until(world, "copy complete")
@@ -87,7 +87,7 @@ def readdressed(*, reached: bool) -> Several:
     if not reached:
         group.addresses[record(world).members[2].node_id(record(world).incarnation)] = 0
     world.boot("p3")
-    assert "at hp3, its earlier address" in said(world, "p3")
+    assert "at hp3, its earlier address" in message_with(world, "p3")
     world.run(90 * SECOND)
     assert set(world.states().values()) == {"active"}
     return world
@@ -96,7 +96,7 @@ def readdressed(*, reached: bool) -> Several:
 def test_F333_a_member_that_is_not_reached_at_its_address_gets_a_new_copy() -> None:
     world = readdressed(reached=False)
     assert record(world).members[2].host == "elsewhere"
-    assert not said(world, "p3").splitlines()
+    assert not message_with(world, "p3").splitlines()
 
 
 def test_F333_a_member_that_is_reached_under_another_name_keeps_its_copy() -> None:
@@ -116,7 +116,7 @@ def test_F333_a_member_under_another_name_keeps_its_copy_while_the_others_are_aw
 def test_R44_nobody_is_replaced_where_that_is_switched_off() -> None:
     world = created(replace_after=0)
     world.crash("p3")
-    world.run(10 * PATIENCE)
+    world.run(10 * REPLACE_AFTER)
     assert not world.events("replacement needed")
 
 
@@ -133,8 +133,8 @@ def test_F73_P50_a_machine_that_the_others_hear_is_not_replaced() -> None:
     """Only the leader's node does not hear it: the fault may be the leader's own."""
     world = created()
     world.cut = {("p1", "p3"), ("p3", "p1")}
-    world.run(PATIENCE + 10 * SECOND)
-    assert world.now - world.state("p1").down_since["p3"] > PATIENCE
+    world.run(REPLACE_AFTER + 10 * SECOND)
+    assert world.now - world.state("p1").down_since["p3"] > REPLACE_AFTER
     assert not world.events("candidate nominated")
     assert record(world).peers == ("p1", "p2", "p3")
 
@@ -156,7 +156,7 @@ def test_P53_who_comes_back_after_it_was_replaced_sets_its_copy_aside() -> None:
     world.crash("p3")
     until(world, "copy complete")
     world.boot("p3")
-    request = world.ask("p3")
+    request = world.query("p3")
     world.run(10 * SECOND)
     incarnation = record(world).incarnation
     assert ("p3", incarnation) in world.trash
@@ -212,7 +212,7 @@ def test_R44_a_database_is_born_while_one_of_three_machines_is_down() -> None:
     world.run(2 * SECOND)
     world.crash("p3")
     world.run(5 * SECOND)
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(3 * SECOND)
     assert world.problem(request) is None
     assert record(world).peers == ("p1", "p2", "p3")
@@ -251,9 +251,9 @@ def test_F68_nothing_is_woken_for_a_repair_that_is_not_possible() -> None:
 def test_F5_a_node_that_became_a_member_since_it_offered_is_not_taken_twice() -> None:
     """Two members are gone, and p4 led. It had p7 put in place of p5 before it died itself. p1 learns
     that while it looks for a node in place of p4."""
-    world = Several(7, 5, replace_after=PATIENCE, hibernation_timeout=0)
+    world = Several(7, 5, replace_after=REPLACE_AFTER, hibernation_timeout=0)
     world.run(2 * SECOND)
-    world.ask("p1")
+    world.query("p1")
     world.run(2 * SECOND)
     known, writer = record(world), world.state("p4").store
     p5 = known.member("p5")
@@ -304,7 +304,7 @@ def test_P53_F63_who_is_gone_stays_a_member_until_another_one_can_join() -> None
     incarnation = record(world).incarnation
     assert ("p3", incarnation) not in world.trash
     assert world.groups[incarnation].leader is not None
-    request = world.ask("p3")
+    request = world.query("p3")
     world.run(SECOND)
     assert world.problem(request) is None
     until(world, "copy complete")
@@ -333,7 +333,7 @@ def test_R44_a_newcomer_goes_when_the_machine_is_back() -> None:
     until(world, "candidate nominated")
     world.crash("p4")
     world.boot("p3")
-    world.run(PATIENCE + 20 * SECOND)
+    world.run(REPLACE_AFTER + 20 * SECOND)
     assert record(world).peers == ("p1", "p2", "p3")
     world.boot("p4")
     world.run(5 * SECOND)
@@ -421,10 +421,10 @@ def test_F338_the_time_without_a_vote_begins_anew_for_each_repair(leads: bool) -
 def test_F341_a_second_member_that_gets_another_address_while_it_copies_gets_its_vote() -> None:
     world = Several(3, 1, hibernation_timeout=0)
     world.run(2 * SECOND)
-    world.ask("p1")
+    world.query("p1")
     world.run(2 * SECOND)
-    wish = {"incarnation": record(world).incarnation, "sleep_after": 0, "replicas": 2}
-    world.command("p1", ip.SetPreference, **wish)
+    preference = {"incarnation": record(world).incarnation, "sleep_after": 0, "replicas": 2}
+    world.command("p1", ip.SetPreference, **preference)
     until(world, "copy begun")
     (new,) = [one.peer for one in record(world).members if not one.raft]
     world.crash(new)
@@ -438,7 +438,7 @@ def test_F341_a_second_member_that_gets_another_address_while_it_copies_gets_its
 def test_F342_a_member_without_room_is_replaced_although_another_one_leads_by_now() -> None:
     world = Several(4, 3, hibernation_timeout=0)
     world.run(2 * SECOND)
-    world.ask("p1")
+    world.query("p1")
     world.run(2 * SECOND)
     world.step("p3", ip.DiskChanged, short=False, spare=COPY_BYTES - 1)
     lose(world, "p3")

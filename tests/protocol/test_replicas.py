@@ -7,8 +7,8 @@ import pytest
 
 from protocol import inputs as ip
 from protocol.limits import SECOND
-from tests.protocol.lives import agreed, record, until
-from tests.protocol.replaced import born, voters, want
+from tests.protocol.replaced import created_with, voters, want
+from tests.protocol.setups import agreed, record, until
 from tests.protocol.several import Several
 
 
@@ -20,21 +20,21 @@ def has(world: Several, replicas: int) -> None:
     assert voters(world) == named
     hosts = {peer for peer, state in world.states().items() if state}
     assert hosts == {*record(world).peers}
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(3 * SECOND)
     assert world.problem(request) is None
 
 
 @pytest.mark.parametrize(("before", "after"), [(1, 3), (1, 2), (2, 3), (3, 5), (3, 1), (5, 3)])
 def test_R9_a_database_gets_another_number_of_replicas(before: int, after: int) -> None:
-    world = born(5, before)
+    world = created_with(5, before)
     assert want(world, after) is None
     world.run(30 * SECOND)
     has(world, after)
 
 
 def test_R9_a_sleeping_database_is_woken_for_its_new_replicas_and_sleeps_again() -> None:
-    world = born(3, 1, hibernation_timeout=5 * SECOND)
+    world = created_with(3, 1, hibernation_timeout=5 * SECOND)
     world.run(15 * SECOND)
     assert world.phases() == {"hibernating"}
     want(world, 3)
@@ -46,14 +46,14 @@ def test_R9_a_sleeping_database_is_woken_for_its_new_replicas_and_sleeps_again()
 
 
 def test_R9_more_replicas_than_nodes_are_refused() -> None:
-    world = born(3, 3)
+    world = created_with(3, 3)
     assert want(world, 5) == "insufficient-nodes"
     assert record(world).wanted == 3
 
 
 @pytest.mark.parametrize("replicas", [1, 2])
 def test_R68_a_database_with_few_replicas_moves_too(replicas: int) -> None:
-    world = born(4, replicas)
+    world = created_with(4, replicas)
     leaving = record(world).peers[0]
     world.command(leaving, ip.Decommission, peer=leaving, begin=True)
     world.run(60 * SECOND)
@@ -63,7 +63,7 @@ def test_R68_a_database_with_few_replicas_moves_too(replicas: int) -> None:
 
 def test_R9_F153_nobody_leaves_before_the_others_have_their_copies() -> None:
     """Otherwise the only copy could go while the new one is not complete."""
-    world = born(2, 1)
+    world = created_with(2, 1)
     (only,) = record(world).peers
     world.command(only, ip.Decommission, peer=only, begin=True)
     until(world, "replaced here")
@@ -72,7 +72,7 @@ def test_R9_F153_nobody_leaves_before_the_others_have_their_copies() -> None:
 
 def test_F171_a_node_that_has_room_again_gets_a_copy_at_once() -> None:
     """Only one other node was there for two more replicas. Then it leaves, and could join again."""
-    world = born(2, 2)
+    world = created_with(2, 2)
     world.command("p2", ip.Decommission, peer="p2", begin=True)
     world.run(5 * SECOND)
     assert world.events("no replacement")

@@ -31,7 +31,7 @@ def test_P64_a_retired_node_counts_no_more_and_all_learn_of_it() -> None:
     for peer in ("p3", "p4"):
         world.crash(peer)
     world.run(5 * SECOND)
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(12 * SECOND)
     assert world.problem(request) not in (None, "not-a-member"), "two of four are no majority"
     answer = world.retire("p1", "p4")
@@ -39,15 +39,15 @@ def test_P64_a_retired_node_counts_no_more_and_all_learn_of_it() -> None:
     assert "3 nodes are known; no database had a member there" in answer.detail
     world.run(2 * SECOND)
     assert world.state("p2").known == ("p1", "p2", "p3")
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(5 * SECOND)
     assert world.problem(request) in (None, "not-a-member")
 
 
 def test_P64_the_answer_names_the_databases_that_had_a_member_there() -> None:
     world = formed(3, 3)
-    world.ask("p1", "users")
-    world.ask("p1", "books")
+    world.query("p1", "users")
+    world.query("p1", "books")
     world.run(3 * SECOND)
     world.crash("p3")
     assert (
@@ -114,7 +114,7 @@ def test_P64_a_member_that_has_not_heard_of_it_does_not_bring_the_retired_node_b
     world.crash("p4")
     world.lose = only(Heartbeat, "p3")
     world.retire("p1", "p4")
-    world.ask("p1")
+    world.query("p1")
     world.run(SECOND)
     assert "p4" in world.state("p3").known
     assert "p4" not in world.state("p1").known
@@ -141,10 +141,10 @@ def test_F33_most_nodes_are_gone_for_good_and_an_operator_says_so_to_one_that_li
     world.boot("p2")
     world.run(10 * SECOND)
     assert world.syncing() == {"p2"}
-    for gone in ("p1", "p3", "p4", "p5"):
-        assert world.retire("p2", gone).problem is None
+    for dead in ("p1", "p3", "p4", "p5"):
+        assert world.retire("p2", dead).problem is None
     assert world.syncing() == set()
-    request = world.ask("p2")
+    request = world.query("p2")
     world.run(5 * SECOND)
     assert world.problem(request) is None
 
@@ -195,10 +195,10 @@ def test_P64_a_heartbeat_of_the_largest_cluster_fits_into_a_message() -> None:
     state = NodeState(Config(name(0)))
     turn = Turn(state, 0)
     everybody = tuple(name(n) for n in range(limits.KNOWN_NODES + 100))
-    gone = tuple(f"12D3KooX{n:044d}" for n in range(limits.RETIRED))
+    dead = tuple(f"12D3KooX{n:044d}" for n in range(limits.RETIRED))
     known_nodes.count(turn)
     known_nodes.admit(
-        turn, name(1), Heartbeat("", "bb", 0, everybody, (), 9, b"", False, retired=gone)
+        turn, name(1), Heartbeat("", "bb", 0, everybody, (), 9, b"", False, retired=dead)
     )
     for peer in state.known:
         liveness.on_heartbeat(
@@ -225,7 +225,7 @@ def test_F75_nothing_waits_for_the_lowest_peer_that_hears_nobody() -> None:
     world.cut = {(peer, "p1") for peer in ("p2", "p3", "p4")}
     world.run(6 * SECOND)
     for n in range(10):
-        request = world.ask("p3", f"db{n}")
+        request = world.query("p3", f"db{n}")
         world.run(SECOND)
         assert world.problem(request) in (None, "not-a-member"), n
 

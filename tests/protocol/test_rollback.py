@@ -27,14 +27,14 @@ from protocol.wire.messages import (
 )
 from protocol.wire.records import Stamp
 from protocol.wire.rows import EpochPromise, Identity
-from tests.protocol.lives import restored, slept_and_woken
+from tests.protocol.setups import restored, slept_and_woken
 from tests.protocol.several import Several
 
 
 def created(rf: int = 3, count: int = 3) -> Several:
     world = Several(count, rf)
     world.run(2 * SECOND)
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(2 * SECOND)
     assert world.problem(request) is None
     return world
@@ -97,12 +97,12 @@ def test_F32_P62_an_epoch_that_was_promised_before_the_rollback_is_not_promised_
     world.run(3 * SECOND)
     answers: list[PromiseResponse] = []
 
-    def listen(sender: str, _to: str, message: Any) -> bool:
+    def intercept(sender: str, _to: str, message: Any) -> bool:
         if sender == "p3" and isinstance(message, PromiseResponse) and message.epoch == epoch:
             answers.append(message)
         return False
 
-    world.lose = listen
+    world.lose = intercept
     world.step(
         "p3",
         ip.Received,
@@ -139,12 +139,12 @@ def test_P62_P6_nothing_rests_on_a_promise_that_was_put_back() -> None:
     assert replica.epochs.promise.holder == ""
     answers: list[MembersStored] = []
 
-    def listen(sender: str, _to: str, message: Any) -> bool:
+    def intercept(sender: str, _to: str, message: Any) -> bool:
         if sender == "p3" and isinstance(message, MembersStored):
             answers.append(message)
         return False
 
-    world.lose = listen
+    world.lose = intercept
     record = replica.record
     newer = evolve(
         record, stamp=record.stamp._replace(epoch=9), version=record.version._replace(epoch=99)
@@ -207,13 +207,13 @@ def test_F32_a_database_of_one_replica_goes_on_after_its_store_was_put_back() ->
     (host,) = world.states()
     copy = dict(world.machines[host].rows)
     world.run(12 * SECOND)
-    request = world.ask(host)
+    request = world.query(host)
     world.run(3 * SECOND)
     assert world.problem(request) is None
     restored(world, host, copy)
     world.run(8 * SECOND)
     assert world.events("promises recovered") == [host]
-    request = world.ask(host)
+    request = world.query(host)
     world.run(12 * SECOND)
     assert world.problem(request) is None
     assert set(world.states().values()) == {"hibernating"}
@@ -230,14 +230,14 @@ def test_P62_P5_an_only_member_that_was_put_back_writes_above_all_that_it_may_ha
     copy = dict(world.machines[host].rows)
     world.run(12 * SECOND)
     world.lose = lambda _from, _to, message: isinstance(message, RecordUpdate)
-    request = world.ask(host)
+    request = world.query(host)
     world.run(SECOND)
     assert world.problem(request) is None
     (lost,) = world.state(host).records.values()
     restored(world, host, copy)
     world.lose = lambda _from, _to, _message: False
     world.run(8 * SECOND)
-    request = world.ask(host)
+    request = world.query(host)
     world.run(2 * SECOND)
     assert world.problem(request) is None
     (record,) = world.state(host).records.values()
@@ -251,7 +251,7 @@ def test_P62_P5_a_record_of_its_own_betrays_a_rollback_that_no_heartbeat_told_of
     (host,) = world.states()
     copy = dict(world.machines[host].rows)
     world.run(12 * SECOND)
-    request = world.ask(host)
+    request = world.query(host)
     world.run(SECOND)
     assert world.problem(request) is None
     world.lose = lambda _from, to, message: to == host and isinstance(message, RollbackNotice)
@@ -267,7 +267,7 @@ def test_P62_P5_a_record_of_its_own_betrays_a_rollback_that_no_heartbeat_told_of
 def test_F27_a_wiped_node_returns_and_its_clock_does_not_run_backwards() -> None:
     world = created(rf=1)
     for name in ("one", "two", "three"):
-        world.ask("p1", name)
+        world.query("p1", name)
         world.run(SECOND)
     before = identity(world, "p1")
     assert before.created >= 3
@@ -285,7 +285,7 @@ def test_F27_a_wiped_node_returns_and_its_clock_does_not_run_backwards() -> None
             after.store,
         )
     minted = world.incarnations()
-    world.ask("p1", "four")
+    world.query("p1", "four")
     world.run(2 * SECOND)
     (new,) = world.incarnations() - minted
     assert not new.startswith(before.store)
@@ -412,12 +412,12 @@ def test_P62_proof_promising_before_all_have_told_is_caught(
 def test_P62_proof_members_that_forgot_and_tell_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     recall = rollback.on_lost_promises_request
 
-    def tells_anyway(turn: Turn, sender: str, message: LostPromisesRequest) -> None:
+    def responds_anyway(turn: Turn, sender: str, message: LostPromisesRequest) -> None:
         with monkeypatch.context() as patch:
             patch.setattr(rollback, "may_promise", lambda *_: True)
             recall(turn, sender, message)
 
-    monkeypatch.setitem(_MESSAGES, LostPromisesRequest, tells_anyway)
+    monkeypatch.setitem(_MESSAGES, LostPromisesRequest, responds_anyway)
     with pytest.raises(AssertionError):
         test_P62_two_members_that_both_forgot_do_not_tell_each_other()
 
@@ -464,7 +464,7 @@ def test_P62_F111_a_creation_ends_with_the_store_that_promised_it() -> None:
     new store counts from the beginning."""
     world = created(1)
     world.lose = lambda _sender, _to, _message: True
-    world.ask("p1", "orders")
+    world.query("p1", "orders")
     state = world.state("p1")
     assert state.creations
     world.step(

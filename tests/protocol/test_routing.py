@@ -10,7 +10,7 @@ from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import MILLISECOND, SECOND
 from protocol.wire.messages import Heartbeat, JoinRequest, ReplicaStatus, WakeIntent
-from tests.protocol.lives import being_born, formed, lose
+from tests.protocol.setups import being_created, formed, lose
 from tests.protocol.several import Several, only
 
 OUTSIDE = "p5"
@@ -20,7 +20,7 @@ OUTSIDE = "p5"
 def created() -> Several:
     world = Several(5, 3)
     world.run(2 * SECOND)
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(2 * SECOND)
     assert world.problem(request) is None
     assert OUTSIDE not in world.states()
@@ -54,7 +54,7 @@ def lose_intents(world: Several, count: int) -> list[str]:
 
 def test_F93_who_is_no_member_names_the_members_that_it_hears_and_their_certificates() -> None:
     world = created()
-    request = world.ask(OUTSIDE)
+    request = world.query(OUTSIDE)
     answer = world.answers[request]
     assert isinstance(answer, fx.Route)
     assert {hop.peer for hop in answer.hops} == members(world)
@@ -65,30 +65,30 @@ def test_F93_who_is_no_member_names_the_members_that_it_hears_and_their_certific
 
 def test_F93_a_member_that_missed_heartbeats_is_named_last_and_then_not_at_all() -> None:
     world = created()
-    first = world.hops(world.ask(OUTSIDE))[0]
+    first = world.hops(world.query(OUTSIDE))[0]
     world.crash(first)
     world.run(2 * SECOND)
-    assert world.hops(world.ask(OUTSIDE))[-1] == first
+    assert world.hops(world.query(OUTSIDE))[-1] == first
     for other in members(world) - {first}:
-        world.ask(other)  # a query, or it would fall asleep
+        world.query(other)  # a query, or it would fall asleep
     world.run(2 * SECOND)
-    assert set(world.hops(world.ask(OUTSIDE))) == members(world) - {first}
+    assert set(world.hops(world.query(OUTSIDE))) == members(world) - {first}
 
 
 def test_F93_nodes_that_are_no_members_do_not_all_crowd_before_one() -> None:
     world = Several(9, 3)
     world.run(2 * SECOND)
-    world.ask("p1")
+    world.query("p1")
     world.run(2 * SECOND)
     outside = set(world.machines) - members(world)
-    assert len({world.hops(world.ask(peer))[0] for peer in outside}) > 1
+    assert len({world.hops(world.query(peer))[0] for peer in outside}) > 1
 
 
 def test_F93_one_hop_only_who_came_from_a_gateway_is_never_sent_on() -> None:
     world = asleep()
-    request = world.ask(OUTSIDE, forwarded=True)
+    request = world.query(OUTSIDE, forwarded=True)
     assert world.problem(request) == "not-a-member"
-    unknown = world.ask(OUTSIDE, "nothing", forwarded=True)
+    unknown = world.query(OUTSIDE, "nothing", forwarded=True)
     assert world.problem(unknown) == "not-a-member"
     world.run(5 * SECOND)
     assert set(world.states().values()) == {"hibernating"}, "nor does it wake anything"
@@ -100,10 +100,10 @@ def test_F93_a_birth_that_moved_away_under_a_forwarded_query_sends_it_nowhere() 
     by others, it is not sent on to them."""
     world = Several(4, 2)
     world.run(2 * SECOND)
-    world.ask("p3")
+    world.query("p3")
     world.run(30 * MILLISECOND)
     chosen = next(iter(world.states()))
-    request = world.ask(chosen, forwarded=True)
+    request = world.query(chosen, forwarded=True)
     world.run(20 * SECOND)
     assert world.problem(request) is None
     assert not world.hops(request)
@@ -115,12 +115,12 @@ def test_F93_a_birth_that_moved_away_under_a_forwarded_query_sends_it_nowhere() 
 def test_F160_a_member_whose_rqlited_stands_still_names_the_others() -> None:
     world = created()
     still, *others = members(world)
-    assert set(world.hops(world.ask(still, elsewhere=True))) == set(others)
-    assert world.problem(world.ask(still, forwarded=True, elsewhere=True)) == "not-a-member"
+    assert set(world.hops(world.query(still, elsewhere=True))) == set(others)
+    assert world.problem(world.query(still, forwarded=True, elsewhere=True)) == "not-a-member"
     for other in others:
         world.crash(other)
     world.run(5 * SECOND)
-    request = world.ask(still, elsewhere=True)
+    request = world.query(still, elsewhere=True)
     assert world.problem(request) is None
     assert not world.hops(request), "it waits for its own rqlited if nobody else is heard"
 
@@ -128,7 +128,7 @@ def test_F160_a_member_whose_rqlited_stands_still_names_the_others() -> None:
 def test_F51_many_who_wait_at_a_node_outside_make_one_intent_and_one_wake() -> None:
     world = asleep()
     intents = lose_intents(world, 0)
-    requests = [world.ask(OUTSIDE) for _ in range(1000)]
+    requests = [world.query(OUTSIDE) for _ in range(1000)]
     assert not set(requests) & world.answers.keys(), "not before a member is awake"
     world.run(3 * SECOND)
     assert {frozenset(world.hops(one)) for one in requests} == {frozenset(members(world))}
@@ -139,7 +139,7 @@ def test_F51_many_who_wait_at_a_node_outside_make_one_intent_and_one_wake() -> N
 def test_F51_waiting_outside_is_bounded_in_number(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "WAITERS", 3)
     world = asleep()
-    requests = [world.ask(OUTSIDE) for _ in range(4)]
+    requests = [world.query(OUTSIDE) for _ in range(4)]
     assert world.problem(requests[3]) == "busy"
     world.run(3 * SECOND)
     assert all(world.hops(one) for one in requests[:3])
@@ -148,7 +148,7 @@ def test_F51_waiting_outside_is_bounded_in_number(monkeypatch: pytest.MonkeyPatc
 def test_F51_waiting_outside_is_bounded_in_time_and_its_end_names_the_members() -> None:
     world = asleep()
     lose_intents(world, 1000)
-    request = world.ask(OUTSIDE)
+    request = world.query(OUTSIDE)
     world.run(8 * SECOND - 1)
     assert request not in world.answers
     world.run(1)
@@ -156,7 +156,7 @@ def test_F51_waiting_outside_is_bounded_in_time_and_its_end_names_the_members() 
     assert isinstance(answer, fx.Answer)
     assert answer.problem == "wake-timeout"
     assert all(peer in answer.detail for peer in members(world))
-    again = world.ask(OUTSIDE)
+    again = world.query(OUTSIDE)
     world.lose = lambda _from, _to, _message: False
     world.run(4 * SECOND)
     assert world.hops(again), "the next one asks anew"
@@ -165,7 +165,7 @@ def test_F51_waiting_outside_is_bounded_in_time_and_its_end_names_the_members() 
 def test_F51_a_lost_intent_is_repeated() -> None:
     world = asleep()
     intents = lose_intents(world, 1)
-    request = world.ask(OUTSIDE)
+    request = world.query(OUTSIDE)
     world.run(4 * SECOND)
     assert len(intents) == 8
     assert world.hops(request)
@@ -177,7 +177,7 @@ def test_F93_when_no_member_is_heard_the_client_is_told_who_they_are() -> None:
         world.crash(peer)
     hosts = {peer for peer in world.machines if world.machines[peer].node is None}
     world.run(10 * SECOND)
-    request = world.ask(OUTSIDE)
+    request = world.query(OUTSIDE)
     world.run(8 * SECOND)
     answer = world.answers[request]
     assert isinstance(answer, fx.Answer)
@@ -192,7 +192,7 @@ def test_F93_a_client_waits_for_the_first_heartbeat_of_a_member() -> None:
     world.lose = lambda _from, _to, message: isinstance(message, Heartbeat)
     world.run(10 * MILLISECOND)  # what was under way has arrived
     world.boot(OUTSIDE)
-    request = world.ask(OUTSIDE)
+    request = world.query(OUTSIDE)
     world.run(SECOND)
     assert request not in world.answers
     world.lose = lambda _from, _to, _message: False
@@ -205,7 +205,7 @@ def test_F14_P4_an_intent_out_of_an_old_directory_is_answered_with_the_record() 
     is told so at once."""
     world = asleep()
     world.partition(OUTSIDE)
-    world.ask("p1")
+    world.query("p1")
     world.run(2 * SECOND)
     assert set(world.states().values()) == {"active"}
     world.cut.clear()
@@ -213,7 +213,7 @@ def test_F14_P4_an_intent_out_of_an_old_directory_is_answered_with_the_record() 
     world.lose = lambda sender, to, message: (
         isinstance(message, ReplicaStatus) and to == OUTSIDE and bool(sent.append(message))
     )
-    request = world.ask(OUTSIDE)
+    request = world.query(OUTSIDE)
     world.run(10 * MILLISECOND)
     assert world.hops(request), "long before the next heartbeat"
     assert sent
@@ -224,11 +224,11 @@ def test_F14_a_sleep_that_was_missed_is_ended_too() -> None:
     names the newer sleep, and that one it ends."""
     world = asleep()
     world.partition(OUTSIDE)
-    world.ask("p1")
+    world.query("p1")
     world.run(12 * SECOND)
     assert set(world.states().values()) == {"hibernating"}
     world.cut.clear()
-    request = world.ask(OUTSIDE)
+    request = world.query(OUTSIDE)
     world.run(3 * SECOND)
     assert world.hops(request)
     assert set(world.states().values()) == {"active"}
@@ -236,11 +236,11 @@ def test_F14_a_sleep_that_was_missed_is_ended_too() -> None:
 
 def test_R41_a_route_given_just_before_the_sleep_leads_to_a_member_that_wakes() -> None:
     world = created()
-    request = world.ask(OUTSIDE)
+    request = world.query(OUTSIDE)
     first = world.hops(request)[0]
     world.run(10 * SECOND)
     assert set(world.states().values()) == {"hibernating"}
-    late = world.ask(first, forwarded=True)
+    late = world.query(first, forwarded=True)
     world.run(3 * SECOND)
     assert world.problem(late) is None
     assert not world.hops(late)
@@ -259,8 +259,8 @@ def test_F93_workers_are_told_the_certificates_that_heartbeats_carry_and_again_w
     beat = Heartbeat("c", "s9", 0, (), (), 0, b"", False, fingerprint=b"new".ljust(32))
     world.step("p1", ip.Received, sender="p2", message=beat)
     assert set(world.believed["p1"]) == set(before) - {others["p2"]} | {b"new".ljust(32)}
-    stranger = Heartbeat("another", "s9", 0, (), (), 0, b"", False, fingerprint=b"foe".ljust(32))
-    world.step("p1", ip.Received, sender="p9", message=stranger)
+    outsider = Heartbeat("another", "s9", 0, (), (), 0, b"", False, fingerprint=b"foe".ljust(32))
+    world.step("p1", ip.Received, sender="p9", message=outsider)
     assert b"foe".ljust(32) not in world.believed["p1"]
 
 
@@ -271,13 +271,13 @@ def test_F54_P54_a_member_without_its_data_sends_its_clients_to_the_others(phase
     world.wiped.add(lost)
     world.lose = only(JoinRequest)
     if phase == "active":
-        world.ask(others[0])
+        world.query(others[0])
         world.run(2 * SECOND)
     for _ in range(2):  # the first one finds out, the second one knows
-        request = world.ask(lost)
+        request = world.query(lost)
         world.run(2 * SECOND)
         assert sorted(world.hops(request)) == others
-    forwarded = world.ask(lost, forwarded=True)
+    forwarded = world.query(lost, forwarded=True)
     assert world.problem(forwarded) == "not-a-member"
 
 
@@ -286,12 +286,12 @@ def test_F54_P54_who_waits_for_a_birth_at_a_member_that_loses_its_data_is_sent_t
 ):
     """The member hears only later that the database was born without it."""
     world = formed()
-    being_born(world)
+    being_created(world)
     world.partition("p3")
     lose(world, "p3")
     world.lose = only(JoinRequest)
     world.run(SECOND // 2)
-    request = world.ask("p3")
+    request = world.query("p3")
     world.run(SECOND)
     assert request not in world.answers
     world.cut.clear()
@@ -301,12 +301,12 @@ def test_F54_P54_who_waits_for_a_birth_at_a_member_that_loses_its_data_is_sent_t
 
 def test_F54_P54_a_lone_replica_without_its_data_says_so() -> None:
     world = Several(1, 1)
-    world.ask("p1")
+    world.query("p1")
     world.run(10 * SECOND)
     assert world.states() == {"p1": "hibernating"}
     world.wiped.add("p1")
     for _ in range(2):
-        request = world.ask("p1")
+        request = world.query("p1")
         world.run(1 * SECOND)
         assert world.problem(request) == "instance-failed"
 
@@ -315,12 +315,12 @@ def test_F54_P54_R61_one_of_two_without_its_data_names_the_other() -> None:
     """The other one cannot serve alone; its client is told whom an operator has to look after."""
     world = Several(2, 2)
     world.run(2 * SECOND)
-    world.ask("p1")
+    world.query("p1")
     world.run(12 * SECOND)
     assert world.states() == {"p1": "hibernating", "p2": "hibernating"}
     world.wiped.add("p1")
-    world.ask("p1")
+    world.query("p1")
     world.run(1 * SECOND)
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(10 * SECOND)
     assert "members: p1 (this node, " in str(world.answers[request])

@@ -4,7 +4,7 @@ leads nor is read (P38)."""
 from __future__ import annotations
 
 from protocol.limits import SECOND
-from tests.protocol.lives import created, said, until
+from tests.protocol.setups import created, message_with, until
 
 
 def test_P34_bytes_that_mean_nothing_are_no_difference() -> None:
@@ -40,7 +40,7 @@ def test_F103_P38_one_copy_after_the_other_differs_and_the_others_sleep_without_
     assert world.events("copy complete") == ["p3"]
     assert [peer for peer, _incarnation in world.trash] == ["p3"]
     assert not world.events("sleep sealed"), "one copy is missing"
-    request = world.ask("p3")
+    request = world.query("p3")
     world.run(2 * SECOND)
     assert set(world.hops(request)) <= {"p1", "p2"}
     assert world.hops(request)
@@ -56,12 +56,12 @@ def test_F103_P38_where_no_majority_is_alike_nothing_is_set_aside_and_the_status
     assert not world.trash
     assert not world.events("sleep sealed")
     for peer in world.machines:
-        (advice,) = [line for line in said(world, peer).splitlines() if "CONFLICT" in line]
+        (advice,) = [line for line in message_with(world, peer).splitlines() if "CONFLICT" in line]
         assert "Export it now" in advice
     world.copies = lambda _peer, _thorough: b"alike"
-    world.ask("p1")
+    world.query("p1")
     until(world, "sleep sealed")
-    assert not [line for line in said(world, "p1").splitlines() if "CONFLICT" in line]
+    assert not [line for line in message_with(world, "p1").splitlines() if "CONFLICT" in line]
 
 
 def test_F103_P38_where_no_majority_is_alike_nothing_is_set_aside_by_a_coordinator_that_has_restarted() -> (

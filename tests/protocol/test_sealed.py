@@ -11,7 +11,7 @@ from protocol import inputs as ip
 from protocol.limits import SECOND
 from protocol.wire.messages import JoinRequest, RecordUpdate
 from protocol.wire.records import Seal, quarantined
-from tests.protocol.lives import asleep, created
+from tests.protocol.setups import asleep, created
 from tests.protocol.several import only
 from tests.protocol.solo import CONFIG, Solo
 
@@ -66,8 +66,8 @@ def test_P34_nothing_else_is_told_of_while_it_is_awake_falling_asleep_or_unknown
 def test_F53_a_stop_that_was_not_clean_leaves_nothing_to_read() -> None:
     solo = Solo(hold={fx.Terminate}).awake()
     solo.wait(3 * SECOND)
-    asked = solo.release(fx.Terminate)
-    solo.exited(asked.incarnation, asked.run, "killed")
+    requested = solo.release(fx.Terminate)
+    solo.exited(requested.incarnation, requested.run, "killed")
     assert (solo.db.state, solo.db.process) == ("hibernating", "none")
     assert solo.read() == NOTHING
 
@@ -103,7 +103,7 @@ def test_F390_a_new_process_reads_the_copy_once_it_is_proven_current_and_knows_i
 def test_F390_a_start_that_began_before_a_crash_leaves_nothing_to_read() -> None:
     solo = Solo().asleep()
     solo.hold.add(fx.Start)
-    solo.ask()
+    solo.query()
     solo.boot(b"f" * 32)
     assert solo.db.seal
     effects = solo.step(ip.ReadSealed, worker=1, app="myapp", name="users", current=True)
@@ -115,7 +115,7 @@ def test_P34_a_read_neither_wakes_nor_vetoes() -> None:
     solo.wait(2 * SECOND)
     while solo.held:
         assert solo.read() == NOTHING
-        solo.carry_out(solo.held.pop(0))
+        solo.execute(solo.held.pop(0))
     assert (solo.db.state, solo.db.process) == ("hibernating", "none")
     solo.read()
     assert (solo.db.state, solo.db.process) == ("hibernating", "none")
@@ -128,7 +128,7 @@ def test_P34_a_start_waits_until_the_last_reader_is_gone() -> None:
     assert solo.read(2).open
     solo.held.clear()
     before = starts(solo)
-    request = solo.ask()
+    request = solo.query()
     first, second = solo.release(fx.SealedCopy), solo.release(fx.SealedCopy)
     assert (first.worker, first.open, second.worker, second.open) == (1, False, 2, False)
     assert starts(solo) == before
@@ -145,14 +145,14 @@ def test_P34_a_start_waits_until_the_last_reader_is_gone() -> None:
 def test_P34_an_acknowledgement_of_an_earlier_closing_does_not_count() -> None:
     solo = Solo(hold={fx.SealedCopy}).asleep()
     solo.read()
-    solo.ask()
+    solo.query()
     solo.held.clear()
     solo.closed(solo.actions(fx.SealedCopy)[-1])
     late = solo.actions(fx.SealedCopy)[-1]
     solo.asleep()
     assert solo.read().open
     before = starts(solo)
-    solo.ask()
+    solo.query()
     solo.closed(late)
     assert starts(solo) == before
     solo.closed(solo.actions(fx.SealedCopy)[-1])
@@ -162,7 +162,7 @@ def test_P34_an_acknowledgement_of_an_earlier_closing_does_not_count() -> None:
 def test_P34_who_reads_nothing_is_not_waited_for() -> None:
     solo = Solo(workers=(1, 2), hold={fx.SealedCopy}).asleep()
     before = starts(solo)
-    assert solo.answers[solo.ask()].problem is None
+    assert solo.answers[solo.query()].problem is None
     assert starts(solo) == before + 1
     assert not solo.held, "no worker was told, since none had asked"
 
@@ -171,7 +171,7 @@ def test_P34_a_worker_that_left_reads_nothing_any_more() -> None:
     solo = Solo(workers=(1, 2), hold={fx.SealedCopy}).asleep()
     solo.read(2)
     before = starts(solo)
-    solo.ask()
+    solo.query()
     assert starts(solo) == before
     solo.step(ip.WorkerLeft, worker=2)
     assert starts(solo) == before + 1
@@ -182,13 +182,13 @@ def test_P34_a_reader_that_does_not_end_makes_the_wake_fail_and_not_the_database
     solo = Solo(hold={fx.SealedCopy}).asleep()
     solo.read()
     before = starts(solo)
-    request = solo.ask()
+    request = solo.query()
     solo.wait(CONFIG.wake_deadline + SECOND)
     assert solo.answers[request].problem == "wake-timeout"
     assert starts(solo) == before
     solo.closed(solo.actions(fx.SealedCopy)[-1])
     solo.wait(10 * SECOND)
-    assert solo.answers[solo.ask()].problem is None
+    assert solo.answers[solo.query()].problem is None
 
 
 def test_R1_a_name_that_is_none_has_no_copy() -> None:
@@ -210,7 +210,7 @@ def test_P34_each_member_reads_its_own_copy_and_who_is_none_names_the_members(rf
         )
     world.run(10 * SECOND)
     assert set(world.states().values()) == {"hibernating"}, "and nobody has woken anything"
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(3 * SECOND)
     assert world.problem(request) is None, world.story()
     assert not any(world.read(peer).open or world.read(peer).hops for peer in world.machines)
@@ -261,7 +261,7 @@ def test_P54_a_member_without_its_data_names_the_others_and_not_itself() -> None
     lost, *others = sorted(world.states())
     world.wiped.add(lost)
     world.lose = only(JoinRequest)
-    world.ask(lost)
+    world.query(lost)
     world.run(20 * SECOND)
     assert set(world.states().values()) == {"hibernating"}
     node = world.machines[lost].node
@@ -288,4 +288,4 @@ def test_P34_a_worker_that_has_left_is_told_of_no_copy() -> None:
     solo = Solo().asleep()
     solo.step(ip.WorkerLeft, worker=1)
     assert not solo.step(ip.ReadSealed, worker=1, app="myapp", name="users").actions
-    assert solo.answers[solo.ask()].problem is None
+    assert solo.answers[solo.query()].problem is None

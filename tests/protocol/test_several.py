@@ -25,7 +25,7 @@ from protocol.wire.messages import (
     WakeIntent,
 )
 from protocol.wire.records import Attempt
-from tests.protocol.lives import agreed, asleep, created, formed, until
+from tests.protocol.setups import agreed, asleep, created, formed, until
 from tests.protocol.several import Machine, Several
 
 
@@ -43,7 +43,7 @@ def test_F40_R2_each_replication_factor_sleeps_and_wakes(rf: int) -> None:
     world = asleep(5, rf)
     assert len(world.states()) == rf
     world.broadcasts = 0
-    request = world.ask(min(world.states()))
+    request = world.query(min(world.states()))
     world.run(3 * SECOND)
     assert world.problem(request) is None
     assert set(world.states().values()) == {"active"}
@@ -63,7 +63,7 @@ def test_P34_a_calm_sleep_is_sealed(rf: int) -> None:
 
 def test_F3_two_clients_on_two_nodes_make_one_database() -> None:
     world = formed()
-    requests = [world.ask("p3"), world.ask("p2")]
+    requests = [world.query("p3"), world.query("p2")]
     world.run(3 * SECOND)
     assert [world.problem(request) for request in requests] == [None, None]
     assert len(world.incarnations()) == 1
@@ -83,7 +83,7 @@ def test_F7_a_lost_confirm_is_repeated() -> None:
         )  # a difference of directories would tell p3 before the repeated confirm
 
     world.lose = lose
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(6 * SECOND)
     assert lost[0] == 2
     assert world.problem(request) is None
@@ -97,7 +97,7 @@ def test_F28_F7_a_chosen_member_that_an_answer_tells_of_its_birth_takes_part() -
     world.lose = lambda _sender, to, message: (
         to == "p2" and not isinstance(message, CreateRequest | CreateResponse)
     )
-    world.ask("p1")
+    world.query("p1")
     world.run(500 * MILLISECOND)
     (creation,) = (record.creation for record in world.state("p1").records.values())
     assert [member.peer for member in creation.members] == ["p1", "p2"]
@@ -112,7 +112,7 @@ def test_F7_a_lost_report_is_asked_for_again() -> None:
     world = formed()
     lost: list[object] = []
     world.lose = lambda _s, _t, m: isinstance(m, Report) and len(lost) < 2 and not lost.append(m)  # type: ignore[func-returns-value]
-    request = world.ask("p2")
+    request = world.query("p2")
     world.run(6 * SECOND)
     assert len(lost) == 2
     assert world.problem(request) is None
@@ -123,7 +123,7 @@ def test_P13_F16_a_majority_that_sees_all_chosen_voters_is_success() -> None:
     after."""
     world = formed()
     world.lose = lambda sender, _to, message: sender == "p3" and isinstance(message, Report)
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(SECOND)
     assert world.problem(request) is None
     (group,) = world.groups.values()
@@ -144,7 +144,7 @@ def test_F5_an_answer_that_overtakes_its_request_counts() -> None:
         return False
 
     world.lose = late
-    request = world.ask("p3")
+    request = world.query("p3")
     world.run(3 * SECOND)
     assert held
     assert world.problem(request) is None, world.story()
@@ -154,7 +154,7 @@ def test_F9_P10_a_request_that_overtakes_a_drop_is_made_again() -> None:
     """p1's birth is given up, and p3 hears the next request before the drop: it knows a database
     that is no more."""
     world = formed()
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(5 * MILLISECOND)  # the birth is confirmed
     (incarnation,) = world.incarnations()
     world.lose = lambda _s, to, message: (
@@ -175,7 +175,7 @@ def test_F8_F15_the_coordinator_dies_in_a_creation(after: int) -> None:
     """p1 coordinates and founds; it dies ``after`` milliseconds, and p2 and p3 make the database:
     once, without it at RF 2."""
     world = formed(4, 2)
-    request = world.ask("p3")
+    request = world.query("p3")
     world.run(after * MILLISECOND)
     world.crash("p1")
     world.run(12 * SECOND)
@@ -183,7 +183,7 @@ def test_F8_F15_the_coordinator_dies_in_a_creation(after: int) -> None:
     world.run(10 * SECOND)
     assert request in world.answers
     if world.problem(request) is not None:
-        request = world.ask("p3")
+        request = world.query("p3")
         world.run(10 * SECOND)
     assert world.problem(request) is None
     assert len(world.incarnations()) == 1, "one database, whoever finished it"
@@ -195,7 +195,7 @@ def test_P10_who_has_not_heard_of_a_drop_is_told_and_asked_again() -> None:
     world = created(3, 1)
     (incarnation,) = world.incarnations()
     world.step("p1", ip.Received, sender="p2", message=Dropped(incarnation))
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(3 * SECOND)
     assert world.problem(request) is None
     assert len(world.incarnations()) == 1
@@ -207,12 +207,12 @@ def test_F11_a_minority_creates_nothing_and_says_why() -> None:
     world = formed(5, 1)
     world.partition("p1", "p2")
     world.run(5 * SECOND)
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(12 * SECOND)
     answer = world.answers[request]
     assert answer.problem in ("insufficient-nodes", "create-timeout")
     assert not world.groups
-    other = world.ask("p3")
+    other = world.query("p3")
     world.run(5 * SECOND)
     assert world.problem(other) is None
     world.cut.clear()
@@ -224,11 +224,11 @@ def test_F11_a_minority_creates_nothing_and_says_why() -> None:
 def test_F14_a_node_that_missed_the_record_finds_the_database() -> None:
     world = formed(4, 3)
     world.partition("p4")
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(3 * SECOND)
     assert world.problem(request) is None
     world.cut.clear()
-    late = world.ask("p4")
+    late = world.query("p4")
     world.run(5 * SECOND)
     assert set(world.hops(late)) & {"p1", "p2", "p3"}, "it knows who serves it, and makes no other"
     assert len(world.incarnations()) == 1
@@ -238,11 +238,11 @@ def test_F14_a_node_that_missed_the_record_finds_the_database() -> None:
 def test_F25_F26_a_node_that_was_away_catches_up_and_drops_stay_dropped() -> None:
     world = formed(3, 1)
     for i in range(30):
-        world.ask("p1", f"db{i}")
+        world.query("p1", f"db{i}")
         world.run(200 * MILLISECOND)
     world.crash("p3")
     for i in range(30, 40):
-        world.ask("p1", f"db{i}")
+        world.query("p1", f"db{i}")
         world.run(200 * MILLISECOND)
     world.boot("p3")
     world.run(5 * SECOND)
@@ -260,7 +260,7 @@ def test_F33_all_nodes_restart_at_once_and_all_databases_return() -> None:
     world.run(15 * SECOND)
     assert set(world.states().values()) == {"hibernating"}, "nobody has asked for it (F130)"
     assert world.phases() == {"hibernating"}
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(2 * SECOND)
     assert world.problem(request) is None
     assert set(world.states().values()) == {"active"}
@@ -275,7 +275,7 @@ def test_F130_a_client_wakes_at_once_what_all_nodes_left_running() -> None:
     for peer in world.machines:
         world.boot(peer)
     world.run(2 * SECOND)
-    request = world.ask("p2")
+    request = world.query("p2")
     world.run(2 * SECOND)
     assert world.problem(request) is None
 
@@ -294,7 +294,7 @@ def test_F44_a_late_intent_for_an_earlier_sleep_is_void() -> None:
     held: list[WakeIntent] = []
     incarnation = next(iter(world.incarnations()))
     epoch = next(m.node.view()[0].epoch for m in world.machines.values() if m.node)
-    request = world.ask("p2")
+    request = world.query("p2")
     world.run(12 * SECOND)
     assert world.problem(request) is None
     assert set(world.states().values()) == {"hibernating"}
@@ -306,7 +306,7 @@ def test_F44_a_late_intent_for_an_earlier_sleep_is_void() -> None:
 
 def test_F45_two_wakes_at_once_start_one_process_each() -> None:
     world = asleep()
-    requests = [world.ask("p1"), world.ask("p3")]
+    requests = [world.query("p1"), world.query("p3")]
     world.run(3 * SECOND)  # the world asserts that no directory ever has two processes
     assert [world.problem(request) for request in requests] == [None, None]
 
@@ -314,7 +314,7 @@ def test_F45_two_wakes_at_once_start_one_process_each() -> None:
 def test_F48_P33_a_member_that_missed_the_wake_follows() -> None:
     world = asleep()
     world.partition("p3")
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(3 * SECOND)
     assert world.problem(request) is None
     assert world.states()["p3"] == "hibernating"
@@ -344,7 +344,7 @@ def test_F42_a_dead_member_does_not_keep_the_others_awake() -> None:
     assert all(m.node.view()[0].seal is None for m in world.machines.values() if m.node), (
         "P34: not all voted"
     )
-    request = world.ask("p2")
+    request = world.query("p2")
     world.run(3 * SECOND)
     assert world.problem(request) is None, "F50: a quorum serves"
 
@@ -363,26 +363,26 @@ def test_F65_F75_a_deaf_node_is_not_waited_for() -> None:
     world = formed(3, 1)
     world.cut = {("p2", "p1"), ("p3", "p1")}  # p1 hears nobody
     world.run(8 * SECOND)
-    request = world.ask("p2")
+    request = world.query("p2")
     world.run(2 * SECOND)
     assert world.problem(request) is None, world.story()
 
 
 def test_P61_a_wiped_node_listens_until_it_has_merged_a_majority() -> None:
     world = formed(3, 1)
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(2 * SECOND)
     assert world.problem(request) is None
     world.crash("p3")
     world.machines["p3"].rows.clear()
     world.partition("p3")
     world.boot("p3")
-    asked = world.ask("p3", "another")
+    requested = world.query("p3", "another")
     world.run(5 * SECOND)
-    assert asked not in world.answers
+    assert requested not in world.answers
     world.cut.clear()
     world.run(5 * SECOND)
-    assert world.problem(asked) is None, "created, here or elsewhere"
+    assert world.problem(requested) is None, "created, here or elsewhere"
     agreed(world)
 
 
@@ -402,7 +402,7 @@ def test_R7_heartbeats_do_not_grow_with_databases() -> None:
 
     before = size()
     for i in range(30):
-        world.ask("p1", f"db{i}")
+        world.query("p1", f"db{i}")
         world.run(SECOND // 5)
     assert abs(size() - before) <= 4
 
@@ -446,7 +446,7 @@ def test_random_faults_end_in_agreement(seed: int) -> None:
                 alive = [
                     peer for peer, machine in world.machines.items() if machine.node is not None
                 ]
-                requests.append(world.ask(chance.choice(alive), chance.choice(["users", "books"])))
+                requests.append(world.query(chance.choice(alive), chance.choice(["users", "books"])))
         world.run(chance.randrange(1, 4 * SECOND))
     world.cut.clear()
     world.lose = lambda *_: False
@@ -459,9 +459,9 @@ def test_random_faults_end_in_agreement(seed: int) -> None:
     for name in ("users", "books"):
         records = world.machines["p1"].node.state.living(f"myapp_{name}")  # type: ignore[union-attr]
         assert len(records) <= 1
-        asked = [world.ask(peer, name) for peer in world.machines]
+        requested = [world.query(peer, name) for peer in world.machines]
         world.run(15 * SECOND)
-        problems = {world.problem(one) for one in asked}
+        problems = {world.problem(one) for one in requested}
         assert problems == {None}, (seed, problems, world.story()[-9000:])
     world.run(60 * SECOND)
     agreed(world)
@@ -471,18 +471,18 @@ def test_random_faults_end_in_agreement(seed: int) -> None:
 def test_P42_a_start_names_who_may_have_the_databases_TLS_identity_the_founder_first() -> None:
     world = Several(3)
     starts: list[tuple[str, fx.Start]] = []
-    carry_out = world.carry_out
+    execute = world.execute
 
-    def watch(machine: Machine, action: object) -> None:
+    def intercept(machine: Machine, action: object) -> None:
         if isinstance(action, fx.Start):
             starts.append((machine.peer, action))
-        carry_out(machine, action)
+        execute(machine, action)
 
-    world.carry_out = watch  # type: ignore[method-assign]
+    world.execute = intercept  # type: ignore[method-assign]
     world.run(2 * SECOND)
-    world.ask("p1")
+    world.query("p1")
     world.run(12 * SECOND)
-    world.ask("p1")
+    world.query("p1")
     world.run(2 * SECOND)
     founder = next(peer for peer, start in starts if start.mode == "found")
     assert len(starts) == 6, "born, and woken"
@@ -495,11 +495,11 @@ def test_F14_P10_who_asks_for_a_name_that_exists_is_told_at_once() -> None:
     """p4 has missed all news of the database, and its exchange of directories hangs."""
     world = formed(4)
     world.lose = lambda _sender, to, message: to == "p4" and not isinstance(message, Heartbeat)
-    world.ask("p1")
+    world.query("p1")
     world.run(2 * SECOND)
     assert not world.state("p4").records
     world.lose = lambda _sender, _to, message: isinstance(message, SyncRequest)
-    late = world.ask("p4")
+    late = world.query("p4")
     world.run(20 * MILLISECOND)
     assert world.hops(late), world.story()
 
@@ -508,16 +508,16 @@ def test_P12_F8_only_the_first_of_the_members_looks_after_a_birth() -> None:
     """Two that ask for the same epoch may each keep the other from a majority."""
     world = formed(4)
     world.lose = lambda _sender, _to, message: isinstance(message, Report)
-    world.ask("p1")
+    world.query("p1")
     world.run(2 * SECOND)
-    asked = set[str]()
+    requested = set[str]()
 
-    def watch(sender: str, _to: str, message: object) -> bool:
+    def intercept(sender: str, _to: str, message: object) -> bool:
         if isinstance(message, PromiseRequest):
-            asked.add(sender)
+            requested.add(sender)
         return False
 
-    world.lose = watch
+    world.lose = intercept
     world.crash("p1")
     world.run(10 * SECOND)
-    assert asked == {"p2"}
+    assert requested == {"p2"}

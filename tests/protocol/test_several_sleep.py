@@ -33,7 +33,7 @@ from protocol.wire.messages import (
     WakeIntent,
 )
 from protocol.wire.rows import EpochPromise
-from tests.protocol.lives import (
+from tests.protocol.setups import (
     agreed,
     all_asleep,
     asleep,
@@ -49,7 +49,7 @@ from tests.protocol.several import ELECTION, Several, only
 # --- P33: nobody sleeps alone, nobody runs alone --------------------------------------------------
 
 
-def deaf(sender: str, to: str, message: Any) -> bool:
+def isolated(sender: str, to: str, message: Any) -> bool:
     """p2's report is lost, and everything that would tell it that the sleep is over."""
     if sender == "p2":
         return isinstance(message, SleepReport)
@@ -62,13 +62,13 @@ def test_P33_who_obeyed_a_commit_that_the_others_gave_up_starts_with_them() -> N
     world = created()
     world.lose = only(SleepCommit, to="p3")
     until(world, "sleep committed", 2)
-    world.lose = deaf
-    request = world.ask("p1")
+    world.lose = isolated
+    request = world.query("p1")
     world.run(16 * SECOND)
     assert world.problem(request) is None
     assert [peer for peer, state in world.states().items() if state == "hibernating"] == ["p2"]
     world.lose = nothing
-    world.ask("p1")
+    world.query("p1")
     until(world, "started after the others")
     assert world.events("started after the others") == ["p2"]
     world.run(40 * SECOND)
@@ -96,7 +96,7 @@ def test_F157_who_was_idle_before_a_wake_does_not_count_as_idle_after_it() -> No
     """Otherwise the next sleep is proposed too early. Its veto costs a whole timeout."""
     world = created()
     until(world, "sleep committed", 3)
-    world.ask("p1")
+    world.query("p1")
     world.run(SECOND)
     assert set(world.states().values()) == {"active"}
     (replica,) = world.state("p1").replicas.values()
@@ -134,7 +134,7 @@ def test_P33_a_member_that_wakes_alone_asks_and_calls_the_others() -> None:
     world.lose = lambda _from, _to, message: isinstance(message, (SleepReport, WakeIntent))
     until(world, "sleep committed", 2)
     world.boot("p3")
-    world.ask("p3")
+    world.query("p3")
     until(world, "wake intent sent")
     world.lose = nothing
     world.run(5 * SECOND)
@@ -164,7 +164,7 @@ def test_P4_whatever_is_stale_is_answered_with_how_things_stand(stale: str) -> N
     world = created()
     before = record(world)
     world.run(10 * SECOND)
-    world.ask("p1")
+    world.query("p1")
     world.run(3 * SECOND)
     inc, epoch = before.incarnation, 2
     message: Any = {
@@ -179,12 +179,12 @@ def test_P4_whatever_is_stale_is_answered_with_how_things_stand(stale: str) -> N
     }[stale]
     statuses: list[Any] = []
 
-    def watch(sender: str, to: str, m: Any) -> bool:
+    def intercept(sender: str, to: str, m: Any) -> bool:
         if (sender, to) == ("p2", "p3"):
             statuses.append(m if isinstance(m, ReplicaStatus) else getattr(m, "status", None))
         return False
 
-    world.lose = watch
+    world.lose = intercept
     states = world.states()
     world.deliver("p3", "p2", message)
     world.run(20_000)
@@ -210,7 +210,7 @@ def test_F54_P54_a_wiped_member_is_not_waited_for(wiped: str) -> None:
     world.boot(wiped)
     world.run(3 * SECOND)
     other = next(peer for peer in world.machines if peer != wiped)
-    request = world.ask(other)
+    request = world.query(other)
     world.run(3 * SECOND)
     assert world.problem(request) is None
     assert world.states()[wiped] == "waking"
@@ -222,7 +222,7 @@ def test_F54_P54_a_wiped_member_is_not_waited_for(wiped: str) -> None:
 def test_F110_a_member_with_another_majors_data_is_not_waited_for_until_it_is_put_right() -> None:
     world = asleep()
     world.foreign.add("p3")
-    request = world.ask("p3")
+    request = world.query("p3")
     world.run(3 * SECOND)
     assert sorted(world.hops(request)) == ["p1", "p2"]
     node = world.machines["p3"].node
@@ -232,7 +232,7 @@ def test_F110_a_member_with_another_majors_data_is_not_waited_for_until_it_is_pu
     world.run(25 * SECOND)
     assert world.phases() == {"hibernating"}
     world.foreign.clear()
-    world.ask("p1")
+    world.query("p1")
     world.run(3 * SECOND)
     assert world.states() == dict.fromkeys(("p1", "p2", "p3"), "active")
 
@@ -298,7 +298,7 @@ def test_F47_P42_P6_one_member_of_three_moves_and_all_learn_it() -> None:
     world = asleep()
     old = port_of(world, "p2")
     world.taken.add(("p2", old))
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(4 * SECOND)
     assert world.problem(request) is None
     assert world.states()["p2"] == "active", world.story()
@@ -309,7 +309,7 @@ def test_F47_P42_P6_one_member_of_three_moves_and_all_learn_it() -> None:
     world.crash("p2")
     world.run(SECOND)
     world.boot("p2")
-    request = world.ask("p3")
+    request = world.query("p3")
     world.run(4 * SECOND)
     assert world.problem(request) is None
     assert world.states()["p2"] == "active", "it wakes where it moved to"
@@ -321,12 +321,12 @@ def test_P42_two_members_of_three_never_move() -> None:
     world = asleep()
     old = {peer: port_of(world, peer) for peer in ("p2", "p3")}
     world.taken |= set(old.items())
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(12 * SECOND)
     assert world.problem(request) is not None
     assert {peer: port_of(world, peer) for peer in old} == old
     world.taken.clear()
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(5 * SECOND)
     assert world.problem(request) is None, world.story()
 
@@ -335,12 +335,12 @@ def test_P42_one_of_two_members_never_moves() -> None:
     world = asleep(2, 2)
     old = port_of(world, "p2")
     world.taken.add(("p2", old))
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(12 * SECOND)
     assert world.problem(request) is not None
     assert port_of(world, "p2") == old
     world.taken.clear()
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(5 * SECOND)
     assert world.problem(request) is None, world.story()
 
@@ -351,7 +351,7 @@ def test_P42_F46_who_moved_goes_back_where_the_others_cannot_be_told() -> None:
     world = asleep()
     old = port_of(world, "p2")
     world.taken.add(("p2", old))
-    world.ask("p1")
+    world.query("p1")
     for _ in range(4_000):
         if port_of(world, "p2") != old:
             break
@@ -361,7 +361,7 @@ def test_P42_F46_who_moved_goes_back_where_the_others_cannot_be_told() -> None:
     world.taken.clear()
     world.run(20 * SECOND)
     assert port_of(world, "p2") == old, world.story()
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(SECOND)
     assert world.problem(request) is None, world.story()
     moved = [key for key in world.machines["p2"].rows if key.startswith("moved/")]
@@ -373,7 +373,7 @@ def test_P6_an_address_that_no_majority_has_stored_is_not_used() -> None:
     old = port_of(world, "p2")
     world.taken.add(("p2", old))
     world.lose = only(MembersStored)
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(3 * SECOND)
     assert world.problem(request) is None, "the others serve"
     group = next(iter(world.groups.values()))
@@ -391,7 +391,7 @@ def test_R40_R42_R43_broadcasts_of_each_operation_are_counted(rf: int) -> None:
     """A create: request, confirm, record. A wake: intent, record. A sleep: record. An idle
     database: none."""
     world = formed(5, rf)
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(2 * SECOND)
     assert world.problem(request) is None
     assert world.broadcasts == 3
@@ -403,7 +403,7 @@ def test_R40_R42_R43_broadcasts_of_each_operation_are_counted(rf: int) -> None:
     world.run(60 * SECOND)
     assert world.broadcasts == 0, "asleep"
     member = next(iter(world.states()))
-    request = world.ask(member)
+    request = world.query(member)
     world.run(3 * SECOND)
     assert world.problem(request) is None
     assert world.broadcasts == 2
@@ -418,7 +418,7 @@ def test_F51_F45_a_flood_on_three_nodes_is_one_wake_and_one_process_each() -> No
     world = asleep()
     world.broadcasts = 0
     started = len(world.events("instance started"))
-    requests = [world.ask(peer) for _ in range(100) for peer in world.machines]
+    requests = [world.query(peer) for _ in range(100) for peer in world.machines]
     world.run(3 * SECOND)
     assert {world.problem(request) for request in requests} == {None}
     assert len(world.events("instance started")) == started + 3
@@ -432,7 +432,7 @@ def test_F113_who_serves_on_when_a_commit_comes_calls_the_others_back() -> None:
     obey it, nobody could serve that client."""
     world = created()
     until(world, "sleep committed")
-    request = world.ask("p3")
+    request = world.query("p3")
     world.run(100 * MILLISECOND)
     assert world.events("commit ignored") == ["p3"]
     assert world.problem(request) is None
@@ -449,7 +449,7 @@ def test_P33_a_member_that_does_not_follow_spends_the_epoch_after_that_sleep() -
     while not replica.following:
         world.run(SECOND // 1000)
     slept = replica.following
-    request = world.ask("p3")
+    request = world.query("p3")
     until(world, "sleep not followed")
     assert replica.epochs.promise == EpochPromise(replica.incarnation, slept + 1, "")
     world.run(SECOND)
@@ -458,14 +458,14 @@ def test_P33_a_member_that_does_not_follow_spends_the_epoch_after_that_sleep() -
 
 
 @pytest.mark.parametrize("spent", [False, True])
-def test_P41_who_does_not_serve_any_more_writes_no_awake_record(spent: bool) -> None:
+def test_P41_who_does_not_serve_any_more_writes_no_awake_record(fenced: bool) -> None:
     """Its rqlited died, or its epoch was spent, before the members had promised it."""
     world = created()
     (replica,) = world.state("p1").replicas.values()
     turn = Turn(world.state("p1"), world.now)
     epoch = replica.epochs.promise.epoch + 1
     assert promises.promise(turn, replica, epoch, "p1")
-    if spent:
+    if fenced:
         promises.fence(turn, replica, epoch)
     else:
         replica.state = "waking"
@@ -480,9 +480,9 @@ def test_P41_who_serves_writes_that_the_database_is_awake() -> None:
     epoch = replica.epochs.promise.epoch + 1
     assert promises.promise(turn, replica, epoch, "p1")
     wake.write_active(turn, replica, PromiseRound(epoch, "wake"))
-    (news,) = turn.broadcasts
-    assert isinstance(news, RecordUpdate)
-    assert (news.record.phase, news.record.version.epoch) == ("active", epoch)
+    (record_update,) = turn.broadcasts
+    assert isinstance(record_update, RecordUpdate)
+    assert (record_update.record.phase, record_update.record.version.epoch) == ("active", epoch)
 
 
 @pytest.mark.parametrize("rf", [1, 2, 3])
@@ -494,7 +494,7 @@ def test_P32_who_cancels_its_stop_gives_the_others_time_to_end(rf: int) -> None:
     world.cut = {("p1", peer) for peer in world.machines}
     (replica,) = world.state("p1").replicas.values()
     assert replica.process.state == "snapshotting"
-    world.ask("p1")
+    world.query("p1")
     assert (replica.state, replica.process.state) == ("waking", "ready")
     assert world.state("p1").timers.is_set("reprobe", replica.incarnation) == (rf > 1)
 
@@ -515,13 +515,13 @@ def test_P30_a_look_at_the_counters_from_before_the_proposal_ends_no_drain() -> 
     ):
         world.step("p2", ip.Received, sender="p1", message=message)
     world.step("p2", ip.GateAck, **of, worker=1, generation=replica.gate.generation, in_flight=1)
-    look = {
+    poll = {
         "run": replica.process.run,
         "token": replica.process.probe[0],
         "ok": True,
         "counter": replica.sleep.counter,
     }
-    world.step("p2", ip.Probed, **of, **look)
+    world.step("p2", ip.Probed, **of, **poll)
     assert replica.closing == epoch, world.story()
 
 
@@ -547,7 +547,7 @@ def test_P41_who_follows_a_wake_spends_the_epoch_after_its_sleep_and_no_other() 
     world.lose = lambda _sender, to, message: (
         to == "p3" and isinstance(message, (WakeIntent, PromiseRequest))
     )
-    world.ask("p1")
+    world.query("p1")
     until(world, "started after the others")
     (replica,) = world.state("p3").replicas.values()
     assert replica.record.phase == "active"
@@ -583,7 +583,7 @@ def test_P2_a_coordinator_asks_for_one_epoch_at_a_time() -> None:
     (replica,) = world.state("p1").replicas.values()
     turn = Turn(world.state("p1"), world.now)
     epochs.request_epoch(turn, replica, "wake")
-    asked = replica.epochs.round
+    requested = replica.epochs.round
     epochs.request_epoch(turn, replica, "sleep")
-    assert replica.epochs.round is asked
+    assert replica.epochs.round is requested
     assert [send.to for send in turn.sends] == ["p2", "p3"]

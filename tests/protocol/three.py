@@ -50,7 +50,7 @@ class Three:
         message = codec.decode(codec.encode(message))
         self.turn(to, lambda turn: _MESSAGES[type(message)](turn, sender, message))
 
-    def ask(self, peer: str, other: str) -> None:
+    def sync(self, peer: str, other: str) -> None:
         self.turn(peer, lambda turn: directory_sync.request_round(turn, other))
 
     def exchange(self) -> None:
@@ -61,6 +61,6 @@ class Three:
             for peer in PEERS:
                 for other in PEERS:
                     if peer != other:
-                        self.ask(peer, other)
+                        self.sync(peer, other)
                         while self.flying:
                             self.deliver(*self.flying.pop(0))

@@ -81,9 +81,9 @@ def a_life(directory: Path, length: int) -> Recorded:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Node, "step", stepped_by(it))
         solo = Solo()
-        solo.awake().asleep().ask()
+        solo.awake().asleep().query()
         solo.boot()
-        solo.ask("orders")
+        solo.query("orders")
     return it
 
 

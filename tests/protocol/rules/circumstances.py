@@ -15,14 +15,24 @@ from protocol.state.rounds import PromiseRound, SleepRound
 from protocol.turn import Turn
 from protocol.wire.messages import PrepareDrop
 from protocol.wire.records import Member, Preference
-from tests.protocol.rules.moments import Change, Trial, ago, but, database, node, peer, plus, said
+from tests.protocol.rules.moments import (
+    Change,
+    Trial,
+    ago,
+    but,
+    database,
+    message_with,
+    node,
+    peer,
+    plus,
+)
 
 HOUR = 3600 * SECOND
 
-LISTENS = node(syncing=True)
-DRAINS = node(decommissioning=True)
-UNKNOWN = said(incarnation="0000000000000000-1-00000000")
-OTHER_EPOCHS = (said(epoch=plus(-1)), said(epoch=plus(1)))
+SYNCING = node(syncing=True)
+DECOMMISSIONING = node(decommissioning=True)
+UNKNOWN = message_with(incarnation="0000000000000000-1-00000000")
+OTHER_EPOCHS = (message_with(epoch=plus(-1)), message_with(epoch=plus(1)))
 OUTBID = database(promise=but(epoch=plus(5), holder="p3"))
 CLOSING = database(sleep__stage="closing", sleep__epoch=99)
 UNSTEADY = (
@@ -36,7 +46,7 @@ UNSTEADY = (
 SEEKS_EPOCH = database(epochs__round=PromiseRound(99, "wake"))
 RECRUITING = {"membership__stage": "recruiting", "change": rounds.Change(offers={})}
 REPLACES = database(**RECRUITING)
-TAKES_IN = database(
+ADMITS = database(
     membership__stage="removing",
     change=rounds.Change(Member("p2", "hp2", 1), "another", step=Step("admit", ()), epoch=98),
 )
@@ -56,7 +66,7 @@ def hibernation(*events: str, epoch: int = 0) -> Change:
     return change
 
 
-def silent(name: str) -> Change:
+def down(name: str) -> Change:
     return peer(name, last_seen=ago(HOUR))
 
 
@@ -111,7 +121,7 @@ def instead(kind: type, **fields: Any) -> Change:
     return change
 
 
-def withdrawal(sender: str, epoch: int) -> Change:
+def prepare_drop(sender: str, epoch: int) -> Change:
     """The order to withdraw the database comes, and its sender has just confirmed it."""
 
     def change(trial: Trial) -> None:

@@ -20,14 +20,14 @@ from protocol.effects import NOTHING, Effects
 from protocol.node import Node
 from protocol.report import recording
 from protocol.state.replica import Replica
-from tests.protocol.rules.stories import Story, Taped
+from tests.protocol.rules.stories import Recorded, Story
 
 
 def _done(effects: Effects) -> list[Any]:
     return [*effects.actions, *(send.message for send in effects.sends), *effects.broadcasts]
 
 
-def deeds(effects: Effects) -> set[str]:
+def emitted(effects: Effects) -> set[str]:
     named = {type(one).__name__ for one in _done(effects)}
     return named | {decision.event for decision in effects.decisions}
 
@@ -61,14 +61,14 @@ class Trial:
         return self
 
     @property
-    def deeds(self) -> set[str]:
-        return deeds(self.effects)
+    def emitted(self) -> set[str]:
+        return emitted(self.effects)
 
     def first(self, kind: type) -> Any:
         """The first action or message of this kind."""
         return next(one for one in _done(self.effects) if isinstance(one, kind))
 
-    def told(self, kind: type) -> list[str]:
+    def recipients(self, kind: type) -> list[str]:
         """Who gets a message of this kind."""
         return [send.to for send in self.effects.sends if isinstance(send.message, kind)]
 
@@ -82,7 +82,7 @@ Change = Callable[[Trial], object]
 
 
 @cache
-def played(story: Story) -> Taped:
+def played(story: Story) -> Recorded:
     return story()
 
 
@@ -90,14 +90,14 @@ class Moment:
     """The first step of the story in which ``peer`` does ``deed``, or gets something of the kind
     ``on``, or both."""
 
-    def __init__(self, story: Story, peer: str, deed: str = "", on: type = object) -> None:
-        self.deed = deed
+    def __init__(self, story: Story, peer: str, effect: str = "", on: type = object) -> None:
+        self.effect = effect
         world = played(story)
         node = Node(world.machines[peer].config)
         inputs = world.inputs[peer]
         for number, given in enumerate(inputs):
-            done = deeds(node.step(given)) | {""}
-            if given.now >= world.begun and deed in done and isinstance(content(given), on):
+            done = emitted(node.step(given)) | {""}
+            if given.now >= world.begun and effect in done and isinstance(content(given), on):
                 node = Node(node.state.config)
                 for earlier in inputs[:number]:
                     node.step(earlier)
@@ -111,13 +111,13 @@ class Moment:
 
     def unless(self, *changes: Change) -> None:
         """Each of these is enough to prevent the deed."""
-        wrong = [n for n, one in enumerate(changes, 1) if self.deed in self.when(one).deeds]
-        assert not wrong, f"{self.deed}, in spite of the circumstances {wrong}"
+        wrong = [n for n, one in enumerate(changes, 1) if self.effect in self.when(one).emitted]
+        assert not wrong, f"{self.effect}, in spite of the circumstances {wrong}"
 
     def even_if(self, *changes: Change) -> None:
         """None of these prevents the deed."""
-        wrong = [n for n, one in enumerate(changes, 1) if self.deed not in self.when(one).deeds]
-        assert not wrong, f"no {self.deed} under the circumstances {wrong}"
+        wrong = [n for n, one in enumerate(changes, 1) if self.effect not in self.when(one).emitted]
+        assert not wrong, f"no {self.effect} under the circumstances {wrong}"
 
 
 # --- changes. A value may be a function of the trial and of the old value --------------------------
@@ -161,7 +161,7 @@ def given(**fields: Any) -> Change:
     return _set(lambda trial: trial, {"given": but(**fields)})
 
 
-def said(**fields: Any) -> Change:
+def message_with(**fields: Any) -> Change:
     """Other fields in the message."""
     return given(message=but(**fields))
 

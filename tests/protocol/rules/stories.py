@@ -10,19 +10,19 @@ from typing import Any
 from protocol import inputs as ip
 from protocol.limits import SECOND
 from protocol.wire.messages import DropPrepared, RollbackNotice
-from tests.protocol.lives import drop, lose, order, port_of, record
-from tests.protocol.replaced import PATIENCE
+from tests.protocol.replaced import REPLACE_AFTER
+from tests.protocol.setups import drop, lose, order, port_of, record
 from tests.protocol.several import Several, only
 
 TIMEOUT = 5 * SECOND
 """Of hibernation, in the stories in which the database sleeps."""
 
 
-class Taped(Several):
+class Recorded(Several):
     """``more``: so many other databases have the same members. For that, p4 and p5 drain."""
 
     def __init__(self, timeout: int = 0, replicas: int = 3, more: int = 0) -> None:
-        super().__init__(5, replicas, (), replace_after=PATIENCE, hibernation_timeout=timeout)
+        super().__init__(5, replicas, (), replace_after=REPLACE_AFTER, hibernation_timeout=timeout)
         self.inputs: dict[str, list[Any]] = defaultdict(list)
         self.now = 100_000 * SECOND  # so that something may have happened hours ago
         for peer in self.machines:
@@ -31,7 +31,7 @@ class Taped(Several):
         for peer in ("p4", "p5") if more else ():
             self.command(peer, ip.Decommission, peer=peer, begin=True)
         for name in ("users", *(f"more{number}" for number in range(more))):
-            self.ask("p1", name)
+            self.query("p1", name)
         self.run(2 * SECOND + SECOND // 7)
         self.begun = self.now
         """What came before is the same in many stories."""
@@ -41,128 +41,128 @@ class Taped(Several):
             self.inputs[peer].append(kind(now=self.now, **fields))
         super().step(peer, kind, **fields)
 
-    def after(self, seconds: int) -> Taped:
+    def after(self, seconds: int) -> Recorded:
         self.run(seconds * SECOND)
         return self
 
-    def resized(self, replicas: int) -> Taped:
-        wish = {"incarnation": record(self).incarnation, "sleep_after": -1, "replicas": replicas}
-        self.command("p1", ip.SetPreference, **wish)
+    def resized(self, replicas: int) -> Recorded:
+        preference = {"incarnation": record(self).incarnation, "sleep_after": -1, "replicas": replicas}
+        self.command("p1", ip.SetPreference, **preference)
         return self.after(5)
 
 
-Story = Callable[[], Taped]
+Story = Callable[[], Recorded]
 
 
-def born() -> Taped:
-    world = Taped()
+def created() -> Recorded:
+    world = Recorded()
     world.begun -= 3 * SECOND
     return world
 
 
-def rolled_back() -> Taped:
-    world = Taped()
+def rolled_back() -> Recorded:
+    world = Recorded()
     world.step("p2", ip.Received, sender="p1", message=RollbackNotice("elsewhere", 2, "", 0))
     return world.after(7)
 
 
-def woken_from_outside() -> Taped:
+def woken_from_outside() -> Recorded:
     world = _asleep()
-    world.ask("p4")
+    world.query("p4")
     return world.after(2)
 
 
-def falls_asleep() -> Taped:
-    return Taped(TIMEOUT).after(7)
+def falls_asleep() -> Recorded:
+    return Recorded(TIMEOUT).after(7)
 
 
-def _asleep() -> Taped:
+def _asleep() -> Recorded:
     world = falls_asleep()
     world.begun = world.now
     return world
 
 
-def woken() -> Taped:
+def woken() -> Recorded:
     world = _asleep()
-    world.ask("p1")
+    world.query("p1")
     return world.after(2)
 
 
-def moved() -> Taped:
+def moved() -> Recorded:
     world = _asleep()
     world.taken.add(("p3", port_of(world, "p3")))
-    world.ask("p1")
+    world.query("p1")
     return world.after(4)
 
 
-def read_asleep() -> Taped:
+def read_asleep() -> Recorded:
     world = _asleep()
     world.step("p1", ip.ReadSealed, worker=1, app="myapp", name="users", current=True)
     return world.after(1)
 
 
-def rebuilt() -> Taped:
-    world = Taped(10 * TIMEOUT)
+def rebuilt() -> Recorded:
+    world = Recorded(10 * TIMEOUT)
     lose(world, "p3")
     return world.after(4)
 
 
-def replaced() -> Taped:
-    world = Taped()
+def replaced() -> Recorded:
+    world = Recorded()
     world.crash("p3")
     world.crash("p5")
     return world.after(13)
 
 
-def replaced_asleep() -> Taped:
+def replaced_asleep() -> Recorded:
     world = _asleep()
     world.crash("p3")
     world.crash("p5")
     return world.after(16)
 
 
-def _three_lose_a_member(world: Taped) -> Taped:
+def _three_lose_a_member(world: Recorded) -> Recorded:
     world.command("p4", ip.Decommission, peer="p4", begin=False)
     world.crash("p3")
     world.retire("p1", "p3")
     return world.after(3)
 
 
-def three_replaced() -> Taped:
-    return _three_lose_a_member(Taped(more=2))
+def three_replaced() -> Recorded:
+    return _three_lose_a_member(Recorded(more=2))
 
 
-def three_replaced_asleep() -> Taped:
-    return _three_lose_a_member(Taped(SECOND, more=2).after(1))
+def three_replaced_asleep() -> Recorded:
+    return _three_lose_a_member(Recorded(SECOND, more=2).after(1))
 
 
-def shrunk() -> Taped:
+def shrunk() -> Recorded:
     """From five members to four."""
-    return Taped(replicas=5).resized(4)
+    return Recorded(replicas=5).resized(4)
 
 
-def grown() -> Taped:
+def grown() -> Recorded:
     """From one member to two."""
-    world = Taped(replicas=1)
+    world = Recorded(replicas=1)
     for peer in ("p4", "p5", "p3"):
         world.command(peer, ip.Decommission, peer=peer, begin=True)
     return world.resized(2)
 
 
-def leader_drained() -> Taped:
-    world = Taped()
+def leader_drained() -> Recorded:
+    world = Recorded()
     world.command("p1", ip.Decommission, peer="p1", begin=True)
     return world.after(8)
 
 
-def dropped() -> Taped:
-    world = Taped()
+def dropped() -> Recorded:
+    world = Recorded()
     drop(world, "p4")
     return world
 
 
-def drop_unanswered() -> Taped:
-    world = Taped()
+def drop_unanswered() -> Recorded:
+    world = Recorded()
     world.lose = only(DropPrepared)
     order(world, "p4")
     return world.after(11)

@@ -21,7 +21,7 @@ at = cache(Moment)
 """Many tests begin at the same moment."""
 
 AS_IT_IS = both()
-LOOKS = passes("repairs")
+POLLS = passes("repairs")
 
 
 def expires(timer: str) -> Change:
@@ -47,7 +47,7 @@ def client(request: int, name: str = "users", app: str = "myapp", creates: bool 
     return happens(ip.DatabaseRequest, request=request, app=app, name=name, creates=creates)
 
 
-def news(**fields: Any) -> Change:
+def record_update(**fields: Any) -> Change:
     """p5 sends a later record of the database, with these fields."""
 
     def change(trial: Trial) -> None:
@@ -84,8 +84,8 @@ def sampled(**fields: Any) -> Change:
 
 def reserved(trial: Trial) -> None:
     """The ports come for which the last step has asked."""
-    ask = trial.first(fx.ReservePorts)
-    happens(ip.PortsReserved, ticket=ask.ticket, http=5001, raft=7001, reservation=ask.reservation)(
+    solicit = trial.first(fx.ReservePorts)
+    happens(ip.PortsReserved, ticket=solicit.ticket, http=5001, raft=7001, reservation=solicit.reservation)(
         trial
     )
 

@@ -11,42 +11,60 @@ from protocol import limits
 from protocol.wire import messages as ms
 from protocol.wire.records import Member
 from tests.protocol.rules import stories
-from tests.protocol.rules.circumstances import CLOSING, DRAINS, HOUR, LISTENS, exits, member, passes
-from tests.protocol.rules.members.births import EXISTING, OTHER, knows
+from tests.protocol.rules.circumstances import (
+    CLOSING,
+    DECOMMISSIONING,
+    HOUR,
+    SYNCING,
+    exits,
+    member,
+    passes,
+)
+from tests.protocol.rules.members.creations import EXISTING, OTHER, knows
 from tests.protocol.rules.members.steps import (
     AS_IT_IS,
     answers,
     at,
     expires,
-    news,
+    record_update,
     reserved,
     rows,
     sampled,
     twin,
     voter,
 )
-from tests.protocol.rules.moments import Change, Trial, both, but, database, given, node, plus, said
+from tests.protocol.rules.moments import (
+    Change,
+    Trial,
+    both,
+    but,
+    database,
+    given,
+    message_with,
+    node,
+    plus,
+)
 
 
 def copying(*changes: Change) -> Trial:
     return at(stories.rebuilt, "p3", "copy begun").when(*changes)
 
 
-def others_lack(*processes: str, asked: int = HOUR) -> Change:
+def others_lack(*processes: str, requested: int = HOUR) -> Change:
     """The node lacks the copies of more databases, for which it has asked so long ago."""
 
     def change(trial: Trial) -> None:
         for process in processes:
             other = twin(trial, process__state=process, lost="missing")
-            other.membership.requested_at["p3"] = trial.now - asked
+            other.membership.requested_at["p3"] = trial.now - requested
 
     return change
 
 
 def test_P62_a_member_that_adopts_a_database_durably_distrusts_its_promises() -> None:
     adopts = at(stories.replaced, "p4", "new member")
-    two = said(record=but(members=lambda _, old: (old[0], evolve(old[3], raft=7044))))
-    for trial, port in ((adopts.when(), 0), (adopts.when(two, DRAINS), 7044)):
+    two = message_with(record=but(members=lambda _, old: (old[0], evolve(old[3], raft=7044))))
+    for trial, port in ((adopts.when(), 0), (adopts.when(two, DECOMMISSIONING), 7044)):
         row, record = rows(trial), trial.replica.record
         assert (row["promise"].epoch, row["promise"].holder) == (record.version.epoch, "")
         assert row["forgotten"]
@@ -58,11 +76,11 @@ def test_P62_a_member_that_adopts_a_database_durably_distrusts_its_promises() ->
 
 def test_P54_nothing_is_adopted_that_nobody_could_copy() -> None:
     adopts = at(stories.replaced, "p4", "new member")
-    alone = said(record=but(members=lambda _, old: old[3:]))
+    alone = message_with(record=but(members=lambda _, old: old[3:]))
     for why in (
         alone,
-        both(alone, said(record=but(phase="hibernating"))),
-        said(record=but(phase="quarantined")),
+        both(alone, message_with(record=but(phase="hibernating"))),
+        message_with(record=but(phase="quarantined")),
     ):
         state = adopts.when(why).state
         assert (state.replicas, state.unreplicated) == ({}, {})
@@ -70,32 +88,32 @@ def test_P54_nothing_is_adopted_that_nobody_could_copy() -> None:
 
 def test_F185_a_newcomer_beside_an_only_member_wants_its_copy_awake_or_asleep() -> None:
     adopts = at(stories.grown, "p2", "new member")
-    assert adopts.when().take(reserved).told(ms.JoinRequest) == ["p1"]
-    assert adopts.when(said(record=but(phase="hibernating"))).state.unreplicated
+    assert adopts.when().take(reserved).recipients(ms.JoinRequest) == ["p1"]
+    assert adopts.when(message_with(record=but(phase="hibernating"))).state.unreplicated
 
 
 def test_P61_what_came_while_a_node_listened_is_adopted_afterwards_and_once() -> None:
-    trial = at(stories.replaced, "p4", "new member").when(LISTENS)
+    trial = at(stories.replaced, "p4", "new member").when(SYNCING)
     assert not trial.take(
         knows(evolve(EXISTING, creation=evolve(OTHER, name="other")))
     ).state.replicas
     assert len(trial.take(node(syncing=False), passes("synced")).state.replicas) == 2
-    assert "new member" not in trial.take(passes("synced")).deeds
+    assert "new member" not in trial.take(passes("synced")).emitted
 
 
 def test_P51_a_node_asks_for_and_makes_only_so_many_copies_at_once() -> None:
-    asks, joins = (at(stories.rebuilt, "p3", deed) for deed in ("JoinRequest", "copy begun"))
-    for step in (asks, joins):
+    queries, joins = (at(stories.rebuilt, "p3", effect) for effect in ("JoinRequest", "copy begun"))
+    for step in (queries, joins):
         step.unless(others_lack("starting", "ready"))
-        step.even_if(others_lack("starting", "none", "stopping", asked=0))
-    crowded = others_lack("starting", "reserving", asked=limits.PROMISE_WINDOW - 1)
-    asks.unless(crowded)
-    asks.even_if(others_lack("starting", "reserving", asked=limits.PROMISE_WINDOW))
-    assert asks.when(crowded).take(expires("rebuild")).due("rebuild") == limits.REBUILD_REPEAT
+        step.even_if(others_lack("starting", "none", "stopping", requested=0))
+    crowded = others_lack("starting", "reserving", requested=limits.PROMISE_WINDOW - 1)
+    queries.unless(crowded)
+    queries.even_if(others_lack("starting", "reserving", requested=limits.PROMISE_WINDOW))
+    assert queries.when(crowded).take(expires("rebuild")).due("rebuild") == limits.REBUILD_REPEAT
     assert copying(others_lack("ready", "ready")).due("rebuild")
-    trial = asks.when(others_lack("ready"))
+    trial = queries.when(others_lack("ready"))
     assert trial.replica.membership.requested_at == {"p3": trial.now}
-    assert "JoinRequest" in trial.take(expires("rebuild")).deeds
+    assert "JoinRequest" in trial.take(expires("rebuild")).emitted
 
 
 def test_P53_an_order_for_other_ports_or_an_earlier_process_is_void() -> None:
@@ -105,19 +123,19 @@ def test_P53_an_order_for_other_ports_or_an_earlier_process_is_void() -> None:
 
 
 def test_P54_a_request_names_the_reserved_port_and_a_copy_that_can_go_on() -> None:
-    asks = at(stories.rebuilt, "p3", "JoinRequest")
+    queries = at(stories.rebuilt, "p3", "JoinRequest")
     new = member("p3", raft=0)
     for why, join in (
         (AS_IT_IS, 4),
         (both(new, voter("p4")), 0),
         (both(new, database(copied=True)), 4),
     ):
-        trial = asks.when(why, database(joining=4), given(raft=7044))
+        trial = queries.when(why, database(joining=4), given(raft=7044))
         assert trial.first(ms.JoinRequest).offer == Member("p3", "hp3", 7044, join)
 
 
 def test_P54_a_copy_goes_on_only_under_the_stamp_that_it_was_begun_with() -> None:
-    anew = copying(database(joining=1), said(index=77))
+    anew = copying(database(joining=1), message_with(index=77))
     stamp = anew.replica.record.member("p3").join
     assert (anew.first(fx.Start).mode, rows(anew)["joining"].join) == ("join", stamp)
     assert (anew.replica.membership.awaited, anew.replica.process.woken_at) == (77, anew.now)
@@ -153,7 +171,7 @@ def test_P54_an_incomplete_copy_is_looked_at_again_while_it_wakes() -> None:
             sampled(applied=50), database(state=state, moved_from=1)
         )
         assert (
-            ("copy complete" in trial.deeds)
+            ("copy complete" in trial.emitted)
             == (not trial.replica.process.moved_from)
             == (state == "waking")
         )
@@ -182,7 +200,7 @@ def test_P38_a_spoiled_copy_is_set_aside_once_and_counted() -> None:
     spoiled = database(diverged=True, replayed=True, copies_set_aside=1)
     trial = at(stories.woken, "p2", on=ip.ProcessReady).when(spoiled, exits())
     replica = trial.replica
-    assert "Trash" in trial.deeds
+    assert "Trash" in trial.emitted
     assert (replica.membership.lost, replica.sleep.diverged, replica.sleep.replayed) == (
         "missing",
         False,
@@ -192,25 +210,25 @@ def test_P38_a_spoiled_copy_is_set_aside_once_and_counted() -> None:
 
 
 def test_P53_a_process_ends_when_the_record_names_another_node_id() -> None:
-    renamed = news(members=lambda _, old: (*old[:2], evolve(old[2], join=50)))
-    assert not copying().take(news()).deeds
+    renamed = record_update(members=lambda _, old: (*old[:2], evolve(old[2], join=50)))
+    assert not copying().take(record_update()).emitted
     starting = copying().take(renamed)
-    assert ("Terminate" in starting.deeds, starting.due("backoff")) == (True, None)
-    assert not starting.take().deeds
+    assert ("Terminate" in starting.emitted, starting.due("backoff")) == (True, None)
+    assert not starting.take().emitted
     serving = at(stories.rebuilt, "p3", "copy complete").when().take(renamed, CLOSING)
-    assert "Terminate" in serving.deeds
+    assert "Terminate" in serving.emitted
     assert (serving.first(fx.Gate).open, serving.replica.closing) == (False, 0)
     assert copying(node(config=but(starts=0))).take(renamed).due("backoff")
 
 
 def test_P53_a_replaced_member_sends_its_clients_on_and_ends_its_work_once() -> None:
-    replaced = news(members=lambda _, old: old[1:])
+    replaced = record_update(members=lambda _, old: old[1:])
     trial = at(stories.rebuilt, "p1", "JoinOrder").when(replaced, database(waiters=[7]))
-    assert trial.deeds >= {"Route", "Terminate"}
+    assert trial.emitted >= {"Route", "Terminate"}
     assert (answers(trial), trial.replica.waiters, trial.replica.membership.change) == (
         {},
         [],
         None,
     )
-    assert trial.take(database(waiters=[8])).deeds == {"Route"}
-    assert "Trash" in trial.take(exits("stopped")).deeds
+    assert trial.take(database(waiters=[8])).emitted == {"Route"}
+    assert "Trash" in trial.take(exits("stopped")).emitted

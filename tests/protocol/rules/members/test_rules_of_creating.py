@@ -11,37 +11,37 @@ from protocol.wire import messages as ms
 from protocol.wire.messages import KnownNode
 from protocol.wire.records import Attempt, Member
 from tests.protocol.rules.circumstances import (
-    DRAINS,
+    DECOMMISSIONING,
     FULL,
-    LISTENS,
     OUTBID,
+    SYNCING,
     UNKNOWN,
     comes,
+    down,
     passes,
     recorded,
-    silent,
 )
-from tests.protocol.rules.members.births import EARLIER, LATER, creation, moment, promised
+from tests.protocol.rules.members.creations import EARLIER, LATER, creation, moment, promised
 from tests.protocol.rules.moments import (
     both,
     but,
     database,
     each,
     given,
+    message_with,
     node,
     plus,
-    said,
 )
 
 
 def test_P10_F8_each_attempt_is_higher_and_names_the_next_coordinator() -> None:
-    asks = moment("p1", "CreateRequest")
-    asks.unless(LISTENS, given(forwarded=True))
-    asks.even_if(node(config=but(starts=1)))
-    assert asks.when().first(ms.CreateRequest).attempt == (1, "p1")
-    trial = asks.when(promised(LATER))
+    queries = moment("p1", "CreateRequest")
+    queries.unless(SYNCING, given(forwarded=True))
+    queries.even_if(node(config=but(starts=1)))
+    assert queries.when().first(ms.CreateRequest).attempt == (1, "p1")
+    trial = queries.when(promised(LATER))
     assert trial.first(ms.CreateRequest).attempt == (6, "p1")
-    assert not trial.take(passes("attempt")).deeds
+    assert not trial.take(passes("attempt")).emitted
     assert trial.due("attempt") == limits.COORDINATOR_TIMEOUT
     assert trial.take(passes("attempt"), node(creations={})).first(ms.CreateRequest).attempt == (
         7,
@@ -54,28 +54,28 @@ def test_F129_creations_wait_for_each_other_up_to_a_limit(starts: int, at_once: 
     trial = moment("p1", "CreateRequest").when(node(config=but(starts=starts)))
     for number in range(1, at_once * (1 + limits.CREATIONS_WAITING)):
         trial.take(given(name=f"d{number}", request=plus(1)))
-        assert ("CreateRequest" in trial.deeds) == (number < at_once)
-        assert "Answer" not in trial.deeds
+        assert ("CreateRequest" in trial.emitted) == (number < at_once)
+        assert "Answer" not in trial.emitted
     assert trial.take(given(name="last")).first(fx.Answer).problem == "busy"
     assert "myapp_last" not in trial.state.pending
-    assert not trial.take(LISTENS).deeds
+    assert not trial.take(SYNCING).emitted
 
 
 def test_F2_a_node_reserves_ports_once_for_each_attempt() -> None:
     reserves = moment("p2", "ReservePorts")
-    reserves.unless(LISTENS, DRAINS, FULL, promised(LATER))
+    reserves.unless(SYNCING, DECOMMISSIONING, FULL, promised(LATER))
     reserves.even_if(promised(EARLIER), promised(Attempt(1, "p1")))
-    assert reserves.when().take().deeds == {"create request received"}
+    assert reserves.when().take().emitted == {"create request received"}
     request = comes("p1", reserves.when().given.message)
-    assert "CreateResponse" in moment("p2", "CreateResponse").when().take(request).deeds
-    assert reserves.when().take(said(attempt=LATER)).deeds >= {"ReleasePorts", "ReservePorts"}
-    assert "ReleasePorts" not in reserves.when().take(said(attempt=LATER, name="other")).deeds
+    assert "CreateResponse" in moment("p2", "CreateResponse").when().take(request).emitted
+    assert reserves.when().take(message_with(attempt=LATER)).emitted >= {"ReleasePorts", "ReservePorts"}
+    assert "ReleasePorts" not in reserves.when().take(message_with(attempt=LATER, name="other")).emitted
 
 
 def test_P15_who_asks_for_a_name_with_two_databases_learns_the_one_that_owns_it() -> None:
     trial = moment("p4", on=ms.RecordUpdate).when()
     newer = but(incarnation="ffffffffffffffff-1-00000000", attempt=LATER)
-    trial.take(said(record=but(creation=newer)))
+    trial.take(message_with(record=but(creation=newer)))
     trial.take(comes("p2", ms.CreateRequest(Attempt(9, "p2"), "myapp", "users", 3)))
     assert trial.first(ms.CreateResponse).record.creation.attempt == LATER
 
@@ -83,25 +83,25 @@ def test_P15_who_asks_for_a_name_with_two_databases_learns_the_one_that_owns_it(
 def test_P11_a_birth_is_made_from_the_denials_of_this_attempt() -> None:
     stores = moment("p1", "StoreCreation")
     stores.unless(
-        said(attempt=EARLIER),
-        said(stance="superseded"),
+        message_with(attempt=EARLIER),
+        message_with(stance="superseded"),
         creation(phase="waiting"),
-        said(known=(KnownNode("p9", "", 0, True),)),
+        message_with(known=(KnownNode("p9", "", 0, True),)),
     )
-    assert stores.when().told(ms.StoreCreation) == ["p2", "p3", "p4", "p5"]
+    assert stores.when().recipients(ms.StoreCreation) == ["p2", "p3", "p4", "p5"]
 
 
 def test_R61_a_creation_that_fails_says_why_to_all_that_took_part() -> None:
     few = moment("p1", on=ms.CreateResponse).when().take(passes("offers"))
     assert "only 2 of 5 known nodes" in few.first(fx.Answer).detail
-    assert few.told(ms.CreateFailed) == ["p2"]
+    assert few.recipients(ms.CreateFailed) == ["p2"]
     four = node(
         known=("p1", "p2", "p3", "p4"),
         nodes=lambda _, old: {name: old[name] for name in old if name != "p5"},
     )
     half = moment("p1", on=ms.CreateResponse).when().take(passes("offers"), four)
     assert "a majority of 3 is needed" in half.first(fx.Answer).detail
-    full = said(offer=None, shortage="max-databases", error="full")
+    full = message_with(offer=None, shortage="max-databases", error="full")
     for replicas, problem in ((5, "max-databases"), (6, "insufficient-nodes")):
         failed = moment("p1", "StoreCreation").when(full, creation(replication_factor=replicas))
         assert failed.first(fx.Answer).problem == problem
@@ -109,7 +109,7 @@ def test_R61_a_creation_that_fails_says_why_to_all_that_took_part() -> None:
 
 def test_P11_a_birth_is_confirmed_when_a_majority_has_stored_it() -> None:
     answers = moment("p2", "CreationStored")
-    answers.unless(LISTENS)
+    answers.unless(SYNCING)
     for why, expected in (
         (both(), (True, 0)),
         (node(names={}), (True, 0)),
@@ -120,22 +120,22 @@ def test_P11_a_birth_is_confirmed_when_a_majority_has_stored_it() -> None:
     confirms = moment("p1", "CreateConfirm")
     confirms.unless(
         UNKNOWN,
-        said(attempt=EARLIER),
-        said(stored=False),
-        said(life=0),
+        message_with(attempt=EARLIER),
+        message_with(stored=False),
+        message_with(life=0),
         given(sender="p2"),
         creation(phase="founding"),
     )
-    assert confirms.when().take(passes("confirm")).told(ms.CreateConfirm) == ["p2", "p3"]
+    assert confirms.when().take(passes("confirm")).recipients(ms.CreateConfirm) == ["p2", "p3"]
 
 
 def test_F2_a_chosen_member_starts_on_the_ports_of_its_offer() -> None:
     starts = moment("p2", "Start")
-    starts.unless(said(record=but(phase="active")))
+    starts.unless(message_with(record=but(phase="active")))
     for lapsed in (node(leases={}), node(leases=each(raft=1)), node(leases=each(attempt=LATER))):
         assert starts.when(lapsed).first(ms.Report).cause == "port_taken"
     assert starts.when().replica.process.requested
-    assert not starts.when().take().deeds
+    assert not starts.when().take().emitted
     moment("p4", "ReleasePorts").unless(node(leases=each(attempt=LATER)))
 
 
@@ -152,21 +152,21 @@ def test_F9_a_birth_is_tried_three_times() -> None:
     again = confirms.when().take(dropped, creation(tries=2))
     assert again.first(ms.CreateRequest).attempt == (2, "p1")
     assert [one.tries for one in again.state.creations.values()] == [3]
-    assert "creation failed" in confirms.when().take(dropped, creation(tries=3)).deeds
+    assert "creation failed" in confirms.when().take(dropped, creation(tries=3)).emitted
     outbid = confirms.when().take(dropped, promised(LATER))
     assert outbid.first(ms.CreateRequest).attempt == (6, "p1")
 
 
 def test_F8_a_member_looks_after_a_birth_if_it_is_the_first_or_has_failed() -> None:
     starts = moment("p2", "Start")
-    for why, looks in (
+    for why, polls in (
         (both(), False),
-        (silent("p1"), True),
+        (down("p1"), True),
         (database(process__state="none"), True),
         (database(process__state="none", complete=True), False),
     ):
-        assert ("PromiseRequest" in starts.when().take(passes("takeover"), why).deeds) == looks
-    assert not moment("p1", "Start").when().take(passes("takeover")).deeds
+        assert ("PromiseRequest" in starts.when().take(passes("takeover"), why).emitted) == polls
+    assert not moment("p1", "Start").when().take(passes("takeover")).emitted
 
 
 def test_P12_a_birth_of_retired_members_is_given_up_only_when_all_nodes_have_answered() -> None:
@@ -177,31 +177,31 @@ def test_P12_a_birth_of_retired_members_is_given_up_only_when_all_nodes_have_ans
         members=(Member("p9", "", 1),),
     )
     known = both(node(retired={"p9"}), creation(answers=each(creation=old, stored=EARLIER)))
-    assert stores.when(known).deeds >= {"creation aborted", "Dropped", "StoreCreation"}
+    assert stores.when(known).emitted >= {"creation aborted", "Dropped", "StoreCreation"}
     early = stores.when(known, passes("offers"))
-    assert "Dropped" not in early.deeds
+    assert "Dropped" not in early.emitted
     assert "p5 may know" in early.first(fx.Answer).detail
 
 
 def test_F5_an_answer_begins_a_creation_only_if_it_has_overtaken_its_request() -> None:
     answered = moment("p1", on=ms.CreateResponse)
     unpromised, over = node(names={}), node(creations={})
-    assert "create request received" in answered.when(unpromised, over).deeds
-    for other in (unpromised, over, both(unpromised, over, LISTENS)):
-        assert not answered.when(other).deeds
+    assert "create request received" in answered.when(unpromised, over).emitted
+    for other in (unpromised, over, both(unpromised, over, SYNCING)):
+        assert not answered.when(other).emitted
 
 
 def test_P11_nodes_that_an_answer_names_are_asked_too() -> None:
-    named = said(known=tuple(KnownNode(one, "", 0, True) for one in ("p8", "p9")))
-    assert moment("p1", on=ms.CreateResponse).when(named).told(ms.CreateRequest) == ["p8", "p9"]
-    assert moment("p1", on=ms.CreationStored).when(named).told(ms.StoreCreation) == ["p8", "p9"]
+    named = message_with(known=tuple(KnownNode(one, "", 0, True) for one in ("p8", "p9")))
+    assert moment("p1", on=ms.CreateResponse).when(named).recipients(ms.CreateRequest) == ["p8", "p9"]
+    assert moment("p1", on=ms.CreationStored).when(named).recipients(ms.StoreCreation) == ["p8", "p9"]
 
 
 def test_P8_only_reports_of_members_finish_a_birth() -> None:
     reported = moment("p1", on=ms.Report)
     for second, counts in (("p2", True), ("p4", False)):
         trial = reported.when(creation(reports={}), given(sender="p3")).take(given(sender=second))
-        assert ("database created" in trial.deeds) == counts
+        assert ("database created" in trial.emitted) == counts
 
 
 @pytest.mark.parametrize(("life", "finished"), [(1, False), (2, True)])
@@ -209,9 +209,9 @@ def test_P12_who_never_was_a_voter_drops_a_birth_unless_it_has_lost_a_store(
     life: int, finished: bool
 ) -> None:
     trial = moment("p2", "Start").when().take(passes("takeover"), database(process__state="none"))
-    ask = trial.first(ms.PromiseRequest)
-    serves = ms.ReplicaStatus(ask.incarnation, ask.epoch, "creating", ready=True, complete=True)
+    solicit = trial.first(ms.PromiseRequest)
+    serves = ms.ReplicaStatus(solicit.incarnation, solicit.epoch, "creating", ready=True, complete=True)
     trial.take(
-        comes("p3", ms.PromiseResponse(ask.incarnation, ask.epoch, True, serves)), node(life=life)
+        comes("p3", ms.PromiseResponse(solicit.incarnation, solicit.epoch, True, serves)), node(life=life)
     )
     assert trial.first(ms.StoreOutcome).outcome.finished == finished

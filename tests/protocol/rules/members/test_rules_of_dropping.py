@@ -9,16 +9,16 @@ from protocol.wire import messages as ms
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
     DISCARDED,
-    LISTENS,
     OTHER_EPOCHS,
     OUTBID,
     REPLACES,
     SEEKS_EPOCH,
+    SYNCING,
     UNKNOWN,
+    down,
     member,
     passes,
     recorded,
-    silent,
 )
 from tests.protocol.rules.moments import (
     Moment,
@@ -28,30 +28,30 @@ from tests.protocol.rules.moments import (
     database,
     each,
     given,
+    message_with,
     node,
     plus,
-    said,
 )
 
-NOT_TO_BE_DROPPED = (LISTENS, UNKNOWN, DISCARDED, recorded(phase="creating"))
+NOT_TO_BE_DROPPED = (SYNCING, UNKNOWN, DISCARDED, recorded(phase="creating"))
 
 
 def test_F322_a_birth_is_dropped_when_most_of_its_members_are_retired() -> None:
-    asks = Moment(stories.dropped, "p4", "DropRequest")
-    unborn = recorded(phase="creating")
-    assert asks.when(unborn, node(retired={"p2"})).first(fx.Answer).problem == "busy"
-    assert asks.when(unborn, node(retired={"p2", "p3"})).first(ms.Dropped)
+    queries = Moment(stories.dropped, "p4", "DropRequest")
+    creating = recorded(phase="creating")
+    assert queries.when(creating, node(retired={"p2"})).first(fx.Answer).problem == "busy"
+    assert queries.when(creating, node(retired={"p2", "p3"})).first(ms.Dropped)
 
 
 def test_R8_one_member_after_the_other_is_asked() -> None:
-    asks = Moment(stories.dropped, "p4", "DropRequest")
-    assert asks.when(recorded(phase="creating")).first(fx.Answer).problem == "busy"
-    assert asks.when(silent("p1")).told(ms.DropRequest) == ["p2"]
-    asks.even_if(both(silent("p1"), silent("p2"), silent("p3")))
-    trial = asks.when()
+    queries = Moment(stories.dropped, "p4", "DropRequest")
+    assert queries.when(recorded(phase="creating")).first(fx.Answer).problem == "busy"
+    assert queries.when(down("p1")).recipients(ms.DropRequest) == ["p2"]
+    queries.even_if(both(down("p1"), down("p2"), down("p3")))
+    trial = queries.when()
     for expected in ("p1", "p2", "p3", "p1"):
         for _ in range(limits.DROP_TRIES):
-            assert trial.told(ms.DropRequest) == [expected]
+            assert trial.recipients(ms.DropRequest) == [expected]
             trial.take(passes("drop"))
     assert trial.take(passes("drop"), node(records={})).first(fx.Answer).problem is None
 
@@ -59,22 +59,22 @@ def test_R8_one_member_after_the_other_is_asked() -> None:
 def test_R8_a_member_seeks_an_epoch_and_then_asks_those_that_have_not_answered() -> None:
     seeks = Moment(stories.dropped, "p1", "PromiseRequest")
     seeks.unless(*NOT_TO_BE_DROPPED)
-    assert seeks.when(node(replicas={})).told(ms.ReplicaStatus) == ["p4"]
-    assert Moment(stories.dropped, "p1", "PrepareDrop", ms.PromiseResponse).when().told(
+    assert seeks.when(node(replicas={})).recipients(ms.ReplicaStatus) == ["p4"]
+    assert Moment(stories.dropped, "p1", "PrepareDrop", ms.PromiseResponse).when().recipients(
         ms.PrepareDrop
     ) == [
         "p2",
         "p3",
     ]
     again = Moment(stories.drop_unanswered, "p1", "PrepareDrop", ms.DropRequest)
-    assert again.when(database(drop__round=but(withdrawn={"p2"}))).told(ms.PrepareDrop) == ["p3"]
+    assert again.when(database(drop__round=but(prepared={"p2"}))).recipients(ms.PrepareDrop) == ["p3"]
 
 
 def test_F165_a_member_withdraws_only_for_the_newest_epoch() -> None:
     stops = Moment(stories.dropped, "p2", "Terminate", ms.PrepareDrop)
     over = recorded(version=lambda trial, old: old._replace(epoch=trial.given.message.epoch))
-    stops.unless(*NOT_TO_BE_DROPPED, OUTBID, over, both(given(sender="p4"), said(epoch=99)))
-    assert stops.when(OUTBID).told(ms.ReplicaStatus) == ["p1"]
+    stops.unless(*NOT_TO_BE_DROPPED, OUTBID, over, both(given(sender="p4"), message_with(epoch=99)))
+    assert stops.when(OUTBID).recipients(ms.ReplicaStatus) == ["p1"]
     done = stops.when(SEEKS_EPOCH, REPLACES, database(timeouts=3))
     assert (
         done.replica.epochs.round,
@@ -86,33 +86,33 @@ def test_F165_a_member_withdraws_only_for_the_newest_epoch() -> None:
         in done.effects.actions
     )
     assert done.due("prepared") == 2 * limits.PROMISE_WINDOW + limits.RANK_DELAY
-    assert "DropPrepared" not in done.deeds
+    assert "DropPrepared" not in done.emitted
 
 
 def test_F164_a_member_reports_when_its_process_has_ended() -> None:
     reports = Moment(stories.dropped, "p2", "DropPrepared", ip.ProcessExited)
     reports.unless(OUTBID, database(promise=but(holder="")))
-    assert "ReleasePorts" in reports.when().deeds
+    assert "ReleasePorts" in reports.when().emitted
 
 
 def test_F164_a_drop_is_known_when_all_have_stopped_or_most_have_for_long() -> None:
     known = Moment(stories.dropped, "p1", "Dropped", ms.DropPrepared)
-    most, few = (database(drop__round=but(withdrawn=some)) for some in ({"p1"}, set()))
+    most, few = (database(drop__round=but(prepared=some)) for some in ({"p1"}, set()))
     known.unless(*OTHER_EPOCHS, UNKNOWN, database(drop__round=None), most)
     assert known.when(most).due("prepared") == limits.LEASE
     assert known.when(most).take(given(now=plus(1))).due("prepared") == limits.LEASE - 1
     assert known.when(few, given(now=plus(1))).due("prepared") != limits.LEASE
-    assert "Dropped" in known.when(most).take(passes("prepared")).deeds
+    assert "Dropped" in known.when(most).take(passes("prepared")).emitted
     unknown = known.when(few).take(passes("prepared"))
-    assert (unknown.deeds, unknown.replica.drop.round) == ({"PromiseRequest"}, None)
+    assert (unknown.emitted, unknown.replica.drop.round) == ({"PromiseRequest"}, None)
 
 
 def test_F165_clients_are_refused_when_a_second_look_at_a_drop_is_needed() -> None:
     stopped = Moment(stories.dropped, "p2", "DropPrepared")
-    for other in (LISTENS, DISCARDED):
-        assert not stopped.when().take(passes("prepared"), other).deeds
+    for other in (SYNCING, DISCARDED):
+        assert not stopped.when().take(passes("prepared"), other).emitted
     trial = stopped.when(database(waiters=[7]))
-    assert trial.take(passes("prepared")).deeds == {"PromiseRequest"}
+    assert trial.take(passes("prepared")).emitted == {"PromiseRequest"}
     assert trial.take(passes("prepared")).first(fx.Answer).problem == "members-unheard"
 
 
@@ -125,24 +125,24 @@ def test_F165_a_record_of_a_later_epoch_ends_a_drop() -> None:
     assert stopped.when(later).replica.state == "waking"
     spared = stopped.when(asleep, database(failures=2)).replica
     assert (spared.state, spared.process.failures) == ("hibernating", 0)
-    assert "WakeIntent" in stopped.when(asleep, database(waiters=[7])).deeds
+    assert "WakeIntent" in stopped.when(asleep, database(waiters=[7])).emitted
 
 
 def test_F264_a_drop_begins_only_while_its_operator_waits() -> None:
     confirms = Moment(stories.dropped, "p4", "DropRequest", ms.DropCheck)
     confirms.unless(node(dropping={}), node(dropping=each(deadline=ago(1 - limits.DROP_FRESH))))
     begins = Moment(stories.dropped, "p1", "PromiseRequest", ms.DropRequest)
-    begins.unless(said(until=ago(0)), said(until=ago(-1 - limits.DROP_FRESH)))
-    assert begins.when(said(until=ago(-5))).due("promise") == 5
+    begins.unless(message_with(until=ago(0)), message_with(until=ago(-1 - limits.DROP_FRESH)))
+    assert begins.when(message_with(until=ago(-5))).due("promise") == 5
 
 
 def test_R8_joined_members_are_asked_until_the_deadline_and_then_all_operators_are_told() -> None:
-    asks = Moment(stories.dropped, "p4", "DropRequest")
-    assert asks.when(member("p1", raft=0)).told(ms.DropRequest) == ["p2"]
-    trial = asks.when()
+    queries = Moment(stories.dropped, "p4", "DropRequest")
+    assert queries.when(member("p1", raft=0)).recipients(ms.DropRequest) == ["p2"]
+    trial = queries.when()
     assert trial.due("drop") == limits.DROP_REPEAT
     trial.take(given(request=plus(1), now=plus(limits.DROP_DEADLINE - 1)))
-    assert "Answer" not in trial.deeds
+    assert "Answer" not in trial.emitted
     trial.take(given(now=plus(1)), passes("drop"))
     answers = [one.problem for one in trial.effects.actions if isinstance(one, fx.Answer)]
     assert answers == ["members-unheard"] * 2
@@ -150,9 +150,9 @@ def test_R8_joined_members_are_asked_until_the_deadline_and_then_all_operators_a
 
 def test_F335_a_member_withdraws_only_while_the_drop_is_under_way() -> None:
     stops = Moment(stories.dropped, "p2", "Terminate", ms.PrepareDrop)
-    for late in (said(until=ago(0)), said(until=ago(-1 - limits.DROP_FRESH))):
+    for late in (message_with(until=ago(0)), message_with(until=ago(-1 - limits.DROP_FRESH))):
         trial = stops.when(late)
-        assert trial.deeds == {"PrepareDropCheck"}
+        assert trial.emitted == {"PrepareDropCheck"}
         assert trial.first(ms.PrepareDropCheck).until == trial.now + limits.DROP_FRESH
     confirms = Moment(stories.dropped, "p1", "PrepareDrop", ms.PrepareDropCheck)
     confirms.unless(*OTHER_EPOCHS, UNKNOWN, database(drop__round=None))

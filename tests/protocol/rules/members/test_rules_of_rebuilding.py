@@ -8,28 +8,28 @@ from protocol import limits
 from protocol.limits import SECOND
 from protocol.wire import messages as ms
 from protocol.wire.records import Stamp
-from tests.protocol.replaced import PATIENCE
+from tests.protocol.replaced import REPLACE_AFTER
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
+    ADMITS,
     CLOSING,
-    DRAINS,
+    DECOMMISSIONING,
     HOUR,
-    LISTENS,
     NO_CHANGE,
     OTHER_EPOCHS,
     OUTBID,
     REPLACES,
     SEEKS_EPOCH,
-    TAKES_IN,
+    SYNCING,
     UNKNOWN,
     UNSTEADY,
+    down,
     exits,
     instead,
     member,
     passes,
     reachable,
     recorded,
-    silent,
     voteless,
     without,
 )
@@ -40,17 +40,17 @@ from tests.protocol.rules.moments import (
     but,
     database,
     given,
+    message_with,
     plus,
-    said,
 )
 
 
 def test_P54_a_node_adopts_a_database_that_names_it_and_is_awake() -> None:
     adopts = Moment(stories.replaced, "p4", "new member")
-    asleep = said(record=but(phase="hibernating"))
-    adopts.unless(LISTENS, DRAINS, asleep, said(record=but(members=lambda _, old: old[:3])))
+    asleep = message_with(record=but(phase="hibernating"))
+    adopts.unless(SYNCING, DECOMMISSIONING, asleep, message_with(record=but(members=lambda _, old: old[:3])))
     later = adopts.when(asleep)
-    assert [one.until - later.now for one in later.state.unreplicated.values()] == [PATIENCE]
+    assert [one.until - later.now for one in later.state.unreplicated.values()] == [REPLACE_AFTER]
     assert not adopts.when().state.unreplicated
     assert adopts.when().replica.membership.lost == "missing"
 
@@ -58,19 +58,19 @@ def test_P54_a_node_adopts_a_database_that_names_it_and_is_awake() -> None:
 def test_P54_a_member_asks_less_and_less_often() -> None:
     trial = Moment(stories.rebuilt, "p3", "JoinRequest").when(database(requests=7))
     for pause in (0.5, 1, 2, 4, 8, 10, 10):
-        assert trial.told(ms.JoinRequest) == ["p1", "p2"]
+        assert trial.recipients(ms.JoinRequest) == ["p1", "p2"]
         assert trial.due("rebuild") == pause * SECOND
         trial.take(passes("rebuild"))
 
 
 def test_P38_a_member_pauses_after_its_second_copy_was_set_aside() -> None:
-    asks = Moment(stories.rebuilt, "p3", "JoinRequest")
-    asks.unless(
+    queries = Moment(stories.rebuilt, "p3", "JoinRequest")
+    queries.unless(
         database(copies_set_aside=2, set_aside_at=ago(limits.SET_ASIDE_PAUSE - 1)),
         given(reservation=plus(1)),
         given(reservation=plus(-1)),
     )
-    asks.even_if(
+    queries.even_if(
         database(copies_set_aside=1, set_aside_at=ago(SECOND)),
         database(copies_set_aside=2, set_aside_at=ago(2 * HOUR)),
     )
@@ -78,13 +78,13 @@ def test_P38_a_member_pauses_after_its_second_copy_was_set_aside() -> None:
 
 def test_F119_a_damaged_copy_is_tried_again_after_three_requests() -> None:
     trial = Moment(stories.rebuilt, "p3", "JoinRequest").when(database(lost="damaged"))
-    assert ["Start" in trial.take(passes("rebuild")).deeds for _ in range(3)] == [
+    assert ["Start" in trial.take(passes("rebuild")).emitted for _ in range(3)] == [
         False,
         False,
         True,
     ]
     assert not trial.replica.membership.lost
-    assert "JoinRequest" not in trial.deeds
+    assert "JoinRequest" not in trial.emitted
 
 
 def test_F119_a_copy_is_of_no_use_once_five_starts_have_crashed() -> None:
@@ -109,26 +109,26 @@ def test_P54_others_serve_for_a_member_whose_disk_is_full() -> None:
 
 
 def test_P52_only_a_steady_member_that_does_nothing_else_takes_one_in() -> None:
-    looks = Moment(stories.rebuilt, "p1", "Probe", ms.JoinRequest)
-    looks.unless(
+    polls = Moment(stories.rebuilt, "p1", "Probe", ms.JoinRequest)
+    polls.unless(
         *UNSTEADY,
-        LISTENS,
+        SYNCING,
         UNKNOWN,
         SEEKS_EPOCH,
         REPLACES,
-        TAKES_IN,
+        ADMITS,
         without("p3"),
         given(sender="p2"),
         recorded(phase="hibernating"),
     )
-    assert not looks.when().take().deeds, "the same request begins nothing twice"
+    assert not polls.when().take().emitted, "the same request begins nothing twice"
 
 
 def test_R44_who_has_tried_for_too_long_is_taken_in_only_if_nobody_else_has_room() -> None:
-    looks = Moment(stories.rebuilt, "p1", "Probe", ms.JoinRequest)
+    polls = Moment(stories.rebuilt, "p1", "Probe", ms.JoinRequest)
     no_room = database(membership=but(offers=but(until=ago(-SECOND))))
-    looks.unless(voteless("p3", HOUR))
-    looks.even_if(both(voteless("p3", HOUR), no_room))
+    polls.unless(voteless("p3", HOUR))
+    polls.even_if(both(voteless("p3", HOUR), no_room))
 
 
 def test_P51_only_the_leader_seeks_an_epoch_for_it() -> None:
@@ -151,11 +151,11 @@ def test_P51_the_former_voter_is_removed_with_those_that_no_record_names() -> No
         OUTBID,
         NO_CHANGE,
         without("p3"),
-        silent("p2"),
-        said(status=but(ready=False)),
-        said(granted=False),
+        down("p2"),
+        message_with(status=but(ready=False)),
+        message_with(granted=False),
     )
-    for hindrance in (CLOSING, silent("p2")):
+    for hindrance in (CLOSING, down("p2")):
         assert removes.when(hindrance).replica.membership.change is None
     order = removes.when(database(voters=lambda _, old: (*old, "p9.late"))).first(fx.RemoveVoters)
     assert [one[:2] for one in order.node_ids] == ["p3", "p9"]
@@ -164,10 +164,10 @@ def test_P51_the_former_voter_is_removed_with_those_that_no_record_names() -> No
 def test_P53_the_new_list_is_stored_once_and_only_after_the_removal() -> None:
     stores = Moment(stories.rebuilt, "p1", "StoreMembers")
     stores.unless(given(epoch=plus(1)), given(epoch=plus(-1)), NO_CHANGE)
-    assert not stores.when().take().deeds
+    assert not stores.when().take().emitted
     for failure in (given(ok=False), OUTBID):
         failed = stores.when(failure)
-        assert failed.deeds == {"member not admitted"}
+        assert failed.emitted == {"member not admitted"}
         assert failed.replica.membership.change is None
 
 
@@ -176,7 +176,7 @@ def test_P6_the_order_to_join_needs_a_majority_of_the_others() -> None:
     orders.unless(
         *OTHER_EPOCHS,
         UNKNOWN,
-        said(stored=False),
+        message_with(stored=False),
         given(sender="p3"),
         given(sender="p4"),
         NO_CHANGE,
@@ -184,13 +184,13 @@ def test_P6_the_order_to_join_needs_a_majority_of_the_others() -> None:
         database(change=but(stored=set())),
     )
     done = orders.when()
-    assert done.deeds >= {"RecordUpdate", "member readmitted"}
+    assert done.emitted >= {"RecordUpdate", "member readmitted"}
     assert done.due("change") == limits.JOIN_LEASE
     assert (
         done.first(ms.JoinOrder).index
         == Moment(stories.rebuilt, "p1", on=ip.VotersRemoved).when().given.applied
     )
-    assert not done.take().deeds
+    assert not done.take().emitted
 
 
 def test_P52_while_an_order_holds_only_its_member_is_answered() -> None:
@@ -199,32 +199,32 @@ def test_P52_while_an_order_holds_only_its_member_is_answered() -> None:
         sender="p3",
         message=Moment(stories.rebuilt, "p3", "JoinRequest").when().first(ms.JoinRequest),
     )
-    assert orders.when().take(again).deeds == {"JoinOrder"}
+    assert orders.when().take(again).emitted == {"JoinOrder"}
     stamp = orders.when().first(ms.JoinOrder).record.member("p3").join
     for token in ("", "~"):
-        assert orders.when().take(again, said(token=token, stamp=stamp)).deeds == {"Probe"}
-        earlier = said(token=token, stamp=stamp - 1)
-        assert orders.when().take(again, earlier).deeds == {"ReplicaStatus"}, "F337"
-    other = both(given(sender="p2"), said(token="other", offer=but(peer="p2")))
-    assert not orders.when().take(again, other).deeds
+        assert orders.when().take(again, message_with(token=token, stamp=stamp)).emitted == {"Probe"}
+        earlier = message_with(token=token, stamp=stamp - 1)
+        assert orders.when().take(again, earlier).emitted == {"ReplicaStatus"}, "F337"
+    other = both(given(sender="p2"), message_with(token="other", offer=but(peer="p2")))
+    assert not orders.when().take(again, other).emitted
 
 
 def test_P52_the_next_member_need_not_wait_once_this_one_has_its_copy() -> None:
     orders = Moment(stories.rebuilt, "p1", "JoinOrder")
     status = Moment(stories.rebuilt, "p3", "copy complete").when().first(ms.ReplicaStatus)
-    news = given(sender="p3", message=status)
-    assert orders.when().take(news).replica.membership.change is None
+    record_update = given(sender="p3", message=status)
+    assert orders.when().take(record_update).replica.membership.change is None
     storing = database(membership__stage="storing", change=but(order=None))
-    for other in (given(sender="p2"), said(promised=1), storing):
-        assert orders.when().take(news, other).replica.membership.change is not None
+    for other in (given(sender="p2"), message_with(promised=1), storing):
+        assert orders.when().take(record_update, other).replica.membership.change is not None
 
 
 def test_P53_a_member_obeys_only_the_order_that_it_waits_for() -> None:
     joins = Moment(stories.rebuilt, "p3", "copy begun")
     newer = recorded(stamp=Stamp(0, 99, 0))
     joins.unless(
-        LISTENS,
-        said(token="earlier"),
+        SYNCING,
+        message_with(token="earlier"),
         database(process__state="none"),
         database(lost=""),
         both(newer, member("p3", join=99)),
@@ -238,7 +238,7 @@ def test_P53_a_member_obeys_only_the_order_that_it_waits_for() -> None:
 
 def test_P54_a_copy_is_complete_with_the_last_entry_that_the_leader_had() -> None:
     complete = Moment(stories.rebuilt, "p3", "copy complete")
-    assert complete.when().told(ms.ReplicaStatus) == ["p1", "p2"]
+    assert complete.when().recipients(ms.ReplicaStatus) == ["p1", "p2"]
     for ok, applied, serves in ((True, 50, True), (True, 49, False), (False, 50, False)):
         trial = complete.when(database(awaited=50)).take(passes("reprobe"))
         probe = trial.first(fx.Probe)
@@ -254,12 +254,12 @@ def test_F185_a_second_member_gets_its_vote_after_its_copy() -> None:
     orders.unless(given(ok=False))
     assert not Moment(stories.grown, "p2", "copy begun").when().first(fx.Start).votes
     ready = Moment(stories.grown, "p2", "copy ready").when()
-    assert "Terminate" in ready.deeds
-    assert "ReservePorts" in ready.take(exits("stopped")).deeds
+    assert "Terminate" in ready.emitted
+    assert "ReservePorts" in ready.take(exits("stopped")).emitted
 
 
 def test_R44_a_newcomer_is_sent_away_if_the_member_is_back() -> None:
     back = Moment(stories.replaced, "p1", "RemoveVoters").when(reachable("p3"))
     assert back.first(ms.RecordUpdate).record.peers == ("p1", "p2", "p3")
-    assert "RemoveVoters" not in back.deeds
+    assert "RemoveVoters" not in back.emitted
     assert back.replica.membership.change is None

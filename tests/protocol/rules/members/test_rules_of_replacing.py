@@ -11,33 +11,32 @@ from protocol.membership import join
 from protocol.state.rounds import Backoff
 from protocol.turn import Turn
 from protocol.wire import messages as ms
-from tests.protocol.lives import until
-from tests.protocol.replaced import PATIENCE
+from tests.protocol.replaced import REPLACE_AFTER
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
+    ADMITS,
     CLOSING,
-    DRAINS,
+    DECOMMISSIONING,
     FULL,
     HOUR,
-    LISTENS,
     NO_CHANGE,
     OTHER_EPOCHS,
     OUTBID,
     REPLACES,
     SEEKS_EPOCH,
-    TAKES_IN,
+    SYNCING,
     UNKNOWN,
     UNSTEADY,
+    down,
     member,
     passes,
     reachable,
     recorded,
-    silent,
     voteless,
     wanted,
     without,
 )
-from tests.protocol.rules.members.steps import LOOKS
+from tests.protocol.rules.members.steps import POLLS
 from tests.protocol.rules.moments import (
     Change,
     Moment,
@@ -47,13 +46,14 @@ from tests.protocol.rules.moments import (
     but,
     database,
     given,
+    message_with,
     node,
     peer,
-    said,
 )
+from tests.protocol.setups import until
 
 
-def silent_for(time: int) -> Change:
+def down_for(time: int) -> Change:
     return node(down_since=lambda trial, _: {"p3": trial.now - time})
 
 
@@ -61,19 +61,19 @@ def test_P50_a_member_is_replaced_when_most_have_missed_it_for_long() -> None:
     needed = Moment(stories.replaced, "p1", "ReplacementNeeded")
     needed.unless(
         reachable("p3"),
-        silent("p2"),
-        silent_for(PATIENCE - 1),
+        down("p2"),
+        down_for(REPLACE_AFTER - 1),
         node(down_since={}),
         peer("p2", reachable=frozenset({"p1", "p3"})),
         node(away=lambda trial, _: {"p3": trial.now + SECOND}),
         node(config=but(replace_after=0)),
         wanted(2),
     )
-    needed.even_if(silent_for(PATIENCE), both(node(down_since={}), node(retired={"p3"})))
+    needed.even_if(down_for(REPLACE_AFTER), both(node(down_since={}), node(retired={"p3"})))
     needed.unless(
         *UNSTEADY,
         REPLACES,
-        TAKES_IN,
+        ADMITS,
         given(ok=False),
         given(leader=False),
         database(lost="missing"),
@@ -81,7 +81,7 @@ def test_P50_a_member_is_replaced_when_most_have_missed_it_for_long() -> None:
 
 
 def test_P50_an_earlier_silence_does_not_count() -> None:
-    world = stories.Taped()
+    world = stories.Recorded()
     for _ in range(3):
         world.partition("p3")
         world.after(6).cut.clear()
@@ -92,15 +92,15 @@ def test_P50_an_earlier_silence_does_not_count() -> None:
 @pytest.mark.parametrize(
     ("absent", "patience"), [(set(), 2 * limits.JOIN_LEASE), ({"p3"}, limits.COPY_WINDOW)]
 )
-def test_R44_a_member_without_a_vote_has_its_time(absent: set[str], patience: int) -> None:
+def test_R44_a_member_without_a_vote_has_its_time(absent: set[str], timeout: int) -> None:
     needed = Moment(stories.replaced, "p1", "ReplacementNeeded")
     there = both(reachable("p3"), database(absent=absent))
     no_vote = both(there, given(voters=lambda _, old: old[:2]))
-    needed.even_if(both(no_vote, voteless("p3", patience)))
-    needed.unless(no_vote, both(no_vote, voteless("p3", patience - 1)))
+    needed.even_if(both(no_vote, voteless("p3", timeout)))
+    needed.unless(no_vote, both(no_vote, voteless("p3", timeout - 1)))
     noticed = needed.when(no_vote)
     assert noticed.replica.membership.partial_since == noticed.now
-    assert not needed.when(there, voteless("p3", patience)).replica.membership.partial_since
+    assert not needed.when(there, voteless("p3", timeout)).replica.membership.partial_since
 
 
 @pytest.mark.parametrize("purpose", ["idle", "rebuild", "replace"])
@@ -116,9 +116,9 @@ def test_F40_every_sample_notices_queries_that_no_door_saw(purpose: str) -> None
 
 def test_R44_a_node_offers_the_room_that_it_has() -> None:
     offers = Moment(stories.replaced, "p4", "ReplacementOffer")
-    offers.unless(LISTENS, UNKNOWN, member("p3", peer="p4"))
+    offers.unless(SYNCING, UNKNOWN, member("p3", peer="p4"))
     one = node(config=but(max_databases=1))
-    rooms = [offers.when(it).first(ms.ReplacementOffer).room for it in (both(), one, DRAINS, FULL)]
+    rooms = [offers.when(it).first(ms.ReplacementOffer).room for it in (both(), one, DECOMMISSIONING, FULL)]
     assert rooms == [100, 1, 0, 0]
 
 
@@ -132,36 +132,36 @@ def test_R44_the_leader_waits_for_all_that_could_offer() -> None:
     assert seeks.when().take().due("change") == limits.REBUILD_WINDOW
     assert seeks.when().take(passes("change")).replica.membership.change is None
     back = seeks.when(reachable("p3"))
-    assert (back.deeds, back.replica.membership.change) == (set(), None)
+    assert (back.emitted, back.replica.membership.change) == (set(), None)
 
 
 def test_F68_F171_without_room_the_leader_pauses_until_another_node_is_there() -> None:
     seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
-    for why, pause in ((said(room=0), limits.ROOMLESS), (passes("change"), limits.REPAIR_REPEAT)):
+    for why, pause in ((message_with(room=0), limits.ROOMLESS), (passes("change"), limits.REPAIR_REPEAT)):
         none = seeks.when(why)
-        assert none.deeds == {"no replacement"}
+        assert none.emitted == {"no replacement"}
         assert none.replica.membership.offers.until == none.now + pause
-        assert not none.take(LOOKS).deeds
-        assert none.take(LOOKS, reachable("p5")).deeds == {"Probe"}
+        assert not none.take(POLLS).emitted
+        assert none.take(POLLS, reachable("p5")).emitted == {"Probe"}
         other = database(membership=but(offers=but(live=("p5",))))
-        assert none.take(LOOKS, other, silent("p5")).deeds == {"Probe"}
+        assert none.take(POLLS, other, down("p5")).emitted == {"Probe"}
 
 
 def test_P53_without_room_a_member_that_lost_its_vote_is_taken_back() -> None:
     seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
-    back = both(said(room=0), reachable("p3"), voteless("p3", HOUR))
+    back = both(message_with(room=0), reachable("p3"), voteless("p3", HOUR))
     work = seeks.when(back).replica.membership.change
     assert work is not None
     assert (work.request.peer, work.request.join) == ("p3", 0)
-    for other in (silent("p3"), database(absent={"p3"})):
+    for other in (down("p3"), database(absent={"p3"})):
         assert seeks.when(back, other).replica.membership.change is None
 
 
 def test_F354_a_member_that_comes_back_ends_the_pause_once() -> None:
     seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
     back = both(reachable("p3"), voteless("p3", HOUR))
-    assert seeks.when(said(room=0)).take(LOOKS, back).deeds == {"Probe", "replacing ended"}
-    assert seeks.when(said(room=0), back).take(LOOKS, NO_CHANGE).deeds == {"replacing ended"}
+    assert seeks.when(message_with(room=0)).take(POLLS, back).emitted == {"Probe", "replacing ended"}
+    assert seeks.when(message_with(room=0), back).take(POLLS, NO_CHANGE).emitted == {"replacing ended"}
 
 
 def test_R44_the_node_with_the_most_room_is_named() -> None:
@@ -178,30 +178,30 @@ def test_R44_the_node_with_the_most_room_is_named() -> None:
 def test_R44_a_newcomer_has_its_time_to_ask() -> None:
     names = Moment(stories.replaced, "p1", "candidate nominated")
     long_ago = database(membership=but(requested_at=lambda trial, _: {"p4": trial.now - HOUR}))
-    assert not names.when(long_ago).take(LOOKS).due("repairs")
+    assert not names.when(long_ago).take(POLLS).due("repairs")
     for failure in (long_ago, peer("p4", decommissioning=True)):
-        assert names.when().take(LOOKS, failure).replica.process.probe[1] == "replace"
-    assert names.when().take(LOOKS).replica.process.probe[1] == "idle"
+        assert names.when().take(POLLS, failure).replica.process.probe[1] == "replace"
+    assert names.when().take(POLLS).replica.process.probe[1] == "idle"
 
 
 def test_P52_only_a_leader_at_rest_removes_a_stray_voter() -> None:
     sample = Moment(stories.falls_asleep, "p1", on=ip.Probed)
     stray = given(voters=lambda _, old: (*old, "p9.late"))
-    assert "PromiseRequest" in sample.when(stray).deeds
-    for other in (*UNSTEADY, REPLACES, TAKES_IN, SEEKS_EPOCH, given(leader=False)):
+    assert "PromiseRequest" in sample.when(stray).emitted
+    for other in (*UNSTEADY, REPLACES, ADMITS, SEEKS_EPOCH, given(leader=False)):
         assert sample.when(stray, other).due("change") is None
 
 
 def test_F68_a_database_is_woken_for_a_repair_only_if_that_can_help() -> None:
     wakes = Moment(stories.replaced_asleep, "p1", "woken for a repair")
     wakes.unless(
-        LISTENS,
+        SYNCING,
         FULL,
         reachable("p3"),
-        both(reachable("p5"), silent("p2")),
+        both(reachable("p5"), down("p2")),
         peer("p4", decommissioning=True),
         peer("p4", syncing=True),
-        silent("p4"),
+        down("p4"),
         database(process__state="stopping"),
         database(absent={"p1"}),
         recorded(phase="active"),
@@ -244,8 +244,8 @@ def test_P54_a_member_without_a_copy_has_its_database_woken_itself() -> None:
     )
     wakes.even_if(lacks, both(lacks, database(copies_set_aside=1)))
     for other in (
-        DRAINS,
-        silent("p3"),
+        DECOMMISSIONING,
+        down("p3"),
         database(copies_set_aside=2),
         database(woken_at=ago(SECOND)),
         database(lost="foreign"),
@@ -258,40 +258,40 @@ def test_R44_a_member_that_has_nothing_of_a_sleeping_database_has_it_woken() -> 
     named = Moment(stories.replaced, "p4", "new member")
     due = node(unreplicated=lambda _, old: dict.fromkeys(old, Backoff()))
 
-    def look(*changes: Change) -> Trial:
-        return named.when(said(record=but(phase="hibernating"))).take(LOOKS, *changes)
+    def poll(*changes: Change) -> Trial:
+        return named.when(message_with(record=but(phase="hibernating"))).take(POLLS, *changes)
 
-    assert "WakeIntent" in look(due).deeds
-    assert look(due).due("repairs") == limits.REPAIR_POLL
-    assert not look().deeds
-    assert not look(due).take(LOOKS).deeds
-    for other in (DRAINS, node(config=but(starts=0)), without("p2")):
-        assert not look(due, other).deeds
+    assert "WakeIntent" in poll(due).emitted
+    assert poll(due).due("repairs") == limits.REPAIR_POLL
+    assert not poll().emitted
+    assert not poll(due).take(POLLS).emitted
+    for other in (DECOMMISSIONING, node(config=but(starts=0)), without("p2")):
+        assert not poll(due, other).emitted
     for over in (without("p4"), recorded(phase="active"), node(records={})):
-        assert not look(due, over).state.unreplicated
+        assert not poll(due, over).state.unreplicated
 
 
 def test_F190_a_repaired_database_is_asked_to_sleep_for_a_while() -> None:
-    asks = Moment(stories.replaced_asleep, "p1", "SleepRequest")
-    asks.unless(voteless("p4", 0), wanted(4), node(repairs=set()), database(state="waking"))
-    assert "Probe" in asks.when(voteless("p4", 0), NO_CHANGE).deeds
-    assert "Probe" not in asks.when(voteless("p4", 0), TAKES_IN).deeds
-    assert asks.when().state.repairs
-    assert asks.when(database(state="hibernating", process__state="stopping")).state.repairs
+    queries = Moment(stories.replaced_asleep, "p1", "SleepRequest")
+    queries.unless(voteless("p4", 0), wanted(4), node(repairs=set()), database(state="waking"))
+    assert "Probe" in queries.when(voteless("p4", 0), NO_CHANGE).emitted
+    assert "Probe" not in queries.when(voteless("p4", 0), ADMITS).emitted
+    assert queries.when().state.repairs
+    assert queries.when(database(state="hibernating", process__state="stopping")).state.repairs
     for over in (
         database(woken_at=ago(HOUR)),
         database(state="hibernating", process__state="none"),
     ):
-        assert not asks.when(over).state.repairs
+        assert not queries.when(over).state.repairs
 
 
 def test_F189_a_database_stays_awake_only_for_a_copy_that_can_be_made() -> None:
     idle = Moment(stories.falls_asleep, "p2", "database idle")
-    short = both(wanted(4), database(woken_at=ago(SECOND)), silent("p5"))
+    short = both(wanted(4), database(woken_at=ago(SECOND)), down("p5"))
     idle.unless(short)
     for other in (
         wanted(3),
-        silent("p4"),
+        down("p4"),
         peer("p4", decommissioning=True),
         database(woken_at=ago(HOUR)),
         database(requested_until=ago(-SECOND)),
@@ -304,17 +304,17 @@ def test_R9_P42_who_leaves_and_who_gets_its_place() -> None:
     for why, left in (
         (both(), "p1 p2 p3 p4"),
         (peer("p2", decommissioning=True), "p1 p5 p3 p4"),
-        (DRAINS, "p5 p2 p3 p4"),
-        (both(DRAINS, peer("p3", decommissioning=True), wanted(3)), "p1 p2 p5 p4"),
+        (DECOMMISSIONING, "p5 p2 p3 p4"),
+        (both(DECOMMISSIONING, peer("p3", decommissioning=True), wanted(3)), "p1 p2 p5 p4"),
     ):
         assert " ".join(seeks.when(why).replica.epochs.round.left.peers) == left
     seeks.unless(
         wanted(5),
         database(absent={"p2"}),
         given(voters=lambda _, old: (*old[:3], old[4])),
-        both(silent("p2"), silent("p3")),
+        both(down("p2"), down("p3")),
     )
-    seeks.even_if(silent("p2"))
+    seeks.even_if(down("p2"))
 
 
 def test_F292_the_member_that_leaves_is_not_waited_for() -> None:
@@ -326,23 +326,23 @@ def test_R68_a_leader_that_has_to_leave_gives_up_the_lead_but_not_again_at_once(
     yields.unless(*UNSTEADY)
     assert yields.when(CLOSING).replica.membership.change is None
     seeks = Moment(stories.shrunk, "p1", "PromiseRequest")
-    before = database(lead=seeks.when(DRAINS).replica.membership.lead)
-    seeks.unless(both(before, DRAINS))
-    seeks.even_if(before, both(database(lead=seeks.when().replica.membership.lead), DRAINS))
+    before = database(lead=seeks.when(DECOMMISSIONING).replica.membership.lead)
+    seeks.unless(both(before, DECOMMISSIONING))
+    seeks.even_if(before, both(database(lead=seeks.when().replica.membership.lead), DECOMMISSIONING))
 
 
 def test_P53_P6_a_member_has_left_when_its_voter_has_and_most_have_stored_that() -> None:
-    gone = Moment(stories.shrunk, "p1", "RemoveVoters").when(without("p5"))
-    assert (gone.deeds, gone.replica.membership.change) == ({"replacing ended"}, None)
+    dead = Moment(stories.shrunk, "p1", "RemoveVoters").when(without("p5"))
+    assert (dead.emitted, dead.replica.membership.change) == ({"replacing ended"}, None)
     stores = Moment(stories.shrunk, "p1", "StoreMembers")
     for failure in (given(ok=False), OUTBID, NO_CHANGE):
         failed = stores.when(failure)
-        assert (failed.deeds, failed.replica.membership.change) == (set(), None)
+        assert (failed.emitted, failed.replica.membership.change) == (set(), None)
     left = Moment(stories.shrunk, "p1", "RecordUpdate", ms.MembersStored)
     left.unless(
         *OTHER_EPOCHS,
         UNKNOWN,
-        said(stored=False),
+        message_with(stored=False),
         given(sender="p2"),
         given(sender="p5"),
         database(membership__stage="removing", change=but(record=None)),
@@ -351,7 +351,7 @@ def test_P53_P6_a_member_has_left_when_its_voter_has_and_most_have_stored_that()
 
 
 def test_R44_a_newcomer_knows_after_a_restart_that_it_has_no_copy() -> None:
-    world = stories.Taped()
+    world = stories.Recorded()
     world.crash("p3")
     until(world, "new member")
     (candidate,) = world.events("new member")

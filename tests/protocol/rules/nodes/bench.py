@@ -67,11 +67,11 @@ def replica_rows(digits: str = "123", incarnation: str = ID, **fields: Any) -> t
     return one, promise, rows.ReplicaPorts(incarnation, one.creation.internal, 5001, 7001)
 
 
-def promise_ask(epoch: int) -> ms.PromiseRequest:
+def promise_request(epoch: int) -> ms.PromiseRequest:
     return ms.PromiseRequest(ID, epoch, "wake", record().stamp)
 
 
-def sync_ask(**fields: Any) -> ms.SyncRequest:
+def sync_request(**fields: Any) -> ms.SyncRequest:
     """Of p2, whose directory is empty."""
     return evolve(ms.SyncRequest(8, b"", b"", "s2", 1, "first", 3, (), whole=True), **fields)
 
@@ -124,7 +124,7 @@ class Bench(Trial):
     def gets(self, message: Any, sender: str = "p2") -> Self:
         return self.does(ip.Received, sender, message)
 
-    def is_live(self, digits: str, **fields: Any) -> Self:
+    def heartbeats(self, digits: str, **fields: Any) -> Self:
         """Heartbeats of nodes that hear everybody, and have another directory."""
         for n in digits:
             beat = ms.Heartbeat("", f"s{n}", 0, (), ALL, 9, b"", False, process="first", promised=3)
@@ -134,11 +134,11 @@ class Bench(Trial):
     def merges(self, digits: str, **fields: Any) -> Self:
         """These nodes are heard, and answer that they have nothing to list."""
         for n in digits:
-            number = self.is_live(n).state.exchanges[f"p{n}"].number
+            number = self.heartbeats(n).state.exchanges[f"p{n}"].number
             self.gets(evolve(ms.SyncDone(number, 0, True, f"s{n}"), **fields), f"p{n}")
         return self
 
-    def listened(self) -> Self:
+    def synced(self) -> Self:
         return self.merges("".join(name[1:] for name in self.state.nodes)).waits(0)
 
     def sent(self, kind: type) -> list[Any]:

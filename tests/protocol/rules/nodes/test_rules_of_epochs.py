@@ -15,10 +15,10 @@ from protocol.wire import messages as ms
 from protocol.wire import rows
 from protocol.wire.records import Stamp, Version
 from tests.protocol.rules.circumstances import (
-    LISTENS,
+    SYNCING,
+    down,
     passes,
     recorded,
-    silent,
 )
 from tests.protocol.rules.moments import (
     Change,
@@ -34,7 +34,7 @@ from tests.protocol.rules.nodes.bench import (
     ID,
     Bench,
     peers,
-    promise_ask,
+    promise_request,
     record,
     replica_rows,
 )
@@ -60,7 +60,7 @@ no, without a promise of its own; abstains; yes, with a record that is later tha
 
 
 def token(digits: str, purpose: Any, left: str = "") -> Bench:
-    bench = Bench(*replica_rows(digits), rows.EpochPromise(ID, NEXT, "p1")).is_live("2345")
+    bench = Bench(*replica_rows(digits), rows.EpochPromise(ID, NEXT, "p1")).heartbeats("2345")
     bench.replica.epochs.round = rounds.PromiseRound(NEXT, purpose, record(left) if left else None)
     bench.replica.process.voters = tuple(one.node_id(ID) for one in bench.replica.record.joined)
     return bench
@@ -97,9 +97,9 @@ def outcome(bench: Bench, answers: str) -> str:
     ],
 )
 def test_P2_P3_F187_an_epoch_is_won_by_a_majority_and_spent_when_none_can_come(
-    digits: str, answers: str, unheard: str, result: str
+    digits: str, answers: str, unreachable: str, result: str
 ) -> None:
-    bench = token(digits, "wake").having(*map(silent, peers(unheard)))
+    bench = token(digits, "wake").having(*map(down, peers(unreachable)))
     assert outcome(bench, answers) == result
     assert bench.replica.epochs.promise.holder == ("" if result == "lost" else "p1")
     assert (bench.replica.epochs.round is None) == bool(result)
@@ -144,7 +144,7 @@ def test_F187_a_repair_asks_again_with_the_same_members_in_mind(purpose: str) ->
     ("digits", "answers", "change", "result", "spared"),
     [
         ("123", "yo", both(), "won", True),
-        ("123", "yw", silent("p3"), "", False),
+        ("123", "yw", down("p3"), "", False),
         ("123", "ywy", both(), "lost drop", True),
         ("123", "ywn", both(), "lost drop", True),
         ("123", "yws", both(), "lost", False),
@@ -163,14 +163,14 @@ def test_R8_F165_F336_F343_an_interrupted_drop_is_settled_first_and_only_when_it
     digits: str, answers: str, change: Change, result: str, spared: bool
 ) -> None:
     bench = token(digits, "wake").having(change)
-    asked = bench.replica.epochs.round
+    requested = bench.replica.epochs.round
     assert outcome(bench, answers) == result
-    assert quorum.spared(bench.replica, asked) == spared
+    assert quorum.spared(bench.replica, requested) == spared
     assert bench.replica.epochs.promise.holder == ("" if result == "lost" else "p1")
 
 
 def test_P54_who_abstains_neither_promises_nor_refuses() -> None:
-    assert outcome(token("123", "wake").having(silent("p3")), "ya") == ""
+    assert outcome(token("123", "wake").having(down("p3")), "ya") == ""
     assert outcome(token("123", "wake"), "yay") == "won"
 
 
@@ -184,20 +184,20 @@ def test_P5_what_an_epoch_was_asked_for_ends_if_it_is_lost_meanwhile(promise: An
 
 
 def test_F22_a_round_goes_on_beside_further_wishes_and_answers_for_other_epochs() -> None:
-    bench = Bench(*replica_rows()).listened().gets(DROP)
+    bench = Bench(*replica_rows()).synced().gets(DROP)
     assert bench.first(ms.PromiseRequest) == ms.PromiseRequest(ID, NEXT, "drop", record().stamp)
-    assert not bench.take().deeds
+    assert not bench.take().emitted
     for epoch in (NEXT - 1, NEXT + 1, NEXT):
-        assert bool(bench.gets(ms.PromiseResponse(ID, epoch, *ANSWERS["y"])).deeds) == (
+        assert bool(bench.gets(ms.PromiseResponse(ID, epoch, *ANSWERS["y"])).emitted) == (
             epoch == NEXT
         )
 
 
 @pytest.mark.parametrize(("unheard", "windows"), [("3", (1, 2, 4, 4)), ("23", (1, 1))])
 def test_F179_patience_doubles_while_members_that_are_heard_answer_late(
-    unheard: str, windows: tuple[int, ...]
+    unreachable: str, windows: tuple[int, ...]
 ) -> None:
-    bench = Bench(*replica_rows()).listened().having(*map(silent, peers(unheard)))
+    bench = Bench(*replica_rows()).synced().having(*map(down, peers(unreachable)))
     for window in windows:
         epochs.request_epoch(bench.turn, bench.replica, "wake")
         assert bench.due("promise") == window * limits.PROMISE_WINDOW
@@ -211,19 +211,19 @@ def test_F179_patience_doubles_while_members_that_are_heard_answer_late(
     ("digits", "change", "first", "rank"),
     [
         ("321", both(), "p1", 0),
-        ("321", LISTENS, "p2", 2),
+        ("321", SYNCING, "p2", 2),
         ("23+1", both(), "p2", 2),
-        ("13+2", LISTENS, "p3", 1),
-        ("123", both(LISTENS, database(absent={"p2"})), "p3", 1),
-        ("123", both(LISTENS, silent("p2")), "p3", 1),
-        ("23+1", both(*map(silent, peers("245"))), "p3", 1),
-        ("2+1", silent("p2"), "p1", 0),
+        ("13+2", SYNCING, "p3", 1),
+        ("123", both(SYNCING, database(absent={"p2"})), "p3", 1),
+        ("123", both(SYNCING, down("p2")), "p3", 1),
+        ("23+1", both(*map(down, peers("245"))), "p3", 1),
+        ("2+1", down("p2"), "p1", 0),
     ],
 )
 def test_P2_F156_the_lowest_eligible_member_with_a_copy_tries_first(
     digits: str, change: Change, first: str, rank: int
 ) -> None:
-    bench = Bench(*replica_rows(digits)).listened().having(change)
+    bench = Bench(*replica_rows(digits)).synced().having(change)
     assert epochs.coordinator(bench.turn, bench.replica) == first
     assert epochs.rank(bench.turn, bench.replica) == rank
 
@@ -244,7 +244,7 @@ def test_P1_an_epoch_has_one_holder_who_knows_the_newest_members(
 ) -> None:
     before = rows.EpochPromise(ID, 9, holder)
     bench = (
-        Bench(*replica_rows(), before).listened().gets(ms.PromiseRequest(ID, epoch, "wake", stamp))
+        Bench(*replica_rows(), before).synced().gets(ms.PromiseRequest(ID, epoch, "wake", stamp))
     )
     answer = bench.first(ms.PromiseResponse)
     assert (answer.epoch, answer.granted) == (epoch, granted)
@@ -255,18 +255,18 @@ def test_P1_an_epoch_has_one_holder_who_knows_the_newest_members(
 
 def test_P8_P61_nothing_is_promised_by_who_listens_or_to_who_is_no_member() -> None:
     bench = Bench(*replica_rows())
-    assert not bench.gets(promise_ask(9)).deeds
-    assert bench.listened().gets(promise_ask(9), "p4").deeds == {"ReplicaStatus"}
+    assert not bench.gets(promise_request(9)).emitted
+    assert bench.synced().gets(promise_request(9), "p4").emitted == {"ReplicaStatus"}
 
 
 @pytest.mark.parametrize(("spent", "vote"), [(EPOCH - 1, EPOCH), (EPOCH, 0), (NEXT, 0)])
 def test_P3_P32_spending_voids_a_vote_but_lowers_no_promise_and_opens_no_door(
-    spent: int, vote: int
+    fenced: int, vote: int
 ) -> None:
     bench = Bench(*replica_rows()).having(database(sleep__stage="voted", sleep__epoch=EPOCH))
-    promises.fence(bench.turn, bench.replica, spent)
+    promises.fence(bench.turn, bench.replica, fenced)
     assert (bench.replica.vote, bench.replica.closing) == (vote, EPOCH)
-    assert bench.replica.epochs.promise.epoch == max(spent, EPOCH)
+    assert bench.replica.epochs.promise.epoch == max(fenced, EPOCH)
 
 
 @pytest.mark.parametrize(
@@ -315,13 +315,13 @@ def test_P4_a_member_says_how_it_stands(
 
 
 def test_P4_P20_a_node_without_a_replica_says_only_what_it_is_sure_of() -> None:
-    bench, ask, other = Bench(), ms.ReplicaStatusRequest(ID), record("234")
-    assert not bench.gets(ask).deeds
-    assert not bench.gets(ms.RecordUpdate(other)).gets(ask).deeds
-    assert bench.listened().gets(ask).first(ms.ReplicaStatus) == ms.ReplicaStatus(
+    bench, request, other = Bench(), ms.ReplicaStatusRequest(ID), record("234")
+    assert not bench.gets(request).emitted
+    assert not bench.gets(ms.RecordUpdate(other)).gets(request).emitted
+    assert bench.synced().gets(request).first(ms.ReplicaStatus) == ms.ReplicaStatus(
         ID, 0, "absent", record=other
     )
-    assert bench.gets(ms.Dropped(ID)).gets(ask).deeds == {"Dropped"}
+    assert bench.gets(ms.Dropped(ID)).gets(request).emitted == {"Dropped"}
 
 
 def test_P4_F28_a_record_is_learned_from_every_message_that_has_one_however_late() -> None:
@@ -339,8 +339,8 @@ def test_P4_F28_a_record_is_learned_from_every_message_that_has_one_however_late
 
 
 def test_P2_F112_every_member_is_asked_also_one_that_was_silent_or_absent() -> None:
-    bench = Bench(*replica_rows()).listened().having(silent("p2"), database(absent={"p3"}))
-    assert bench.gets(DROP, "p4").told(ms.PromiseRequest) == ["p2", "p3"]
+    bench = Bench(*replica_rows()).synced().having(down("p2"), database(absent={"p3"}))
+    assert bench.gets(DROP, "p4").recipients(ms.PromiseRequest) == ["p2", "p3"]
 
 
 def test_P2_a_member_that_is_to_leave_still_counts_for_the_majority_of_promises() -> None:
@@ -348,11 +348,11 @@ def test_P2_a_member_that_is_to_leave_still_counts_for_the_majority_of_promises(
 
 
 def test_F165_the_promise_of_a_member_that_has_left_since_spares_no_database() -> None:
-    asked = rounds.PromiseRound(NEXT, "wake", granted={"p1", "p4"})
-    assert not quorum.spared(Bench(*replica_rows()).replica, asked)
+    requested = rounds.PromiseRound(NEXT, "wake", granted={"p1", "p4"})
+    assert not quorum.spared(Bench(*replica_rows()).replica, requested)
 
 
 @pytest.mark.parametrize("purpose", get_args(ms.Purpose))
 def test_P1_old_members_get_no_epoch_for_any_purpose(purpose: ms.Purpose) -> None:
-    asked = ms.PromiseRequest(ID, NEXT, purpose, Stamp(0, 3, 0))
-    assert not Bench(*replica_rows()).listened().gets(asked).first(ms.PromiseResponse).granted
+    requested = ms.PromiseRequest(ID, NEXT, purpose, Stamp(0, 3, 0))
+    assert not Bench(*replica_rows()).synced().gets(requested).first(ms.PromiseResponse).granted

@@ -28,7 +28,7 @@ from tests.protocol.rules.nodes.bench import (
     known,
     peers,
     record,
-    sync_ask,
+    sync_request,
 )
 
 LEAF = digest.leaf_of(ID)
@@ -90,17 +90,17 @@ def test_P61_a_node_listens_to_a_majority_in_which_only_a_whole_store_counts_its
     ],
 )
 def test_P61_only_a_peer_that_joins_with_its_first_store_is_left_out(
-    row: rows.Known, life: int, listens: bool
+    row: rows.Known, life: int, syncs: bool
 ) -> None:
     bench = Bench(JOINING, row, others="23").merges("2")
     bench.gets(ms.SyncDone(bench.first(ms.SyncRequest).number, 0, False, "s3", life), "p3")
-    assert bench.state.syncing == listens
-    assert not bench.told(ms.SyncRequest)
+    assert bench.state.syncing == syncs
+    assert not bench.recipients(ms.SyncRequest)
 
 
 def test_P61_a_peer_that_has_joined_since_counts_again() -> None:
     bench = Bench(JOINING, others="234").merges("2", whole=False)
-    assert not bench.merges("2").told(ms.SyncRequest), "the others are being asked already"
+    assert not bench.merges("2").recipients(ms.SyncRequest), "the others are being asked already"
     assert not bench.merges("3").state.syncing
 
 
@@ -110,58 +110,58 @@ def test_P61_the_nodes_that_an_answer_names_count_before_the_answer() -> None:
 
 
 def test_P61_P64_the_directory_of_a_lost_store_or_a_retired_node_counts_no_more() -> None:
-    assert Bench().merges("2").is_live("2", life=2, whole=False).merges("3").state.syncing
+    assert Bench().merges("2").heartbeats("2", life=2, whole=False).merges("3").state.syncing
     assert Bench().merges("2").does(ip.Retire, -1, "p2").merges("3").state.syncing
 
 
 def test_P61_a_directory_counts_on_when_its_store_is_first_heard_or_comes_further() -> None:
     bench = Bench(JOINING, rows.Known("p3", True)).merges("2")
     bench.gets(ms.SyncDone(bench.first(ms.SyncRequest).number, 0, True, "s3"), "p3")
-    assert not bench.is_live("23", promised=4).merges("4").state.syncing
+    assert not bench.heartbeats("23", promised=4).merges("4").state.syncing
 
 
 def test_F33_listening_ends_as_soon_as_enough_nodes_are_retired() -> None:
-    assert not Bench(others="234").merges("2").is_live("2", retired=("p4",)).state.syncing
+    assert not Bench(others="234").merges("2").heartbeats("2", retired=("p4",)).state.syncing
     assert not Bench(others="234").merges("2").does(ip.Retire, -1, "p4").state.syncing
 
 
 def test_F33_who_listens_asks_again_and_again_and_says_once_who_is_missing() -> None:
-    bench = Bench().merges("2").is_live("3")
+    bench = Bench().merges("2").heartbeats("3")
     for logged in (True, False):
         bench.waits(limits.SYNC_TIMEOUT)
-        assert bench.told(ms.SyncRequest) == bench.told(ms.Heartbeat) == ["p3"]
+        assert bench.recipients(ms.SyncRequest) == bench.recipients(ms.Heartbeat) == ["p3"]
         assert any("p4, p5 cannot" in one.because for one in bench.effects.decisions) == logged
 
 
 def test_F25_P61_an_equal_directory_is_asked_for_only_once_and_only_while_listening() -> None:
     bench = Bench()
     root = bench.beat().root
-    assert bench.is_live("2", root=root).told(ms.SyncRequest)
-    assert not bench.merges("2").is_live("2", root=root).told(ms.SyncRequest)
-    assert not bench.merges("3").is_live("4", root=root).told(ms.SyncRequest)
+    assert bench.heartbeats("2", root=root).recipients(ms.SyncRequest)
+    assert not bench.merges("2").heartbeats("2", root=root).recipients(ms.SyncRequest)
+    assert not bench.merges("3").heartbeats("4", root=root).recipients(ms.SyncRequest)
 
 
 def test_F25_F22_an_exchange_without_an_answer_gives_way_to_a_new_one() -> None:
     bench = Bench().merges("34")
-    old = bench.is_live("2").first(ms.SyncRequest).number
-    assert not bench.waits(limits.SYNC_TIMEOUT - 1).is_live("2").told(ms.SyncRequest)
-    assert bench.waits(2).is_live("2").told(ms.SyncRequest)
+    old = bench.heartbeats("2").first(ms.SyncRequest).number
+    assert not bench.waits(limits.SYNC_TIMEOUT - 1).heartbeats("2").recipients(ms.SyncRequest)
+    assert bench.waits(2).heartbeats("2").recipients(ms.SyncRequest)
     assert "p2" not in bench.gets(ms.SyncDone(old, 0, True)).state.synced
 
 
 def test_P61_an_exchange_ends_with_its_last_part_in_any_order_and_repetition() -> None:
     parts = (EMPTY, ms.SyncKeys(1, 1, ()), ms.SyncNames(1, 2, ()), evolve(DONE, pages=3))
     for order in permutations(parts):
-        bench = Bench(others="2").is_live("2")
+        bench = Bench(others="2").heartbeats("2")
         assert [bench.gets(one).take().state.syncing for one in order] == [True] * 3 + [False]
 
 
 def test_P61_an_exchange_waits_for_every_batch_of_every_page() -> None:
-    bench, wants = Bench(others="2").is_live("2").gets(evolve(DONE, pages=2)), []
+    bench, wants = Bench(others="2").heartbeats("2").gets(evolve(DONE, pages=2)), []
     entries = tuple(ms.Entry(f"s3-{n}-00", b"") for n in range(1, 5))
     for page, some in enumerate((entries[:3], entries[3:])):
         wants += bench.gets(evolve(EMPTY, page=page, entries=some)).sent(ms.SyncWant)
-        assert not bench.take().deeds
+        assert not bench.take().emitted
     assert [one for want in wants for one in want.want] == [*dict(entries)]
     for want in wants:
         assert bench.state.syncing
@@ -173,7 +173,7 @@ def test_P61_an_exchange_waits_for_every_batch_of_every_page() -> None:
 def test_F25_P61_the_pages_of_an_answer_are_numbered_and_leave_nothing_out(many: int) -> None:
     held, keys = in_one_leaf(many), [*map(key, range(many))]
     names = [rows.NamePromise(f"myapp_n{n}", Attempt(1, "p2")) for n in range(many)]
-    bench = Bench(*held, *keys, *names).gets(sync_ask(whole=False))
+    bench = Bench(*held, *keys, *names).gets(sync_request(whole=False))
     *parts, done = bench.sent(object)
     assert [part.page for part in parts] == [*range(done.pages)]
     assert [one for part in bench.sent(ms.SyncKeys) for one in part.keys] == keys
@@ -183,7 +183,7 @@ def test_F25_P61_the_pages_of_an_answer_are_numbered_and_leave_nothing_out(many:
     ends = [page.entries[-1].incarnation for page in pages[:-1]]
     assert [page.after for page in pages] == ["", *ends]
     assert [page.upto for page in pages] == [*ends, ""]
-    assert not bench.gets(sync_ask()).sent(ms.SyncNames)
+    assert not bench.gets(sync_request()).sent(ms.SyncNames)
 
 
 @pytest.mark.parametrize("whole", [True, False])
@@ -193,23 +193,23 @@ def test_P61_who_answers_counts_the_asker_and_names_nodes_only_from_a_whole_stor
     nodes = known("p2", joined=False), known("p3", joined=False, life=4)
     bench = Bench(evolve(IDENTITY, whole=whole, life=2), *nodes, others="4")
     named = ("p2", "s2", 1, True), ("p3", "s3", 4, False), ("p4", "s4", 1, True)
-    done = bench.gets(sync_ask(whole=False)).first(ms.SyncDone)
+    done = bench.gets(sync_request(whole=False)).first(ms.SyncDone)
     assert done == ms.SyncDone(8, 0, whole, "s1", 2, named if whole else ())
 
 
 def test_P61_P62_no_directory_is_listed_for_a_store_that_is_behind_or_not_known() -> None:
-    assert Bench().gets(sync_ask(promised=2)).deeds == {"RollbackNotice"}
-    assert not Bench(others="", known=ALL).gets(sync_ask()).deeds
+    assert Bench().gets(sync_request(promised=2)).emitted == {"RollbackNotice"}
+    assert not Bench(others="", known=ALL).gets(sync_request()).emitted
 
 
 def test_P20_a_page_is_compared_within_its_range() -> None:
     held = in_one_leaf(7)
-    after, new, gone, same, changed, upto, _ = (one.incarnation for one in held)
-    bench = Bench(held[0], *held[2:]).gets(ms.Dropped(gone)).is_live("2")
+    after, new, dead, same, changed, upto, _ = (one.incarnation for one in held)
+    bench = Bench(held[0], *held[2:]).gets(ms.Dropped(dead)).heartbeats("2")
     short = digest.short(bench.state, same)
-    entries = tuple(ms.Entry(one, short) for one in (new, gone, same, changed))
+    entries = tuple(ms.Entry(one, short) for one in (new, dead, same, changed))
     assert bench.gets(ms.SyncPage(1, 0, LEAF, after, upto, entries)).sent(ms.SyncWant) == [
-        ms.SyncWant(1, 1, (new,), (), (gone,)),
+        ms.SyncWant(1, 1, (new,), (), (dead,)),
         ms.SyncWant(1, 2, (changed,), (upto,), ()),
     ]
     last = bench.gets(evolve(EMPTY, page=1, after=upto)).first(ms.SyncWant)
@@ -228,7 +228,7 @@ def test_F25_a_peer_gets_back_what_it_wants_or_knows_less_of() -> None:
     bench, back = Bench(mine), [ms.SyncRecords(0, 0, (mine,), (), ())]
     assert bench.gets(ms.SyncRecords(1, 1, (), (ID, "s9-1-00"), ())).sent(object) == back
     assert bench.gets(ms.SyncRecords(1, 1, (record("234"),), (), ())).sent(object) == back
-    assert not bench.gets(*back).deeds
+    assert not bench.gets(*back).emitted
 
 
 def test_P10_P11_the_highest_attempt_and_the_last_birth_of_a_name_are_joined() -> None:
@@ -236,20 +236,20 @@ def test_P10_P11_the_highest_attempt_and_the_last_birth_of_a_name_are_joined() -
     carried = record("234", "s3-1-00", attempt=Attempt(1, "p3")).creation
     last = rows.NamePromise(NAME, Attempt(4, "p3"), carried, Attempt(3, "p3"))
     for mine, theirs in permutations((high, last)):
-        bench = Bench(mine).is_live("2").gets(ms.SyncNames(1, 0, (theirs,))).restarted()
+        bench = Bench(mine).heartbeats("2").gets(ms.SyncNames(1, 0, (theirs,))).restarted()
         assert bench.state.names[NAME] == evolve(last, attempt=high.attempt)
 
 
 def test_P21_the_root_shows_each_change_and_is_the_same_after_a_restart() -> None:
     bench = Bench()
-    for news in (
+    for record_update in (
         ms.RecordUpdate(record("234")),
         ms.RecordUpdate(record("234", preference=Preference(1))),
         ms.KeyUpdate(key(1)),
         ms.KeyUpdate(key(1, revoked=True, store="s0")),
         ms.Dropped(ID),
     ):
-        assert bench.beat().root != bench.gets(news).beat().root == bench.restarted().beat().root
+        assert bench.beat().root != bench.gets(record_update).beat().root == bench.restarted().beat().root
 
 
 def test_R24_R36_a_key_is_created_as_it_was_ordered() -> None:
@@ -305,24 +305,24 @@ def test_R36_a_key_with_a_wrong_value_or_the_id_of_a_revoked_one_is_refused(
 
 def test_F25_of_two_full_trees_only_the_leaf_that_differs_is_listed() -> None:
     bench = Bench(record("234"), *map(key, range(limits.BUCKETS)))
-    ask, revoked = bench.is_live("2").first(ms.SyncRequest), key(7, revoked=True)
-    bench.gets(ms.KeyUpdate(revoked)).gets(sync_ask(leaves=ask.leaves, keys=ask.keys))
+    request, revoked = bench.heartbeats("2").first(ms.SyncRequest), key(7, revoked=True)
+    bench.gets(ms.KeyUpdate(revoked)).gets(sync_request(leaves=request.leaves, keys=request.keys))
     assert bench.sent(object)[:-1] == [ms.SyncKeys(8, 0, (revoked,))]
 
 
 def test_F25_F33_a_whole_store_that_differs_is_asked_again_even_while_it_listens() -> None:
-    bench = Bench().listened()
-    assert not bench.is_live("2", whole=False).told(ms.SyncRequest)
-    assert bench.is_live("2", syncing=True).told(ms.SyncRequest)
+    bench = Bench().synced()
+    assert not bench.heartbeats("2", whole=False).recipients(ms.SyncRequest)
+    assert bench.heartbeats("2", syncing=True).recipients(ms.SyncRequest)
 
 
 def test_P61_a_store_that_is_not_whole_says_so_when_it_asks() -> None:
-    assert not Bench(JOINING).is_live("2").first(ms.SyncRequest).whole
+    assert not Bench(JOINING).heartbeats("2").first(ms.SyncRequest).whole
 
 
 def test_F26_what_was_dropped_is_listed_no_more() -> None:
-    gone, kept = in_one_leaf(2)
-    page = Bench(gone, kept).gets(ms.Dropped(gone.incarnation)).gets(sync_ask()).first(ms.SyncPage)
+    dead, kept = in_one_leaf(2)
+    page = Bench(dead, kept).gets(ms.Dropped(dead.incarnation)).gets(sync_request()).first(ms.SyncPage)
     assert [*dict(page.entries)] == [kept.incarnation]
 
 
@@ -334,6 +334,6 @@ def test_P23_two_births_of_one_key_are_joined_alike_on_both_sides(fact: dict[str
 
 
 def test_P61_keys_of_another_exchange_are_no_page_of_this_one() -> None:
-    bench = Bench(others="2").is_live("2").gets(evolve(DONE, pages=1))
+    bench = Bench(others="2").heartbeats("2").gets(evolve(DONE, pages=1))
     assert bench.gets(ms.SyncKeys(9, 0, ())).state.syncing
     assert not bench.gets(ms.SyncKeys(1, 0, ())).state.syncing

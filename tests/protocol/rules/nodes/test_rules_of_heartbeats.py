@@ -17,7 +17,7 @@ from protocol.wire import rows
 from protocol.wire.records import Attempt
 from tests.protocol.rules.circumstances import (
     HOUR,
-    silent,
+    down,
 )
 from tests.protocol.rules.moments import (
     Change,
@@ -32,7 +32,7 @@ from tests.protocol.rules.nodes.bench import (
     peers,
     record,
     replica_rows,
-    sync_ask,
+    sync_request,
 )
 
 THRESHOLD = limits.HEALTH_MISSES * CONFIG.health_interval
@@ -50,8 +50,8 @@ def test_R45_P62_a_heartbeat_and_a_question_describe_the_node_and_its_store() ->
     )
     store: dict[str, Any] = {"store": "s1", "life": 3, "promised": 7, "trail": (("before", 7),)}
     store["process"] = bench.state.process
-    ask = bench.is_live("2").first(ms.SyncRequest)
-    assert ask == evolve(ask, whole=True, **store)
+    solicit = bench.heartbeats("2").first(ms.SyncRequest)
+    assert solicit == evolve(solicit, whole=True, **store)
     beat = bench.beat()
     assert beat == evolve(beat, whole=True, syncing=True, decommissioning=True, **store, **reached)
     assert (beat.known, beat.reachable) == (peers("123"), peers("12"))
@@ -61,34 +61,34 @@ def test_R45_P62_a_heartbeat_and_a_question_describe_the_node_and_its_store() ->
 
 
 def test_R45_a_peer_is_heard_until_three_heartbeats_are_missed_whatever_else_it_sends() -> None:
-    bench = Bench().is_live("2").waits(THRESHOLD)
+    bench = Bench().heartbeats("2").waits(THRESHOLD)
     assert bench.due("heartbeat") == CONFIG.health_interval
-    assert "p2" in bench.gets(sync_ask()).beat().reachable
+    assert "p2" in bench.gets(sync_request()).beat().reachable
     assert "p2" not in bench.waits(1).beat().reachable
 
 
 def test_F75_a_coordinator_hears_a_majority_is_heard_by_one_and_does_not_listen() -> None:
-    def eligible(is_live: str, *changes: Change, **fields: Any) -> bool:
+    def eligible(receives: str, *changes: Change, **fields: Any) -> bool:
         bench = (
             Bench()
-            .is_live("3")
-            .is_live("45", reachable=())
-            .is_live("2", reachable=peers(is_live), **fields)
+            .heartbeats("3")
+            .heartbeats("45", reachable=())
+            .heartbeats("2", reachable=peers(receives), **fields)
         )
         return liveness.eligible(bench.having(*changes).turn, "p2")
 
     assert eligible("45")
     assert not eligible("249")
     assert not eligible("45", syncing=True)
-    assert not eligible("45", silent("p3"))
+    assert not eligible("45", down("p3"))
     assert not eligible("45", peer("p3", reachable={"p1"}))
 
 
 def test_P61_only_a_whole_store_makes_others_known_and_who_has_joined_stays_so() -> None:
     bench, names = Bench(others="5"), {"known": ALL, "joining": peers("45")}
-    beat = bench.is_live("2", whole=False, **names).beat()
+    beat = bench.heartbeats("2", whole=False, **names).beat()
     assert (beat.known, beat.joining) == (peers("125"), ("p2",))
-    beat = bench.is_live("2", **names).is_live("5", whole=False).beat()
+    beat = bench.heartbeats("2", **names).heartbeats("5", whole=False).beat()
     assert (beat.known, beat.joining) == (ALL, ("p4",))
     assert "p1" not in bench.state.nodes
 
@@ -136,29 +136,29 @@ def test_P64_a_full_cluster_admits_only_who_is_counted_already(
 ) -> None:
     monkeypatch.setattr(limits, "KNOWN_NODES", 3)
     bench = Bench(others="", known=peers("14"))
-    assert bench.is_live("23").deeds == {"node not admitted"}
-    assert not bench.take().deeds
-    assert bench.is_live("4").beat().reachable == peers("124")
+    assert bench.heartbeats("23").emitted == {"node not admitted"}
+    assert not bench.take().emitted
+    assert bench.heartbeats("4").beat().reachable == peers("124")
 
 
 def test_P60_another_cluster_retires_nobody_and_is_logged_once() -> None:
-    bench = Bench().is_live("2", cluster="another", retired=ALL)
-    assert bench.deeds == {"heartbeat refused"}
-    assert not bench.take().deeds
+    bench = Bench().heartbeats("2", cluster="another", retired=ALL)
+    assert bench.emitted == {"heartbeat refused"}
+    assert not bench.take().emitted
 
 
 def test_P64_a_retired_node_is_believed_only_that_this_one_is_retired_too() -> None:
-    bench = Bench().is_live("2").does(ip.Retire, -1, "p2")
+    bench = Bench().heartbeats("2").does(ip.Retire, -1, "p2")
     assert bench.waits(0).first(ms.Heartbeat).retired == ("p2",)
     assert not liveness.is_live(bench.turn, "p2")
-    assert not bench.is_live("2", retired=("p3",)).deeds
-    assert not bench.gets(ms.DecommissionOrder(True)).deeds
-    assert bench.is_live("3", retired=("p2",)).due("heartbeat"), "old news are not hurried"
-    assert "Halt" in bench.is_live("2", retired=("p1",)).deeds
+    assert not bench.heartbeats("2", retired=("p3",)).emitted
+    assert not bench.gets(ms.DecommissionOrder(True)).emitted
+    assert bench.heartbeats("3", retired=("p2",)).due("heartbeat"), "old news are not hurried"
+    assert "Halt" in bench.heartbeats("2", retired=("p1",)).emitted
 
 
 def test_F81_a_message_under_the_own_name_is_not_heard() -> None:
-    assert not Bench().gets(ms.DecommissionOrder(True), "p1").deeds
+    assert not Bench().gets(ms.DecommissionOrder(True), "p1").emitted
 
 
 @pytest.mark.parametrize(
@@ -172,30 +172,30 @@ def test_F67_a_database_is_beyond_agreement_when_those_left_are_no_majority(
 
 
 def test_F93_the_newest_certificate_of_each_known_node_is_believed() -> None:
-    bench = Bench().is_live("4").is_live("3", fingerprint=b"3").waits(HOUR)
+    bench = Bench().heartbeats("4").heartbeats("3", fingerprint=b"3").waits(HOUR)
     for shown, believed in ((b"a", (b"3", b"a")), (b"b", (b"3", b"b")), (b"", (b"3",))):
         assert (
-            bench.is_live("2", fingerprint=shown).first(fx.TrustGateways).fingerprints == believed
+            bench.heartbeats("2", fingerprint=shown).first(fx.TrustGateways).fingerprints == believed
         )
-        assert "TrustGateways" not in bench.take().deeds
+        assert "TrustGateways" not in bench.take().emitted
     assert bench.does(ip.Retire, -1, "p3").first(fx.TrustGateways) == fx.TrustGateways(None, ())
 
 
 def test_P50_repairs_go_on_as_soon_as_a_peer_hears_a_retired_node_no_more() -> None:
-    bench = Bench().is_live("2").does(ip.Retire, -1, "p5")
-    assert bench.is_live("2", reachable=peers("1235")).due("repairs") is None
-    assert bench.is_live("2", reachable=peers("123")).due("repairs") == 0
+    bench = Bench().heartbeats("2").does(ip.Retire, -1, "p5")
+    assert bench.heartbeats("2", reachable=peers("1235")).due("repairs") is None
+    assert bench.heartbeats("2", reachable=peers("123")).due("repairs") == 0
 
 
 def test_P11_a_coordinator_that_knows_fewer_nodes_gets_a_heartbeat_first() -> None:
     bench, request = Bench(), ms.CreateRequest(Attempt(1, "p2"), "myapp", "users", 3)
     assert [*map(type, bench.gets(request, "p3").sent(object))] == [ms.Heartbeat, ms.CreateResponse]
-    assert bench.is_live("2", known=ALL[:4]).gets(request, "p3").told(ms.Heartbeat) == ["p2"]
-    assert not bench.is_live("2", known=ALL, reachable=()).gets(request, "p3").told(ms.Heartbeat)
+    assert bench.heartbeats("2", known=ALL[:4]).gets(request, "p3").recipients(ms.Heartbeat) == ["p2"]
+    assert not bench.heartbeats("2", known=ALL, reachable=()).gets(request, "p3").recipients(ms.Heartbeat)
 
 
 def test_R68_a_goodbye_lasts_from_its_last_heartbeat_and_is_passed_on_with_the_time_left() -> None:
-    bench = Bench().is_live("2", away=HOUR).waits(SECOND).is_live("2", away=HOUR)
+    bench = Bench().heartbeats("2", away=HOUR).waits(SECOND).heartbeats("2", away=HOUR)
     assert bench.waits(HOUR - 1).beat().awaited == (("p2", 1),)
     assert maintenance.expected(bench.turn, "p2")
     assert not maintenance.expected(bench.waits(1).turn, "p2")
@@ -204,7 +204,7 @@ def test_R68_a_goodbye_lasts_from_its_last_heartbeat_and_is_passed_on_with_the_t
 def test_R68_of_several_reports_of_a_goodbye_the_longest_counts() -> None:
     bench = Bench()
     for left in (5, 9, 7):
-        bench.is_live("2", awaited=(ms.AwayNode("p3", left),))
+        bench.heartbeats("2", awaited=(ms.AwayNode("p3", left),))
     assert bench.beat().awaited == (("p3", 9),)
 
 
@@ -212,7 +212,7 @@ def test_R68_a_peer_drains_as_long_as_its_last_heartbeat_says_so() -> None:
     bench = Bench()
     assert not maintenance.is_decommissioning(bench.turn, "p2")
     for begin in (True, False):
-        bench.is_live("2", decommissioning=begin).does(ip.Decommission, -1, "p2", begin)
+        bench.heartbeats("2", decommissioning=begin).does(ip.Decommission, -1, "p2", begin)
         assert bench.effects.sends == (fx.Send("p2", ms.DecommissionOrder(begin)),)
         assert maintenance.is_decommissioning(bench.waits(HOUR).turn, "p2") == begin
         assert (
@@ -221,7 +221,7 @@ def test_R68_a_peer_drains_as_long_as_its_last_heartbeat_says_so() -> None:
 
 
 def test_R68_a_node_that_stays_takes_up_what_it_was_named_for_meanwhile() -> None:
-    bench = Bench().listened().gets(ms.DecommissionOrder(True))
+    bench = Bench().synced().gets(ms.DecommissionOrder(True))
     assert not bench.gets(ms.RecordUpdate(record("23+1", phase="active"))).state.replicas
     assert bench.gets(ms.DecommissionOrder(False)).state.replicas
 
@@ -247,23 +247,23 @@ def test_P63_a_process_is_reported_if_it_speaks_again_or_names_a_new_twin(
     """``ab``: the process a names b as its twin."""
     bench, word = Bench(), ""
     for word in beats.split():
-        bench.is_live("2", process=word[0], twin=word[1:], whole=whole)
+        bench.heartbeats("2", process=word[0], twin=word[1:], whole=whole)
     assert bench.effects.broadcasts == (ms.Twin("p2", word[0], word[1:]),) * reported
 
 
 def test_P63_a_process_stops_only_if_another_one_of_its_peer_names_it() -> None:
     bench = Bench()
     own = bench.state.process
-    assert not bench.gets(ms.Twin("p3", "a", own)).deeds
-    assert not bench.gets(ms.Twin("p1", own, "a")).deeds
+    assert not bench.gets(ms.Twin("p3", "a", own)).emitted
+    assert not bench.gets(ms.Twin("p1", own, "a")).emitted
     for other, named in ("ab", "ba"):
-        assert bench.gets(ms.Twin("p1", other, named)).deeds == {"Heartbeat"}
+        assert bench.gets(ms.Twin("p1", other, named)).emitted == {"Heartbeat"}
         assert bench.first(ms.Heartbeat).twin == other
-    assert "Halt" in bench.gets(ms.Twin("p1", "c", own)).deeds
+    assert "Halt" in bench.gets(ms.Twin("p1", "c", own)).emitted
 
 
 def test_P64_all_retirements_are_taken_over_from_any_node_of_the_cluster() -> None:
-    assert Bench().is_live("2", retired=peers("349"), whole=False).beat().retired == peers("349")
+    assert Bench().heartbeats("2", retired=peers("349"), whole=False).beat().retired == peers("349")
 
 
 def test_P64_a_node_that_only_the_settings_name_can_be_retired() -> None:
@@ -271,5 +271,5 @@ def test_P64_a_node_that_only_the_settings_name_can_be_retired() -> None:
 
 
 def test_R68_no_report_of_a_goodbye_counts_for_a_node_that_this_process_has_heard() -> None:
-    bench = Bench().is_live("3").waits(HOUR).is_live("2", awaited=(ms.AwayNode("p3", HOUR),))
+    bench = Bench().heartbeats("3").waits(HOUR).heartbeats("2", awaited=(ms.AwayNode("p3", HOUR),))
     assert not maintenance.expected(bench.turn, "p3")

@@ -19,7 +19,7 @@ from protocol.wire import messages as ms
 from protocol.wire import rows
 from protocol.wire.records import Attempt, Preference, Stamp, Version
 from tests.protocol.rules.circumstances import (
-    silent,
+    down,
 )
 from tests.protocol.rules.moments import (
     database,
@@ -34,7 +34,7 @@ from tests.protocol.rules.nodes.bench import (
     Bench,
     known,
     peers,
-    promise_ask,
+    promise_request,
     record,
     replica_rows,
 )
@@ -70,7 +70,7 @@ def test_P62_a_peer_is_told_that_its_store_was_further_or_else_it_is_remembered(
     fields: dict[str, Any], behind: bool
 ) -> None:
     before = known("p2", life=2)
-    bench = Bench(before).is_live("2", **{"life": 2, **fields})
+    bench = Bench(before).heartbeats("2", **{"life": 2, **fields})
     assert bench.sent(ms.RollbackNotice) == [ms.RollbackNotice("s2", 2, "first", 3)] * behind
     newest = evolve(before, **{name: fields[name] for name in fields.keys() - {"trail"}})
     assert bench.state.nodes["p2"] == (before if behind else newest)
@@ -78,29 +78,29 @@ def test_P62_a_peer_is_told_that_its_store_was_further_or_else_it_is_remembered(
 
 @pytest.mark.parametrize("store", ["", "s2"])
 def test_P62_a_store_that_only_others_have_named_is_not_behind(store: str) -> None:
-    assert not Bench(rows.Known("p2", True, store, 1)).is_live("2").sent(ms.RollbackNotice)
+    assert not Bench(rows.Known("p2", True, store, 1)).heartbeats("2").sent(ms.RollbackNotice)
 
 
 @pytest.mark.parametrize(
     ("message", "more"),
     [
-        (promise_ask(10), 1),
-        (promise_ask(9), 0),
+        (promise_request(10), 1),
+        (promise_request(9), 0),
         (ms.PrepareDrop(ID, 9, BOOTED + limits.DROP_FRESH), 1),
         (ms.CreateRequest(Attempt(1, "p2"), "myapp", "other", 3), 1),
     ],
 )
 def test_P62_a_store_counts_each_step_on_which_others_rely(message: Any, more: int) -> None:
-    bench = Bench(*replica_rows(), rows.EpochPromise(ID, 9, "p2")).listened()
+    bench = Bench(*replica_rows(), rows.EpochPromise(ID, 9, "p2")).synced()
     assert bench.gets(message).beat().promised == IDENTITY.promised + more
 
 
 def test_P62_F32_each_new_life_is_above_the_echo_and_has_a_store_id_of_its_own() -> None:
-    bench, stores = Bench().listened().does(ip.WorkerJoined, 1), {"s1"}
+    bench, stores = Bench().synced().does(ip.WorkerJoined, 1), {"s1"}
     for life in (3, 4):
         assert not bench.gets(evolve(ECHO, life=life)).first(fx.Keys).complete
-        assert bench.told(ms.SyncRequest) == [*ALL[1:]]
-        assert not bench.take().deeds
+        assert bench.recipients(ms.SyncRequest) == [*ALL[1:]]
+        assert not bench.take().emitted
         beat = bench.beat()
         assert (beat.life, beat.whole, beat.syncing, beat.trail) == (life + 1, False, True, ())
         stores.add(beat.store)
@@ -109,9 +109,9 @@ def test_P62_F32_each_new_life_is_above_the_echo_and_has_a_store_id_of_its_own()
 
 def test_P62_no_answer_to_an_earlier_life_counts() -> None:
     bench = (
-        Bench(*replica_rows(), FORGOTTEN).is_live("2").merges("3", whole=False).gets(recalled(9))
+        Bench(*replica_rows(), FORGOTTEN).heartbeats("2").merges("3", whole=False).gets(recalled(9))
     )
-    assert bench.having(silent("p2")).gets(ECHO).told(ms.LostPromisesRequest) == ["p2", "p3"]
+    assert bench.having(down("p2")).gets(ECHO).recipients(ms.LostPromisesRequest) == ["p2", "p3"]
     assert not bench.gets(ms.SyncDone(1, 0, True)).state.synced
     assert bench.merges("45").state.syncing
 
@@ -129,7 +129,7 @@ def test_P5_P62_only_an_own_record_above_the_promise_shows_a_rollback(
 @pytest.mark.parametrize(
     "message",
     [
-        promise_ask(9),
+        promise_request(9),
         ms.PrepareDrop(ID, 9),
         ms.StoreOutcome(rows.Outcome(ID, 9, True)),
         ms.StoreMembers(record(version=Version(0, 9, 0, "s2"), stamp=Stamp(0, 9, 0))),
@@ -139,13 +139,13 @@ def test_P6_P62_who_has_forgotten_its_promises_agrees_to_nothing_of_that_databas
     message: Any,
 ) -> None:
     other = *replica_rows("123", "s3-1-00", name="other"), rows.Forgotten("s3-1-00")
-    assert Bench(*replica_rows(), *other).listened().gets(message).deeds
-    assert Bench(*replica_rows(), FORGOTTEN).listened().gets(message).effects == fx.NOTHING
+    assert Bench(*replica_rows(), *other).synced().gets(message).emitted
+    assert Bench(*replica_rows(), FORGOTTEN).synced().gets(message).effects == fx.NOTHING
 
 
 def test_P54_who_has_lost_both_promises_and_copy_says_that_it_is_absent() -> None:
-    bench = Bench(*replica_rows(), FORGOTTEN, rows.Joining(ID, 4)).listened()
-    answer = bench.gets(promise_ask(9)).first(ms.PromiseResponse)
+    bench = Bench(*replica_rows(), FORGOTTEN, rows.Joining(ID, 4)).synced()
+    answer = bench.gets(promise_request(9)).first(ms.PromiseResponse)
     assert (answer.granted, answer.abstains, answer.status.state) == (False, True, "absent")
 
 
@@ -165,10 +165,10 @@ def test_P54_who_has_lost_both_promises_and_copy_says_that_it_is_absent() -> Non
 def test_P62_F170_all_others_with_a_say_report_or_half_of_an_even_number(
     digits: str, reports: str, again: bool
 ) -> None:
-    bench = Bench(*replica_rows(digits), FORGOTTEN).listened()
+    bench = Bench(*replica_rows(digits), FORGOTTEN).synced()
     for name in peers(reports):
         bench.gets(recalled(7), name)
-    answers = bench.gets(promise_ask(9)).sent(ms.PromiseResponse)
+    answers = bench.gets(promise_request(9)).sent(ms.PromiseResponse)
     assert any(not one.abstains for one in answers) == again
 
 
@@ -176,13 +176,13 @@ def test_P62_F170_all_others_with_a_say_report_or_half_of_an_even_number(
     ("digits", "epochs", "spent"), [("1", (), EPOCH), ("123", (3, 4), EPOCH), ("123", (9, 7), 9)]
 )
 def test_P3_P62_all_that_was_reported_or_recorded_is_spent_when_listening_ends(
-    digits: str, epochs: tuple[int, ...], spent: int
+    digits: str, epochs: tuple[int, ...], fenced: int
 ) -> None:
     stored = replica_rows(digits, preference=Preference(replicas=len(digits)))
     bench = Bench(*stored, rows.EpochPromise(ID, 2, ""), FORGOTTEN)
     for name, epoch in zip(ALL[1:], epochs, strict=False):
         bench.gets(recalled(epoch), name)
-    assert bench.listened().replica.epochs.promise == rows.EpochPromise(ID, spent, "")
+    assert bench.synced().replica.epochs.promise == rows.EpochPromise(ID, fenced, "")
 
 
 def test_P62_all_lost_promises_are_asked_for_again_and_again(
@@ -197,15 +197,15 @@ def test_P62_all_lost_promises_are_asked_for_again_and_again(
         .first(ms.LostPromisesResponse)
         .promises
     ) == len(ids)
-    asked = [ms.LostPromisesRequest(ids[:2]), ms.LostPromisesRequest(ids[2:])]
-    assert bench.gets(ECHO).restarted().sent(ms.LostPromisesRequest) == asked
-    assert bench.waits(limits.SYNC_TIMEOUT).sent(ms.LostPromisesRequest) == asked
+    requested = [ms.LostPromisesRequest(ids[:2]), ms.LostPromisesRequest(ids[2:])]
+    assert bench.gets(ECHO).restarted().sent(ms.LostPromisesRequest) == requested
+    assert bench.waits(limits.SYNC_TIMEOUT).sent(ms.LostPromisesRequest) == requested
     assert (*bench.state.forgotten,) == ids
 
 
 def test_P62_a_member_with_an_empty_store_asks_at_once_and_promises_when_it_has_rejoined() -> None:
-    bench = Bench().listened().gets(ms.RecordUpdate(record(phase="active")))
-    assert bench.waits(0).told(ms.LostPromisesRequest) == ["p2", "p3"]
+    bench = Bench().synced().gets(ms.RecordUpdate(record(phase="active")))
+    assert bench.waits(0).recipients(ms.LostPromisesRequest) == ["p2", "p3"]
     rollback.rejoined(bench.turn, bench.replica)
     assert rollback.may_promise(bench.turn, ID)
 
@@ -220,7 +220,7 @@ def test_P62_F111_F157_nothing_that_a_node_coordinates_outlives_its_store() -> N
         "change": rounds.Change(offers={}),
         "idle": {"p2"},
     }
-    bench = Bench(*replica_rows()).listened().does(ip.DatabaseRequest, 1, "myapp", "new")
+    bench = Bench(*replica_rows()).synced().does(ip.DatabaseRequest, 1, "myapp", "new")
     timers = {"stops": ID} | dict.fromkeys(("offers", "creation", "retry"), "myapp_new")
     for kind, key in timers.items():
         bench.turn.after(kind, key, SECOND)
@@ -233,6 +233,6 @@ def test_P62_each_database_is_reported_and_regained_by_itself() -> None:
     other = *replica_rows("12", "s3-1-00", name="other"), rows.Forgotten("s3-1-00")
     bench = Bench(*replica_rows("13+2"), *other).gets(ms.LostPromisesRequest(("s3-1-00", ID)))
     assert bench.first(ms.LostPromisesResponse).promises == ((ID, EPOCH),)
-    bench = Bench(*replica_rows("12"), FORGOTTEN, *other).listened()
+    bench = Bench(*replica_rows("12"), FORGOTTEN, *other).synced()
     reports = tuple(ms.HighestPromise(one, 9) for one in bench.state.replicas)
     assert not bench.gets(ms.LostPromisesResponse(reports)).state.forgotten

@@ -14,9 +14,9 @@ from protocol.wire.records import Member, Stamp
 from protocol.wire.rows import ProcessMark
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
-    DRAINS,
+    DECOMMISSIONING,
     HOUR,
-    LISTENS,
+    SYNCING,
     comes,
     member,
     passes,
@@ -34,22 +34,22 @@ from tests.protocol.rules.moments import (
     database,
     each,
     given,
+    message_with,
     node,
-    said,
 )
 
 
 def test_F111_a_store_that_went_back_ends_every_round_with_its_deadline() -> None:
     echo = comes("p4", ms.RollbackNotice("elsewhere", 2, "", 0))
-    for story, who, deed, timer in (
+    for story, who, effect, timer in (
         (stories.moved, "p3", "StoreMembers", "members"),
         (stories.rebuilt, "p1", "StoreMembers", "change"),
         (stories.shrunk, "p1", "StoreMembers", "change"),
         (stories.dropped, "p1", "PromiseRequest", "promise"),
         (stories.falls_asleep, "p1", "SleepProposal", "votes"),
-        (stories.born, "p1", "CreateConfirm", "confirm"),
+        (stories.created, "p1", "CreateConfirm", "confirm"),
     ):
-        trial = Moment(story, who, deed).when()
+        trial = Moment(story, who, effect).when()
         assert trial.due(timer)
         assert trial.take(echo).due(timer) is None
         assert not trial.replica.epochs.promise.holder
@@ -68,18 +68,18 @@ def test_P62_a_member_reports_only_promises_that_it_knows_and_only_to_members() 
 
 
 def test_P62_a_member_promises_again_above_all_that_the_others_report() -> None:
-    asks = Moment(stories.rolled_back, "p2", "LostPromisesRequest")
+    queries = Moment(stories.rolled_back, "p2", "LostPromisesRequest")
 
     def reported(epochs: dict[str, int], *changes: Change) -> Trial:
         known = node(forgotten=lambda _, old: dict.fromkeys(old, epochs), syncing=False)
-        return asks.when().take(passes("recall"), known, *changes)
+        return queries.when().take(passes("recall"), known, *changes)
 
     everybody = {"p1": 7, "p3": 9}
     assert reported(everybody).replica.epochs.promise.epoch == 9
-    assert reported({"p1": 7}).told(ms.LostPromisesRequest) == ["p3"]
+    assert reported({"p1": 7}).recipients(ms.LostPromisesRequest) == ["p3"]
     lost = database(lost="missing")
     for other in (
-        LISTENS,
+        SYNCING,
         without("p2"),
         both(lost, member("p2", raft=0)),
         both(lost, database(joining=4)),
@@ -93,7 +93,7 @@ def test_P62_a_member_promises_again_above_all_that_the_others_report() -> None:
 
 def test_P6_a_member_stores_a_list_unless_it_knows_better() -> None:
     stores = Moment(stories.rebuilt, "p2", "MembersStored")
-    assert stores.when(LISTENS).deeds == {"ReplicaStatus"}
+    assert stores.when(SYNCING).emitted == {"ReplicaStatus"}
     assert stores.when(database(promise=but(epoch=1, holder=""))).first(ms.MembersStored).stored
     for why in (
         database(promise=but(epoch=99)),
@@ -107,28 +107,28 @@ def test_P6_a_member_stores_a_list_unless_it_knows_better() -> None:
 
 def test_P1_F187_a_leader_that_has_lost_an_epoch_asks_once_more() -> None:
     answered = Moment(stories.replaced, "p1", "candidate nominated")
-    refused = said(granted=False, status=but(promised=20))
-    assert not answered.when(refused, reachable("p3")).deeds
+    refused = message_with(granted=False, status=but(promised=20))
+    assert not answered.when(refused, reachable("p3")).emitted
     trial = answered.when(refused)
     assert trial.first(ms.PromiseRequest).epoch == 21
-    assert trial.take(said(epoch=21)).deeds == {"epoch lost"}
+    assert trial.take(message_with(epoch=21)).emitted == {"epoch lost"}
     assert trial.replica.membership.change is None
 
 
 def test_R68_a_node_believes_the_goodbye_of_another_that_it_has_never_heard() -> None:
     beat = Moment(stories.falls_asleep, "p2", on=ms.Heartbeat)
-    told = said(awaited=(AwayNode("p5", SECOND), AwayNode("p9", SECOND)))
-    unheard = node(peers=lambda _, old: {name: old[name] for name in old if name != "p5"})
-    assert not beat.when(told).state.away
-    trial = beat.when(told, unheard)
+    notified = message_with(awaited=(AwayNode("p5", SECOND), AwayNode("p9", SECOND)))
+    unreachable = node(peers=lambda _, old: {name: old[name] for name in old if name != "p5"})
+    assert not beat.when(notified).state.away
+    trial = beat.when(notified, unreachable)
     assert trial.take(passes("heartbeat")).first(ms.Heartbeat).awaited == (AwayNode("p5", SECOND),)
     assert not trial.take(passes("heartbeat"), node(away={"p5": 1})).first(ms.Heartbeat).awaited
-    assert not beat.when(said(away=SECOND)).take(said(away=0)).state.away
+    assert not beat.when(message_with(away=SECOND)).take(message_with(away=0)).state.away
 
 
 def test_R68_a_node_tells_the_others_at_once_that_it_drains() -> None:
     is_decommissioning = Moment(stories.leader_drained, "p1", "decommission started")
-    is_decommissioning.unless(DRAINS, given(begin=False))
+    is_decommissioning.unless(DECOMMISSIONING, given(begin=False))
     assert is_decommissioning.when().due("heartbeat") == 0
     assert "is a member of 1 database;" in is_decommissioning.when().first(fx.Answer).detail
     assert (
@@ -147,19 +147,19 @@ def test_P21_a_leaf_that_differs_is_listed_also_if_it_is_empty() -> None:
 def test_P21_a_node_sends_what_is_wanted_and_wants_what_it_lacks() -> None:
     knows = Moment(stories.rolled_back, "p1", on=ms.SyncRequest)
     record = knows.when().replica.record
-    new, gone = "aaaa-1-00", "bbbb-1-00"
+    new, dead = "aaaa-1-00", "bbbb-1-00"
     offer = ms.SyncWant(
-        1, 1, want=(record.incarnation,), have=(new, gone, record.incarnation), dropped=()
+        1, 1, want=(record.incarnation,), have=(new, dead, record.incarnation), dropped=()
     )
-    trial = knows.when(comes("p2", ms.Dropped(gone))).take(comes("p2", offer))
-    assert trial.first(ms.SyncRecords) == ms.SyncRecords(1, 1, (record,), (new,), (gone,))
+    trial = knows.when(comes("p2", ms.Dropped(dead))).take(comes("p2", offer))
+    assert trial.first(ms.SyncRecords) == ms.SyncRecords(1, 1, (record,), (new,), (dead,))
 
 
 def test_P62_only_members_report_promises_and_only_those_that_were_asked_for() -> None:
-    is_live = Moment(stories.rolled_back, "p2", on=ms.LostPromisesResponse)
-    assert any(is_live.when().state.forgotten.values())
+    receives = Moment(stories.rolled_back, "p2", on=ms.LostPromisesResponse)
+    assert any(receives.when().state.forgotten.values())
     for other in (given(sender="p4"), node(forgotten={}), node(replicas={})):
-        assert not any(is_live.when(other).state.forgotten.values())
+        assert not any(receives.when(other).state.forgotten.values())
 
 
 def test_P61_a_peer_that_joins_may_have_voted_if_an_earlier_store_of_it_is_known() -> None:
@@ -171,27 +171,27 @@ def test_P61_a_peer_that_joins_may_have_voted_if_an_earlier_store_of_it_is_known
 
 def test_P61_a_node_that_joins_asks_those_that_an_exchange_has_named() -> None:
     done = Moment(stories.rolled_back, "p2", on=ms.SyncDone)
-    named = said(known=(KnownNode("p9", "", 0, True),))
-    assert "p9" in done.when(named).told(ms.SyncRequest)
+    named = message_with(known=(KnownNode("p9", "", 0, True),))
+    assert "p9" in done.when(named).recipients(ms.SyncRequest)
     for other in (node(whole=True), node(syncing=False)):
-        assert not done.when(named, other).told(ms.SyncRequest)
+        assert not done.when(named, other).recipients(ms.SyncRequest)
 
 
 def test_P62_a_process_that_no_longer_fits_into_the_trail_is_no_rollback() -> None:
     back = Moment(stories.rolled_back, "p2", "store rolled back")
-    old = said(store="", life=1, process="long ago")
+    old = message_with(store="", life=1, process="long ago")
     trail = tuple(ProcessMark(str(number), 0) for number in range(limits.TRAIL))
     back.unless(both(old, node(trail=trail)))
-    back.even_if(both(old, node(trail=trail[1:])), both(old, node(trail=trail), said(promised=99)))
+    back.even_if(both(old, node(trail=trail[1:])), both(old, node(trail=trail), message_with(promised=99)))
 
 
 def test_P63_a_twin_speaks_once_more_before_it_stops() -> None:
     trial = Moment(stories.falls_asleep, "p2", on=ms.Heartbeat).when(
         comes("p1", ms.Twin("p2", "other", ""))
     )
-    assert trial.deeds == {"Heartbeat"}
-    assert not trial.take().deeds
-    assert trial.take(said(twin=trial.state.process)).deeds >= {"Heartbeat", "Halt"}
+    assert trial.emitted == {"Heartbeat"}
+    assert not trial.take().emitted
+    assert trial.take(message_with(twin=trial.state.process)).emitted >= {"Heartbeat", "Halt"}
 
 
 def test_F80_a_node_that_listens_throws_no_data_away() -> None:
@@ -199,4 +199,4 @@ def test_F80_a_node_that_listens_throws_no_data_away() -> None:
         trial = Moment(stories.dropped, "p4", on=ms.Dropped).when()
         trial.given = ip.DataFound(trial.now, (("myapp_users", trial.given.message.incarnation),))
         trial.take().take(node(syncing=syncing, orphans=each(since=ago(HOUR))))
-        assert ("Trash" in trial.deeds) != syncing
+        assert ("Trash" in trial.emitted) != syncing

@@ -27,15 +27,15 @@ from tests.protocol.rules.moments import (
     but,
     database,
     given,
+    message_with,
     node,
-    said,
 )
 from tests.protocol.rules.nodes.bench import members
 
 
 def leader_of(digits: str, replicas: int, *changes: Change) -> tuple[Turn, Trial]:
     """p1, with these members, of which all vote that have joined."""
-    trial = Moment(stories.born, "p1", "database created").when()
+    trial = Moment(stories.created, "p1", "database created").when()
     voters = tuple(one.node_id(trial.replica.incarnation) for one in members(digits) if one.raft)
     both(recorded(members=members(digits)), wanted(replicas), database(voters=voters), *changes)(
         trial
@@ -55,8 +55,8 @@ def test_F153_of_whom_a_majority_has_to_serve_while_one_joins(
     digits: str, replicas: int, needed: str
 ) -> None:
     seeks = Moment(stories.rebuilt, "p1", "PromiseRequest", ip.Probed)
-    asked = seeks.when(recorded(members=members(digits)), wanted(replicas)).replica.epochs.round
-    assert asked.left.peers == tuple(one.peer for one in members(needed))
+    requested = seeks.when(recorded(members=members(digits)), wanted(replicas)).replica.epochs.round
+    assert requested.left.peers == tuple(one.peer for one in members(needed))
 
 
 @pytest.mark.parametrize(
@@ -80,7 +80,7 @@ def test_P54_who_waits_to_be_taken_in(digits: str, begun: int, state: str, needs
     [(3, 2, True), (3, 1, False), (2, 1, False), (4, 2, False), (5, 3, True)],
 )
 def test_R44_a_birth_needs_a_majority_of_its_members_and_two(
-    replicas: int, offers: int, born: bool
+    replicas: int, offers: int, created: bool
 ) -> None:
     def three_answers(trial: Trial) -> None:
         (creation,) = trial.state.creations.values()
@@ -89,16 +89,16 @@ def test_R44_a_birth_needs_a_majority_of_its_members_and_two(
         for name in ("p1", "p2", "p3")[offers:]:
             creation.answers[name] = but(offer=None)(trial, creation.answers[name])
 
-    closes = Moment(stories.born, "p1", "StoreCreation").when(three_answers, passes("offers"))
-    assert ("StoreCreation" in closes.deeds) == born
+    closes = Moment(stories.created, "p1", "StoreCreation").when(three_answers, passes("offers"))
+    assert ("StoreCreation" in closes.emitted) == created
 
 
 def test_P34_without_all_votes_no_copies_are_compared() -> None:
     two = database(sleep__round=but(votes={"p1": True, "p2": False}))
     read = Moment(stories.falls_asleep, "p1", "SealRequest", ip.Probed)
     assert read.when(two).first(ms.SleepCommit).index == -1
-    assert "SleepAbort" in read.when(two, given(ok=False)).deeds
-    assert "SleepCommit" in read.when(given(ok=False)).deeds
+    assert "SleepAbort" in read.when(two, given(ok=False)).emitted
+    assert "SleepCommit" in read.when(given(ok=False)).emitted
     read.even_if(given(applied=0))
 
 
@@ -108,7 +108,7 @@ def test_F129_only_some_databases_are_repaired_at_one_time(starts: int) -> None:
     asleep = Moment(stories.three_replaced_asleep, "p1", "woken for a repair").when(room)
     assert count(asleep, ms.WakeIntent) == 1
     assert count(asleep.take(passes("sleeper")), ms.WakeIntent) == (starts > 2)
-    assert not asleep.take(passes("repairs")).deeds
+    assert not asleep.take(passes("repairs")).emitted
     awake = Moment(stories.three_replaced, "p1", "ReplacementNeeded")
     assert count(awake.when(room, passes("repairs")), fx.Probe) == min(starts, 3)
     assert awake.when(room, passes("repairs")).due("repairs") == limits.REPAIR_POLL
@@ -122,7 +122,7 @@ def test_F129_a_start_that_waits_for_its_turn_ends_with_its_reason() -> None:
     dropped = starts.when(crowded).take(comes("p1", ms.Dropped(record.incarnation)))
     assert not dropped.state.queued_starts | dropped.state.awake
     other = starts.when(crowded).take(database(runs_as=7), comes("p1", ms.RecordUpdate(record)))
-    assert other.deeds == {"join superseded"}
+    assert other.emitted == {"join superseded"}
     assert other.due("backoff")
     late = starts.when(crowded, database(waiters=[7])).take(passes("wake"))
     assert late.first(fx.Answer).problem == "busy"
@@ -132,17 +132,17 @@ def test_F129_a_start_that_waits_for_its_turn_ends_with_its_reason() -> None:
 def test_F68_an_only_member_without_its_copy_has_nobody_to_copy_from(
     digits: str, copied: bool
 ) -> None:
-    named, news = (
+    named, record_update = (
         Moment(stories.replaced, "p4", "new member"),
-        said(record=but(members=members(digits))),
+        message_with(record=but(members=members(digits))),
     )
-    assert bool(named.when(news).state.replicas) == copied
+    assert bool(named.when(record_update).state.replicas) == copied
     assert (
-        bool(named.when(news, said(record=but(phase="hibernating"))).state.unreplicated) == copied
+        bool(named.when(record_update, message_with(record=but(phase="hibernating"))).state.unreplicated) == copied
     )
 
 
 @pytest.mark.parametrize(("replicas", "text"), [(1, "has 1 replica"), (2, "gets 2 replicas")])
 def test_R9_an_operator_is_told_how_many_replicas_there_will_be(replicas: int, text: str) -> None:
-    told = Moment(stories.grown, "p1", on=ip.SetPreference).when(given(replicas=replicas))
-    assert told.first(fx.Answer).detail.endswith(text)
+    notified = Moment(stories.grown, "p1", on=ip.SetPreference).when(given(replicas=replicas))
+    assert notified.first(fx.Answer).detail.endswith(text)

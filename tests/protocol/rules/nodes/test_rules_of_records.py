@@ -107,9 +107,9 @@ def test_P15_a_quarantine_holds_in_the_step_that_finds_the_conflict() -> None:
 def test_P15_a_birth_quarantines_another_database_only_when_it_is_acknowledged() -> None:
     first = records.initial_record(evolve(record().creation, members=members("234")))
     bench = Bench(OLDER).gets(ms.RecordUpdate(first))
-    assert "conflict" not in bench.deeds
+    assert "conflict" not in bench.emitted
     assert bench.node.incarnation("myapp", "users") == ID
-    assert "conflict" in bench.gets(ms.RecordUpdate(records.acknowledged(first))).deeds
+    assert "conflict" in bench.gets(ms.RecordUpdate(records.acknowledged(first))).emitted
 
 
 def test_R35_an_application_sees_its_own_acknowledged_databases_once() -> None:
@@ -128,9 +128,9 @@ def test_P20_F32_a_number_says_dropped_only_when_nothing_lives_on_it() -> None:
 
 
 def test_P20_F26_a_drop_outlives_the_process_whether_the_record_came_before_it_or_not() -> None:
-    news = ms.RecordUpdate(record("234"))
-    for bench in (Bench(), Bench().gets(news)):
-        assert bench.gets(ms.Dropped(ID)).restarted().gets(news).deeds == {"Dropped"}
+    record_update = ms.RecordUpdate(record("234"))
+    for bench in (Bench(), Bench().gets(record_update)):
+        assert bench.gets(ms.Dropped(ID)).restarted().gets(record_update).emitted == {"Dropped"}
 
 
 def test_P20_exactly_the_births_that_were_seen_are_stored_in_whatever_order() -> None:
@@ -163,9 +163,9 @@ def test_P10_P11_a_drop_frees_a_name_of_its_own_birth_only_and_keeps_the_promise
 def test_P42_F5_the_roomiest_are_chosen_once_and_those_short_of_ports_stay_a_minority(
     rooms: str, wanted: int, chosen: str
 ) -> None:
-    refusal = ms.CreateResponse(Attempt(1, "p1"), "myapp", "users", wanted, "denied")
+    rejection = ms.CreateResponse(Attempt(1, "p1"), "myapp", "users", wanted, "denied")
     pairs = zip(members("12345"), rooms, strict=False)
-    answers = [refusal, *(evolve(refusal, offer=one, room=int(room)) for one, room in pairs)]
+    answers = [rejection, *(evolve(rejection, offer=one, room=int(room)) for one, room in pairs)]
     assert placement.choose(Bench().state, answers[::-1] * 2, wanted) == members(chosen)
 
 

@@ -107,9 +107,9 @@ def test_F84_P42_the_ports_of_the_last_starts_are_held_before_anything_starts(ra
         *replica_rows("123", "s3-1-00", name="b"),
         rows.ReplicaPorts("s3-1-00", "myapp_b", 0, raft),
     )
-    *held, asked = Bench(*replica_rows(phase="creating"), *other).effects.actions
+    *held, requested = Bench(*replica_rows(phase="creating"), *other).effects.actions
     assert held == [fx.HoldPort(1, 7001), fx.HoldPort(2, raft or 7001)]
-    assert (asked.ticket, asked.http, asked.raft) == (1, 5001, 7001)
+    assert (requested.ticket, requested.http, requested.raft) == (1, 5001, 7001)
 
 
 @pytest.mark.parametrize(
@@ -138,7 +138,7 @@ def test_F130_what_was_awake_rests_unless_it_never_sleeps(
 def test_R8_what_was_withdrawn_starts_nothing_and_is_looked_after(phase: str, state: str) -> None:
     bench = Bench(*replica_rows(phase=phase), rows.PreparedDrop(ID, 6))
     assert (bench.replica.state, bench.state.load()) == (state, 0)
-    assert bench.listened().waits(limits.PROMISE_WINDOW).told(ms.PromiseRequest)
+    assert bench.synced().waits(limits.PROMISE_WINDOW).recipients(ms.PromiseRequest)
 
 
 def test_P15_a_quarantine_is_still_explained() -> None:
@@ -177,16 +177,16 @@ def test_F80_the_copy_of_no_member_goes_while_most_members_are_heard(
     digits: str, reachable: str, goes: bool
 ) -> None:
     bench = (
-        Bench(record(digits)).does(ip.DataFound, FOUND).listened().waits(HOUR).is_live(reachable)
+        Bench(record(digits)).does(ip.DataFound, FOUND).synced().waits(HOUR).heartbeats(reachable)
     )
-    assert ("Trash" in bench.does(ip.DataFound, FOUND).deeds) == goes
+    assert ("Trash" in bench.does(ip.DataFound, FOUND).emitted) == goes
     assert (ID in bench.state.orphans) != goes
 
 
 def test_F80_data_goes_only_after_it_was_found_at_every_look_of_its_grace() -> None:
     bench = Bench(rows.Seen("s2", 1), others="").does(ip.DataFound, FOUND).does(ip.DataFound, ())
     for pause in (HOUR, limits.ORPHAN_GRACE - 1):
-        assert "Trash" not in bench.does(ip.DataFound, FOUND, after=pause).deeds
+        assert "Trash" not in bench.does(ip.DataFound, FOUND, after=pause).emitted
     bench.does(ip.DataFound, ((NAME, "s9-1-00"), *FOUND), after=1)
     assert bench.effects.actions == (fx.Trash(NAME, ID),)
 
@@ -195,10 +195,10 @@ def test_F80_all_that_are_heard_are_asked_about_all_unknown_data() -> None:
     unknown = [f"s9-{n}-00" for n in range(1, limits.SYNC_BATCH + 2)]
     places = tuple((NAME, one) for one in (ID, "s3-1-00", "lost+found", *unknown))
     bench = Bench(record("234"), rows.Seen("s3", 1)).merges("23").does(ip.DataFound, places)
-    assert [one for ask in bench.sent(ms.SyncWant) for one in ask.want] == unknown * 2
+    assert [one for request in bench.sent(ms.SyncWant) for one in request.want] == unknown * 2
     bench.gets(ms.SyncRecords(0, 0, (), (), (unknown[0],))).does(ip.DataFound, places, after=HOUR)
     assert {one.incarnation for one in bench.effects.actions} == {"s3-1-00", unknown[0]}
 
 
 def test_P64_a_retired_node_ends_at_each_start() -> None:
-    assert "Halt" in Bench().is_live("2", retired=("p1",)).restarted().deeds
+    assert "Halt" in Bench().heartbeats("2", retired=("p1",)).restarted().emitted

@@ -37,16 +37,16 @@ from tests.protocol.rules.nodes.bench import (
     ID,
     Bench,
     members,
-    promise_ask,
+    promise_request,
     record,
     replica_rows,
 )
 
 
 def test_P7_all_deadlines_pass_with_all_that_follows_from_them_before_the_input() -> None:
-    bench = Bench(*replica_rows(), rows.PreparedDrop(ID, EPOCH)).listened()
-    bench.does(ip.Received, "p2", promise_ask(EPOCH + 1), after=CONFIG.health_interval)
-    assert "Heartbeat" in bench.deeds
+    bench = Bench(*replica_rows(), rows.PreparedDrop(ID, EPOCH)).synced()
+    bench.does(ip.Received, "p2", promise_request(EPOCH + 1), after=CONFIG.health_interval)
+    assert "Heartbeat" in bench.emitted
     assert not bench.first(ms.PromiseResponse).granted, "it has just taken this epoch itself"
 
 
@@ -119,9 +119,9 @@ def test_P34_a_copy_that_nobody_has_read_is_closed_for_good_too() -> None:
 def test_P30_a_vote_goes_on_when_the_worker_that_it_waited_for_is_gone() -> None:
     votes = Moment(stories.falls_asleep, "p2", "Probe", ip.GateAck)
     trial = votes.when(node(workers={1, 2}))
-    assert "Probe" not in trial.deeds
+    assert "Probe" not in trial.emitted
     trial.given = ip.WorkerLeft(trial.now, 2)
-    assert "Probe" in trial.take().deeds
+    assert "Probe" in trial.take().emitted
 
 
 def test_P61_a_node_that_listens_coordinates_no_birth() -> None:
@@ -129,14 +129,14 @@ def test_P61_a_node_that_listens_coordinates_no_birth() -> None:
 
 
 def test_R8_F10_a_drop_answers_its_operator_and_clients_go_on_with_the_name() -> None:
-    bench = Bench(*replica_rows()).listened().does(ip.DatabaseRequest, 1, "myapp", "users")
+    bench = Bench(*replica_rows()).synced().does(ip.DatabaseRequest, 1, "myapp", "users")
     bench.does(ip.DropDatabase, -1, ID).gets(ms.Dropped(ID))
     assert bench.first(fx.Answer).request == -1
-    assert "CreateRequest" in bench.deeds
+    assert "CreateRequest" in bench.emitted
 
 
 def test_P12_a_coordinator_confirms_no_birth_that_was_dropped() -> None:
-    trial = Moment(stories.born, "p1", "CreateConfirm").when()
+    trial = Moment(stories.created, "p1", "CreateConfirm").when()
     assert trial.take(comes("p2", ms.Dropped(trial.replica.incarnation))).due("confirm") is None
 
 
@@ -146,14 +146,14 @@ def test_R45_a_client_that_waits_for_a_member_is_sent_there_with_its_heartbeat()
         .merges("23")
         .does(ip.DatabaseRequest, 1, "myapp", "users")
     )
-    route = bench.is_live("4", gateway="hp4:1", fingerprint=b"4").first(fx.Route)
+    route = bench.heartbeats("4", gateway="hp4:1", fingerprint=b"4").first(fx.Route)
     assert route.hops == (fx.Hop("p4", "hp4:1", b"4"),)
 
 
 def test_R23_F93_nothing_is_kept_of_a_request_that_is_answered() -> None:
-    bench = Bench(*replica_rows()).listened()
+    bench = Bench(*replica_rows()).synced()
     bench.given = ip.DatabaseRequest(bench.now, 1, "myapp", "users", forwarded=True, creates=False)
-    assert "Answer" in bench.take().waits(HOUR).deeds
+    assert "Answer" in bench.take().waits(HOUR).emitted
     assert not bench.state.forwarded | bench.state.lookups
 
 
@@ -163,7 +163,7 @@ def test_R61_the_text_of_an_answer_is_bounded() -> None:
 
 
 def test_F6_an_offer_takes_room() -> None:
-    bench = Bench().listened().gets(ms.CreateRequest(Attempt(1, "p2"), "myapp", "users", 3))
+    bench = Bench().synced().gets(ms.CreateRequest(Attempt(1, "p2"), "myapp", "users", 3))
     assert bench.beat().room == CONFIG.max_databases - 1
 
 

@@ -30,15 +30,15 @@ Situation = Callable[..., Trial]
 step = cache(Moment)
 
 
-def after(story: stories.Story, peer: str, deed: str = "", on: type = object) -> Situation:
+def after(story: stories.Story, peer: str, effect: str = "", on: type = object) -> Situation:
     def situation(*changes: Change) -> Trial:
-        trial = step(story, peer, deed, on).when()
+        trial = step(story, peer, effect, on).when()
         return trial.take(*changes) if changes else trial
 
     return situation
 
 
-unborn = after(stories.born, "p2", "Start")
+creating = after(stories.created, "p2", "Start")
 active = after(stories.falls_asleep, "p2", on=ip.Probed)
 idle = after(stories.falls_asleep, "p2", "database idle")
 closing = after(stories.falls_asleep, "p2", on=ms.SleepProposal)
@@ -58,7 +58,7 @@ outside = after(stories.falls_asleep, "p4", on=ms.RecordUpdate)
 
 def following(*changes: Change) -> Trial:
     """The others have fallen asleep without its vote, and its door is not drained yet."""
-    trial = active(news("hibernating", SLEEP))
+    trial = active(record_update("hibernating", SLEEP))
     return trial.take(*changes) if changes else trial
 
 
@@ -81,7 +81,7 @@ def rows(trial: Trial) -> dict[str, Any]:
     }
 
 
-def spent(trial: Trial) -> int | None:
+def fenced(trial: Trial) -> int | None:
     """The epoch that the step has durably promised to nobody."""
     row = rows(trial).get("promise")
     return row.epoch if row and not row.holder else None
@@ -93,7 +93,7 @@ ALONE = recorded(
     members=lambda trial, old: tuple(one for one in old if one.peer == trial.state.config.peer)
 )
 ONLY_VOTER = both(member("p1", raft=0), member("p3", raft=0))
-NEWCOMER = recorded(members=lambda _, old: (*old, Member("p4", "hp4", 0)))
+CANDIDATE = recorded(members=lambda _, old: (*old, Member("p4", "hp4", 0)))
 NO_COPY = database(lost="missing")
 AWAITED = database(waiters=[CLIENT])
 AWAKE_BY_RECORD = recorded(phase="active", seal=None)
@@ -119,7 +119,7 @@ def gets(kind: type, *values: Any, **fields: Any) -> Change:
     return lambda trial: setattr(trial, "given", kind(trial.now, *values, **fields))
 
 
-def asks(request: int = CLIENT, name: str = "users", **fields: Any) -> Change:
+def queries(request: int = CLIENT, name: str = "users", **fields: Any) -> Change:
     return gets(ip.DatabaseRequest, request, "myapp", name, **fields)
 
 
@@ -137,12 +137,12 @@ def acks(worker: int = 1, in_flight: int = 0) -> Change:
     )(trial)
 
 
-def says(sender: str, kind: type, *values: Any, **fields: Any) -> Change:
+def sends(sender: str, kind: type, *values: Any, **fields: Any) -> Change:
     """A message about the database."""
     return lambda trial: comes(sender, kind(record_of(trial).incarnation, *values, **fields))(trial)
 
 
-def news(phase: str, epoch: int, kind: type = ms.RecordUpdate, **fields: Any) -> Change:
+def record_update(phase: str, epoch: int, kind: type = ms.RecordUpdate, **fields: Any) -> Change:
     """p1 sends a record of this epoch."""
 
     def change(trial: Trial) -> None:

@@ -14,14 +14,14 @@ from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
     FULL,
     HOUR,
-    LISTENS,
     OUTBID,
+    SYNCING,
     comes,
+    down,
     exits,
     instead,
     passes,
     recorded,
-    silent,
     without,
 )
 from tests.protocol.rules.moments import (
@@ -29,9 +29,9 @@ from tests.protocol.rules.moments import (
     both,
     database,
     given,
+    message_with,
     node,
     plus,
-    said,
 )
 from tests.protocol.rules.serving.situations import (
     ALONE,
@@ -43,112 +43,112 @@ from tests.protocol.rules.serving.situations import (
     TWO_WORKERS,
     actions,
     active,
-    asks,
     asleep,
+    creating,
     gets,
-    news,
     outside,
     ports,
     promised,
+    queries,
     reads,
     ready,
     record_of,
-    says,
+    record_update,
+    sends,
     settings,
     snapshotting,
     starting,
     step,
     stopped,
     stopping,
-    unborn,
 )
 
-NOBODY_HEARD = both(silent("p1"), silent("p3"))
-UNHEARD = both(NOBODY_HEARD, silent("p2"))
+OTHERS_DOWN = both(down("p1"), down("p3"))
+ALL_DOWN = both(OTHERS_DOWN, down("p2"))
 
 
 @pytest.mark.parametrize("state", ["active", "idle", "replacing", "waking", "dropping"])
 def test_F12_a_client_waits_while_the_process_does_not_serve(state: str) -> None:
-    trial = active(asks(), database(state=state, process__state="stopping"))
-    assert (trial.deeds, trial.replica.waiters) == (set(), [CLIENT])
+    trial = active(queries(), database(state=state, process__state="stopping"))
+    assert (trial.emitted, trial.replica.waiters) == (set(), [CLIENT])
 
 
 def test_R38_each_client_gets_one_answer() -> None:
-    trial = starting(asks(1)).take(asks(2)).take(ready())
+    trial = starting(queries(1)).take(queries(2)).take(ready())
     assert (actions(trial, fx.Answer), trial.replica.waiters) == ([fx.Answer(1), fx.Answer(2)], [])
-    assert active(asks(), database(state="failed")).first(fx.Answer).problem == "instance-failed"
-    assert not snapshotting(asks(1)).take(asks(2)).deeds
+    assert active(queries(), database(state="failed")).first(fx.Answer).problem == "instance-failed"
+    assert not snapshotting(queries(1)).take(queries(2)).emitted
 
 
 @pytest.mark.parametrize("lost", ["missing", "damaged", "foreign", "no room"])
 def test_F54_a_member_without_a_usable_copy_names_the_others_if_there_are_any(lost: str) -> None:
-    unusable = both(asks(), AWAKE_BY_RECORD, database(lost=lost))
+    unusable = both(queries(), AWAKE_BY_RECORD, database(lost=lost))
     assert [hop.peer for hop in starting(unusable, without("p3")).first(fx.Route).hops] == ["p1"]
     assert starting(unusable, ALONE).replica.waiters == [CLIENT]
 
 
 def test_F54_clients_that_wait_are_sent_on_when_the_copy_is_missing() -> None:
-    for cause in (both(exits("data_missing"), AWAKE_BY_RECORD), both(news("active", 4), NO_COPY)):
+    for cause in (both(exits("data_missing"), AWAKE_BY_RECORD), both(record_update("active", 4), NO_COPY)):
         trial = starting(cause, AWAITED)
         assert (trial.first(fx.Route).request, trial.replica.waiters) == (CLIENT, [])
 
 
 def test_F160_a_member_that_stands_still_keeps_its_client_if_nobody_else_serves() -> None:
-    assert active(asks(elsewhere=True)).deeds == {"Route"}
-    assert active(asks(elsewhere=True), NOBODY_HEARD).first(fx.Answer).problem is None
+    assert active(queries(elsewhere=True)).emitted == {"Route"}
+    assert active(queries(elsewhere=True), OTHERS_DOWN).first(fx.Answer).problem is None
 
 
 def test_F93_a_forwarded_query_waits_for_a_birth_only_at_a_member() -> None:
     creation = recorded(phase="creating")
-    assert "Answer" not in unborn(asks(forwarded=True)).deeds
-    assert "Answer" not in outside(asks(), creation).deeds
-    assert outside(asks(forwarded=True), creation).first(fx.Answer).problem == "not-a-member"
+    assert "Answer" not in creating(queries(forwarded=True)).emitted
+    assert "Answer" not in outside(queries(), creation).emitted
+    assert outside(queries(forwarded=True), creation).first(fx.Answer).problem == "not-a-member"
 
 
 def test_R1_R23_after_a_drop_only_a_writer_of_this_node_creates_the_name_again() -> None:
-    drop = says("p1", ms.Dropped)
-    withdrawn = database(state="dropping", drop__epoch=3)
-    for client, deed in ((asks(), "CreateRequest"), (asks(creates=False), "LookupRequest")):
-        for trial in (asleep(client, withdrawn), outside(client)):
-            assert trial.take(drop).deeds & {"CreateRequest", "LookupRequest"} == {deed}
-    trial = asleep(asks(forwarded=True), withdrawn).take(drop)
+    drop = sends("p1", ms.Dropped)
+    prepared = database(state="dropping", drop__epoch=3)
+    for client, effect in ((queries(), "CreateRequest"), (queries(creates=False), "LookupRequest")):
+        for trial in (asleep(client, prepared), outside(client)):
+            assert trial.take(drop).emitted & {"CreateRequest", "LookupRequest"} == {effect}
+    trial = asleep(queries(forwarded=True), prepared).take(drop)
     assert trial.first(fx.Answer).problem == "not-a-member"
 
 
 def test_R23_a_read_waits_for_a_creation_that_this_node_has_asked_for() -> None:
-    assert not outside(asks(1, "new")).take(asks(2, "new", creates=False)).deeds
+    assert not outside(queries(1, "new")).take(queries(2, "new", creates=False)).emitted
 
 
 @pytest.mark.parametrize("creates", [True, False])
 def test_F14_F203_a_client_of_an_unknown_name_is_sent_on_when_its_record_comes(
     creates: bool,
 ) -> None:
-    trial = step(stories.born, "p4", on=ms.CreateRequest).when(asks(creates=creates))
+    trial = step(stories.created, "p4", on=ms.CreateRequest).when(queries(creates=creates))
     trial.take(comes("p1", ms.RecordUpdate(record_of(active()))))
     assert (trial.first(fx.Route).request, trial.state.lookups) == (CLIENT, set())
 
 
 def test_F51_a_wait_for_other_nodes_ends_at_its_deadline_and_says_why() -> None:
-    for why, problem in ((both(), "wake-timeout"), (UNHEARD, "members-unheard")):
-        trial = outside(asks(1), why, settings(wake_deadline=SECOND))
-        assert not trial.take(asks(2), given(now=plus(1))).deeds
+    for why, problem in ((both(), "wake-timeout"), (ALL_DOWN, "members-unheard")):
+        trial = outside(queries(1), why, settings(wake_deadline=SECOND))
+        assert not trial.take(queries(2), given(now=plus(1))).emitted
         assert trial.due("seek") == SECOND - 1
         trial.take(gets(ip.Tick), given(now=plus(SECOND - 1)))
         assert [one.problem for one in actions(trial, fx.Answer)] == [problem] * 2
-    assert not outside(asks(), AWAKE_BY_RECORD, UNHEARD).deeds
+    assert not outside(queries(), AWAKE_BY_RECORD, ALL_DOWN).emitted
 
 
 def test_F51_neither_old_news_nor_a_heartbeat_begins_a_wait_anew() -> None:
     beat = step(stories.woken, "p4", on=ms.Heartbeat).when().given
-    for old in (news("active", 1), news("hibernating", SLEEP), comes(beat.sender, beat.message)):
-        assert "WakeIntent" not in outside(asks()).take(old).deeds
-        assert "WakeIntent" not in starting(asks(), NO_COPY).take(old).deeds
-    trial = outside(asks(), AWAKE_BY_RECORD, UNHEARD).take(comes(beat.sender, beat.message))
+    for old in (record_update("active", 1), record_update("hibernating", SLEEP), comes(beat.sender, beat.message)):
+        assert "WakeIntent" not in outside(queries()).take(old).emitted
+        assert "WakeIntent" not in starting(queries(), NO_COPY).take(old).emitted
+    trial = outside(queries(), AWAKE_BY_RECORD, ALL_DOWN).take(comes(beat.sender, beat.message))
     assert (trial.first(fx.Route).request, trial.due("seek")) == (CLIENT, None)
 
 
 def test_F112_a_member_whose_copy_is_back_serves_those_who_waited_for_the_others() -> None:
-    trial = starting(asks(), NO_COPY).take(ready()).take(news("hibernating", SLEEP))
+    trial = starting(queries(), NO_COPY).take(ready()).take(record_update("hibernating", SLEEP))
     assert trial.first(fx.Answer) == fx.Answer(CLIENT)
 
 
@@ -156,32 +156,32 @@ def test_P34_only_the_copy_of_this_very_seal_is_read() -> None:
     copy = asleep(reads()).first(fx.SealedCopy)
     assert (copy.open, copy.proven) == (True, False)
     for seal in (Seal(9, 6), Seal(SLEEP, 7)):
-        trial = stopped(news("hibernating", seal.epoch, seal=seal))
+        trial = stopped(record_update("hibernating", seal.epoch, seal=seal))
         assert not trial.take(reads()).first(fx.SealedCopy).open
-    killed = stopping(exits("killed")).take(news("hibernating", SLEEP, seal=Seal(SLEEP, 6)))
+    killed = stopping(exits("killed")).take(record_update("hibernating", SLEEP, seal=Seal(SLEEP, 6)))
     assert not killed.take(reads()).first(fx.SealedCopy).open
 
 
 def test_P34_a_start_waits_for_the_readers_of_every_worker() -> None:
-    trial = asleep(reads(1), TWO_WORKERS).take(reads(2)).take(asks())
+    trial = asleep(reads(1), TWO_WORKERS).take(reads(2)).take(queries())
     closed = actions(trial, fx.SealedCopy)
     assert [(one.worker, one.open) for one in closed] == [(1, False), (2, False)]
-    assert "Start" not in trial.take(ports()).deeds
+    assert "Start" not in trial.take(ports()).emitted
     done = instead(ip.SealedAck, worker=2, generation=closed[1].generation, in_flight=0)
-    assert not trial.take(gets(ip.WorkerLeft, 1)).deeds
+    assert not trial.take(gets(ip.WorkerLeft, 1)).emitted
     for flaw in (given(in_flight=1), given(generation=plus(-1)), given(incarnation="dropped")):
-        assert not trial.take(done, flaw).deeds
-    assert "Start" in trial.take(done).deeds
+        assert not trial.take(done, flaw).emitted
+    assert "Start" in trial.take(done).emitted
 
 
 def test_P35_a_proof_serves_only_those_who_asked_before_it_began() -> None:
     trial = asleep(reads(1, current=True), TWO_WORKERS)
-    first = says("p1", ms.CurrentResponse, trial.first(ms.CurrentRequest).number, True)
+    first = sends("p1", ms.CurrentResponse, trial.first(ms.CurrentRequest).number, True)
     assert trial.due("current") == limits.CURRENT_TIMEOUT
     trial.take(reads(2, current=True)).take(first)
     assert [(one.worker, one.proven) for one in actions(trial, fx.SealedCopy)] == [(1, True)]
-    second = said(number=trial.first(ms.CurrentRequest).number)
-    assert not trial.take(first).deeds
+    second = message_with(number=trial.first(ms.CurrentRequest).number)
+    assert not trial.take(first).emitted
     trial.take(second)
     assert [(one.worker, one.proven) for one in actions(trial, fx.SealedCopy)] == [(2, True)]
     assert (trial.replica.gate.current, trial.due("current")) == (None, None)
@@ -198,19 +198,19 @@ def test_P35_the_question_names_the_seal_and_any_promise_above_it_is_a_no() -> N
 
 
 def test_P35_a_wake_ends_the_proof_and_tells_all_who_wait() -> None:
-    trial = asleep(reads(1, current=True), TWO_WORKERS).take(reads(2, current=True)).take(asks())
-    told = [(one.worker, one.open) for one in actions(trial, fx.SealedCopy)]
-    assert (told, trial.due("current")) == ([(1, False), (2, False)], None)
+    trial = asleep(reads(1, current=True), TWO_WORKERS).take(reads(2, current=True)).take(queries())
+    notified = [(one.worker, one.open) for one in actions(trial, fx.SealedCopy)]
+    assert (notified, trial.due("current")) == ([(1, False), (2, False)], None)
 
 
 def test_R39_the_wake_behind_a_read_calls_all_members_if_there_is_room() -> None:
-    assert {"WakeIntent", "ReservePorts"} <= asleep(passes("behind")).deeds
+    assert {"WakeIntent", "ReservePorts"} <= asleep(passes("behind")).emitted
     assert asleep(passes("behind"), FULL).replica.state == "hibernating"
 
 
 def test_F53_the_age_of_a_copy_counts_from_the_vote_and_that_of_its_sleep_from_the_exit() -> None:
     trial = stopping(exits("stopped"), given(wal_empty=True), database(voted_at=ago(HOUR)))
-    trial.take(news("hibernating", SLEEP, seal=Seal(SLEEP, 6))).take(reads())
+    trial.take(record_update("hibernating", SLEEP, seal=Seal(SLEEP, 6))).take(reads())
     assert (
         trial.first(fx.SealedCopy).current_at
         == trial.replica.sleep.slept_at - HOUR
@@ -219,15 +219,15 @@ def test_F53_the_age_of_a_copy_counts_from_the_vote_and_that_of_its_sleep_from_t
 
 
 def test_F93_a_client_is_sent_only_to_members_that_were_heard_and_serve() -> None:
-    never_heard = node(peers=lambda _, old: {"p3": old["p3"]})
-    hops = outside(asks(), AWAKE_BY_RECORD, never_heard).first(fx.Route).hops
+    never_reached = node(peers=lambda _, old: {"p3": old["p3"]})
+    hops = outside(queries(), AWAKE_BY_RECORD, never_reached).first(fx.Route).hops
     assert [hop.peer for hop in hops] == ["p3"]
-    trial = unborn(exits("data_missing"), AWAITED)
+    trial = creating(exits("data_missing"), AWAITED)
     assert trial.first(fx.Answer).problem == "instance-failed"
 
 
 def test_P61_what_had_to_wait_while_the_node_listened_is_done_when_that_ends() -> None:
-    listened = both(passes("synced"), node(syncing=False))
-    assert "CreateRequest" in outside(asks(name="new"), LISTENS).take(listened).deeds
+    synced = both(passes("synced"), node(syncing=False))
+    assert "CreateRequest" in outside(queries(name="new"), SYNCING).take(synced).emitted
     found = gets(ip.DataFound, (("myapp_old", "0000000000000000-1-00000000"),))
-    assert outside(found, LISTENS).take(listened).told(ms.SyncWant)
+    assert outside(found, SYNCING).take(synced).recipients(ms.SyncWant)

@@ -8,25 +8,25 @@ from protocol.wire import messages as ms
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
     OUTBID,
+    down,
     member,
     passes,
-    silent,
 )
 from tests.protocol.rules.moments import (
     both,
     given,
 )
 from tests.protocol.rules.serving.situations import (
-    NEWCOMER,
+    CANDIDATE,
     SLEEP,
     active,
-    asks,
     asleep,
     gets,
     ports,
+    queries,
     reads,
     reserving,
-    says,
+    sends,
     starting,
     step,
     stopped,
@@ -37,38 +37,38 @@ def test_R44_a_member_that_came_after_the_birth_is_told_what_the_others_are() ->
     later = member("p3", peer="p4")
     for trial, kind in (
         (active(gets(ip.PutToSleep, -9), later), ms.SleepRequest),
-        (active(says("p1", ms.SleepCommit, SLEEP, 6), later), ms.WakeIntent),
+        (active(sends("p1", ms.SleepCommit, SLEEP, 6), later), ms.WakeIntent),
         (stopped(passes("doubt"), later), ms.ReplicaStatusRequest),
         (starting(passes("quorum"), later), ms.ReplicaStatusRequest),
         (asleep(reads(current=True), later), ms.CurrentRequest),
     ):
-        assert trial.told(kind) == ["p1", "p4"]
+        assert trial.recipients(kind) == ["p1", "p4"]
     assert reserving(ports(), later).first(fx.Start).sources == ("p1", "p4")
-    hops = active(asks(elsewhere=True), later).first(fx.Route).hops
+    hops = active(queries(elsewhere=True), later).first(fx.Route).hops
     assert {hop.peer for hop in hops} == {"p1", "p4"}
 
 
 def test_P31_a_newcomer_is_asked_about_a_sleep_and_told_how_it_ends() -> None:
     commits = step(stories.falls_asleep, "p1", "SleepCommit")
     proposes = step(stories.falls_asleep, "p1", "SleepProposal")
-    assert "p4" in proposes.when(NEWCOMER).told(ms.SleepProposal)
-    assert "p4" in commits.when(NEWCOMER).told(ms.SleepCommit)
-    assert "p4" in commits.when(NEWCOMER, OUTBID).told(ms.SleepAbort)
-    step(stories.falls_asleep, "p1", "Probe", ms.SleepVote).unless(NEWCOMER)
-    step(stories.falls_asleep, "p1", "sleep sealed").unless(NEWCOMER)
+    assert "p4" in proposes.when(CANDIDATE).recipients(ms.SleepProposal)
+    assert "p4" in commits.when(CANDIDATE).recipients(ms.SleepCommit)
+    assert "p4" in commits.when(CANDIDATE, OUTBID).recipients(ms.SleepAbort)
+    step(stories.falls_asleep, "p1", "Probe", ms.SleepVote).unless(CANDIDATE)
+    step(stories.falls_asleep, "p1", "sleep sealed").unless(CANDIDATE)
 
 
 def test_P6_a_newcomer_makes_no_majority() -> None:
-    candidate = both(NEWCOMER, given(sender="p4"))
+    candidate = both(CANDIDATE, given(sender="p4"))
     step(stories.moved, "p3", "Start").unless(candidate)
     step(stories.read_asleep, "p1", "SealedCopy").unless(candidate)
     vote = step(stories.falls_asleep, "p1", on=ms.SleepVote)
-    assert not vote.when(candidate, silent("p2"), silent("p3")).deeds
+    assert not vote.when(candidate, down("p2"), down("p3")).emitted
     report = step(stories.falls_asleep, "p1", on=ms.SleepReport)
-    assert "sleep incomplete" in report.when(candidate).take(passes("stops")).deeds
+    assert "sleep incomplete" in report.when(candidate).take(passes("stops")).emitted
 
 
 def test_P42_a_member_that_has_moved_starts_at_its_new_address() -> None:
-    trial = asleep(asks(), member("p2", raft=7999))
+    trial = asleep(queries(), member("p2", raft=7999))
     assert trial.first(fx.ReservePorts).raft == 7999
     assert trial.take(ports(7999)).first(fx.Start).raft == 7999

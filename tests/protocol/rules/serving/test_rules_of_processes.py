@@ -12,7 +12,7 @@ from protocol.wire.records import Attempt, Seal
 from protocol.wire.rows import Outcome
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
-    DRAINS,
+    DECOMMISSIONING,
     FULL,
     HOUR,
     OUTBID,
@@ -20,8 +20,8 @@ from tests.protocol.rules.circumstances import (
     exits,
     member,
     passes,
+    prepare_drop,
     recorded,
-    withdrawal,
     without,
 )
 from tests.protocol.rules.moments import (
@@ -30,15 +30,15 @@ from tests.protocol.rules.moments import (
     but,
     database,
     given,
+    message_with,
     plus,
-    said,
 )
 from tests.protocol.rules.serving.situations import (
     ALONE,
     AWAITED,
     AWAKE_BY_RECORD,
+    CANDIDATE,
     CLIENT,
-    NEWCOMER,
     NO_COPY,
     ONLY_VOTER,
     PORT,
@@ -46,29 +46,29 @@ from tests.protocol.rules.serving.situations import (
     Situation,
     active,
     after,
-    asks,
     asleep,
+    creating,
+    fenced,
     idle,
-    news,
     no_ports,
     outcome,
     ports,
     promised,
+    queries,
     reads,
     ready,
     record_of,
+    record_update,
     reserving,
     rows,
     sample,
-    says,
+    sends,
     settings,
     snapshotting,
-    spent,
     starting,
     step,
     stopped,
     stopping,
-    unborn,
     uses,
     woken,
 )
@@ -83,8 +83,8 @@ def test_R43_a_start_asks_for_the_ports_at_which_it_is_known() -> None:
         (database(moved_from=7999), PORT),
         (database(moved_from=7999, back=True), 7999),
     ):
-        asked = asleep(asks(), circumstance).first(fx.ReservePorts)
-        assert (asked.http, asked.raft) == (active().replica.process.http, raft)
+        requested = asleep(queries(), circumstance).first(fx.ReservePorts)
+        assert (requested.http, requested.raft) == (active().replica.process.http, raft)
 
 
 def test_F24_a_port_that_was_given_up_and_is_back_is_stored() -> None:
@@ -96,10 +96,10 @@ def test_F22_an_answer_to_an_earlier_request_for_ports_changes_nothing() -> None
     earlier = given(reservation=reserving().first(fx.ReservePorts).reservation)
     for answer in (ports(), no_ports(), both(ports(), NO_COPY)):
         trial = starting(exits()).take(passes("backoff"))
-        assert not trial.take(answer, earlier).deeds
-    assert not starting(no_ports()).deeds
-    assert not starting(ports()).deeds
-    assert not reserving(no_ports(), given(ticket=99)).deeds
+        assert not trial.take(answer, earlier).emitted
+    assert not starting(no_ports()).emitted
+    assert not starting(ports()).emitted
+    assert not reserving(no_ports(), given(ticket=99)).emitted
     assert reserving(ports(), given(ticket=99)).effects.actions == (fx.ReleasePorts(99),), "F2"
 
 
@@ -109,35 +109,35 @@ def test_F46_without_ports_a_wake_fails_and_a_restart_is_tried_again() -> None:
     assert (trial.replica.state, trial.replica.waiters) == ("hibernating", [])
     trial = reserving(no_ports(), AWAKE_BY_RECORD, database(failures=2))
     assert trial.due("backoff") == 8 * limits.RESTART_BACKOFF
-    assert "ReservePorts" in trial.take(passes("backoff")).deeds
+    assert "ReservePorts" in trial.take(passes("backoff")).emitted
 
 
 def test_P54_R68_a_start_says_as_whom_it_runs_whom_it_joins_and_whether_it_may_lead() -> None:
     plain = starting().first(fx.Start)
     assert (plain.mode, plain.join, plain.peers, plain.yields) == ("restart", (), None, False)
     assert plain.run > active().replica.process.run
-    assert reserving(ports(), DRAINS).first(fx.Start).yields
-    trial = reserving(ports(), NEWCOMER, database(joining=3), member("p2", join=3))
+    assert reserving(ports(), DECOMMISSIONING).first(fx.Start).yields
+    trial = reserving(ports(), CANDIDATE, database(joining=3), member("p2", join=3))
     assert trial.first(fx.Start).join == OTHERS
     assert trial.first(fx.Start).node_id != plain.node_id
-    assert not trial.take(news("active", 4)).deeds
-    assert "Terminate" in trial.take(member("p2", join=4)).deeds, "P53"
+    assert not trial.take(record_update("active", 4)).emitted
+    assert "Terminate" in trial.take(member("p2", join=4)).emitted, "P53"
 
 
 def test_P41_a_wake_spends_one_epoch_a_restart_the_next_and_a_birth_none() -> None:
-    assert spent(stopped(asks())) == SLEEP + 1
-    assert spent(asleep(asks(), OUTBID)) is None
-    assert spent(starting(exits()).take(passes("backoff"))) is None
-    assert spent(active(exits(), promised(9, "p1"))) == 10
-    assert spent(starting(exits(), AWAKE_BY_RECORD, promised(9)).take(passes("backoff"))) == 10
-    trial = unborn(exits(), database(complete=True)).take(
+    assert fenced(stopped(queries())) == SLEEP + 1
+    assert fenced(asleep(queries(), OUTBID)) is None
+    assert fenced(starting(exits()).take(passes("backoff"))) is None
+    assert fenced(active(exits(), promised(9, "p1"))) == 10
+    assert fenced(starting(exits(), AWAKE_BY_RECORD, promised(9)).take(passes("backoff"))) == 10
+    trial = creating(exits(), database(complete=True)).take(
         passes("backoff"), settings(wake_deadline=HOUR)
     )
-    assert (trial.deeds, spent(trial), trial.due("wake")) == ({"ReservePorts"}, None, HOUR)
+    assert (trial.emitted, fenced(trial), trial.due("wake")) == ({"ReservePorts"}, None, HOUR)
 
 
 def test_P42_newcomers_do_not_count_when_a_member_needs_another_address() -> None:
-    assert reserving(ports(7999), member("p3", raft=0)).deeds == {"start postponed"}
+    assert reserving(ports(7999), member("p3", raft=0)).emitted == {"start postponed"}
     trial = reserving(ports(7999), ONLY_VOTER, AWAITED)
     start, written = trial.first(fx.Start), trial.first(ms.RecordUpdate).record
     assert (start.peers, start.join) == (((start.node_id, "hp2:7999"),), ())
@@ -152,7 +152,7 @@ def test_P42_F24_each_stage_of_a_move_is_stored() -> None:
     new = trial.first(ms.StoreMembers).record
     assert (new.phase, new.seal, rows(trial)["moved"].raft) == ("active", None, PORT)
     assert trial.due("members") == limits.PROMISE_WINDOW
-    trial.take(says("p1", ms.MembersStored, new.version.epoch, True))
+    trial.take(sends("p1", ms.MembersStored, new.version.epoch, True))
     assert rows(trial)["instance"].raft == trial.first(fx.Start).raft == new.member("p3").raft
     assert trial.due("members") is None
     assert rows(trial.take(ready()))["moved"] is None
@@ -172,7 +172,7 @@ def test_F111_a_start_that_is_given_up_leaves_no_round_behind() -> None:
         reserving(ports(7999)).take(passes("wake")),
         moving(passes("wake")),
         moving(passes("members")),
-        reserving(ports(), NO_COPY).take(news("hibernating", 9)),
+        reserving(ports(), NO_COPY).take(record_update("hibernating", 9)),
     ):
         assert (
             trial.replica.process.state,
@@ -190,14 +190,14 @@ def test_F46_each_deadline_of_a_start_is_the_one_of_the_settings() -> None:
     patient = settings(wake_deadline=HOUR)
     late = both(passes("wake"), patient)
     for trial in (
-        asleep(asks(), patient),
+        asleep(queries(), patient),
         starting(late, database(hung=1)),
         starting(late, AWAKE_BY_RECORD),
         reserving(late, NO_COPY, AWAKE_BY_RECORD),
     ):
         assert (trial.replica.state, trial.due("wake")) == ("waking", HOUR)
     assert reserving(passes("quorum")).due("quorum") == limits.QUORUM_POLL
-    assert snapshotting(asks()).take(passes("quorum")).told(ms.ReplicaStatusRequest) == ["p1", "p3"]
+    assert snapshotting(queries()).take(passes("quorum")).recipients(ms.ReplicaStatusRequest) == ["p1", "p3"]
 
 
 def test_F349_at_the_deadline_a_member_without_a_copy_sleeps_unless_it_can_start() -> None:
@@ -219,12 +219,12 @@ def test_F46_at_the_deadline_clients_learn_the_cause() -> None:
         answer = trial.take(passes("wake"), AWAITED).first(fx.Answer)
         assert (answer.problem, trial.replica.state) == (problem, "hibernating")
         assert cause in answer.detail
-        assert ("Terminate" in trial.deeds) != ("ReleasePorts" in trial.deeds)
+        assert ("Terminate" in trial.emitted) != ("ReleasePorts" in trial.emitted)
 
 
 def test_F60_a_restart_that_is_late_refuses_its_clients_and_goes_on() -> None:
     late = both(passes("wake"), AWAKE_BY_RECORD, AWAITED)
-    assert {"Answer", "Terminate"} <= starting(late).deeds
+    assert {"Answer", "Terminate"} <= starting(late).emitted
     assert starting(late).due("backoff") is None
     assert reserving(late).due("backoff") == limits.RESTART_BACKOFF
     paused = starting(exits()).take(late, given(now=plus(1)))
@@ -233,15 +233,15 @@ def test_F60_a_restart_that_is_late_refuses_its_clients_and_goes_on() -> None:
 
 def test_F114_each_start_has_its_own_deadlines_and_their_number_is_bounded() -> None:
     trial = starting(passes("wake"), database(hung=1)).take(exits()).take(passes("backoff"))
-    assert "Terminate" not in trial.take(ports()).take(passes("wake")).deeds
+    assert "Terminate" not in trial.take(ports()).take(passes("wake")).emitted
     longest = database(hung=limits.HUNG, overdue=2**limits.HUNG)
     assert starting(passes("wake"), longest).replica.process.hung == limits.HUNG
 
 
 def test_F46_in_a_birth_only_a_start_that_hangs_is_ended() -> None:
-    assert unborn(passes("wake")).deeds == {"Terminate"}
-    assert not unborn(ready()).take(passes("wake")).deeds
-    waits = step(stories.born, "p2", "Start").when(settings(starts=0)).take(passes("wake"))
+    assert creating(passes("wake")).emitted == {"Terminate"}
+    assert not creating(ready()).take(passes("wake")).emitted
+    waits = step(stories.created, "p2", "Start").when(settings(starts=0)).take(passes("wake"))
     assert (waits.replica.process.state, waits.due("wake")) == ("starting", limits.WAKE_DEADLINE)
 
 
@@ -252,7 +252,7 @@ def test_F46_what_no_other_try_can_mend_is_said_at_once(cause: str) -> None:
 
 def test_F185_a_complete_copy_starts_again_at_once_unless_it_has_crashed() -> None:
     copied = both(exits(), database(copied=True))
-    assert "ReservePorts" in starting(copied, database(process__state="stopping")).deeds
+    assert "ReservePorts" in starting(copied, database(process__state="stopping")).emitted
     assert starting(copied).due("backoff")
 
 
@@ -264,7 +264,7 @@ def test_F60_only_a_process_that_dies_young_again_has_to_pause(situation: Situat
         (limits.YOUNG + 1, 9, None),
     ):
         trial = situation(exits(), database(ready_at=ago(lived), failures=failures, leader=True))
-        assert (trial.due("backoff"), "ReservePorts" in trial.deeds) == (pause, not pause)
+        assert (trial.due("backoff"), "ReservePorts" in trial.emitted) == (pause, not pause)
         assert (trial.first(fx.Gate).open, trial.due("idle")) == (False, None)
         assert (
             trial.replica.process.leader,
@@ -274,15 +274,15 @@ def test_F60_only_a_process_that_dies_young_again_has_to_pause(situation: Situat
 
 
 def test_P13_a_birth_is_reported_to_its_last_coordinator_with_exactly_the_chosen_voters() -> None:
-    trial = unborn(ready(voters=("three", "other", "voters")), database(attempt=Attempt(2, "p3")))
+    trial = creating(ready(voters=("three", "other", "voters")), database(attempt=Attempt(2, "p3")))
     assert (trial.replica.creation.joined, trial.replica.creation.complete) == (True, False)
     pauses = []
     for _ in range(4 * limits.REPROBES):
         pauses.append(trial.due("reprobe"))
         assert trial.take(passes("reprobe")).first(fx.Probe).strong
-        assert not trial.take(sample(voters=())).deeds
+        assert not trial.take(sample(voters=())).emitted
     assert (pauses[0], pauses[-1]) == (limits.REPROBE, 4 * limits.REPROBE)
-    assert trial.take(sample(voters=active().replica.process.voters)).told(ms.Report) == ["p3"]
+    assert trial.take(sample(voters=active().replica.process.voters)).recipients(ms.Report) == ["p3"]
     assert trial.replica.creation.complete
 
 
@@ -298,15 +298,15 @@ def test_P41_a_wake_is_recorded_once_by_a_member_that_serves() -> None:
     writes = step(stories.woken, "p1", "RecordUpdate")
     writes.even_if(database(state="idle"))
     writes.unless(database(state="waking"), database(state="hibernating"))
-    trial = woken(news("active", 4)).take(passes("activate"))
-    assert (trial.deeds, trial.due("activate")) == (set(), None)
+    trial = woken(record_update("active", 4)).take(passes("activate"))
+    assert (trial.emitted, trial.due("activate")) == (set(), None)
 
 
 def test_R8_nothing_is_left_of_a_dropped_database() -> None:
     trial = asleep(reads())
     ticket, incarnation = trial.replica.ticket, trial.replica.incarnation
     trial.take(
-        says("p1", ms.Dropped), database(drop__epoch=3, outcome=Outcome(incarnation, 2, True))
+        sends("p1", ms.Dropped), database(drop__epoch=3, outcome=Outcome(incarnation, 2, True))
     )
     assert not any(rows(trial)[kind] for kind in ("promise", "instance", "outcome", "withdrawn"))
     assert fx.ReleasePorts(ticket) in trial.effects.actions
@@ -316,21 +316,21 @@ def test_R8_nothing_is_left_of_a_dropped_database() -> None:
 
 @pytest.mark.parametrize("timer", sorted({*deadlines.BOTH, *deadlines.ONLY}))
 def test_P7_no_deadline_outlives_its_database(timer: str) -> None:
-    trial = active(says("p1", ms.Dropped))
+    trial = active(sends("p1", ms.Dropped))
     trial.state.timers.set(timer, trial.replica.incarnation, trial.now + HOUR)
     assert trial.take(exits("stopped")).due(timer) is None
 
 
 def test_F22_what_comes_for_a_run_or_a_round_that_is_over_changes_nothing() -> None:
     for late in (ready(), sample(), exits(), outcome(ip.VotersRemoved, epoch=1, ok=True), uses()):
-        assert not active(late, given(incarnation="dropped")).deeds
+        assert not active(late, given(incarnation="dropped")).emitted
     for late in (
-        says("p1", ms.MembersStored, 1, True),
-        says("p1", ms.CurrentResponse, 1, True),
-        both(says("p1", ms.ReplicaStatus, 1, "active"), UNKNOWN),
+        sends("p1", ms.MembersStored, 1, True),
+        sends("p1", ms.CurrentResponse, 1, True),
+        both(sends("p1", ms.ReplicaStatus, 1, "active"), UNKNOWN),
     ):
-        assert not active(late).deeds
-    assert not starting(ready()).take().deeds
+        assert not active(late).emitted
+    assert not starting(ready()).take().emitted
 
 
 def test_F60_the_first_strong_read_tells_who_leads_and_begins_the_life_of_a_process() -> None:
@@ -342,18 +342,18 @@ def test_F60_the_first_strong_read_tells_who_leads_and_begins_the_life_of_a_proc
 @pytest.mark.parametrize("cause", ["killed", "port_taken", "key_missing", "disk", "crashed"])
 def test_F46_what_may_pass_is_tried_again_while_the_client_waits(cause: str) -> None:
     trial = starting(exits(cause), ALONE, AWAITED)
-    assert trial.deeds == {"rqlited failed"}
+    assert trial.emitted == {"rqlited failed"}
     assert trial.due("backoff")
 
 
 def test_P42_a_member_that_goes_back_to_its_old_address_joins_nobody() -> None:
     trial = step(stories.moved, "p3", "StoreMembers").when(database(moved_from=7999, raft=7999))
-    trial.take(says("p1", ms.MembersStored, trial.replica.epochs.promise.epoch, True))
+    trial.take(sends("p1", ms.MembersStored, trial.replica.epochs.promise.epoch, True))
     assert (trial.first(fx.Start).raft, trial.first(fx.Start).join) == (7999, ())
 
 
 def test_P42_an_only_member_may_move_during_its_birth() -> None:
-    assert "port replaced" in reserving(ports(7999), ALONE, recorded(phase="creating")).deeds
+    assert "port replaced" in reserving(ports(7999), ALONE, recorded(phase="creating")).emitted
 
 
 def test_F185_a_second_copy_starts_without_a_vote() -> None:
@@ -363,12 +363,12 @@ def test_F185_a_second_copy_starts_without_a_vote() -> None:
 
 def test_R8_a_drop_ends_the_process_whatever_it_does_and_a_wake_that_waits_for_it() -> None:
     for situation in (starting, active, snapshotting):
-        assert "Terminate" in situation(says("p1", ms.Dropped)).deeds
-    trial = stopping(asks()).take(withdrawal("p1", 9), promised(9, "p1"))
+        assert "Terminate" in situation(sends("p1", ms.Dropped)).emitted
+    trial = stopping(queries()).take(prepare_drop("p1", 9), promised(9, "p1"))
     assert not trial.replica.sleep.wake_pending
-    assert trial.take(exits("stopped")).told(ms.DropPrepared) == ["p1"]
+    assert trial.take(exits("stopped")).recipients(ms.DropPrepared) == ["p1"]
 
 
 def test_P6_a_refusal_that_says_how_its_sender_stands_is_still_a_refusal() -> None:
-    status = woken(says("p3", ms.ReplicaStatusRequest)).first(ms.ReplicaStatus)
-    step(stories.moved, "p3", "Start").unless(said(stored=False, status=status))
+    status = woken(sends("p3", ms.ReplicaStatusRequest)).first(ms.ReplicaStatus)
+    step(stories.moved, "p3", "Start").unless(message_with(stored=False, status=status))

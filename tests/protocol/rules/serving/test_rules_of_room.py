@@ -14,7 +14,7 @@ from protocol.wire import messages as ms
 from protocol.wire.records import Attempt, Preference
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
-    DRAINS,
+    DECOMMISSIONING,
     FULL,
     HOUR,
     comes,
@@ -30,9 +30,9 @@ from tests.protocol.rules.moments import (
     but,
     database,
     given,
+    message_with,
     node,
     plus,
-    said,
     update,
 )
 from tests.protocol.rules.serving.situations import (
@@ -40,20 +40,20 @@ from tests.protocol.rules.serving.situations import (
     actions,
     active,
     after,
-    asks,
     asleep,
     gets,
     ports,
-    says,
+    queries,
+    sends,
     settings,
     starting,
     stopping,
 )
 
 
-def four_databases() -> stories.Taped:
+def four_databases() -> stories.Recorded:
     """``users`` and ``more0`` sleep. Nobody has used ``more1`` and ``more2`` for some seconds."""
-    world = stories.Taped(HOUR, more=3)
+    world = stories.Recorded(HOUR, more=3)
     for one in tuple(world.state("p1").records.values()):
         if one.creation.name in ("users", "more0"):
             world.command("p1", ip.PutToSleep, incarnation=one.incarnation)
@@ -64,7 +64,7 @@ def four_databases() -> stories.Taped:
 crowd = after(four_databases, "p3")
 """p3 is the member that may give up its Raft ports."""
 NO_PLACE = settings(max_databases=2)
-CALLED = says("p1", ms.WakeIntent, SLEEP)
+CALLED = sends("p1", ms.WakeIntent, SLEEP)
 
 
 def named(trial: Trial, name: str) -> Any:
@@ -87,9 +87,9 @@ def chosen(trial: Trial, event: str) -> list[str]:
 def second_start(trial: Trial) -> Trial:
     """A client of p1 wakes ``more0`` too."""
     second = named(trial, "more0")
-    asked = trial.take(CALLED, said(incarnation=second.incarnation)).first(fx.ReservePorts)
+    sought = trial.take(CALLED, message_with(incarnation=second.incarnation)).first(fx.ReservePorts)
     return trial.take(
-        gets(ip.PortsReserved, asked.ticket, asked.http, asked.raft, asked.reservation)
+        gets(ip.PortsReserved, sought.ticket, sought.http, sought.raft, sought.reservation)
     )
 
 
@@ -112,19 +112,19 @@ def second_start(trial: Trial) -> Trial:
 def test_F49_a_full_node_wakes_one_database_for_each_that_can_leave(
     fields: dict[str, Any], leaves: bool
 ) -> None:
-    trial = crowd(asks(), NO_PLACE, other("more1", in_flight={1: 1}), other("more2", **fields))
-    assert ("WakeIntent" in trial.deeds) == leaves
-    assert trial.take(asks(8, "more0")).first(fx.Answer).problem == "max-databases"
+    trial = crowd(queries(), NO_PLACE, other("more1", in_flight={1: 1}), other("more2", **fields))
+    assert ("WakeIntent" in trial.emitted) == leaves
+    assert trial.take(queries(8, "more0")).first(fx.Answer).problem == "max-databases"
 
 
 def test_F49_a_start_that_waits_for_a_place_counts_against_the_next() -> None:
-    trial = crowd(asks(), NO_PLACE, other("more1", in_flight={1: 1})).take(ports())
-    assert trial.take(asks(8, "more0")).first(fx.Answer).problem == "max-databases"
+    trial = crowd(queries(), NO_PLACE, other("more1", in_flight={1: 1})).take(ports())
+    assert trial.take(queries(8, "more0")).first(fx.Answer).problem == "max-databases"
 
 
 def test_F49_R68_a_database_wakes_if_it_still_has_its_place_or_its_node_only_drains() -> None:
-    assert "WakeIntent" in stopping(asks(), FULL).deeds
-    assert "WakeIntent" in asleep(asks(), DRAINS).deeds
+    assert "WakeIntent" in stopping(queries(), FULL).emitted
+    assert "WakeIntent" in asleep(queries(), DECOMMISSIONING).emitted
 
 
 @pytest.mark.parametrize(("oldest", "younger"), [("more1", "more2"), ("more2", "more1")])
@@ -133,18 +133,18 @@ def test_F49_room_is_asked_of_the_longest_idle_and_then_of_another(
 ) -> None:
     trial = crowd(CALLED).take(ports(), NO_PLACE, other(oldest, last_used=ago(60 * SECOND)))
     assert chosen(trial, "eviction requested") == [oldest]
-    assert trial.told(ms.SleepRequest) == ["p1", "p2"]
+    assert trial.recipients(ms.SleepRequest) == ["p1", "p2"]
     assert trial.first(ms.SleepRequest).idle == limits.LEAST_AWAKE
-    assert not trial.take(passes("room")).deeds
-    assert not trial.take(given(now=plus(1)), other(oldest, requested_until=ago(1))).deeds
+    assert not trial.take(passes("room")).emitted
+    assert not trial.take(given(now=plus(1)), other(oldest, requested_until=ago(1))).emitted
     assert trial.due("room") == limits.ROOM_POLL - 1
     assert chosen(trial.take(passes("room")), "eviction requested") == [younger]
 
 
 def test_F49_no_more_room_is_made_than_clients_need() -> None:
-    assert not crowd(CALLED).take(ports(), NO_PLACE, database(requested=False)).deeds
+    assert not crowd(CALLED).take(ports(), NO_PLACE, database(requested=False)).emitted
     stops = other("more0", process__state="stopping")
-    assert not crowd(CALLED).take(ports(), NO_PLACE, stops, database(requested=False)).deeds
+    assert not crowd(CALLED).take(ports(), NO_PLACE, stops, database(requested=False)).emitted
     for places, needed in ((2, 2), (3, 1)):
         trial = second_start(crowd(CALLED, settings(starts=0)).take(ports()))
         trial.take(passes("room"), settings(starts=4, max_databases=places))
@@ -157,9 +157,9 @@ def test_F49_no_more_room_is_made_than_clients_need() -> None:
     ("asked", "order"), [(True, ["users", "more0"]), (False, ["more0", "users"])]
 )
 def test_F129_starts_take_turns_and_those_of_clients_go_first(
-    asked: bool, order: list[str]
+    sought: bool, order: list[str]
 ) -> None:
-    trial = second_start(crowd(CALLED, settings(starts=0)).take(ports(), database(requested=asked)))
+    trial = second_start(crowd(CALLED, settings(starts=0)).take(ports(), database(requested=sought)))
     for timer, name in zip(("room", "start"), order, strict=True):
         trial.take(passes(timer), settings(starts=1))
         assert [one.internal for one in actions(trial, fx.Start)] == [f"myapp_{name}"]
@@ -176,7 +176,7 @@ def test_F129_only_starts_that_clients_wait_for_fill_the_queue() -> None:
         other(f"more{n}", state="waking", process__state="reserving", requested=True)
         for n in range(3)
     ]
-    crowded = both(asks(), *queue, settings(starts=1), node(starting={"another"}))
+    crowded = both(queries(), *queue, settings(starts=1), node(starting={"another"}))
     assert crowd(crowded).first(fx.Answer).problem == "busy"
     held = other("more0", process__state="starting", queued=starting().first(fx.Start))
     assert crowd(crowded, held).first(fx.Answer).problem == "busy"
@@ -186,7 +186,7 @@ def test_F129_only_starts_that_clients_wait_for_fill_the_queue() -> None:
         other("more0", lost="missing"),
         other("more0", process__state="starting"),
     ):
-        assert "WakeIntent" in crowd(crowded, relief).deeds
+        assert "WakeIntent" in crowd(crowded, relief).emitted
 
 
 def test_R4_an_operator_lets_the_named_database_sleep_or_all_that_are_awake() -> None:
@@ -194,7 +194,7 @@ def test_R4_an_operator_lets_the_named_database_sleep_or_all_that_are_awake() ->
         one = named(crowd(), "more1").incarnation
         for incarnation, count in (("", 2), (one, 1), ("dropped", 0)):
             trial = node_of_operator(gets(ip.PutToSleep, -9, incarnation))
-            assert len(trial.told(ms.SleepRequest)) == count * messages
+            assert len(trial.recipients(ms.SleepRequest)) == count * messages
             assert trial.first(fx.Answer).problem is None
     assert crowd(gets(ip.PutToSleep, -9)).first(ms.SleepRequest).idle == 0
 
@@ -206,7 +206,7 @@ def test_R9_F20_a_preference_is_told_to_all_above_the_one_before() -> None:
     assert trial.first(fx.Answer).problem is None
     for flaw in (given(replicas=6), given(incarnation="dropped")):
         refused = active(order, flaw)
-        assert refused.deeds == {"Answer"}
+        assert refused.emitted == {"Answer"}
         assert refused.first(fx.Answer).problem
 
 
@@ -214,7 +214,7 @@ REQUEST = comes("p1", ms.CreateRequest(Attempt(1, "p1"), "myapp", "new", 3))
 
 
 def test_F6_R68_an_offer_needs_a_place_and_takes_it() -> None:
-    for why in (DRAINS, FULL):
+    for why in (DECOMMISSIONING, FULL):
         assert asleep(REQUEST, why).first(ms.CreateResponse).offer is None
-    trial = asleep(REQUEST, settings(max_databases=1)).take(asks())
+    trial = asleep(REQUEST, settings(max_databases=1)).take(queries())
     assert trial.first(fx.Answer).problem == "max-databases"

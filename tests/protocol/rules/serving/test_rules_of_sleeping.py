@@ -13,16 +13,16 @@ from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
     CLOSING,
     HOUR,
-    LISTENS,
     OTHER_EPOCHS,
     OUTBID,
+    SYNCING,
     UNKNOWN,
     comes,
+    down,
     hibernation,
     instead,
     passes,
     recorded,
-    silent,
 )
 from tests.protocol.rules.moments import (
     Moment,
@@ -31,14 +31,14 @@ from tests.protocol.rules.moments import (
     but,
     database,
     given,
+    message_with,
     node,
     plus,
-    said,
 )
 
 
-def moment(member: str, deed: str = "", on: type = object) -> Moment:
-    return Moment(stories.falls_asleep, member, deed, on)
+def moment(member: str, effect: str = "", on: type = object) -> Moment:
+    return Moment(stories.falls_asleep, member, effect, on)
 
 
 NO_SUCH_ROUND = (*OTHER_EPOCHS, UNKNOWN, database(sleep__round=None), given(sender="p4"))
@@ -49,7 +49,7 @@ NO_VOTE = hibernation("reset")
 def test_P30_a_database_is_idle_when_nobody_has_used_it_for_its_time() -> None:
     idle = moment("p2", "database idle")
     lately, never = database(last_used=ago(2 * SECOND)), recorded(preference=Preference(1, "", 0))
-    wished = database(requested_until=ago(-SECOND))
+    requested = database(requested_until=ago(-SECOND))
     idle.unless(
         lately,
         never,
@@ -57,15 +57,15 @@ def test_P30_a_database_is_idle_when_nobody_has_used_it_for_its_time() -> None:
         given(counter=9),
         database(in_flight={1: 1}),
         both(lately, node(late_at=ago(HOUR))),
-        both(wished, database(idle_after=HOUR)),
+        both(requested, database(idle_after=HOUR)),
     )
     idle.even_if(
         both(lately, node(late_at=ago(SECOND))),
-        both(never, wished),
+        both(never, requested),
         both(given(counter=9), database(used_since_sample=True)),
     )
     assert idle.when(given(ok=False)).due("idle") == limits.PROBE_RETRY
-    assert idle.when(never, wished).due("idle") == limits.PROBE_RETRY
+    assert idle.when(never, requested).due("idle") == limits.PROBE_RETRY
     assert idle.when().due("idle") == stories.TIMEOUT // 4
     assert not idle.when().take(given(counter=9)).first(ms.IdleUpdate).idle
 
@@ -73,29 +73,29 @@ def test_P30_a_database_is_idle_when_nobody_has_used_it_for_its_time() -> None:
 def test_P54_only_an_idle_member_tells_the_next_coordinator_so() -> None:
     idle = moment("p3", "database idle")
     absent = ms.ReplicaStatus(idle.when().replica.incarnation, 0, "absent")
-    news = comes("p1", absent)
-    assert idle.when().take(news).told(ms.IdleUpdate) == ["p2"]
+    record_update = comes("p1", absent)
+    assert idle.when().take(record_update).recipients(ms.IdleUpdate) == ["p2"]
     for other in (
         database(state="active"),
         database(sleep__round=SleepRound(9)),
         database(absent={"p1"}),
     ):
-        assert not idle.when().take(news, other).told(ms.IdleUpdate)
+        assert not idle.when().take(record_update, other).recipients(ms.IdleUpdate)
 
 
 def test_P31_a_sleep_is_proposed_when_all_are_idle() -> None:
     seeks = moment("p1", "PromiseRequest", ms.IdleUpdate)
     seeks.unless(
         UNKNOWN,
-        said(idle=False),
+        message_with(idle=False),
         given(sender="p4"),
         database(state="active"),
         database(sleep__round=SleepRound(9)),
         database(lost="missing"),
         database(idle=set()),
     )
-    assert seeks.when(given(sender="p4")).told(ms.ReplicaStatus) == ["p4"]
-    assert not seeks.when(database(idle=set())).deeds
+    assert seeks.when(given(sender="p4")).recipients(ms.ReplicaStatus) == ["p4"]
+    assert not seeks.when(database(idle=set())).emitted
     proposes = moment("p1", "SleepProposal")
     proposes.unless(*OTHER_EPOCHS, OUTBID, database(state="active"), given(sender="p4"))
     assert not proposes.when(database(state="active")).replica.epochs.promise.holder
@@ -117,10 +117,10 @@ def test_P31_a_member_that_cannot_sleep_says_so() -> None:
         assert (vote.granted, vote.absent) == (False, False)
     for why in (database(woken_at=ago(HOUR)), database(process__state="none"), database(joining=0)):
         assert closes.when(copying, why).first(ms.SleepVote).absent
-    assert not closes.when(database(lost="missing"), LISTENS).deeds
+    assert not closes.when(database(lost="missing"), SYNCING).emitted
     assert not closes.when(database(state="active")).replica.epochs.promise.holder
     assert (closes.when().due("idle"), closes.when().due("drain")) == (None, limits.DRAIN_WINDOW)
-    assert "Probe" in closes.when(node(workers=set())).deeds
+    assert "Probe" in closes.when(node(workers=set())).emitted
 
 
 def test_P30_a_member_votes_behind_a_door_that_is_drained() -> None:
@@ -149,22 +149,22 @@ def test_P30_a_member_votes_behind_a_door_that_is_drained() -> None:
 
 
 def test_P31_the_leader_is_asked_once_when_the_votes_are_enough() -> None:
-    asks = moment("p1", "Probe", ms.SleepVote)
+    queries = moment("p1", "Probe", ms.SleepVote)
     leaderless = database(sleep__round=but(votes={"p1": False, "p2": False}))
-    minority = both(said(absent=True), silent("p2"), database(sleep__round=but(votes={"p1": True})))
-    asks.unless(*NO_SUCH_ROUND, COMMITTED, said(granted=False), leaderless, minority)
-    asks.even_if(said(granted=False, absent=True), both(passes("votes"), silent("p3")))
-    assert not asks.when().take().deeds
-    assert "SleepAbort" in asks.when(passes("votes")).deeds
-    assert "SleepAbort" in asks.when().take(passes("votes")).deeds
+    minority = both(message_with(absent=True), down("p2"), database(sleep__round=but(votes={"p1": True})))
+    queries.unless(*NO_SUCH_ROUND, COMMITTED, message_with(granted=False), leaderless, minority)
+    queries.even_if(message_with(granted=False, absent=True), both(passes("votes"), down("p3")))
+    assert not queries.when().take().emitted
+    assert "SleepAbort" in queries.when(passes("votes")).emitted
+    assert "SleepAbort" in queries.when().take(passes("votes")).emitted
 
 
 def test_P34_a_copy_is_read_for_the_seal_when_it_has_the_leaders_entries() -> None:
-    looks = moment("p2", "Probe", ms.SealRequest)
-    looks.unless(*OTHER_EPOCHS, UNKNOWN, NO_VOTE, given(sender="p3"))
-    assert looks.when(NO_VOTE).told(ms.ReplicaStatus) == ["p1"]
-    assert looks.when().due("drain") == limits.VOTE_WINDOW
-    assert not looks.when(said(index=0)).first(fx.Probe).strong
+    polls = moment("p2", "Probe", ms.SealRequest)
+    polls.unless(*OTHER_EPOCHS, UNKNOWN, NO_VOTE, given(sender="p3"))
+    assert polls.when(NO_VOTE).recipients(ms.ReplicaStatus) == ["p1"]
+    assert polls.when().due("drain") == limits.VOTE_WINDOW
+    assert not polls.when(message_with(index=0)).first(fx.Probe).strong
     moment("p1", "SealRequest", ip.Probed).unless(NO_VOTE, given(ok=False), given(leader=False))
     moment("p2", "Contents").unless(NO_VOTE, given(ok=False), given(applied=plus(-1)))
     moment("p2", "SealResponse").unless(NO_VOTE, given(thorough=True))
@@ -173,13 +173,13 @@ def test_P34_a_copy_is_read_for_the_seal_when_it_has_the_leaders_entries() -> No
 def test_P34_a_sleep_is_committed_when_the_copies_are_alike() -> None:
     commits = moment("p1", "SleepCommit", ms.SealResponse)
     commits.unless(
-        *NO_SUCH_ROUND, COMMITTED, said(digest=b""), said(digest=b"odd"), said(thorough=True)
+        *NO_SUCH_ROUND, COMMITTED, message_with(digest=b""), message_with(digest=b"odd"), message_with(thorough=True)
     )
-    for why in (OUTBID, said(index=plus(1)), said(index=0)):
-        assert "SleepAbort" in commits.when(why).deeds
-    for why in (said(index=-1), passes("votes")):
+    for why in (OUTBID, message_with(index=plus(1)), message_with(index=0)):
+        assert "SleepAbort" in commits.when(why).emitted
+    for why in (message_with(index=-1), passes("votes")):
         assert commits.when(why).first(ms.SleepCommit).index == -1
-    assert commits.when(said(digest=b"odd")).due("votes") == limits.COMPARE_WINDOW
+    assert commits.when(message_with(digest=b"odd")).due("votes") == limits.COMPARE_WINDOW
 
 
 def test_P32_a_member_stops_only_for_its_own_vote() -> None:
@@ -190,10 +190,10 @@ def test_P32_a_member_stops_only_for_its_own_vote() -> None:
         database(process__state="stopping"),
         database(state="waking"),
     ):
-        assert stops.when(why).deeds - {"commit ignored"} == {"ReplicaStatus"}
-    assert stops.when(NO_VOTE).told(ms.WakeIntent) == ["p1", "p3"]
+        assert stops.when(why).emitted - {"commit ignored"} == {"ReplicaStatus"}
+    assert stops.when(NO_VOTE).recipients(ms.WakeIntent) == ["p1", "p3"]
     for index, doubted in ((0, False), (-1, True)):
-        after = stops.when(database(replayed=True, copies_set_aside=1), said(index=index)).replica
+        after = stops.when(database(replayed=True, copies_set_aside=1), message_with(index=index)).replica
         assert (
             after.sleep.replayed
             == after.membership.copies_set_aside
@@ -209,13 +209,13 @@ def test_P34_only_clean_stops_at_one_index_are_sealed() -> None:
     for flaw in (given(cause="killed"), given(wal_empty=False), database(snapshot_index=-1)):
         assert not reports.when(flaw).first(ms.SleepReport).clean
     assert reports.when(database(snapshot_index=0)).first(ms.SleepReport).clean
-    assert reports.when(OUTBID).told(ms.SleepReport) == ["p3"]
-    assert reports.when(database(promise=but(holder=""))).told(ms.SleepReport) == ["p1"]
+    assert reports.when(OUTBID).recipients(ms.SleepReport) == ["p3"]
+    assert reports.when(database(promise=but(holder=""))).recipients(ms.SleepReport) == ["p1"]
     moment("p1", "hibernated").unless(*NO_SUCH_ROUND, OUTBID)
     seals = moment("p1", "sleep sealed")
-    seals.unless(said(clean=False), said(applied=plus(1)), said(applied=plus(-1)), passes("stops"))
-    assert seals.when(said(epoch=plus(-1))).deeds == {"ReplicaStatus"}
-    assert not seals.when(database(sleep__round=None)).deeds
+    seals.unless(message_with(clean=False), message_with(applied=plus(1)), message_with(applied=plus(-1)), passes("stops"))
+    assert seals.when(message_with(epoch=plus(-1))).emitted == {"ReplicaStatus"}
+    assert not seals.when(database(sleep__round=None)).emitted
 
 
 def test_P35_a_member_says_that_it_sleeps_only_if_nothing_could_end_the_sleep() -> None:
@@ -224,7 +224,7 @@ def test_P35_a_member_says_that_it_sleeps_only_if_nothing_could_end_the_sleep() 
     forgot = node(forgotten=lambda trial, _: {trial.replica.incarnation: {}})
     for doubt in (
         UNKNOWN,
-        LISTENS,
+        SYNCING,
         OUTBID,
         forgot,
         database(lost="missing"),
@@ -241,14 +241,14 @@ def test_P35_a_copy_is_current_when_most_have_answered_this_very_question() -> N
     )
     permits = Moment(stories.read_asleep, "p1", "SealedCopy")
     permits.unless(
-        UNKNOWN, said(number=plus(-1)), said(asleep=False), given(sender="p4"), node(workers=set())
+        UNKNOWN, message_with(number=plus(-1)), message_with(asleep=False), given(sender="p4"), node(workers=set())
     )
-    asked = Moment(stories.read_asleep, "p1", "CurrentRequest").when()
-    assert permits.when().replica.gate.readers.current_at == asked.now
-    assert not permits.when(said(asleep=False)).take(given(sender="p3")).first(fx.SealedCopy).open
+    requested = Moment(stories.read_asleep, "p1", "CurrentRequest").when()
+    assert permits.when().replica.gate.readers.current_at == requested.now
+    assert not permits.when(message_with(asleep=False)).take(given(sender="p3")).first(fx.SealedCopy).open
     assert not permits.when(passes("current")).first(fx.SealedCopy).open
-    assert not asked.take().deeds, "a second client waits for the next question"
-    assert "CurrentRequest" in asked.take(comes("p2", permits.when().given.message)).deeds
+    assert not requested.take().emitted, "a second client waits for the next question"
+    assert "CurrentRequest" in requested.take(comes("p2", permits.when().given.message)).emitted
 
 
 def test_P34_a_reader_counts_until_it_has_closed_the_copy_as_it_was_told() -> None:
@@ -269,24 +269,24 @@ def test_R39_the_first_read_sets_the_time_of_the_wake_behind_it() -> None:
 
 
 def test_R4_a_database_that_shall_never_sleep_sleeps_for_an_operator_alone() -> None:
-    looks = Moment(stories.replaced_asleep, "p2", "Probe", ms.SleepRequest)
+    polls = Moment(stories.replaced_asleep, "p2", "Probe", ms.SleepRequest)
     never = recorded(preference=Preference(1, "", 0))
-    looks.unless(
+    polls.unless(
         UNKNOWN, CLOSING, never, database(state="waking"), database(process__state="stopping")
     )
-    looks.even_if(both(never, said(idle=0)))
+    polls.even_if(both(never, message_with(idle=0)))
 
 
 def test_P32_a_member_whose_vote_is_void_does_nothing_for_the_seal() -> None:
     void = hibernation("void")
     moment("p1", "SealRequest", ip.Probed).unless(void)
     moment("p2", "Probe", ms.SealRequest).unless(void)
-    for deed in ("Contents", "SealResponse", "sleep committed"):
-        moment("p2", deed).unless(void)
+    for effect in ("Contents", "SealResponse", "sleep committed"):
+        moment("p2", effect).unless(void)
 
 
 def test_P33_a_member_follows_a_recorded_sleep_only_while_its_process_serves() -> None:
-    news = comes("p1", moment("p1", "hibernated").when().first(ms.RecordUpdate))
+    record_update = comes("p1", moment("p1", "hibernated").when().first(ms.RecordUpdate))
     idle = moment("p2", "database idle")
-    assert idle.when(news).deeds == {"Gate"}
-    assert not idle.when(news, database(process__state="stopping")).deeds
+    assert idle.when(record_update).emitted == {"Gate"}
+    assert not idle.when(record_update, database(process__state="stopping")).emitted

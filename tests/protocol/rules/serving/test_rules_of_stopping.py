@@ -24,9 +24,9 @@ from tests.protocol.rules.moments import (
     but,
     database,
     given,
+    message_with,
     node,
     plus,
-    said,
 )
 from tests.protocol.rules.serving.situations import (
     ALONE,
@@ -36,19 +36,19 @@ from tests.protocol.rules.serving.situations import (
     acks,
     active,
     after,
-    asks,
     asleep,
+    fenced,
     following,
     idle,
-    news,
     outcome,
     outside,
     promised,
+    queries,
+    record_update,
     sample,
-    says,
+    sends,
     settings,
     snapshotting,
-    spent,
     starting,
     step,
     stopped,
@@ -58,8 +58,8 @@ from tests.protocol.rules.serving.situations import (
 )
 
 own_report = after(stories.falls_asleep, "p1", on=ip.ProcessExited)
-COMMIT = says("p1", ms.SleepCommit, SLEEP, 6)
-SLEEPS_TOO = says("p3", ms.ReplicaStatus, SLEEP, "hibernating", SLEEP)
+COMMIT = sends("p1", ms.SleepCommit, SLEEP, 6)
+SLEEPS_TOO = sends("p3", ms.ReplicaStatus, SLEEP, "hibernating", SLEEP)
 RESTING = database(resting=True)
 
 
@@ -72,24 +72,24 @@ def test_P33_the_coordinator_waits_for_the_slowest_stop_and_the_members_for_it()
 
 def test_P34_a_stop_is_clean_only_after_a_good_snapshot_of_its_own() -> None:
     failed = snapshotting(outcome(ip.Snapshotted, ok=False, applied=6))
-    for trial in (failed, voted(COMMIT, said(index=-1), database(snapshot_index=6))):
-        assert "Terminate" in trial.deeds
+    for trial in (failed, voted(COMMIT, message_with(index=-1), database(snapshot_index=6))):
+        assert "Terminate" in trial.emitted
         assert not trial.take(exits("stopped"), given(wal_empty=True)).first(ms.SleepReport).clean
-    assert not snapshotting(outcome(ip.Snapshotted, ok=True), given(run=plus(-1))).deeds
+    assert not snapshotting(outcome(ip.Snapshotted, ok=True), given(run=plus(-1))).emitted
 
 
 def test_R42_a_stop_frees_the_http_port_and_is_reported_once_for_its_own_sleep() -> None:
     trial = stopping(exits("stopped"), OUTBID)
     assert trial.first(fx.ReleasePorts) == fx.ReleasePorts(trial.replica.ticket, raft=False)
     assert trial.first(ms.SleepReport).epoch == SLEEP
-    assert "Forget" in trial.deeds
-    assert not trial.take().deeds
+    assert "Forget" in trial.emitted
+    assert not trial.take().emitted
 
 
 def test_P33_a_sleep_is_recorded_when_all_voters_have_stopped_or_at_last_a_majority() -> None:
-    second = says("p2", ms.SleepReport, SLEEP, True, 6)
+    second = sends("p2", ms.SleepReport, SLEEP, True, 6)
     two_voted = database(sleep__round=but(votes={"p1": True, "p2": False}))
-    assert not own_report(second).deeds
+    assert not own_report(second).emitted
     for trial in (
         own_report(second, two_voted),
         own_report(second, given(sender="p4")).take(second).take(passes("stops")),
@@ -105,40 +105,40 @@ def test_P34_copies_that_were_not_compared_in_time_are_never_sealed() -> None:
     trial = step(stories.falls_asleep, "p1", "SleepCommit").when(passes("votes"))
     trial.take(exits("stopped"), given(wal_empty=True), database(snapshot_index=6))
     for one in ("p2", "p3"):
-        trial.take(says(one, ms.SleepReport, SLEEP, True, 6))
+        trial.take(sends(one, ms.SleepReport, SLEEP, True, 6))
     assert trial.first(ms.RecordUpdate).record.seal is None
 
 
 def test_P40_each_call_names_the_sleep_that_it_ends_whatever_is_promised() -> None:
     for trial in (
-        stopped(asks(), OUTBID),
+        stopped(queries(), OUTBID),
         active(COMMIT, OUTBID),
-        active(news("hibernating", SLEEP), OUTBID),
-        starting(SLEEPS_TOO, said(promised=9)),
-        snapshotting(asks()).take(SLEEPS_TOO),
-        outside(asks()),
+        active(record_update("hibernating", SLEEP), OUTBID),
+        starting(SLEEPS_TOO, message_with(promised=9)),
+        snapshotting(queries()).take(SLEEPS_TOO),
+        outside(queries()),
     ):
         assert trial.first(ms.WakeIntent).epoch == SLEEP
 
 
 def test_P32_F12_a_cancelled_stop_serves_only_after_another_strong_read() -> None:
-    trial = snapshotting(asks(), without("p3"))
-    assert (spent(trial), trial.due("wake")) == (SLEEP + 1, limits.WAKE_DEADLINE)
-    assert not trial.take(outcome(ip.Snapshotted, ok=True)).deeds
+    trial = snapshotting(queries(), without("p3"))
+    assert (fenced(trial), trial.due("wake")) == (SLEEP + 1, limits.WAKE_DEADLINE)
+    assert not trial.take(outcome(ip.Snapshotted, ok=True)).emitted
     for ok in (False, True):
         assert trial.due("reprobe") == limits.REPROBE
         assert trial.take(passes("reprobe")).first(fx.Probe).strong
-        assert ("Answer" in trial.take(sample(ok=ok)).deeds) == ok
-    assert snapshotting(asks(), ALONE).first(fx.Probe).strong
-    assert snapshotting(asks()).take(exits()).due("reprobe") is None
+        assert ("Answer" in trial.take(sample(ok=ok)).emitted) == ok
+    assert snapshotting(queries(), ALONE).first(fx.Probe).strong
+    assert snapshotting(queries()).take(exits()).due("reprobe") is None
 
 
 def test_F132_a_wake_after_sigterm_hurries_the_exit_and_is_used_up_by_one_start() -> None:
-    trial = stopping(asks())
-    assert (trial.first(fx.Terminate).kill_after, spent(trial)) == (limits.HURRY, SLEEP + 1)
-    assert not trial.take(asks(8)).deeds
-    assert "ReservePorts" in trial.take(exits("stopped")).deeds
-    assert (trial.replica.sleep.wake_pending, spent(trial), trial.due("doubt")) == (
+    trial = stopping(queries())
+    assert (trial.first(fx.Terminate).kill_after, fenced(trial)) == (limits.HURRY, SLEEP + 1)
+    assert not trial.take(queries(8)).emitted
+    assert "ReservePorts" in trial.take(exits("stopped")).emitted
+    assert (trial.replica.sleep.wake_pending, fenced(trial), trial.due("doubt")) == (
         False,
         None,
         None,
@@ -148,82 +148,82 @@ def test_F132_a_wake_after_sigterm_hurries_the_exit_and_is_used_up_by_one_start(
 def test_P33_a_member_without_a_record_of_its_sleep_starts_when_another_has_none_either() -> None:
     trial = stopped(SLEEPS_TOO)
     for _ in range(2):
-        assert trial.take(passes("doubt")).told(ms.ReplicaStatusRequest) == ["p1", "p3"]
+        assert trial.take(passes("doubt")).recipients(ms.ReplicaStatusRequest) == ["p1", "p3"]
         assert trial.due("doubt") == limits.DOUBT + limits.RANK_DELAY
-    assert "ReservePorts" in trial.take(SLEEPS_TOO).take(passes("doubt")).deeds
-    assert "ReservePorts" in stopped(passes("doubt"), ONLY_VOTER).deeds
-    assert own_report(passes("doubt"), database(doubt="shared")).deeds == {"ReplicaStatusRequest"}
-    assert not asleep(passes("doubt")).deeds
+    assert "ReservePorts" in trial.take(SLEEPS_TOO).take(passes("doubt")).emitted
+    assert "ReservePorts" in stopped(passes("doubt"), ONLY_VOTER).emitted
+    assert own_report(passes("doubt"), database(doubt="shared")).emitted == {"ReplicaStatusRequest"}
+    assert not asleep(passes("doubt")).emitted
 
 
 def test_P33_neither_the_record_nor_the_doubt_of_an_earlier_sleep_counts() -> None:
-    assert stopped(passes("doubt"), recorded(phase="hibernating")).deeds == {"ReplicaStatusRequest"}
-    assert stopped(news("active", SLEEP)).take(passes("doubt")).deeds == {"ReplicaStatusRequest"}
-    assert voted(COMMIT, database(doubt="shared")).take(passes("doubt")).deeds == {
+    assert stopped(passes("doubt"), recorded(phase="hibernating")).emitted == {"ReplicaStatusRequest"}
+    assert stopped(record_update("active", SLEEP)).take(passes("doubt")).emitted == {"ReplicaStatusRequest"}
+    assert voted(COMMIT, database(doubt="shared")).take(passes("doubt")).emitted == {
         "ReplicaStatusRequest"
     }
 
 
 def test_P33_a_member_that_still_runs_ends_a_sleep_only_once_it_is_doubted() -> None:
-    runs = says("p3", ms.ReplicaStatus, SLEEP, "idle")
-    assert not stopped(runs).deeds
+    runs = sends("p3", ms.ReplicaStatus, SLEEP, "idle")
+    assert not stopped(runs).emitted
     for doubt in ("queried", "shared"):
-        assert "ReservePorts" in stopped(runs, database(doubt=doubt)).deeds
-        assert not own_report(runs, database(doubt=doubt)).deeds
-    assert "ReservePorts" in asleep(runs, said(promised=SLEEP + 1), OUTBID).deeds
+        assert "ReservePorts" in stopped(runs, database(doubt=doubt)).emitted
+        assert not own_report(runs, database(doubt=doubt)).emitted
+    assert "ReservePorts" in asleep(runs, message_with(promised=SLEEP + 1), OUTBID).emitted
 
 
 def test_F130_after_a_restart_a_sleep_is_recorded_only_if_no_member_runs() -> None:
     def answered(state: str, *changes: Change) -> Trial:
         trial = stopped(passes("doubt"), RESTING, database(doubt="shared"))
-        ask = trial.first(ms.PromiseRequest)
-        stands = ms.ReplicaStatus(ask.incarnation, ask.epoch, state)
-        return trial.take(says("p3", ms.PromiseResponse, ask.epoch, True, stands), *changes)
+        request = trial.first(ms.PromiseRequest)
+        stands = ms.ReplicaStatus(request.incarnation, request.epoch, state)
+        return trial.take(sends("p3", ms.PromiseResponse, request.epoch, True, stands), *changes)
 
     trial = answered("hibernating")
     written = trial.first(ms.RecordUpdate).record
     assert (written.phase, written.seal) == ("hibernating", None)
     assert (trial.replica.sleep.resting, trial.due("doubt")) == (False, None)
-    assert trial.take(asks()).first(ms.WakeIntent).epoch == written.version.epoch
-    assert "RecordUpdate" not in answered("hibernating", database(state="waking")).deeds
+    assert trial.take(queries()).first(ms.WakeIntent).epoch == written.version.epoch
+    assert "RecordUpdate" not in answered("hibernating", database(state="waking")).emitted
     for state in ("active", "idle", "waking"):
-        assert "RecordUpdate" not in answered(state, database(wake_pending=True)).deeds
+        assert "RecordUpdate" not in answered(state, database(wake_pending=True)).emitted
 
 
 def test_F130_a_member_rests_and_asks_the_others_until_it_starts() -> None:
-    assert stopped(passes("synced"), RESTING).told(ms.ReplicaStatusRequest) == ["p1", "p3"]
-    assert not stopped(passes("synced")).deeds
-    assert stopped(news("hibernating", SLEEP), RESTING).replica.sleep.resting
-    assert not stopped(asks(), RESTING).replica.sleep.resting
+    assert stopped(passes("synced"), RESTING).recipients(ms.ReplicaStatusRequest) == ["p1", "p3"]
+    assert not stopped(passes("synced")).emitted
+    assert stopped(record_update("hibernating", SLEEP), RESTING).replica.sleep.resting
+    assert not stopped(queries(), RESTING).replica.sleep.resting
 
 
 @pytest.mark.parametrize("situation", [active, idle, voted])
 def test_P33_P38_a_member_follows_a_sleep_behind_a_drained_door_without_a_snapshot(
     situation: Situation,
 ) -> None:
-    trial = situation(news("hibernating", 5), database(compared=True))
+    trial = situation(record_update("hibernating", 5), database(compared=True))
     assert (trial.due("idle"), trial.due("drain")) == (None, limits.DRAIN_WINDOW)
-    assert not trial.take().deeds
-    assert not trial.take(acks(in_flight=1)).deeds
-    assert "Terminate" in trial.take(news("hibernating", 8)).take(acks()).deeds
+    assert not trial.take().emitted
+    assert not trial.take(acks(in_flight=1)).emitted
+    assert "Terminate" in trial.take(record_update("hibernating", 8)).take(acks()).emitted
     assert (trial.replica.stopping, trial.due("drain")) == (8, None)
-    assert "Terminate" in situation(news("hibernating", 5), node(workers=set())).deeds
+    assert "Terminate" in situation(record_update("hibernating", 5), node(workers=set())).emitted
 
 
 @pytest.mark.parametrize(
-    "cause", [asks(), uses(), passes("drain"), both(acks(), promised(SLEEP + 1, "p3"))]
+    "cause", [queries(), uses(), passes("drain"), both(acks(), promised(SLEEP + 1, "p3"))]
 )
 def test_P33_a_member_that_cannot_follow_serves_on_and_calls_the_others(cause: Change) -> None:
     trial = following(cause)
     assert trial.first(fx.Gate).open
-    assert trial.told(ms.WakeIntent) == ["p1", "p3"]
-    assert (spent(trial), trial.due("drain"), trial.replica.following) == (SLEEP + 1, None, 0)
+    assert trial.recipients(ms.WakeIntent) == ["p1", "p3"]
+    assert (fenced(trial), trial.due("drain"), trial.replica.following) == (SLEEP + 1, None, 0)
     assert trial.due("idle")
     assert trial.due("activate")
 
 
 def test_P33_nobody_is_called_twice_or_when_the_sleep_is_over() -> None:
-    trial = idle(news("hibernating", SLEEP), OUTBID)
+    trial = idle(record_update("hibernating", SLEEP), OUTBID)
     assert trial.due("activate")
-    assert not trial.take().deeds
-    assert following(news("active", 4)).deeds == {"Gate", "sleep not followed"}
+    assert not trial.take().emitted
+    assert following(record_update("active", 4)).emitted == {"Gate", "sleep not followed"}

@@ -13,12 +13,12 @@ from tests.protocol.rules.circumstances import (
     OUTBID,
     UNKNOWN,
     comes,
+    down,
     exits,
     hibernation,
     member,
     passes,
     recorded,
-    silent,
 )
 from tests.protocol.rules.moments import (
     Change,
@@ -27,8 +27,8 @@ from tests.protocol.rules.moments import (
     but,
     database,
     given,
+    message_with,
     plus,
-    said,
 )
 from tests.protocol.rules.serving.situations import (
     NO_COPY,
@@ -37,16 +37,16 @@ from tests.protocol.rules.serving.situations import (
     acks,
     active,
     after,
-    asks,
     asleep,
     closing,
+    fenced,
     idle,
     outcome,
     outside,
     promised,
+    queries,
     sample,
-    says,
-    spent,
+    sends,
     starting,
     step,
     stopped,
@@ -58,20 +58,20 @@ first_idle = after(stories.falls_asleep, "p1", "database idle")
 proposed = after(stories.falls_asleep, "p1", "SleepProposal")
 two_votes = after(stories.falls_asleep, "p1", on=ms.SleepVote)
 all_votes = after(stories.falls_asleep, "p1", "Probe", ms.SleepVote)
-ABORTED = says("p1", ms.SleepAbort, SLEEP, "a veto")
+ABORTED = sends("p1", ms.SleepAbort, SLEEP, "a veto")
 
 
 def test_P31_P54_the_coordinator_waits_for_each_member_that_is_heard_and_has_a_copy() -> None:
-    second = says("p2", ms.IdleUpdate, 1, True)
-    assert set(first_idle().told(ms.ReplicaStatusRequest)) == {"p2", "p3"}
-    for why in (silent("p3"), database(absent={"p3"}), member("p3", raft=0)):
-        assert "PromiseRequest" in first_idle(second, why).deeds
-    in_use = says("p3", ms.IdleUpdate, 1, False)
-    assert not first_idle(in_use, database(idle={"p1", "p3"})).take(second).deeds
+    second = sends("p2", ms.IdleUpdate, 1, True)
+    assert set(first_idle().recipients(ms.ReplicaStatusRequest)) == {"p2", "p3"}
+    for why in (down("p3"), database(absent={"p3"}), member("p3", raft=0)):
+        assert "PromiseRequest" in first_idle(second, why).emitted
+    in_use = sends("p3", ms.IdleUpdate, 1, False)
+    assert not first_idle(in_use, database(idle={"p1", "p3"})).take(second).emitted
     for sign in (
         in_use,
-        says("p3", ms.ReplicaStatusRequest),
-        says("p3", ms.ReplicaStatus, 1, "active"),
+        sends("p3", ms.ReplicaStatusRequest),
+        sends("p3", ms.ReplicaStatus, 1, "active"),
     ):
         assert first_idle(sign, database(absent={"p2", "p3"})).replica.membership.absent == {
             "p2"
@@ -80,14 +80,14 @@ def test_P31_P54_the_coordinator_waits_for_each_member_that_is_heard_and_has_a_c
 
 def test_P31_no_member_is_left_out_for_what_it_said_before_the_proposal() -> None:
     second = step(stories.falls_asleep, "p1", on=ms.SleepVote)
-    assert not second.when(database(absent={"p3"})).deeds
-    assert not two_votes(says("p4", ms.SleepVote, SLEEP, False)).deeds
+    assert not second.when(database(absent={"p3"})).emitted
+    assert not two_votes(sends("p4", ms.SleepVote, SLEEP, False)).emitted
 
 
 def test_P31_the_member_that_leads_is_asked_for_the_index() -> None:
     followers = database(sleep__round=but(votes={"p1": False, "p2": False}))
-    trial = two_votes(says("p3", ms.SleepVote, SLEEP, True, leader=True), followers)
-    assert (trial.told(ms.SealRequest), trial.first(ms.SealRequest).index) == (["p3"], -1)
+    trial = two_votes(sends("p3", ms.SleepVote, SLEEP, True, leader=True), followers)
+    assert (trial.recipients(ms.SealRequest), trial.first(ms.SealRequest).index) == (["p3"], -1)
     assert all_votes().first(fx.Probe).strong
     assert not closing(acks()).first(fx.Probe).strong
     for leads in (True, False):
@@ -97,55 +97,55 @@ def test_P31_the_member_that_leads_is_asked_for_the_index() -> None:
 
 def test_P31_a_member_answers_only_the_holder_of_its_promise() -> None:
     third = promised(SLEEP, "p3")
-    assert closing(acks(), third).take(sample()).told(ms.SleepVote) == ["p3"]
-    assert closing(asks(), third).told(ms.SleepVote) == ["p3"]
-    assert not closing(asks(), promised(SLEEP)).told(ms.SleepVote)
-    refusal = idle(says("p1", ms.SleepProposal, SLEEP), third).first(ms.SleepVote)
-    assert (refusal.granted, refusal.status.promised) == (False, SLEEP), "P4"
-    trial = voted(says("p3", ms.SealRequest, SLEEP, -1), third)
-    assert trial.take(sample(leader=True)).told(ms.SealResponse) == ["p3"]
-    trial = voted(says("p3", ms.SealRequest, SLEEP, 6), third)
-    assert trial.take(outcome(ip.ContentsRead, thorough=False)).told(ms.SealResponse) == ["p3"]
+    assert closing(acks(), third).take(sample()).recipients(ms.SleepVote) == ["p3"]
+    assert closing(queries(), third).recipients(ms.SleepVote) == ["p3"]
+    assert not closing(queries(), promised(SLEEP)).recipients(ms.SleepVote)
+    rejection = idle(sends("p1", ms.SleepProposal, SLEEP), third).first(ms.SleepVote)
+    assert (rejection.granted, rejection.status.promised) == (False, SLEEP), "P4"
+    trial = voted(sends("p3", ms.SealRequest, SLEEP, -1), third)
+    assert trial.take(sample(leader=True)).recipients(ms.SealResponse) == ["p3"]
+    trial = voted(sends("p3", ms.SealRequest, SLEEP, 6), third)
+    assert trial.take(outcome(ip.ContentsRead, thorough=False)).recipients(ms.SealResponse) == ["p3"]
 
 
 def test_P54_a_node_is_absent_only_if_it_knows_the_database_and_makes_no_copy() -> None:
-    proposal = says("p1", ms.SleepProposal, 9)
+    proposal = sends("p1", ms.SleepProposal, 9)
     assert outside(proposal).first(ms.SleepVote).absent
-    assert not outside(proposal, UNKNOWN).deeds
+    assert not outside(proposal, UNKNOWN).emitted
     assert not starting(proposal, NO_COPY, database(joining=3)).first(ms.SleepVote).absent
 
 
 def test_P33_a_proposal_of_a_later_sleep_wakes_a_member_that_missed_the_wake() -> None:
-    assert "ReservePorts" in asleep(says("p1", ms.SleepProposal, 9), promised(9, "p1")).deeds
-    assert stopped(says("p1", ms.SleepProposal, SLEEP)).deeds == {"SleepVote"}
-    assert active(says("p1", ms.SleepProposal, 9), promised(9, "p1")).deeds == {"SleepVote"}
+    assert "ReservePorts" in asleep(sends("p1", ms.SleepProposal, 9), promised(9, "p1")).emitted
+    assert stopped(sends("p1", ms.SleepProposal, SLEEP)).emitted == {"SleepVote"}
+    assert active(sends("p1", ms.SleepProposal, 9), promised(9, "p1")).emitted == {"SleepVote"}
 
 
 def test_P31_a_counter_that_went_back_is_a_veto_too() -> None:
-    assert "sleep vetoed" in closing(acks()).take(sample(), database(counter=5)).deeds
+    assert "sleep vetoed" in closing(acks()).take(sample(), database(counter=5)).emitted
 
 
-@pytest.mark.parametrize("cause", [asks(), uses(), ABORTED, passes("drain")])
+@pytest.mark.parametrize("cause", [queries(), uses(), ABORTED, passes("drain")])
 def test_F52_P3_a_veto_opens_the_door_and_spends_its_own_epoch(cause: Change) -> None:
     for trial in (closing(cause), voted(cause)):
         assert (trial.first(fx.Gate).open, trial.replica.closing) == (True, 0)
-        assert (spent(trial), trial.due("drain"), trial.replica.state) == (SLEEP, None, "active")
+        assert (fenced(trial), trial.due("drain"), trial.replica.state) == (SLEEP, None, "active")
         assert trial.first(ms.SleepVote).epoch == SLEEP
-    assert spent(closing(cause, OUTBID)) is None
+    assert fenced(closing(cause, OUTBID)) is None
 
 
 def test_F22_an_abort_ends_only_the_sleep_that_its_sender_has_proposed() -> None:
-    for why in (given(sender="p3"), said(epoch=9), UNKNOWN, database(sleep__stage="awake")):
-        assert not voted(ABORTED, why).deeds
-    for trial in (voted(ABORTED, said(epoch=1)), outside(ABORTED)):
-        assert trial.deeds == {"ReplicaStatus"}, "P4"
+    for why in (given(sender="p3"), message_with(epoch=9), UNKNOWN, database(sleep__stage="awake")):
+        assert not voted(ABORTED, why).emitted
+    for trial in (voted(ABORTED, message_with(epoch=1)), outside(ABORTED)):
+        assert trial.emitted == {"ReplicaStatus"}, "P4"
 
 
 def test_P31_a_round_has_its_time_and_ends_for_all_members() -> None:
     assert proposed().due("votes") == limits.VOTE_WINDOW
-    assert two_votes(passes("votes"), silent("p3")).due("votes") == limits.SEAL_WINDOW
-    trial = proposed(says("p3", ms.SleepVote, SLEEP, False))
-    assert trial.told(ms.SleepAbort) == ["p2", "p3"]
+    assert two_votes(passes("votes"), down("p3")).due("votes") == limits.SEAL_WINDOW
+    trial = proposed(sends("p3", ms.SleepVote, SLEEP, False))
+    assert trial.recipients(ms.SleepAbort) == ["p2", "p3"]
     assert (trial.replica.sleep.round, trial.due("votes"), trial.replica.gate.open) == (
         None,
         None,
@@ -164,25 +164,25 @@ def test_P3_nothing_is_committed_in_an_epoch_that_was_spent() -> None:
 
 
 def test_P31_P34_without_all_votes_the_leader_must_be_proven_and_there_is_no_seal() -> None:
-    absent = says("p3", ms.SleepVote, SLEEP, False, absent=True)
+    absent = sends("p3", ms.SleepVote, SLEEP, False, absent=True)
     for why in (absent, both(absent, member("p3", raft=0))):
         assert two_votes(why).take(sample(leader=True)).first(ms.SleepCommit).index == -1
-        assert "SleepAbort" in two_votes(why).take(sample(leader=False)).deeds
+        assert "SleepAbort" in two_votes(why).take(sample(leader=False)).emitted
     assert all_votes(sample(ok=False)).first(ms.SleepCommit).index == -1
-    assert not all_votes(says("p4", ms.SealResponse, SLEEP, -1)).deeds
+    assert not all_votes(sends("p4", ms.SealResponse, SLEEP, -1)).emitted
 
 
 def test_F304_a_leader_takes_back_its_vote_when_a_member_has_none_in_the_raft_group() -> None:
-    trial = voted(says("p1", ms.SealRequest, SLEEP, -1))
+    trial = voted(sends("p1", ms.SealRequest, SLEEP, -1))
     trial = trial.take(sample(leader=True, voters=trial.replica.process.voters[:2]))
     assert not trial.first(ms.SleepVote).granted
-    assert not trial.told(ms.SealResponse)
+    assert not trial.recipients(ms.SealResponse)
 
 
 def test_P34_a_member_reports_the_index_at_which_it_has_really_read_its_copy() -> None:
     for thorough in (True, False):
         trial = voted(
-            says("p1", ms.SealRequest, SLEEP, 6, thorough), database(thorough=not thorough)
+            sends("p1", ms.SealRequest, SLEEP, 6, thorough), database(thorough=not thorough)
         )
         assert trial.take(sample(applied=5)).due("reach") == limits.REPROBE
         assert not trial.take(passes("reach")).first(fx.Probe).strong
@@ -191,21 +191,21 @@ def test_P34_a_member_reports_the_index_at_which_it_has_really_read_its_copy() -
         answer = trial.take(read).first(ms.SealResponse)
         assert (answer.index, answer.digest, answer.thorough) == (7, b"a", thorough)
         assert trial.take(given(digest=b"")).first(ms.SealResponse).index == -1
-        assert not trial.take(given(run=plus(-1))).deeds
+        assert not trial.take(given(run=plus(-1))).emitted
 
 
 def test_F334_what_was_begun_for_an_earlier_sleep_ends_with_it() -> None:
     next_vote = hibernation("reset", "propose", "vote", epoch=SLEEP + 1)
-    asked = says("p1", ms.SealRequest, SLEEP, 6)
-    assert not voted(asked).take(sample(applied=7), next_vote).deeds
-    assert not voted(asked).take(sample(applied=5)).take(passes("reach"), next_vote).deeds
+    requested = sends("p1", ms.SealRequest, SLEEP, 6)
+    assert not voted(requested).take(sample(applied=7), next_vote).emitted
+    assert not voted(requested).take(sample(applied=5)).take(passes("reach"), next_vote).emitted
     read = outcome(ip.ContentsRead, thorough=False, applied=7, digest=b"a")
-    assert not voted(asked).take(sample(applied=7)).take(read, next_vote).deeds
+    assert not voted(requested).take(sample(applied=7)).take(read, next_vote).emitted
 
 
 def test_F334_P31_an_answer_that_comes_before_the_votes_are_enough_commits_nothing() -> None:
     for index in (-1, 6):
-        assert not two_votes(says("p2", ms.SealResponse, SLEEP, index, b"a")).deeds
+        assert not two_votes(sends("p2", ms.SealResponse, SLEEP, index, b"a")).emitted
 
 
 def compared(digests: str, *changes: Change) -> Trial:
@@ -220,8 +220,8 @@ def compared(digests: str, *changes: Change) -> Trial:
             outcome(ip.ContentsRead, thorough=thorough, applied=6, digest=digests[0].encode())
         )
         for one, digest in zip(peers[1:], digests[1:], strict=True):
-            assert not trial.deeds, "not all have answered yet"
-            trial.take(says(one, ms.SealResponse, SLEEP, 6, digest.encode(), thorough))
+            assert not trial.emitted, "not all have answered yet"
+            trial.take(sends(one, ms.SealResponse, SLEEP, 6, digest.encode(), thorough))
     return trial
 
 
@@ -239,12 +239,12 @@ def test_P38_without_a_majority_all_apply_their_logs_once_and_then_sleep_unseale
     assert len(compared(digests).first(ms.SleepAbort).odd) == len(digests)
     trial = compared(digests, database(replayed=True))
     assert (trial.first(ms.SleepCommit).index, trial.replica.sleep.conflict) == (-1, "found")
-    assert "Snapshot" not in trial.deeds
+    assert "Snapshot" not in trial.emitted
 
 
 def test_P38_a_conflict_is_over_when_the_copies_are_alike() -> None:
     assert not voted(
-        says("p1", ms.SleepCommit, SLEEP, 6), database(conflict=True)
+        sends("p1", ms.SleepCommit, SLEEP, 6), database(conflict=True)
     ).replica.sleep.conflict
 
 
@@ -255,31 +255,31 @@ def test_P38_a_conflict_is_over_when_the_copies_are_alike() -> None:
 def test_P38_a_copy_is_set_aside_only_if_it_is_outvoted_again(
     replayed: bool, odd: tuple[str, ...], set_aside: bool
 ) -> None:
-    trial = voted(ABORTED, said(odd=odd), database(replayed=replayed))
-    assert trial.deeds - {"log replayed"} == {"Terminate"}
-    assert (spent(trial), trial.due("drain"), trial.replica.sleep.replayed) == (SLEEP, None, True)
+    trial = voted(ABORTED, message_with(odd=odd), database(replayed=replayed))
+    assert trial.emitted - {"log replayed"} == {"Terminate"}
+    assert (fenced(trial), trial.due("drain"), trial.replica.sleep.replayed) == (SLEEP, None, True)
     assert not trial.take(uses()).replica.gate.open
-    assert ("Trash" in trial.take(exits("stopped")).deeds) == set_aside
+    assert ("Trash" in trial.take(exits("stopped")).emitted) == set_aside
 
 
 def test_P38_F176_only_a_copy_that_differs_keeps_the_others_awake_after_an_abort() -> None:
-    assert voted(ABORTED, said(odd=("p3",))).replica.sleep.last_used == voted().now
+    assert voted(ABORTED, message_with(odd=("p3",))).replica.sleep.last_used == voted().now
     assert voted(ABORTED).replica.sleep.last_used == voted().replica.sleep.last_used
 
 
 def test_P38_a_late_abort_or_commit_says_nothing_about_a_copy() -> None:
-    assert "Terminate" not in voted(asks()).take(ABORTED, said(odd=("p2",))).deeds
+    assert "Terminate" not in voted(queries()).take(ABORTED, message_with(odd=("p2",))).emitted
     assert active(
-        says("p1", ms.SleepCommit, SLEEP, 6), database(replayed=True)
+        sends("p1", ms.SleepCommit, SLEEP, 6), database(replayed=True)
     ).replica.sleep.replayed
 
 
 def test_P34_an_index_that_comes_twice_is_no_digest() -> None:
-    assert not step(stories.falls_asleep, "p1", "SleepCommit").when(said(digest=b"")).deeds
+    assert not step(stories.falls_asleep, "p1", "SleepCommit").when(message_with(digest=b"")).emitted
 
 
 def test_R8_the_abort_of_a_sleep_opens_no_door_of_a_dropped_database() -> None:
     assert (
         "Gate"
-        not in voted(says("p1", ms.Dropped)).take(comes("p1", voted(ABORTED).given.message)).deeds
+        not in voted(sends("p1", ms.Dropped)).take(comes("p1", voted(ABORTED).given.message)).emitted
     )

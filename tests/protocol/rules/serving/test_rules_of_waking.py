@@ -18,12 +18,12 @@ from tests.protocol.rules.circumstances import (
     OUTBID,
     UNKNOWN,
     comes,
+    down,
     exits,
     member,
     passes,
     reachable,
     recorded,
-    silent,
     without,
 )
 from tests.protocol.rules.moments import (
@@ -32,9 +32,9 @@ from tests.protocol.rules.moments import (
     but,
     database,
     given,
+    message_with,
     peer,
     plus,
-    said,
 )
 
 
@@ -48,14 +48,14 @@ def test_P40_F158_a_member_starts_for_the_sleep_that_it_is_in() -> None:
         both(FULL, given(sender="p4")),
     )
     starts.even_if(FULL, given(sender="p4"))
-    assert starts.when(said(epoch=1)).told(ms.ReplicaStatus) == ["p1"]
+    assert starts.when(message_with(epoch=1)).recipients(ms.ReplicaStatus) == ["p1"]
     done = starts.when(database(failures=3, sleep__round=SleepRound(2)))
     assert (done.replica.process.failures, done.replica.sleep.round) == (0, None)
     assert done.replica.epochs.promise.epoch == done.given.message.epoch + 1
     assert (
         starts.when(database(resting=True, promise=but(epoch=9))).replica.epochs.promise.epoch == 10
     )
-    assert "Terminate" in starts.when(database(process__state="stopping")).deeds
+    assert "Terminate" in starts.when(database(process__state="stopping")).emitted
 
 
 def test_P42_a_member_starts_at_once_only_where_its_group_knows_it() -> None:
@@ -66,41 +66,41 @@ def test_P42_a_member_starts_at_once_only_where_its_group_knows_it() -> None:
         given(raft=plus(-1)),
         database(moved_from=7999),
     )
-    assert starts.when(database(process__state="none")).deeds == {"ReleasePorts"}
+    assert starts.when(database(process__state="none")).emitted == {"ReleasePorts"}
     assert not starts.when().effects.writes
     assert starts.when(given(http=5999)).effects.writes
-    assert "PromiseRequest" in starts.when(given(raft=7999)).deeds
+    assert "PromiseRequest" in starts.when(given(raft=7999)).emitted
     for fixed in (without("p3"), recorded(phase="creating")):
         put_off = starts.when(given(raft=7999), fixed)
-        assert put_off.deeds == {"start postponed"}
+        assert put_off.emitted == {"start postponed"}
         assert put_off.due("backoff") == 2 * limits.RESTART_BACKOFF
     assert starts.when(recorded(creation=but(founder="p3"))).first(fx.Start).sources == ("p3", "p1")
 
 
 def test_P42_P6_a_member_moves_when_the_others_serve_and_have_stored_it() -> None:
     Moment(stories.moved, "p3", "StoreMembers").unless(
-        OUTBID, said(granted=False), database(process__state="none"), said(status=but(ready=False))
+        OUTBID, message_with(granted=False), database(process__state="none"), message_with(status=but(ready=False))
     )
     starts = Moment(stories.moved, "p3", "Start")
     starts.unless(
         *OTHER_EPOCHS,
         UNKNOWN,
-        said(stored=False),
+        message_with(stored=False),
         given(sender="p4"),
         database(process__state="none"),
     )
-    assert "RecordUpdate" in starts.when().deeds
+    assert "RecordUpdate" in starts.when().emitted
     assert len(starts.when().first(fx.Start).join) == 2
     assert not starts.when(database(moving=but(back=True))).first(fx.Start).join
-    assert starts.when(passes("members")).deeds == {"start postponed"}
+    assert starts.when(passes("members")).emitted == {"start postponed"}
 
 
 def test_P33_only_a_member_that_runs_asks_why_it_has_no_quorum() -> None:
     starting = Moment(stories.woken, "p2", on=ip.ProcessReady)
-    assert starting.when(passes("quorum")).told(ms.ReplicaStatusRequest) == ["p1", "p3"]
+    assert starting.when(passes("quorum")).recipients(ms.ReplicaStatusRequest) == ["p1", "p3"]
     waits = database(queued=Moment(stories.woken, "p2", "Start").when().first(fx.Start))
     for other in (waits, database(process__state="reserving"), database(lost="missing")):
-        assert not starting.when(passes("quorum"), other).deeds
+        assert not starting.when(passes("quorum"), other).emitted
 
 
 @pytest.mark.parametrize("hung", [0, 1, 2])
@@ -109,7 +109,7 @@ def test_F114_each_start_that_hung_doubles_the_time_of_the_next(hung: int) -> No
     for deadline in range(1, 2**hung + 1):
         trial.take(passes("wake"), database(waiters=[deadline]))
         assert trial.first(fx.Answer).problem == "wake-timeout"
-        assert ("Terminate" in trial.deeds) == (deadline == 2**hung)
+        assert ("Terminate" in trial.emitted) == (deadline == 2**hung)
     assert (trial.replica.process.hung, trial.replica.process.overdue) == (hung + 1, 0)
 
 
@@ -122,9 +122,9 @@ def test_F60_the_pause_after_a_failed_start_doubles_up_to_its_limit() -> None:
         )
     ended = starting.when(exits("stopped"), database(failures=9, process__state="stopping"))
     assert ended.due("backoff") == limits.RESTART_BACKOFF
-    assert "wake failed" in starting.when(exits("binary_missing")).deeds
+    assert "wake failed" in starting.when(exits("binary_missing")).emitted
     assert (
-        "wake failed" not in starting.when(exits("binary_missing"), recorded(phase="active")).deeds
+        "wake failed" not in starting.when(exits("binary_missing"), recorded(phase="active")).emitted
     )
 
 
@@ -144,10 +144,10 @@ def test_P2_members_record_a_wake_one_after_the_other() -> None:
     Moment(stories.woken, "p1", "PromiseRequest", ip.ProcessReady).unless(recorded(phase="active"))
     trial = Moment(stories.woken, "p2", "woken").when(recorded(phase="hibernating"))
     assert trial.due("activate") == limits.RANK_DELAY
-    for patience in (2, 4, 8, 8):
+    for timeout in (2, 4, 8, 8):
         trial.take(passes("activate"))
-        assert trial.due("promise") == patience * SECOND, "F179"
-        assert trial.due("activate") == 2 * patience * SECOND + limits.RANK_DELAY
+        assert trial.due("promise") == timeout * SECOND, "F179"
+        assert trial.due("activate") == 2 * timeout * SECOND + limits.RANK_DELAY
         trial.take(passes("promise"))
         assert not trial.replica.epochs.promise.holder, "P3"
 
@@ -163,11 +163,11 @@ def test_P42_a_member_remembers_where_its_group_may_still_look_for_it() -> None:
 
 def test_F51_a_node_without_a_copy_asks_again_for_a_newer_sleep_only() -> None:
     routes = Moment(stories.woken_from_outside, "p4", "Route")
-    newer = routes.when(said(record=but(phase="hibernating")))
-    assert newer.deeds == {"WakeIntent"}
+    newer = routes.when(message_with(record=but(phase="hibernating")))
+    assert newer.emitted == {"WakeIntent"}
     assert newer.due("seek") == limits.WAKE_REPEAT
-    assert not newer.take().deeds
-    hops = routes.when(silent("p1"), peer("p2", gateway="")).first(fx.Route).hops
+    assert not newer.take().emitted
+    hops = routes.when(down("p1"), peer("p2", gateway="")).first(fx.Route).hops
     assert [hop.peer for hop in hops] == ["p3"]
 
 
@@ -175,30 +175,30 @@ def test_P33_of_two_members_the_one_that_is_behind_follows() -> None:
     asleep = Moment(stories.woken, "p2", "wakeup request received")
     intent = asleep.when().given.message
     runs = comes("p1", ms.ReplicaStatus(intent.incarnation, intent.epoch + 1, "active"))
-    assert "ReservePorts" in asleep.when(runs).deeds
+    assert "ReservePorts" in asleep.when(runs).emitted
     for other in (
-        said(promised=plus(-1)),
-        said(state="hibernating"),
+        message_with(promised=plus(-1)),
+        message_with(state="hibernating"),
         given(sender="p4"),
         database(wake_pending=True),
-        both(said(promised=plus(-1)), database(doubt="queried")),
+        both(message_with(promised=plus(-1)), database(doubt="queried")),
     ):
-        assert not asleep.when(runs, other).deeds
+        assert not asleep.when(runs, other).emitted
     starting = Moment(stories.woken, "p2", on=ip.ProcessReady)
-    sleeps = both(runs, said(state="hibernating", slept=intent.epoch))
-    assert starting.when(sleeps).told(ms.WakeIntent) == ["p1"]
-    assert starting.when(sleeps, said(state="absent")).told(ms.WakeIntent) == ["p1"]
-    again = both(sleeps, database(hung=1, waiters=[]), silent("p1"), silent("p3"))
-    assert not starting.when(again).deeds, "F350"
-    for reason in (database(waiters=[1]), said(slept=plus(2)), database(hung=0), reachable("p1")):
-        assert starting.when(again, reason).told(ms.WakeIntent) == ["p1"]
+    sleeps = both(runs, message_with(state="hibernating", slept=intent.epoch))
+    assert starting.when(sleeps).recipients(ms.WakeIntent) == ["p1"]
+    assert starting.when(sleeps, message_with(state="absent")).recipients(ms.WakeIntent) == ["p1"]
+    again = both(sleeps, database(hung=1, waiters=[]), down("p1"), down("p3"))
+    assert not starting.when(again).emitted, "F350"
+    for reason in (database(waiters=[1]), message_with(slept=plus(2)), database(hung=0), reachable("p1")):
+        assert starting.when(again, reason).recipients(ms.WakeIntent) == ["p1"]
     for other in (
-        said(slept=0),
-        said(state="withdrawn"),
+        message_with(slept=0),
+        message_with(state="withdrawn"),
         database(process__state="none"),
         database(state="active"),
     ):
-        assert not starting.when(sleeps, other).deeds
+        assert not starting.when(sleeps, other).emitted
 
 
 def test_F176_a_start_is_a_use_only_if_a_client_asked_for_it() -> None:
@@ -216,7 +216,7 @@ def test_F176_a_start_is_a_use_only_if_a_client_asked_for_it() -> None:
 @pytest.mark.parametrize("port", [1, 60_000])
 def test_P42_F24_a_move_is_remembered_until_the_database_is_gone(port: int) -> None:
     trial = Moment(stories.falls_asleep, "p2", on=ms.RecordUpdate).when(
-        member("p2", raft=port), said(record=but(stamp=Stamp(0, 9, 0)))
+        member("p2", raft=port), message_with(record=but(stamp=Stamp(0, 9, 0)))
     )
     incarnation = trial.replica.incarnation
     assert trial.replica.process.moved_from == port

@@ -13,30 +13,30 @@ from protocol.wire import messages as ms
 from protocol.wire.records import Member
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
+    ADMITS,
     CLOSING,
-    DRAINS,
+    DECOMMISSIONING,
     HOUR,
-    LISTENS,
-    TAKES_IN,
+    SYNCING,
     comes,
+    down,
     exits,
     instead,
     member,
     recorded,
-    silent,
     voteless,
     wanted,
     without,
 )
 from tests.protocol.rules.members.steps import (
     AS_IT_IS,
-    LOOKS,
+    POLLS,
     actions,
     at,
     candidate,
     expires,
-    news,
     promises,
+    record_update,
     sampled,
     twin,
     voter,
@@ -55,10 +55,10 @@ from tests.protocol.rules.moments import (
 )
 
 
-def gone(name: str) -> Change:
+def dead(name: str) -> Change:
     """It is retired, and nobody hears it."""
-    deaf = node(peers=each(reachable=lambda _, old: old - {name}))
-    return both(silent(name), deaf, node(retired=lambda _, old: old | {name}))
+    isolated = node(peers=each(reachable=lambda _, old: old - {name}))
+    return both(down(name), isolated, node(retired=lambda _, old: old | {name}))
 
 
 def is_decommissioning(name: str) -> Change:
@@ -76,12 +76,12 @@ def turn_of(trial: Trial) -> Turn:
     return Turn(trial.state, trial.now)
 
 
-def asked_by(name: str, *changes: Change, raft: int = 7001, join: int = 0) -> Trial:
+def join_requested_by(name: str, *changes: Change, raft: int = 7001, join: int = 0) -> Trial:
     """This member wants to be taken in, and p1 asks for the epoch 9."""
     trial = leading(*changes, database(reported=8))
     offer, stamp = Member(name, f"h{name}", raft, join), trial.replica.record.member(name).join
-    ask = ms.JoinRequest(trial.replica.incarnation, "a", offer, stamp)
-    return trial.take(comes(name, ask)).take(sampled())
+    request = ms.JoinRequest(trial.replica.incarnation, "a", offer, stamp)
+    return trial.take(comes(name, request)).take(sampled())
 
 
 def removed(trial: Trial) -> None:
@@ -103,11 +103,11 @@ FIVE = both(voter("p4"), voter("p5"))
 
 def test_P50_only_members_with_a_say_bear_witness_that_a_machine_is_gone() -> None:
     def lost(*changes: Change) -> tuple[str, ...]:
-        trial = leading(gone("p3"), peer("p2", reachable=frozenset({"p3"})), *changes)
+        trial = leading(dead("p3"), peer("p2", reachable=frozenset({"p3"})), *changes)
         return observe.lost(turn_of(trial), trial.replica)
 
     assert lost(FIVE) == ("p3",)
-    assert not lost(FIVE, silent("p5"))
+    assert not lost(FIVE, down("p5"))
     assert not lost(candidate("p4"), voteless("p4", HOUR))
 
 
@@ -120,16 +120,16 @@ def test_R44_a_database_is_settled_with_just_the_wanted_members_if_all_stay() ->
     for why in (
         wanted(2),
         wanted(4),
-        gone("p3"),
+        dead("p3"),
         is_decommissioning("p3"),
-        both(voter("p4"), gone("p3")),
+        both(voter("p4"), dead("p3")),
     ):
         assert not settled(why)
 
 
 def test_F189_a_copy_is_due_for_a_lost_member_also_once_a_newcomer_is_named() -> None:
     trial = leading(
-        gone("p3"), candidate("p4"), silent("p5"), database(woken_at=ago(limits.COPY_HOLD - 1))
+        dead("p3"), candidate("p4"), down("p5"), database(woken_at=ago(limits.COPY_HOLD - 1))
     )
     assert observe.copy_due(turn_of(trial), trial.replica)
     trial.replica.process.woken_at -= 1
@@ -137,26 +137,26 @@ def test_F189_a_copy_is_due_for_a_lost_member_also_once_a_newcomer_is_named() ->
 
 
 def test_P6_a_member_leaves_on_the_word_of_most_of_those_that_stay() -> None:
-    trial = leading(voter("p4"), database(reported=8)).take(LOOKS).take(sampled())
+    trial = leading(voter("p4"), database(reported=8)).take(POLLS).take(sampled())
     assert trial.due("change") == limits.REBUILD_WINDOW
     trial.take(serves("p4")).take(serves("p2"))
     assert [one[:2] for one in trial.first(fx.RemoveVoters).node_ids] == ["p4"]
-    assert trial.take(removed).told(ms.StoreMembers) == ["p2", "p3"]
-    assert trial.take(stores("p2")).deeds >= {"member left", "RecordUpdate"}
+    assert trial.take(removed).recipients(ms.StoreMembers) == ["p2", "p3"]
+    assert trial.take(stores("p2")).emitted >= {"member left", "RecordUpdate"}
 
 
 def test_R68_a_leader_closes_its_door_when_it_gives_up_the_lead() -> None:
     trial = at(stories.leader_drained, "p1", "Terminate", ms.PromiseResponse).when()
     assert not trial.first(fx.Gate).open
-    assert trial.deeds & {"Terminate", "RemoveVoters"} == {"Terminate"}
+    assert trial.emitted & {"Terminate", "RemoveVoters"} == {"Terminate"}
 
 
 def test_P52_taking_a_member_in_ends_with_its_time_or_with_the_process() -> None:
-    trial = asked_by("p3", database(state="idle"))
+    trial = join_requested_by("p3", database(state="idle"))
     assert trial.due("change") == limits.REBUILD_WINDOW
     assert trial.replica.membership.requested_at == {"p3": trial.now}
     for end in (expires("change"), exits()):
-        trial = asked_by("p3").take(end)
+        trial = join_requested_by("p3").take(end)
         assert (trial.replica.membership.change, trial.due("change")) == (None, None)
 
 
@@ -167,44 +167,44 @@ def test_P52_taking_a_member_in_ends_with_its_time_or_with_the_process() -> None
 def test_P54_only_a_begun_copy_at_its_listed_address_keeps_its_node_id(
     listed: int, raft: int, join: int, stamp: int
 ) -> None:
-    trial = asked_by("p3", member("p3", join=listed), voteless("p3", 0), raft=raft, join=join)
+    trial = join_requested_by("p3", member("p3", join=listed), voteless("p3", 0), raft=raft, join=join)
     assert len(trial.take(serves("p2")).first(fx.RemoveVoters).node_ids) == (stamp != listed)
     assert trial.take(removed).replica.record.member("p3") == Member("p3", "hp3", raft, stamp)
 
 
 def test_F153_one_more_member_joins_only_if_those_that_serve_are_most_of_the_longer_list() -> None:
     def promised(*changes: Change) -> Trial:
-        trial = asked_by("p4", candidate("p4"), wanted(4)).take(serves("p2"))
-        assert not trial.deeds
+        trial = join_requested_by("p4", candidate("p4"), wanted(4)).take(serves("p2"))
+        assert not trial.emitted
         return trial.take(serves("p3"), *changes)
 
-    assert not promised(silent("p2"), candidate("p5")).deeds
+    assert not promised(down("p2"), candidate("p5")).emitted
     trial = promised().take(removed)
-    assert not trial.take(stores("p2")).deeds
-    assert trial.take(stores("p4")).told(ms.JoinOrder) == ["p4"]
+    assert not trial.take(stores("p2")).emitted
+    assert trial.take(stores("p4")).recipients(ms.JoinOrder) == ["p4"]
 
 
 def test_P51_one_of_four_is_taken_in_while_two_of_the_others_serve() -> None:
-    trial = asked_by("p4", voter("p4"), wanted(4)).take(serves("p2")).take(promises("p3"))
-    assert "RemoveVoters" in trial.deeds
+    trial = join_requested_by("p4", voter("p4"), wanted(4)).take(serves("p2")).take(promises("p3"))
+    assert "RemoveVoters" in trial.emitted
 
 
 def test_P6_a_waiting_newcomer_gives_no_say_to_the_one_that_joins() -> None:
-    trial = asked_by("p3", candidate("p4")).take(serves("p2")).take(removed)
+    trial = join_requested_by("p3", candidate("p4")).take(serves("p2")).take(removed)
     for void in ("p3", "p4"):
-        assert not trial.take(stores(void)).deeds
+        assert not trial.take(stores(void)).emitted
 
 
-@pytest.mark.parametrize("why", [wanted(2), wanted(3), both(wanted(1), DRAINS)])
+@pytest.mark.parametrize("why", [wanted(2), wanted(3), both(wanted(1), DECOMMISSIONING)])
 def test_F185_a_second_member_has_time_for_its_copy_and_then_keeps_it(why: Change) -> None:
     named = both(why, ALONE, candidate("p4"), candidate("p5"), member("p4", join=4))
-    trial = asked_by("p4", named)
+    trial = join_requested_by("p4", named)
     assert trial.replica.membership.requested_at["p4"] == trial.now + limits.COPY_WINDOW
     assert [one[:2] for one in trial.first(fx.RemoveVoters).node_ids] == ["p4"]
     assert len(actions(trial, fx.RemoveVoters)) == 1
     assert not trial.take(removed).first(ms.JoinOrder).record.counts("p4")
-    assert trial.deeds == {"JoinOrder"}
-    order = asked_by("p4", named, join=4).take(removed).first(ms.JoinOrder)
+    assert trial.emitted == {"JoinOrder"}
+    order = join_requested_by("p4", named, join=4).take(removed).first(ms.JoinOrder)
     assert order.record.member("p4") == Member("p4", "hp4", 7001, 4)
 
 
@@ -214,12 +214,12 @@ def test_P52_all_stray_voters_are_removed_under_an_epoch_within_a_deadline() -> 
     assert trial.due("change") == limits.REBUILD_WINDOW
     assert trial.take(serves("p2")).first(fx.RemoveVoters).node_ids == strays
     assert trial.due("change")
-    assert (trial.take(removed).deeds, trial.due("change")) == (set(), None)
+    assert (trial.take(removed).emitted, trial.due("change")) == (set(), None)
 
 
 def test_R44_a_newcomer_that_is_not_needed_any_more_is_struck_from_the_list() -> None:
-    trial = leading(candidate("p4")).take(LOOKS).take(sampled())
-    assert trial.deeds == {"PromiseRequest", "replacing"}, "it waits for no offers"
+    trial = leading(candidate("p4")).take(POLLS).take(sampled())
+    assert trial.emitted == {"PromiseRequest", "replacing"}, "it waits for no offers"
     trial.take(serves("p2"))
     assert trial.first(ms.RecordUpdate).record.peers == ("p1", "p2", "p3")
 
@@ -227,54 +227,54 @@ def test_R44_a_newcomer_that_is_not_needed_any_more_is_struck_from_the_list() ->
 def test_P51_nobody_leaves_while_a_copy_is_missing() -> None:
     trial = (
         leading(voter("p4"), is_decommissioning("p2"), is_decommissioning("p3"))
-        .take(LOOKS)
+        .take(POLLS)
         .take(sampled())
     )
-    assert "ReplacementNeeded" in trial.deeds
+    assert "ReplacementNeeded" in trial.emitted
 
 
 def test_R44_a_newcomer_is_given_up_only_after_it_was_heard_and_did_not_ask() -> None:
     def replaced(since: int, *changes: Change) -> bool:
-        asked = database(membership=but(requested_at=lambda trial, _: {"p4": trial.now - since}))
-        trial = leading(candidate("p4"), wanted(4), asked, *changes).take(LOOKS).take(sampled())
-        return "ReplacementNeeded" in trial.deeds
+        requested = database(membership=but(requested_at=lambda trial, _: {"p4": trial.now - since}))
+        trial = leading(candidate("p4"), wanted(4), requested, *changes).take(POLLS).take(sampled())
+        return "ReplacementNeeded" in trial.emitted
 
     assert replaced(limits.CANDIDATE_TIMEOUT)
-    assert replaced(0, gone("p4"))
+    assert replaced(0, dead("p4"))
     assert not replaced(limits.CANDIDATE_TIMEOUT - 1)
-    assert not replaced(HOUR, silent("p4"))
+    assert not replaced(HOUR, down("p4"))
 
 
 def test_P50_a_member_asks_who_leads_when_the_members_have_to_change() -> None:
     follows = database(leader=False)
-    assert leading(gone("p3")).take(LOOKS).due("repairs") == limits.REPAIR_POLL
-    assert len(actions(leading(follows, gone("p3"), twin).take(LOOKS), fx.Probe)) == 2
-    for why in (AS_IT_IS, both(gone("p3"), CLOSING), both(gone("p3"), TAKES_IN)):
-        assert leading(follows, why).take(LOOKS).deeds <= {"replacing"}
-    assert not leading(gone("p3"), silent("p4"), silent("p5")).take(LOOKS).deeds
+    assert leading(dead("p3")).take(POLLS).due("repairs") == limits.REPAIR_POLL
+    assert len(actions(leading(follows, dead("p3"), twin).take(POLLS), fx.Probe)) == 2
+    for why in (AS_IT_IS, both(dead("p3"), CLOSING), both(dead("p3"), ADMITS)):
+        assert leading(follows, why).take(POLLS).emitted <= {"replacing"}
+    assert not leading(dead("p3"), down("p4"), down("p5")).take(POLLS).emitted
 
 
 def test_R44_a_repair_begins_as_soon_as_the_database_is_awake() -> None:
-    def looks(*changes: Change) -> bool:
+    def polls(*changes: Change) -> bool:
         trial = leading(wanted(4), recorded(phase="hibernating"), *changes)
-        return "Probe" in trial.take(news(phase="active")).deeds
+        return "Probe" in trial.take(record_update(phase="active")).emitted
 
-    assert looks()
+    assert polls()
     for why in (
         wanted(3),
-        LISTENS,
+        SYNCING,
         node(config=but(starts=0)),
         node(peers=each(reachable=frozenset())),
     ):
-        assert not looks(why)
+        assert not polls(why)
 
 
 def test_P51_only_the_removal_of_this_epoch_counts_and_gives_the_index_to_wait_for() -> None:
-    trial = asked_by("p4", candidate("p4"), gone("p3")).take(serves("p2"))
-    assert not trial.take(removed, given(epoch=8)).deeds
-    assert trial.take(given(epoch=9, applied=77)).told(ms.StoreMembers) == ["p2", "p4"]
+    trial = join_requested_by("p4", candidate("p4"), dead("p3")).take(serves("p2"))
+    assert not trial.take(removed, given(epoch=8)).emitted
+    assert trial.take(given(epoch=9, applied=77)).recipients(ms.StoreMembers) == ["p2", "p4"]
     assert trial.take(stores("p2")).first(ms.JoinOrder).index == 77
-    assert "member replaced" in trial.deeds
+    assert "member replaced" in trial.emitted
     has_copy = comes("p4", ms.ReplicaStatus(trial.replica.incarnation, 9, "active"))
     assert trial.take(has_copy).due("change") is None
 

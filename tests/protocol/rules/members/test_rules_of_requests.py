@@ -9,17 +9,17 @@ from protocol import effects as fx
 from protocol import limits
 from protocol.wire import messages as ms
 from protocol.wire.records import Attempt, initial_record
-from tests.protocol.rules.circumstances import LISTENS, comes, passes, silent
-from tests.protocol.rules.members.births import (
+from tests.protocol.rules.circumstances import SYNCING, comes, down, passes
+from tests.protocol.rules.members.creations import (
+    ABORTED_CREATION,
     EARLIER,
     EXISTING,
     FIRST,
-    FORSAKEN,
     LATER,
     NAME,
+    ORPHANED,
     OTHER,
     OTHER_DROPPED,
-    STILLBORN,
     knows,
     moment,
     promised,
@@ -38,7 +38,7 @@ from tests.protocol.rules.moments import (
 )
 
 
-def asked(*changes: Change) -> Trial:
+def requested(*changes: Change) -> Trial:
     """The clients 7 and 8 of p2 wait for the name, of which no other node has asked before."""
     return moment("p2", "ReservePorts").when(*changes, client(7)).take(client(8))
 
@@ -54,23 +54,23 @@ def next_attempt(trial: Trial, *changes: Change) -> Attempt:
     )
 
 
-@pytest.mark.parametrize("why", [AS_IT_IS, LISTENS, knows(initial_record(OTHER))])
+@pytest.mark.parametrize("why", [AS_IT_IS, SYNCING, knows(initial_record(OTHER))])
 def test_R40_all_clients_of_a_birth_are_answered_at_the_deadline(why: Change) -> None:
-    trial = asked(why)
+    trial = requested(why)
     assert trial.due("request") == limits.REQUEST_DEADLINE
     assert answers(trial.take(expires("request"))) == dict.fromkeys((7, 8), "create-timeout")
     assert trial.due("attempt") is None
 
 
 def test_F129_only_so_many_clients_wait_for_one_name() -> None:
-    trial = asked().take(client(9), node(pending=each(waiters=[0] * (limits.WAITERS - 1))))
+    trial = requested().take(client(9), node(pending=each(waiters=[0] * (limits.WAITERS - 1))))
     assert not answers(trial)
     assert answers(trial.take(client(10))) == {10: "busy"}
 
 
 def test_F129_the_oldest_name_goes_next_when_a_creation_ends_or_takes_long() -> None:
     def queued() -> Trial:
-        return asked(node(config=but(starts=1))).take(client(9, "b")).take(client(10, "a"))
+        return requested(node(config=but(starts=1))).take(client(9, "b")).take(client(10, "a"))
 
     def slow(trial: Trial) -> None:
         trial.state.pending[NAME].begun -= limits.START_SHARE
@@ -79,36 +79,36 @@ def test_F129_the_oldest_name_goes_next_when_a_creation_ends_or_takes_long() -> 
     for why in (expires("request"), both(slow, expires("next"))):
         assert [one.name for one in queued().take(why).effects.broadcasts] == ["b"]
     never_begun = node(pending=each(begun=-1))
-    assert answers(asked().take(expires("request"), never_begun))[7] == "busy"
+    assert answers(requested().take(expires("request"), never_begun))[7] == "busy"
 
 
 def test_F3_a_node_that_has_made_an_offer_joins_that_attempt() -> None:
     trial = moment("p2", "CreateResponse").when().take(client(7))
-    assert (trial.told(ms.CreateRequest), trial.first(ms.CreateRequest).attempt) == (["p1"], FIRST)
+    assert (trial.recipients(ms.CreateRequest), trial.first(ms.CreateRequest).attempt) == (["p1"], FIRST)
     assert trial.due("attempt") == limits.COORDINATOR_TIMEOUT
     assert trial.take(client(8, "other")).effects.broadcasts
 
 
 def test_F8_a_known_birth_is_waited_for_until_it_is_dropped() -> None:
     confirmed = knows(initial_record(evolve(OTHER, attempt=LATER)))
-    meanwhile = asked(LISTENS).take(confirmed, node(syncing=False), passes("next"))
-    for trial in (asked(confirmed), meanwhile):
-        assert (trial.deeds, trial.due("attempt")) == (set(), limits.COORDINATOR_TIMEOUT)
-        assert not trial.take(expires("attempt")).deeds
+    meanwhile = requested(SYNCING).take(confirmed, node(syncing=False), passes("next"))
+    for trial in (requested(confirmed), meanwhile):
+        assert (trial.emitted, trial.due("attempt")) == (set(), limits.COORDINATOR_TIMEOUT)
+        assert not trial.take(expires("attempt")).emitted
         assert next_attempt(trial, OTHER_DROPPED) == (6, "p2")
 
 
 def test_F106_nobody_waits_for_a_stillborn_database() -> None:
-    assert next_attempt(asked(STILLBORN)) == (2, "p2")
+    assert next_attempt(requested(ABORTED_CREATION)) == (2, "p2")
 
 
 def test_F8_the_candidates_are_asked_in_a_circle() -> None:
-    trial = asked(peer("p3", syncing=True), silent("p4"))
+    trial = requested(peer("p3", syncing=True), down("p4"))
     assert [next_attempt(trial).coordinator for _ in range(3)] == ["p2", "p5", "p1"]
 
 
 def test_P10_the_next_attempt_is_above_all_that_have_superseded_this_one() -> None:
-    trial = asked()
+    trial = requested()
     for higher in (7, 4):
         trial.take(comes("p1", ms.CreateSuperseded(FIRST, "myapp", "users", higher)))
     assert next_attempt(trial) == (8, "p2")
@@ -127,25 +127,25 @@ def test_P10_the_next_attempt_is_above_all_that_have_superseded_this_one() -> No
 def test_F2_a_failure_ends_no_later_attempt(
     attempt: Attempt, name: str, answered: bool, released: bool
 ) -> None:
-    trial = asked().take(comes("p1", ms.CreateFailed(attempt, "myapp", name, "no-ports", "")))
+    trial = requested().take(comes("p1", ms.CreateFailed(attempt, "myapp", name, "no-ports", "")))
     assert answers(trial) == ({7: "no-ports", 8: "no-ports"} if answered else {})
     assert (trial.due("request") is None) == answered
-    assert ("ReleasePorts" in trial.deeds) == (trial.due("lease") is None) == released
+    assert ("ReleasePorts" in trial.emitted) == (trial.due("lease") is None) == released
 
 
 def test_F203_a_node_is_sure_of_an_unknown_name_only_if_it_holds_no_birth_of_it() -> None:
-    def told(*changes: Change) -> Trial:
+    def notified(*changes: Change) -> Trial:
         return moment("p2", "ReservePorts").when(*changes, comes("p1", ms.LookupRequest("t", NAME)))
 
     stored = promised(FIRST, OTHER, FIRST)
-    for why in (promised(FIRST), both(OTHER_DROPPED, stored), STILLBORN):
-        assert told(why).first(ms.LookupMiss).sure
-    assert not told(stored).first(ms.LookupMiss).sure
-    assert not told(LISTENS).deeds
+    for why in (promised(FIRST), both(OTHER_DROPPED, stored), ABORTED_CREATION):
+        assert notified(why).first(ms.LookupMiss).sure
+    assert not notified(stored).first(ms.LookupMiss).sure
+    assert not notified(SYNCING).emitted
     for record in (EXISTING, initial_record(OTHER)):
-        assert told(knows(record)).deeds == {"RecordUpdate"}
-    two = told(knows(EXISTING), knows(initial_record(FORSAKEN)))
-    assert two.told(ms.RecordUpdate) == ["p1", "p1"]
+        assert notified(knows(record)).emitted == {"RecordUpdate"}
+    two = notified(knows(EXISTING), knows(initial_record(ORPHANED)))
+    assert two.recipients(ms.RecordUpdate) == ["p1", "p1"]
 
 
 def test_F203_a_name_is_unknown_when_most_nodes_are_sure_or_all_have_answered() -> None:
@@ -158,11 +158,11 @@ def test_F203_a_name_is_unknown_when_most_nodes_are_sure_or_all_have_answered() 
 
     most = after(AS_IT_IS, p1=True, p3=True)
     assert (answers(most), most.due("inquiry")) == ({7: "no-such-database"}, None)
-    assert not most.take(given(sender="p4")).deeds
+    assert not most.take(given(sender="p4")).emitted
     assert answers(after(AS_IT_IS, p1=False, p3=False, p4=False, p5=False))
     assert not answers(after(node(known=("p2", "p3", "p4", "p5")), p1=True, p3=True))
-    few = after(silent("p5"), p1=True, p3=False, p4=False)
-    assert few.take(expires("inquiry")).told(ms.LookupRequest) == ["p3", "p4", "p5"]
+    few = after(down("p5"), p1=True, p3=False, p4=False)
+    assert few.take(expires("inquiry")).recipients(ms.LookupRequest) == ["p3", "p4", "p5"]
 
 
 def test_F203_an_answer_fits_only_the_question_of_one_process_for_one_client() -> None:
@@ -171,12 +171,12 @@ def test_F203_an_answer_fits_only_the_question_of_one_process_for_one_client() -
 
 
 def test_R23_a_lookup_needs_a_majority_in_reach_and_waits_while_its_node_listens() -> None:
-    two = both(silent("p4"), silent("p5"))
-    assert looked_up(two).deeds == {"LookupRequest"}
-    assert answers(looked_up(two, silent("p3"))) == {7: "members-unheard"}
-    assert looked_up(two, silent("p3")).due("inquiry") is None
-    waits = looked_up(two, silent("p3"), LISTENS)
-    assert (waits.deeds, waits.due("inquiry")) == (set(), limits.INQUIRY_AGAIN)
+    two = both(down("p4"), down("p5"))
+    assert looked_up(two).emitted == {"LookupRequest"}
+    assert answers(looked_up(two, down("p3"))) == {7: "members-unheard"}
+    assert looked_up(two, down("p3")).due("inquiry") is None
+    waits = looked_up(two, down("p3"), SYNCING)
+    assert (waits.emitted, waits.due("inquiry")) == (set(), limits.INQUIRY_AGAIN)
     for time, over in ((limits.REQUEST_DEADLINE - 1, False), (1, True)):
         assert bool(answers(waits.take(given(now=plus(time)), expires("inquiry")))) == over
 
@@ -186,14 +186,14 @@ def test_F203_the_lookups_of_one_application_do_not_hinder_another() -> None:
     for _ in range(limits.INQUIRIES):
         assert not answers(trial)
         trial.take(given(request=plus(1)))
-    assert (trial.deeds, trial.first(fx.Answer).problem) == ({"Answer"}, "busy")
-    assert trial.take(given(app="another")).deeds == {"LookupRequest"}
+    assert (trial.emitted, trial.first(fx.Answer).problem) == ({"Answer"}, "busy")
+    assert trial.take(given(app="another")).emitted == {"LookupRequest"}
 
 
 def test_F203_a_record_serves_all_that_look_for_its_name_and_nobody_else() -> None:
     trial = looked_up().take(given(request=8)).take(given(request=9, name="other"))
-    STILLBORN(trial)
-    assert not trial.deeds
+    ABORTED_CREATION(trial)
+    assert not trial.emitted
     trial.take(
         comes("p3", ms.RecordUpdate(evolve(EXISTING, creation=evolve(OTHER, attempt=LATER))))
     )

@@ -28,7 +28,7 @@ from protocol.wire.messages import (
 )
 from protocol.wire.records import Attempt, Stamp, acknowledged
 from protocol.wire.rows import Outcome
-from tests.protocol.lives import agreed, being_born, created, dies_unseen, formed, here, until
+from tests.protocol.setups import agreed, being_created, created, dies_unseen, formed, here, until
 
 COUNT = 4
 """One node more than members, so that a birth that was dropped can be made anew without the member
@@ -37,7 +37,7 @@ that is cut off."""
 
 def test_P12_who_finishes_a_birth_and_is_cut_off_is_not_contradicted() -> None:
     world = formed(COUNT)
-    incarnation = being_born(world)
+    incarnation = being_created(world)
     for peer in ("p2", "p3"):
         here(world, peer, incarnation).creation.complete = False
     cut: list[str] = []
@@ -68,7 +68,7 @@ def test_P12_a_drop_that_nobody_has_heard_of_is_carried_on() -> None:
     """p2 drops the birth, p3 has stored that, and p2 is gone: p1 and p3 see all voters, and finish
     nothing."""
     world = formed(COUNT)
-    incarnation = being_born(world)
+    incarnation = being_created(world)
     for peer in ("p1", "p2", "p3"):
         here(world, peer, incarnation).creation.complete = False
     world.lose = lambda sender, to, message: (
@@ -93,7 +93,7 @@ def test_P12_a_drop_that_no_majority_has_stored_is_not_one() -> None:
     """p2 would drop the birth, and is cut off before anybody stores that: it keeps what it has, and
     the others finish."""
     world = formed(COUNT)
-    incarnation = being_born(world)
+    incarnation = being_created(world)
     for peer in ("p2", "p3"):
         here(world, peer, incarnation).creation.complete = False
     cut: list[str] = []
@@ -118,7 +118,7 @@ def test_P12_a_drop_that_no_majority_has_stored_is_not_one() -> None:
 
 def test_P12_who_stores_an_outcome_promises_its_epoch_and_no_lower_one_after_it() -> None:
     world = formed(COUNT)
-    incarnation = being_born(world)
+    incarnation = being_created(world)
     world.partition("p1")
     world.step("p3", ip.Received, sender="p2", message=StoreOutcome(Outcome(incarnation, 5, False)))
     replica = here(world, "p3", incarnation)
@@ -144,7 +144,7 @@ def test_P12_who_stores_an_outcome_promises_its_epoch_and_no_lower_one_after_it(
 
 def test_P12_F24_a_stored_outcome_survives_its_process_and_ends_with_the_birth() -> None:
     world = formed(COUNT)
-    incarnation = being_born(world)
+    incarnation = being_created(world)
     outcome = Outcome(incarnation, 5, True)
     world.step("p3", ip.Received, sender="p2", message=StoreOutcome(outcome))
     assert codec.decode_row(world.machines["p3"].rows[f"outcome/{incarnation}"]) == outcome
@@ -191,19 +191,19 @@ def test_P12_R40_an_ordinary_birth_pays_nothing_for_it() -> None:
 def test_P61_a_node_that_listens_stores_no_outcome() -> None:
     """It may have promised the epoch to another coordinator, before its store went back."""
     world = formed()
-    incarnation = being_born(world)
+    incarnation = being_created(world)
     world.crash("p3")
     world.partition("p3")
     world.boot("p3")
     assert world.syncing() == {"p3"}
-    asked = StoreOutcome(Outcome(incarnation, 5, finished=False))
-    world.step("p3", ip.Received, sender="p1", message=asked)
+    requested = StoreOutcome(Outcome(incarnation, 5, finished=False))
+    world.step("p3", ip.Received, sender="p1", message=requested)
     assert here(world, "p3", incarnation).creation.outcome is None
 
 
 def test_F26_a_birth_that_was_dropped_is_stored_by_nobody_any_more() -> None:
     world = formed()
-    incarnation = being_born(world)
+    incarnation = being_created(world)
     creation = here(world, "p3", incarnation).record.creation
     world.step("p3", ip.Received, sender="p1", message=Dropped(incarnation))
     assert incarnation not in world.state("p3").records
@@ -214,7 +214,7 @@ def test_F26_a_birth_that_was_dropped_is_stored_by_nobody_any_more() -> None:
 
 def test_P61_a_node_that_listens_stores_no_birth() -> None:
     world = formed()
-    incarnation = being_born(world)
+    incarnation = being_created(world)
     creation = here(world, "p2", incarnation).record.creation
     world.crash("p3")
     world.machines["p3"].rows.clear()
@@ -228,16 +228,16 @@ def test_P61_a_node_that_listens_stores_no_birth() -> None:
 
 def test_P11_only_who_does_not_store_a_birth_names_a_higher_attempt() -> None:
     world = formed()
-    told: list[CreationStored] = []
-    world.lose = lambda _s, _to, m: isinstance(m, CreationStored) and not told.append(m)  # type: ignore[func-returns-value]
-    world.ask("p1")
+    notified: list[CreationStored] = []
+    world.lose = lambda _s, _to, m: isinstance(m, CreationStored) and not notified.append(m)  # type: ignore[func-returns-value]
+    world.query("p1")
     world.run(SECOND)
     creation = world.state("p1").creations["myapp_users"].creation
     assert creation is not None
-    asked = CreateRequest(Attempt(5, "p2"), "myapp", "users", 3)
-    world.step("p3", ip.Received, sender="p2", message=asked)
+    requested = CreateRequest(Attempt(5, "p2"), "myapp", "users", 3)
+    world.step("p3", ip.Received, sender="p2", message=requested)
     world.step("p3", ip.Received, sender="p1", message=StoreCreation(creation, creation.attempt))
-    assert [(one.stored, one.higher) for one in told] == [(True, 0), (True, 0), (False, 5)]
+    assert [(one.stored, one.higher) for one in notified] == [(True, 0), (True, 0), (False, 5)]
 
 
 def test_P61_a_node_that_listens_promises_no_epoch() -> None:
@@ -248,11 +248,11 @@ def test_P61_a_node_that_listens_promises_no_epoch() -> None:
     world.boot("p3")
     assert world.syncing() == {"p3"}
     replica = here(world, "p3", incarnation)
-    before, asked = (
+    before, requested = (
         replica.epochs.promise,
         PromiseRequest(incarnation, 9, "sleep", replica.record.stamp),
     )
-    world.step("p3", ip.Received, sender="p1", message=asked)
+    world.step("p3", ip.Received, sender="p1", message=requested)
     assert replica.epochs.promise == before
 
 
@@ -276,16 +276,16 @@ def test_P61_a_node_that_listens_does_not_say_that_it_has_nothing_of_a_database(
 def test_P12_nobody_decides_the_fate_of_a_birth_that_is_over(finished: str) -> None:
     """Its members promise the epoch when one of them has heard that the birth is finished."""
     world = formed(COUNT)
-    incarnation = being_born(world)
+    incarnation = being_created(world)
     replica = here(world, "p2", incarnation)
-    turn, asked = Turn(world.state("p2"), world.now), PromiseRound(9, "create")
+    turn, requested = Turn(world.state("p2"), world.now), PromiseRound(9, "create")
     others = here(world, "p3", incarnation)
     if finished == "here":
         replica.state = "waking"
     else:
         others.record = acknowledged(others.record)
-    asked.granted, asked.statuses = {"p3"}, {"p3": replica_status.of(others)}
-    takeover.take_over(turn, replica, asked)
+    requested.granted, requested.statuses = {"p3"}, {"p3": replica_status.of(others)}
+    takeover.take_over(turn, replica, requested)
     assert replica.creation.deciding is None
     assert not turn.sends
 
@@ -293,14 +293,14 @@ def test_P12_nobody_decides_the_fate_of_a_birth_that_is_over(finished: str) -> N
 def test_P12_of_several_outcomes_the_one_of_the_latest_epoch_is_carried_on() -> None:
     """An earlier one was stored by no majority, or the later one would be the same."""
     world = formed(COUNT)
-    incarnation = being_born(world)
-    asked = PromiseRound(9, "create")
+    incarnation = being_created(world)
+    requested = PromiseRound(9, "create")
     for peer, epoch in (("p1", 5), ("p2", 3)):
         replica = here(world, peer, incarnation)
         replica.creation.outcome = Outcome(incarnation, epoch, finished=epoch == 5)
-        asked.granted.add(peer)
-        asked.statuses[peer] = replica_status.of(replica)
-    assert decision.stored_before(asked) == Outcome(incarnation, 5, finished=True)
+        requested.granted.add(peer)
+        requested.statuses[peer] = replica_status.of(replica)
+    assert decision.stored_before(requested) == Outcome(incarnation, 5, finished=True)
 
 
 def test_F156_a_member_that_has_no_copy_yet_is_not_waited_for() -> None:
@@ -308,7 +308,7 @@ def test_F156_a_member_that_has_no_copy_yet_is_not_waited_for() -> None:
     world = formed()
     world.crash("p1")
     world.run(5 * SECOND)
-    world.ask("p3")
+    world.query("p3")
     until(world, "creation confirmed")
     world.crash("p2")
     world.boot("p1")

@@ -33,17 +33,17 @@ from tests.protocol.rules.serving.situations import (
     TWO_WORKERS,
     acks,
     active,
-    asks,
     asleep,
     closing,
     following,
     gets,
     idle,
-    news,
     ports,
+    queries,
     ready,
+    record_update,
     sample,
-    says,
+    sends,
     settings,
     sleeps_after,
     starting,
@@ -53,7 +53,7 @@ from tests.protocol.rules.serving.situations import (
 )
 
 
-def look(trial: Trial, *changes: Change) -> Trial:
+def poll(trial: Trial, *changes: Change) -> Trial:
     """The node reads the counters of its rqlited."""
     return trial.take(passes("idle")).take(sample(), *changes)
 
@@ -70,21 +70,21 @@ def test_F56_a_new_worker_learns_each_door_that_is_open_or_must_be_acknowledged(
             situation is active,
             trial.replica.process.http,
         )
-    assert asleep(gets(ip.WorkerJoined, 2)).deeds == {"Keys", "TrustGateways"}
+    assert asleep(gets(ip.WorkerJoined, 2)).emitted == {"Keys", "TrustGateways"}
 
 
 def test_P30_each_swing_of_a_door_needs_acknowledgements_of_its_own() -> None:
-    swings = (closing(), closing(asks()))
+    swings = (closing(), closing(queries()))
     closed, reopened = (one.first(fx.Gate).generation for one in swings)
     assert idle().replica.gate.generation < closed < reopened
-    assert closing().deeds == following().deeds == {"Gate"}
-    assert not closing(acks(), given(generation=plus(1))).deeds
+    assert closing().emitted == following().emitted == {"Gate"}
+    assert not closing(acks(), given(generation=plus(1))).emitted
 
 
 def test_P30_a_worker_that_leaves_takes_only_its_own_acknowledgement_along() -> None:
-    assert "Probe" in closing(acks(), TWO_WORKERS).take(gets(ip.WorkerLeft, 2)).deeds
+    assert "Probe" in closing(acks(), TWO_WORKERS).take(gets(ip.WorkerLeft, 2)).emitted
     trial = closing(acks(2), TWO_WORKERS).take(gets(ip.WorkerLeft, 2))
-    assert not trial.take(gets(ip.WorkerJoined, 2)).take(acks()).deeds
+    assert not trial.take(gets(ip.WorkerJoined, 2)).take(acks()).emitted
 
 
 @pytest.mark.parametrize("report", [uses(2, in_flight=1), acks(2, in_flight=1)])
@@ -92,47 +92,47 @@ def test_F40_a_query_is_in_flight_until_its_own_worker_is_done_or_gone(report: C
     for ending in (uses(2, count=0), acks(2), gets(ip.WorkerLeft, 2)):
         for worker, state in ((2, "idle"), (1, "active")):
             trial = active(report, TWO_WORKERS).take(ending, given(worker=worker))
-            assert look(trial, UNUSED).replica.state == state
-    assert look(active(report), UNUSED).replica.state == "idle", "this worker has left before"
-    assert not active(report, given(incarnation="dropped")).deeds
+            assert poll(trial, UNUSED).replica.state == state
+    assert poll(active(report), UNUSED).replica.state == "idle", "this worker has left before"
+    assert not active(report, given(incarnation="dropped")).emitted
 
 
 def test_F60_queries_end_with_their_process() -> None:
     trial = active(uses(in_flight=1)).take(exits()).take(ports()).take(ready())
-    assert look(trial, UNUSED).replica.state == "idle"
+    assert poll(trial, UNUSED).replica.state == "idle"
 
 
 def test_R41_each_query_is_a_use_and_the_coordinator_hears_of_it() -> None:
-    long_query = look(idle(), database(in_flight={1: 1}))
-    for trial in (idle(asks()), idle(uses()), idle(uses(count=0, in_flight=1)), long_query):
+    long_query = poll(idle(), database(in_flight={1: 1}))
+    for trial in (idle(queries()), idle(uses()), idle(uses(count=0, in_flight=1)), long_query):
         assert (trial.replica.state, trial.replica.sleep.last_used) == ("active", trial.now)
         assert not trial.first(ms.IdleUpdate).idle
-        assert "sleep vetoed" not in trial.deeds
-    assert not idle(uses(count=0)).deeds
-    assert not active(uses()).deeds
+        assert "sleep vetoed" not in trial.emitted
+    assert not idle(uses(count=0)).emitted
+    assert not active(uses()).emitted
 
 
 def test_F40_a_changed_counter_is_a_use_once_unless_a_door_explains_it() -> None:
     for counter in (4, 6):
-        trial = look(active(), UNUSED, database(counter=5), given(counter=counter))
+        trial = poll(active(), UNUSED, database(counter=5), given(counter=counter))
         assert trial.replica.sleep.last_used == trial.now
-        look(trial, given(ok=False))
-        assert look(trial, UNUSED, given(counter=counter)).replica.state == "idle"
+        poll(trial, given(ok=False))
+        assert poll(trial, UNUSED, given(counter=counter)).replica.state == "idle"
     for trial in (active(uses()), woken()):
-        assert look(trial, UNUSED, given(counter=5)).replica.state == "idle"
+        assert poll(trial, UNUSED, given(counter=5)).replica.state == "idle"
 
 
 def test_R9_a_database_is_watched_by_its_own_timeout() -> None:
-    assert look(active(), sleeps_after(HOUR)).due("idle") == HOUR // 4
-    assert look(idle(), sleeps_after(HOUR)).due("idle") == HOUR // 4
-    assert look(active(), sleeps_after(0)).due("idle") is None
-    assert look(active(), UNUSED, sleeps_after(HOUR + SECOND)).due("idle") == SECOND
-    trial = look(active(), UNUSED, sleeps_after(SECOND), settings(hibernation_timeout=0))
+    assert poll(active(), sleeps_after(HOUR)).due("idle") == HOUR // 4
+    assert poll(idle(), sleeps_after(HOUR)).due("idle") == HOUR // 4
+    assert poll(active(), sleeps_after(0)).due("idle") is None
+    assert poll(active(), UNUSED, sleeps_after(HOUR + SECOND)).due("idle") == SECOND
+    trial = poll(active(), UNUSED, sleeps_after(SECOND), settings(hibernation_timeout=0))
     assert trial.replica.state == "idle"
 
 
 def test_R9_only_a_new_timeout_moves_the_next_look_at_an_open_door() -> None:
-    longer = news("active", 1, preference=Preference(1, "", HOUR))
+    longer = record_update("active", 1, preference=Preference(1, "", HOUR))
     trial = active(longer)
     assert trial.due("idle") == HOUR // 4
     assert trial.take(given(now=plus(1))).due("idle") == HOUR // 4 - 1
@@ -140,16 +140,16 @@ def test_R9_only_a_new_timeout_moves_the_next_look_at_an_open_door() -> None:
 
 
 def test_F49_a_wish_shortens_the_timeout_for_a_while() -> None:
-    wish = both(says("p1", ms.SleepRequest, 60 * SECOND), sleeps_after(24 * HOUR))
-    trial = active(wish).take(sample())
+    order = both(sends("p1", ms.SleepRequest, 60 * SECOND), sleeps_after(24 * HOUR))
+    trial = active(order).take(sample())
     assert (trial.replica.state, trial.due("idle")) == ("active", limits.PROBE_RETRY)
     for waited, state in ((limits.WISH - 1, "idle"), (limits.WISH + 1, "active")):
-        assert look(active(wish), given(now=plus(waited)), UNUSED).replica.state == state
-    assert idle(wish).deeds == {"Probe"}
+        assert poll(active(order), given(now=plus(waited)), UNUSED).replica.state == state
+    assert idle(order).emitted == {"Probe"}
 
 
 def test_F49_a_wish_from_before_a_wake_does_not_end_it() -> None:
-    assert look(starting(says("p1", ms.SleepRequest, 0)).take(ready())).replica.state == "active"
+    assert poll(starting(sends("p1", ms.SleepRequest, 0)).take(ready())).replica.state == "active"
 
 
 def test_F178_a_node_is_late_only_after_a_long_delay_and_only_for_a_while() -> None:
@@ -158,14 +158,14 @@ def test_F178_a_node_is_late_only_after_a_long_delay_and_only_for_a_while() -> N
         trial = active(passes("idle"), given(now=plus(delay)))
         assert trial.take(sample(), half).replica.state == state
     for since, state in ((limits.LATE_FOR - 1, "idle"), (limits.LATE_FOR + 1, "active")):
-        assert look(active(), half, node(late_at=ago(since))).replica.state == state
+        assert poll(active(), half, node(late_at=ago(since))).replica.state == state
 
 
 def test_F189_a_database_stays_awake_for_a_missing_copy_unless_its_sleep_is_wanted() -> None:
     lacks = both(UNUSED, wanted(4))
-    trial = look(woken(), lacks)
+    trial = poll(woken(), lacks)
     assert (trial.replica.state, trial.due("idle")) == ("replacing", stories.TIMEOUT // 4)
-    assert look(trial, database(requested_until=ago(-SECOND))).replica.state == "idle"
+    assert poll(trial, database(requested_until=ago(-SECOND))).replica.state == "idle"
 
 
 def test_F176_a_restart_is_no_use_and_forgets_none() -> None:
@@ -176,24 +176,24 @@ def test_F176_a_restart_is_no_use_and_forgets_none() -> None:
 
 def test_P30_a_look_at_the_counters_counts_only_while_the_door_is_open() -> None:
     for why in (CLOSING, database(state="waking"), database(process__state="stopping")):
-        assert look(idle(), given(ok=False), why).due("idle") is None
+        assert poll(idle(), given(ok=False), why).due("idle") is None
 
 
 def test_F22_only_the_last_probe_counts_and_tells_who_leads_only_if_it_passed() -> None:
     trial = active(passes("idle"))
     earlier = given(token=trial.first(fx.Probe).token)
-    assert not look(trial, UNUSED, earlier).deeds
+    assert not poll(trial, UNUSED, earlier).emitted
     for ok, known in ((True, (False, ("new",))), (False, (True, active().replica.process.voters))):
-        seen = look(active(), database(leader=True), given(ok=ok, voters=("new",))).replica
+        seen = poll(active(), database(leader=True), given(ok=ok, voters=("new",))).replica
         assert (seen.process.leader, seen.process.voters) == known
 
 
 def test_F176_a_member_says_at_each_look_that_it_is_idle_until_a_sleep_is_under_way() -> None:
-    assert look(idle()).first(ms.IdleUpdate).idle
-    assert not look(idle(), database(sleep__round=SleepRound(9))).deeds
+    assert poll(idle()).first(ms.IdleUpdate).idle
+    assert not poll(idle(), database(sleep__round=SleepRound(9))).emitted
 
 
 def test_F189_the_time_for_a_missing_copy_counts_from_the_last_start() -> None:
-    trial = asleep(asks()).take(ports()).take(ready())
-    assert look(trial, UNUSED, wanted(4)).replica.state == "replacing"
-    assert look(trial, database(woken_at=ago(HOUR))).replica.state == "idle"
+    trial = asleep(queries()).take(ports()).take(ready())
+    assert poll(trial, UNUSED, wanted(4)).replica.state == "replacing"
+    assert poll(trial, database(woken_at=ago(HOUR))).replica.state == "idle"

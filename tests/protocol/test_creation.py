@@ -26,7 +26,7 @@ def between(some: tuple[str, ...], others: tuple[str, ...]) -> set[tuple[str, st
     return {(a, b) for a in some for b in others} | {(b, a) for a in some for b in others}
 
 
-def one_is_born(world: Several) -> None:
+def one_is_created(world: Several) -> None:
     """Of all that ever ran one is left, which nobody had to choose."""
     world.cut, world.lose = set(), lambda *_: False
     world.run(12 * SECOND)
@@ -60,11 +60,11 @@ def test_F104_P11_a_coordinator_counts_whom_an_answer_names_when_the_hint_beside
 
     world.lose = lose
     assert world.state("p1").known == ("p1", "p2", "p3")
-    requests = [world.ask("p1"), world.ask("p3")]
+    requests = [world.query("p1"), world.query("p3")]
     world.run(9 * SECOND)
     assert lost
     assert [world.problem(request) for request in requests] == ["insufficient-nodes", None]
-    one_is_born(world)
+    one_is_created(world)
 
 
 def test_F104_P11_nodes_that_join_between_a_denial_and_the_birth_are_counted() -> None:
@@ -74,7 +74,7 @@ def test_F104_P11_nodes_that_join_between_a_denial_and_the_birth_are_counted() -
     world.run(2100 * MILLISECOND)
     away = between(("p1",), ("p3", "p4", "p5"))
     world.cut = set(away)
-    first = world.ask("p1")
+    first = world.query("p1")
     world.run(4 * MILLISECOND)
     world.boot("p4")
     world.boot("p5")
@@ -86,10 +86,10 @@ def test_F104_P11_nodes_that_join_between_a_denial_and_the_birth_are_counted() -
     assert not world.syncing()
     assert not world.events("creation confirmed")
     world.cut = away | between(("p2",), ("p3", "p4", "p5"))
-    second = world.ask("p3")
+    second = world.query("p3")
     world.run(9 * SECOND)
     assert [world.problem(request) for request in (first, second)] == ["create-timeout", None]
-    one_is_born(world)
+    one_is_created(world)
 
 
 def test_F104_P61_who_joins_counts_those_that_may_have_joined_and_were_not_heard_to_say_so() -> (
@@ -110,11 +110,11 @@ def test_F104_P61_who_joins_counts_those_that_may_have_joined_and_were_not_heard
     world.boot("p2")
     world.boot("p3")
     world.run(6 * SECOND)
-    requests = [world.ask("p1"), world.ask("p4")]
+    requests = [world.query("p1"), world.query("p4")]
     world.run(11 * SECOND)
     assert world.problem(requests[0]) is not None
     assert world.problem(requests[1]) is None
-    one_is_born(world)
+    one_is_created(world)
     assert not world.syncing()
 
 
@@ -143,7 +143,7 @@ def test_F104_P62_what_a_store_had_promised_before_it_was_lost_counts_no_more() 
 
     world.lose = hold
     world.cut = between(("p1",), ("p4", "p5"))
-    first = world.ask("p1")
+    first = world.query("p1")
     world.run(100 * MILLISECOND)
     assert late
     world.crash("p2")
@@ -156,11 +156,11 @@ def test_F104_P62_what_a_store_had_promised_before_it_was_lost_counts_no_more() 
     world.deliver("p1", "p3", late[0])
     world.run(5 * MILLISECOND)
     world.cut = between(("p1", "p3"), ("p2", "p4", "p5"))
-    second = world.ask("p4")
+    second = world.query("p4")
     world.run(11 * SECOND)
     assert world.problem(first) == "create-timeout"
     assert world.problem(second) in (None, "not-a-member")
-    one_is_born(world)
+    one_is_created(world)
 
 
 def test_F105_P11_a_coordinator_that_lost_its_disk_uses_no_attempt_twice() -> None:
@@ -175,7 +175,7 @@ def test_F105_P11_a_coordinator_that_lost_its_disk_uses_no_attempt_twice() -> No
         (isinstance(message, CreateRequest) and to == "p4")
         or (isinstance(message, StoreCreation) and to != "p3")
     )
-    world.ask("p5")
+    world.query("p5")
     world.run(100 * MILLISECOND)
     world.lose = lambda *_: False
     world.crash("p1")
@@ -187,16 +187,16 @@ def test_F105_P11_a_coordinator_that_lost_its_disk_uses_no_attempt_twice() -> No
     world.boot("p1")
     world.run(4 * SECOND)
     assert not world.syncing()
-    world.ask("p4")
+    world.query("p4")
     world.run(SECOND)
-    births = {
+    creations = {
         (held.stored, held.creation.incarnation)
         for peer in PEERS
         for held in world.state(peer).names.values()
         if held.creation is not None
     }
-    assert len(births) == 2
-    assert len({attempt for attempt, _ in births}) == 2, births
+    assert len(creations) == 2
+    assert len({attempt for attempt, _ in creations}) == 2, creations
 
 
 # --- whose members are gone for good --------------------------------------------------------------
@@ -217,7 +217,7 @@ def founder_dies(rf: int) -> Several:
         return False
 
     world.lose = lose
-    world.ask("p2")
+    world.query("p2")
     world.run(11 * SECOND)
     return world
 
@@ -225,12 +225,12 @@ def founder_dies(rf: int) -> Several:
 @pytest.mark.parametrize("rf", [1, 2])
 def test_F106_P12_a_birth_whose_members_are_retired_gives_its_name_back(rf: int) -> None:
     world = founder_dies(rf)
-    request = world.ask("p2")
+    request = world.query("p2")
     world.run(11 * SECOND)
     assert world.problem(request) == "create-timeout", "p3 may come back"
     world.retire("p1", "p3")
     world.run(2 * SECOND)
-    request = world.ask("p2")
+    request = world.query("p2")
     world.run(11 * SECOND)
     assert world.problem(request) in (None, "not-a-member"), world.story()
     assert world.events("creation aborted")
@@ -242,14 +242,14 @@ def test_F106_P12_a_node_that_may_know_of_its_success_is_waited_for() -> None:
     world.retire("p1", "p3")
     world.run(2 * SECOND)
     world.crash("p5")
-    request = world.ask("p2")
+    request = world.query("p2")
     world.run(11 * SECOND)
     answer = world.answers[request]
     assert world.problem(request) == "insufficient-nodes"
     assert "p5 may know" in str(answer)
     world.boot("p5")
     world.run(5 * SECOND)
-    request = world.ask("p2")
+    request = world.query("p2")
     world.run(11 * SECOND)
     assert world.problem(request) in (None, "not-a-member")
 
@@ -266,7 +266,7 @@ def test_F106_P13_what_was_acknowledged_is_not_dropped_when_its_members_are_reti
         world.boot(peer)
     world.run(3 * SECOND)
     world.lose = lambda _sender, to, message: isinstance(message, RecordUpdate) and to == "p5"
-    request = world.ask("p1")
+    request = world.query("p1")
     while not world.events("database created"):
         world.run(MILLISECOND)
     world.run(5 * MILLISECOND)
@@ -275,17 +275,17 @@ def test_F106_P13_what_was_acknowledged_is_not_dropped_when_its_members_are_reti
     assert world.state("p5").records[incarnation].phase == "creating"
     world.cut = between(("p5",), PEERS[:4])
     members = world.state("p1").records[incarnation].peers
-    gone = members[: rf // 2 + 1]
-    for peer in gone:
+    dead = members[: rf // 2 + 1]
+    for peer in dead:
         world.crash(peer)
-    for peer in gone:
+    for peer in dead:
         world.retire("p5", peer)
     world.cut = between(("p5",), ("p1",))
-    world.ask("p5")
+    world.query("p5")
     world.run(11 * SECOND)
     world.cut = set()
     world.run(3 * SECOND)
-    world.ask("p5")
+    world.query("p5")
     world.run(11 * SECOND)
     assert not world.events("creation aborted"), world.story()
     assert world.incarnations() == {incarnation}

@@ -25,7 +25,7 @@ def formed(count: int = 3, rf: int = 3) -> Several:
 
 def created(count: int = 3, rf: int = 3) -> Several:
     world = formed(count, rf)
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(2 * SECOND)
     assert world.problem(request) is None
     return world
@@ -60,7 +60,7 @@ def until(world: Several, event: str, times: int = 1) -> None:
     run_until(world, lambda: len(world.events(event)) >= times, event)
 
 
-def said(world: Several, peer: str = "p1") -> str:
+def message_with(world: Several, peer: str = "p1") -> str:
     """What a node tells an operator."""
     return "\n".join(map(str, views.node(world.state(peer), world.now).advice))
 
@@ -83,11 +83,11 @@ def port_of(world: Several, peer: str) -> int:
     return member.raft
 
 
-def being_born(world: Several) -> str:
+def being_created(world: Several) -> str:
     """All three members run, and each of them knows it; none of their reports has come to p1, which
     coordinates."""
     world.lose = lambda _s, _t, message: isinstance(message, Report)
-    world.ask("p1")
+    world.query("p1")
     world.run(2 * SECOND)
     (incarnation,) = world.incarnations()
     assert world.phases() == {"creating"}
@@ -113,7 +113,7 @@ def slept_and_woken(world: Several) -> None:
     """Two more epochs at least: a sleep and a wake."""
     world.run(12 * SECOND)
     assert set(world.states().values()) == {"hibernating"}
-    request = world.ask("p1")
+    request = world.query("p1")
     world.run(3 * SECOND)
     assert world.problem(request) is None
 
@@ -137,9 +137,9 @@ def die(world: Several, peer: str) -> None:
     (replica,) = world.state(peer).replicas.values()
     for node_id in [one for one, (owner, _run) in group.running.items() if owner == peer]:
         del group.running[node_id]
-    gone = {"code": -9, "cause": "killed", "wal_empty": False}
+    dead = {"code": -9, "cause": "killed", "wal_empty": False}
     world.step(
-        peer, ip.ProcessExited, incarnation=replica.incarnation, run=replica.process.run, **gone
+        peer, ip.ProcessExited, incarnation=replica.incarnation, run=replica.process.run, **dead
     )
 
 

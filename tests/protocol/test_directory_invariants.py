@@ -35,19 +35,19 @@ NAMES = 6
 class Directories(Three):
     """Three nodes' directories, and all that was ever written into one of them."""
 
-    births: int = 0
+    creations: int = 0
     facts: dict[str, list[Record]] = field(factory=dict)
     """Incarnation → every version that was ever written."""
     dropped: set[str] = field(factory=set)
 
     # What happens.
 
-    def bear(self, peer: str, store: str, n: int) -> None:
-        self.births += 1
+    def create(self, peer: str, store: str, n: int) -> None:
+        self.creations += 1
         member = Member("elsewhere", "h", 7001)
-        name = f"db{self.births}"
+        name = f"db{self.creations}"
         creation = Creation(
-            incarnation_id(Dot(store, n), f"{self.births}"),
+            incarnation_id(Dot(store, n), f"{self.creations}"),
             "a",
             name,
             1,
@@ -113,9 +113,9 @@ class Directories(Three):
                     assert now.version >= record.version
                     assert now.stamp >= record.stamp
             assert all(dot in state.context for dot in seen[peer]), "a context forgot (P20)"
-            gone = seen[peer] - {record.creation.dot for record in before[peer].values()}
+            dead = seen[peer] - {record.creation.dot for record in before[peer].values()}
             for record in state.records.values():
-                assert record.creation.dot not in gone, "what was dropped came back (F26, F31)"
+                assert record.creation.dot not in dead, "what was dropped came back (F26, F31)"
 
 
 STEP = st.one_of(
@@ -140,14 +140,14 @@ def happen(history: list[tuple[Any, ...]]) -> Directories:
         match kind:
             case "bear":
                 minted[what[0]] += 1
-                all_of.bear(what[0], STORES[what[0]], minted[what[0]])
+                all_of.create(what[0], STORES[what[0]], minted[what[0]])
             case "update":
                 all_of.update(*what)
             case "drop":
                 all_of.drop(*what)
             case "ask":
                 if what[0] != what[1]:
-                    all_of.ask(*what)
+                    all_of.query(*what)
             case "deliver" if all_of.flying:
                 at = what[0] % len(all_of.flying)
                 message = all_of.flying[at] if what[1] else all_of.flying.pop(at)
@@ -199,16 +199,16 @@ def test_F20_the_order_and_the_number_of_news_change_nothing(
 ) -> None:
     """Commutative, associative, idempotent: the same records and drops, told to fresh directories
     in two orders, some twice."""
-    news: list[Any] = []
+    record_update: list[Any] = []
     source = happen(history)
     for written in source.facts.values():
-        news += [RecordUpdate(record) for record in written]
-    news += [Dropped(incarnation) for incarnation in source.dropped]
+        record_update += [RecordUpdate(record) for record in written]
+    record_update += [Dropped(incarnation) for incarnation in source.dropped]
     roots: set[bytes] = set()
     contexts: set[tuple[Any, ...]] = set()
     for _ in range(3):
         fresh = Directories()
-        order = [*news, *(one for one in news if chance.random() < 0.5)]
+        order = [*record_update, *(one for one in record_update if chance.random() < 0.5)]
         chance.shuffle(order)
         for message in order:
             fresh.deliver("p2", "p1", message)
@@ -220,7 +220,7 @@ def test_F20_the_order_and_the_number_of_news_change_nothing(
 
 def test_P20_absence_in_a_list_drops_nothing_that_was_never_seen() -> None:
     all_of = Directories()
-    all_of.bear("p1", "aa", 1)
+    all_of.create("p1", "aa", 1)
     all_of.flying.clear()
     all_of.exchange()
     assert all(len(state.records) == 1 for state in all_of.states.values())
@@ -237,16 +237,16 @@ def test_P20_gaps_of_births_that_came_to_nothing_cost_one_run_each() -> None:
 
 def test_F32_two_databases_on_one_number_of_a_cloned_store_both_live() -> None:
     all_of = Directories()
-    all_of.bear("p1", "aa", 1)
-    all_of.bear("p2", "aa", 1)
+    all_of.create("p1", "aa", 1)
+    all_of.create("p2", "aa", 1)
     all_of.exchange()
     assert all(len(state.records) == 2 for state in all_of.states.values())
 
 
 def test_F25_the_tree_names_what_is_there_and_nothing_of_what_was() -> None:
     all_of = Directories()
-    all_of.bear("p1", "aa", 1)
-    all_of.bear("p1", "aa", 2)
+    all_of.create("p1", "aa", 1)
+    all_of.create("p1", "aa", 2)
     state = all_of.states["p1"]
     assert len(digest.leaves(state)) == 2 * (1 + digest.SIZE)
     for incarnation in tuple(state.records):
@@ -258,7 +258,7 @@ def test_F25_the_tree_names_what_is_there_and_nothing_of_what_was() -> None:
 @given(st.binary(max_size=2 * limits.BUCKETS * (1 + digest.SIZE)))
 def test_F82_leaves_that_no_tree_has_are_compared_all_the_same(theirs: bytes) -> None:
     all_of = Directories()
-    all_of.bear("p1", "aa", 1)
+    all_of.create("p1", "aa", 1)
     state = all_of.states["p1"]
     different = digest.differing(state, theirs)
     assert different == sorted(set(different) & set(range(limits.BUCKETS)))
@@ -270,7 +270,7 @@ def test_F25_a_day_away_costs_the_differences_only() -> None:
     messages, and in bytes beside the tree's."""
     all_of = Directories()
     for n in range(1, 1001):
-        all_of.bear("p1", "aa", n)
+        all_of.create("p1", "aa", n)
         for _sender, to, message in all_of.flying:
             all_of.deliver("p1", to, message)
         all_of.flying.clear()
@@ -280,9 +280,9 @@ def test_F25_a_day_away_costs_the_differences_only() -> None:
     for n in range(10):
         all_of.update("p1", 97 * n, members=False)
         all_of.drop("p1", 13 * n)
-        all_of.bear("p1", "aa", 1001 + n)
+        all_of.create("p1", "aa", 1001 + n)
     all_of.flying.clear()
-    all_of.ask("p3", "p1")
+    all_of.query("p3", "p1")
     sent: list[Any] = []
     while all_of.flying:
         sender, to, message = all_of.flying.pop(0)

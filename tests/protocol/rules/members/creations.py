@@ -21,18 +21,18 @@ RIVAL = Attempt(1, "p4")
 """Above the first attempt, though it has the same number."""
 
 
-def birth_on(*peers: str, attempt: Attempt = EARLIER, store: str = "aaaa") -> Creation:
+def creation_on(*peers: str, attempt: Attempt = EARLIER, store: str = "aaaa") -> Creation:
     """Another birth of the same name."""
     members = tuple(Member(one, f"h{one}", 7001) for one in peers)
     return Creation(f"{store}-1-00", "myapp", "users", len(peers), peers[0], members, attempt)
 
 
-OTHER, FORSAKEN = birth_on("p3", "p4", "p5"), birth_on("p9", store="ffff")
+OTHER, ORPHANED = creation_on("p3", "p4", "p5"), creation_on("p9", store="ffff")
 EXISTING = acknowledged(initial_record(OTHER))
 
 
-def moment(member: str, deed: str = "", on: type = object) -> Moment:
-    return at(stories.born, member, deed, on)
+def moment(member: str, effect: str = "", on: type = object) -> Moment:
+    return at(stories.created, member, effect, on)
 
 
 def promised(
@@ -45,7 +45,7 @@ def creation(**fields: Any) -> Change:
     return node(creations=each(**fields))
 
 
-def has_heard(message: Any) -> Change:
+def received(message: Any) -> Change:
     """This has come from p5, just before the step."""
 
     def change(trial: Trial) -> None:
@@ -56,11 +56,11 @@ def has_heard(message: Any) -> Change:
 
 
 def knows(record: Record) -> Change:
-    return has_heard(ms.RecordUpdate(record))
+    return received(ms.RecordUpdate(record))
 
 
-STILLBORN = both(node(retired={"p9"}), knows(initial_record(FORSAKEN)))
-OTHER_DROPPED = has_heard(ms.Dropped(OTHER.incarnation))
+ABORTED_CREATION = both(node(retired={"p9"}), knows(initial_record(ORPHANED)))
+OTHER_DROPPED = received(ms.Dropped(OTHER.incarnation))
 
 
 def requests(sender: str, attempt: Attempt = FIRST, replicas: int = 3) -> Change:

@@ -10,14 +10,14 @@ from protocol.wire.rows import Outcome
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
     FULL,
-    LISTENS,
+    SYNCING,
     comes,
     exits,
     member,
     passes,
+    prepare_drop,
     recorded,
     wanted,
-    withdrawal,
     without,
 )
 from tests.protocol.rules.moments import (
@@ -25,8 +25,8 @@ from tests.protocol.rules.moments import (
     both,
     but,
     database,
+    message_with,
     node,
-    said,
 )
 from tests.protocol.rules.serving.situations import (
     AWAITED,
@@ -38,21 +38,21 @@ from tests.protocol.rules.serving.situations import (
     SLEEP,
     active,
     after,
-    asks,
     asleep,
-    news,
+    creating,
+    fenced,
     outside,
     promised,
+    queries,
     ready,
     record_of,
+    record_update,
     rows,
     sample,
-    says,
-    spent,
+    sends,
     starting,
     step,
     stopped,
-    unborn,
     woken,
 )
 
@@ -62,67 +62,67 @@ def without_me(_trial: Trial, old: tuple[ms.Member, ...]) -> tuple[ms.Member, ..
 
 
 NEWER = Stamp(0, 9, 0)
-BORN = news("active", 2)
+CREATED = record_update("active", 2)
 
 
 def test_P4_only_a_sender_that_is_behind_is_answered() -> None:
-    same = news("active", 1)
-    earlier = said(record=but(version=lambda _, old: old._replace(sequence=0)))
-    assert active(same, earlier).told(ms.ReplicaStatus) == ["p1"]
-    assert not active(same).deeds
-    assert not active(news("active", 9)).deeds
+    same = record_update("active", 1)
+    earlier = message_with(record=but(version=lambda _, old: old._replace(sequence=0)))
+    assert active(same, earlier).recipients(ms.ReplicaStatus) == ["p1"]
+    assert not active(same).emitted
+    assert not active(record_update("active", 9)).emitted
 
 
 def test_P20_whoever_speaks_of_a_dropped_database_is_told_so() -> None:
     old = record_of(asleep())
     for message in (ms.RecordUpdate(old), ms.WakeIntent(old.incarnation, SLEEP)):
-        assert asleep(says("p1", ms.Dropped)).take(comes("p3", message)).told(ms.Dropped) == ["p3"]
-    assert not outside(says("p3", ms.WakeIntent, SLEEP)).deeds
+        assert asleep(sends("p1", ms.Dropped)).take(comes("p3", message)).recipients(ms.Dropped) == ["p3"]
+    assert not outside(sends("p3", ms.WakeIntent, SLEEP)).emitted
 
 
 def test_P2_the_highest_promise_that_a_member_has_reported_is_outbid() -> None:
     trial = woken()
     for sender, state, epoch in (("p1", "absent", 9), ("p3", "active", 5), ("p4", "active", 20)):
-        trial.take(says(sender, ms.ReplicaStatus, epoch, state))
+        trial.take(sends(sender, ms.ReplicaStatus, epoch, state))
     assert trial.take(passes("activate")).first(ms.PromiseRequest).epoch == 10
 
 
 def test_P53_a_member_leaves_only_for_a_newer_list_and_sends_its_clients_on() -> None:
-    replaced = news("active", 9, members=without_me, stamp=NEWER)
+    replaced = record_update("active", 9, members=without_me, stamp=NEWER)
     trial = starting(replaced, AWAITED)
     assert trial.first(fx.Route).request == CLIENT
-    assert {"Terminate", "Forget"} <= trial.deeds
-    assert not {"Trash", "ReleasePorts"} & trial.deeds
-    assert "Trash" in trial.take(exits("stopped")).deeds
-    assert not starting(replaced, recorded(stamp=Stamp(0, 10, 0))).deeds
+    assert {"Terminate", "Forget"} <= trial.emitted
+    assert not {"Trash", "ReleasePorts"} & trial.emitted
+    assert "Trash" in trial.take(exits("stopped")).emitted
+    assert not starting(replaced, recorded(stamp=Stamp(0, 10, 0))).emitted
 
 
 def test_P15_clients_that_wait_learn_of_a_quarantine_at_once() -> None:
-    for trial in (starting(asks()), outside(asks())):
-        assert trial.take(news("quarantined", SLEEP)).first(fx.Answer).problem == "instance-failed"
-    assert "ReleasePorts" in active(news("quarantined", 1)).take(exits("stopped")).deeds
+    for trial in (starting(queries()), outside(queries())):
+        assert trial.take(record_update("quarantined", SLEEP)).first(fx.Answer).problem == "instance-failed"
+    assert "ReleasePorts" in active(record_update("quarantined", 1)).take(exits("stopped")).emitted
 
 
 def test_P33_a_member_wakes_for_a_record_from_after_its_sleep() -> None:
-    assert not stopped(news("active", SLEEP)).deeds
+    assert not stopped(record_update("active", SLEEP)).emitted
     for trial in (
-        stopped(news("active", 9)),
-        asleep(news("active", 9), database(sleep__stage="awake")),
+        stopped(record_update("active", 9)),
+        asleep(record_update("active", 9), database(sleep__stage="awake")),
     ):
-        assert (trial.replica.state, spent(trial)) == ("waking", SLEEP + 1)
+        assert (trial.replica.state, fenced(trial)) == ("waking", SLEEP + 1)
 
 
 def test_P33_a_start_is_given_up_for_a_later_sleep_unless_a_client_waits() -> None:
-    later, same = news("hibernating", 9), news("hibernating", SLEEP)
-    assert "Terminate" in starting(later).deeds
-    assert "Terminate" in starting(same, NO_COPY).deeds
-    assert not starting(same).deeds
-    assert not starting(later, AWAITED).deeds
+    later, same = record_update("hibernating", 9), record_update("hibernating", SLEEP)
+    assert "Terminate" in starting(later).emitted
+    assert "Terminate" in starting(same, NO_COPY).emitted
+    assert not starting(same).emitted
+    assert not starting(later, AWAITED).emitted
     assert starting(exits()).take(later).due("backoff") is None
 
 
 def test_P6_members_are_stored_unless_their_epoch_or_their_list_is_overtaken() -> None:
-    store = news("active", 9, ms.StoreMembers, stamp=NEWER)
+    store = record_update("active", 9, ms.StoreMembers, stamp=NEWER)
     for promise in (promised(8, "p3"), promised(9, "p1")):
         trial = active(store, promise)
         assert trial.first(ms.MembersStored).stored
@@ -131,12 +131,12 @@ def test_P6_members_are_stored_unless_their_epoch_or_their_list_is_overtaken() -
         answer = active(store, why).first(ms.MembersStored)
         assert not answer.stored
         assert answer.status.record.stamp != NEWER
-    assert "MembersStored" not in active(store, LISTENS).deeds
-    assert outside(store).deeds == {"ReplicaStatus"}
+    assert "MembersStored" not in active(store, SYNCING).emitted
+    assert outside(store).emitted == {"ReplicaStatus"}
 
 
 def test_P42_P62_only_a_forgotten_move_of_one_of_several_voters_is_remembered() -> None:
-    moved = both(news("active", 9, stamp=NEWER), member("p2", raft=7999))
+    moved = both(record_update("active", 9, stamp=NEWER), member("p2", raft=7999))
     assert rows(active(moved))["moved"].raft == 7999
     for why in (
         member("p2", raft=PORT),
@@ -152,84 +152,84 @@ def test_P42_P62_only_a_forgotten_move_of_one_of_several_voters_is_remembered() 
 def test_P13_a_member_that_cannot_serve_at_the_end_of_its_birth_goes_on_like_one_that_wakes() -> (
     None
 ):
-    assert unborn(BORN).due("quorum") == limits.QUORUM_POLL
-    assert unborn(ready()).take(BORN).first(fx.Probe).strong
-    complete = after(stories.born, "p2", "Report")
-    assert complete(BORN).replica.gate.open
-    assert "Gate" not in complete(news("hibernating", SLEEP)).deeds
+    assert creating(CREATED).due("quorum") == limits.QUORUM_POLL
+    assert creating(ready()).take(CREATED).first(fx.Probe).strong
+    complete = after(stories.created, "p2", "Report")
+    assert complete(CREATED).replica.gate.open
+    assert "Gate" not in complete(record_update("hibernating", SLEEP)).emitted
 
 
 def test_P54_a_replica_is_lost_only_if_nothing_ever_ran_and_nobody_can_rebuild_it() -> None:
     nothing = database(process__state="none", run=0, joined=False)
-    trial = unborn(without("p3"), BORN, nothing, AWAITED)
+    trial = creating(without("p3"), CREATED, nothing, AWAITED)
     assert (trial.first(fx.Answer).problem, trial.state.replicas) == ("not-a-member", {})
-    assert unborn(BORN, nothing).replica.state == "waking"
+    assert creating(CREATED, nothing).replica.state == "waking"
     for sign in (database(process__state="reserving"), database(run=1), database(joined=True)):
-        assert unborn(without("p3"), BORN, nothing, sign).replica.state == "waking"
+        assert creating(without("p3"), CREATED, nothing, sign).replica.state == "waking"
 
 
 def test_R44_a_missing_copy_is_looked_for_as_soon_as_member_and_record_are_awake() -> None:
     lacks = both(wanted(4), database(leader=True))
-    assert not woken(lacks, news("active", 4)).first(fx.Probe).strong
-    assert "Probe" in starting(ready(leader=True), lacks, AWAKE_BY_RECORD).deeds
-    assert active(lacks, news("active", 4)).deeds == {"replacing"}
+    assert not woken(lacks, record_update("active", 4)).first(fx.Probe).strong
+    assert "Probe" in starting(ready(leader=True), lacks, AWAKE_BY_RECORD).emitted
+    assert active(lacks, record_update("active", 4)).emitted == {"replacing"}
 
 
 def test_P33_a_start_is_given_up_for_the_sleep_whose_epoch_it_has_promised() -> None:
-    assert "Terminate" in starting(news("hibernating", 9), promised(9, "p1")).deeds
-    assert not starting(news("active", 9)).deeds
+    assert "Terminate" in starting(record_update("hibernating", 9), promised(9, "p1")).emitted
+    assert not starting(record_update("active", 9)).emitted
 
 
 def test_P33_F129_a_member_follows_one_that_runs_even_without_room_but_not_before_clients() -> None:
     for state in ("waking", "active", "idle"):
-        trial = asleep(says("p1", ms.ReplicaStatus, SLEEP + 1, state), FULL)
+        trial = asleep(sends("p1", ms.ReplicaStatus, SLEEP + 1, state), FULL)
         assert (trial.replica.state, trial.replica.process.requested) == ("waking", False)
 
 
 def test_P4_a_standing_is_told_to_whoever_asks_and_its_record_is_learnt() -> None:
-    told = asleep(says("p5", ms.ReplicaStatusRequest)).first(ms.ReplicaStatus)
+    notified = asleep(sends("p5", ms.ReplicaStatusRequest)).first(ms.ReplicaStatus)
     for situation in (stopped, after(stories.falls_asleep, "p4")):
-        assert rows(situation(comes("p5", told)))["record"] == told.record
+        assert rows(situation(comes("p5", notified)))["record"] == notified.record
 
 
 def test_P12_only_the_record_of_a_finished_birth_ends_it_and_its_outcome() -> None:
-    stored = database(outcome=Outcome(unborn().replica.incarnation, 2, True))
-    trial = unborn(news("creating", 1), stored)
+    stored = database(outcome=Outcome(creating().replica.incarnation, 2, True))
+    trial = creating(record_update("creating", 1), stored)
     assert (trial.replica.state, rows(trial)) == ("creating", {})
-    assert rows(trial.take(BORN))["outcome"] is None
-    assert unborn(asks()).take(BORN).take(ready()).first(fx.Answer) == fx.Answer(CLIENT)
-    paused = unborn(exits(), database(complete=True))
+    assert rows(trial.take(CREATED))["outcome"] is None
+    assert creating(queries()).take(CREATED).take(ready()).first(fx.Answer) == fx.Answer(CLIENT)
+    paused = creating(exits(), database(complete=True))
     assert paused.due("backoff")
-    assert paused.take(BORN).due("backoff") is None
+    assert paused.take(CREATED).due("backoff") is None
 
 
 def test_F28_a_record_starts_a_member_as_the_lost_confirm_would_have() -> None:
-    step(stories.born, "p2", "Start").even_if(comes("p3", ms.RecordUpdate(record_of(unborn()))))
+    step(stories.created, "p2", "Start").even_if(comes("p3", ms.RecordUpdate(record_of(creating()))))
 
 
 def test_P52_only_the_joiners_own_promise_shows_that_it_has_obeyed_the_order() -> None:
     trial = step(stories.rebuilt, "p1", "JoinOrder").when(database(reported=99))
     epoch = trial.first(ms.JoinOrder).record.version.epoch
-    assert trial.take(says("p3", ms.ReplicaStatus, epoch - 1, "active")).due("change")
-    assert trial.take(said(promised=epoch)).due("change") is None
+    assert trial.take(sends("p3", ms.ReplicaStatus, epoch - 1, "active")).due("change")
+    assert trial.take(message_with(promised=epoch)).due("change") is None
 
 
 def test_F28_P61_a_node_takes_up_a_membership_as_soon_as_it_does_not_listen() -> None:
-    named = both(member("p3", peer="p4"), news("active", 9))
+    named = both(member("p3", peer="p4"), record_update("active", 9))
     assert outside(named).replica.state == "waking"
-    trial = outside(named, LISTENS)
+    trial = outside(named, SYNCING)
     assert not trial.state.replicas
     assert trial.take(passes("synced"), node(syncing=False)).replica.state == "waking"
 
 
 def test_P62_a_record_that_this_store_has_written_and_forgotten_makes_it_listen() -> None:
     own = but(version=lambda trial, old: old._replace(writer=trial.state.store))
-    assert active(news("active", 9), said(record=own)).due("sync")
+    assert active(record_update("active", 9), message_with(record=own)).due("sync")
 
 
 def test_R8_a_record_of_a_later_epoch_calls_a_drop_off() -> None:
-    trial = asleep(withdrawal("p1", 5), promised(5, "p1"))
-    assert rows(trial.take(news("hibernating", 9)))["withdrawn"] is None
+    trial = asleep(prepare_drop("p1", 5), promised(5, "p1"))
+    assert rows(trial.take(record_update("hibernating", 9)))["withdrawn"] is None
 
 
 def test_P52_any_look_of_the_leader_finds_a_voter_that_no_record_names() -> None:
