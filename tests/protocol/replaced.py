@@ -14,7 +14,9 @@ REPLACE_AFTER = 5 * SECOND
 
 def created(count: int = 4, **settings: Any) -> Several:
     """A database on p1, p2 and p3. p1 leads its Raft group."""
-    world = Several(count, 3, **{"replace_after": REPLACE_AFTER, "hibernation_timeout": 0} | settings)
+    world = Several(
+        count, 3, **{"replace_after": REPLACE_AFTER, "hibernation_timeout": 0} | settings
+    )
     world.run(2 * SECOND)
     world.query("p1")
     world.run(2 * SECOND)

@@ -166,7 +166,9 @@ def test_F320_the_status_names_a_database_whose_members_cannot_promise() -> None
     lose_stores(world, "p2")
     assert "never sleep" not in message_with(world, "p2")
     lose_stores(world, "p2", "p3")
-    assert "are not repaired. If this lasts: torpor recover myapp/users" in message_with(world, "p2")
+    assert "are not repaired. If this lasts: torpor recover myapp/users" in message_with(
+        world, "p2"
+    )
 
 
 def test_F327_the_status_says_that_a_sleeper_needs_a_member_that_is_silent() -> None:

@@ -58,7 +58,13 @@ def test_R40_R42_R43_the_messages_of_each_operation_are_counted() -> None:
     counted(world)
     world.query("p4")
     world.run(2 * SECOND)
-    new_database = ("CreateRequest", "CreateResponse", "StoreCreation", "CreationStored", "CreateConfirm")
+    new_database = (
+        "CreateRequest",
+        "CreateResponse",
+        "StoreCreation",
+        "CreationStored",
+        "CreateConfirm",
+    )
     directories = {
         "SyncRequest": 2,
         "SyncDone": 2,

@@ -392,11 +392,15 @@ def test_F47_P42_a_taken_raft_port_is_replaced_under_a_promised_epoch() -> None:
     solo.hold |= {fx.ReservePorts, fx.Start}
     request = solo.query()
     requested = solo.release(fx.ReservePorts)
-    assert solo.step(ip.PortsReserved, ticket=requested.ticket, http=5001, raft=7001).actions == (), (
-        "an earlier answer, once more (F84)"
-    )
+    assert (
+        solo.step(ip.PortsReserved, ticket=requested.ticket, http=5001, raft=7001).actions == ()
+    ), "an earlier answer, once more (F84)"
     effects = solo.step(
-        ip.PortsReserved, ticket=requested.ticket, http=5050, raft=7777, reservation=requested.reservation
+        ip.PortsReserved,
+        ticket=requested.ticket,
+        http=5050,
+        raft=7777,
+        reservation=requested.reservation,
     )
     start = solo.release(fx.Start)
     assert start.peers == ((start.node_id, "127.0.0.1:7777"),)

@@ -119,7 +119,9 @@ def test_F70_P53_who_was_taken_in_twice_at_one_time_follows_the_record() -> None
     anew = tuple(evolve(one, join=9) if one.peer == "p3" else one for one in old.members)
     world.wiped.add("p3")  # what is there has the marker of another node id
     for peer in world.machines:
-        record_update = RecordUpdate(evolve(old, members=anew, stamp=Stamp(0, 0, old.stamp.sequence + 1)))
+        record_update = RecordUpdate(
+            evolve(old, members=anew, stamp=Stamp(0, 0, old.stamp.sequence + 1))
+        )
         world.step(peer, ip.Received, sender="p1" if peer != "p1" else "p2", message=record_update)
     assert world.events("join superseded") == ["p3"]
     until(world, "copy complete")

@@ -446,7 +446,9 @@ def test_random_faults_end_in_agreement(seed: int) -> None:
                 alive = [
                     peer for peer, machine in world.machines.items() if machine.node is not None
                 ]
-                requests.append(world.query(chance.choice(alive), chance.choice(["users", "books"])))
+                requests.append(
+                    world.query(chance.choice(alive), chance.choice(["users", "books"]))
+                )
         world.run(chance.randrange(1, 4 * SECOND))
     world.cut.clear()
     world.lose = lambda *_: False

@@ -46,7 +46,11 @@ class Recorded(Several):
         return self
 
     def resized(self, replicas: int) -> Recorded:
-        preference = {"incarnation": record(self).incarnation, "sleep_after": -1, "replicas": replicas}
+        preference = {
+            "incarnation": record(self).incarnation,
+            "sleep_after": -1,
+            "replicas": replicas,
+        }
         self.command("p1", ip.SetPreference, **preference)
         return self.after(5)
 

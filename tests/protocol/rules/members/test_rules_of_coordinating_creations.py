@@ -114,7 +114,9 @@ def test_P10_all_requesters_learn_the_newest_record_of_a_name_that_exists() -> N
         assert not trial.effects.broadcasts
     moment("p1", "CreateConfirm").even_if(ABORTED_CREATION)
     moment("p1", "CreateConfirm").even_if(knows(founding().replica.record))
-    assert "StoreCreation" not in moment("p1", "StoreCreation").when(old, given(sender="p5")).emitted
+    assert (
+        "StoreCreation" not in moment("p1", "StoreCreation").when(old, given(sender="p5")).emitted
+    )
 
 
 def test_F9_who_knows_a_dropped_database_is_told_so_and_waited_for() -> None:
@@ -233,7 +235,10 @@ def test_P10_unsure_nodes_are_asked_again_for_the_same_requesters_in_the_same_ti
 def test_F7_a_confirm_is_repeated_to_who_has_not_reported_until_the_birth_is_over() -> None:
     assert founding().due("confirm") == limits.CONFIRM_REPEAT
     trial = founding().take(reports("p2")).take(expires("confirm"))
-    assert (trial.recipients(ms.CreateConfirm), trial.due("confirm")) == (["p3"], limits.CONFIRM_REPEAT)
+    assert (trial.recipients(ms.CreateConfirm), trial.due("confirm")) == (
+        ["p3"],
+        limits.CONFIRM_REPEAT,
+    )
     for step in (expires("confirm"), reports("p3")):
         over = founding().take(step, recorded(phase="hibernating"))
         assert (over.emitted, over.due("creation")) == (set(), None)
@@ -287,7 +292,9 @@ def test_F106_forsaken_births_end_only_when_every_known_node_has_denied_the_name
         ms.Dropped(it.incarnation) for it in (second, ORPHANED)
     }
     assert ended.first(ms.StoreCreation).creation.attempt == FIRST
-    assert gathered(*most, denies("p5", **UNSURE), why=ABORTED_CREATION).emitted == {"creation waits"}
+    assert gathered(*most, denies("p5", **UNSURE), why=ABORTED_CREATION).emitted == {
+        "creation waits"
+    }
     away = both(node(retired={"p9"}), down("p5"))
     assert "creation failed" in gathered(*most, why=away).emitted
     dropped = received(ms.Dropped(second.incarnation))

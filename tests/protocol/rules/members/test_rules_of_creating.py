@@ -68,8 +68,14 @@ def test_F2_a_node_reserves_ports_once_for_each_attempt() -> None:
     assert reserves.when().take().emitted == {"create request received"}
     request = comes("p1", reserves.when().given.message)
     assert "CreateResponse" in moment("p2", "CreateResponse").when().take(request).emitted
-    assert reserves.when().take(message_with(attempt=LATER)).emitted >= {"ReleasePorts", "ReservePorts"}
-    assert "ReleasePorts" not in reserves.when().take(message_with(attempt=LATER, name="other")).emitted
+    assert reserves.when().take(message_with(attempt=LATER)).emitted >= {
+        "ReleasePorts",
+        "ReservePorts",
+    }
+    assert (
+        "ReleasePorts"
+        not in reserves.when().take(message_with(attempt=LATER, name="other")).emitted
+    )
 
 
 def test_P15_who_asks_for_a_name_with_two_databases_learns_the_one_that_owns_it() -> None:
@@ -193,8 +199,14 @@ def test_F5_an_answer_begins_a_creation_only_if_it_has_overtaken_its_request() -
 
 def test_P11_nodes_that_an_answer_names_are_asked_too() -> None:
     named = message_with(known=tuple(KnownNode(one, "", 0, True) for one in ("p8", "p9")))
-    assert moment("p1", on=ms.CreateResponse).when(named).recipients(ms.CreateRequest) == ["p8", "p9"]
-    assert moment("p1", on=ms.CreationStored).when(named).recipients(ms.StoreCreation) == ["p8", "p9"]
+    assert moment("p1", on=ms.CreateResponse).when(named).recipients(ms.CreateRequest) == [
+        "p8",
+        "p9",
+    ]
+    assert moment("p1", on=ms.CreationStored).when(named).recipients(ms.StoreCreation) == [
+        "p8",
+        "p9",
+    ]
 
 
 def test_P8_only_reports_of_members_finish_a_birth() -> None:
@@ -210,8 +222,11 @@ def test_P12_who_never_was_a_voter_drops_a_birth_unless_it_has_lost_a_store(
 ) -> None:
     trial = moment("p2", "Start").when().take(passes("takeover"), database(process__state="none"))
     solicit = trial.first(ms.PromiseRequest)
-    serves = ms.ReplicaStatus(solicit.incarnation, solicit.epoch, "creating", ready=True, complete=True)
+    serves = ms.ReplicaStatus(
+        solicit.incarnation, solicit.epoch, "creating", ready=True, complete=True
+    )
     trial.take(
-        comes("p3", ms.PromiseResponse(solicit.incarnation, solicit.epoch, True, serves)), node(life=life)
+        comes("p3", ms.PromiseResponse(solicit.incarnation, solicit.epoch, True, serves)),
+        node(life=life),
     )
     assert trial.first(ms.StoreOutcome).outcome.finished == finished

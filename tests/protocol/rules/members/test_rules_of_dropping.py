@@ -67,7 +67,9 @@ def test_R8_a_member_seeks_an_epoch_and_then_asks_those_that_have_not_answered()
         "p3",
     ]
     again = Moment(stories.drop_unanswered, "p1", "PrepareDrop", ms.DropRequest)
-    assert again.when(database(drop__round=but(prepared={"p2"}))).recipients(ms.PrepareDrop) == ["p3"]
+    assert again.when(database(drop__round=but(prepared={"p2"}))).recipients(ms.PrepareDrop) == [
+        "p3"
+    ]
 
 
 def test_F165_a_member_withdraws_only_for_the_newest_epoch() -> None:

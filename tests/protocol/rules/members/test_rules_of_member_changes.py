@@ -167,7 +167,9 @@ def test_P52_taking_a_member_in_ends_with_its_time_or_with_the_process() -> None
 def test_P54_only_a_begun_copy_at_its_listed_address_keeps_its_node_id(
     listed: int, raft: int, join: int, stamp: int
 ) -> None:
-    trial = join_requested_by("p3", member("p3", join=listed), voteless("p3", 0), raft=raft, join=join)
+    trial = join_requested_by(
+        "p3", member("p3", join=listed), voteless("p3", 0), raft=raft, join=join
+    )
     assert len(trial.take(serves("p2")).first(fx.RemoveVoters).node_ids) == (stamp != listed)
     assert trial.take(removed).replica.record.member("p3") == Member("p3", "hp3", raft, stamp)
 
@@ -235,7 +237,9 @@ def test_P51_nobody_leaves_while_a_copy_is_missing() -> None:
 
 def test_R44_a_newcomer_is_given_up_only_after_it_was_heard_and_did_not_ask() -> None:
     def replaced(since: int, *changes: Change) -> bool:
-        requested = database(membership=but(requested_at=lambda trial, _: {"p4": trial.now - since}))
+        requested = database(
+            membership=but(requested_at=lambda trial, _: {"p4": trial.now - since})
+        )
         trial = leading(candidate("p4"), wanted(4), requested, *changes).take(POLLS).take(sampled())
         return "ReplacementNeeded" in trial.emitted
 

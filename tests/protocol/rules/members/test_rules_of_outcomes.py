@@ -66,7 +66,9 @@ def ready() -> Trial:
 def decided(trial: Trial, *changes: Change, **status: Any) -> bool | None:
     """Whether the birth is finished, once p1 has promised the epoch. None: nothing is decided."""
     trial.take(*changes, promises("p1", "creating", **status))
-    return trial.first(ms.StoreOutcome).outcome.finished if "StoreOutcome" in trial.emitted else None
+    return (
+        trial.first(ms.StoreOutcome).outcome.finished if "StoreOutcome" in trial.emitted else None
+    )
 
 
 @pytest.mark.parametrize(
@@ -178,7 +180,10 @@ def test_P12_a_member_keeps_the_outcome_of_a_member_until_the_birth_is_over() ->
     trial = requested()
     assert trial.recipients(ms.OutcomeStored) == ["p3"]
     assert trial.take(given(sender="p1")).first(ms.ReplicaStatus).outcome.epoch == 3
-    assert (rows(trial.take(record_update(phase="active")))["outcome"], trial.replica.creation.outcome) == (
+    assert (
+        rows(trial.take(record_update(phase="active")))["outcome"],
+        trial.replica.creation.outcome,
+    ) == (
         None,
         None,
     )
@@ -216,7 +221,9 @@ def test_P15_nobody_reads_the_sealed_copy_of_a_quarantined_database() -> None:
 
 def test_P15_a_quarantine_opens_no_door_of_a_database_that_is_not_ready() -> None:
     chosen = initial_record(creation_on("p1", "p4", "p5", attempt=LATER))
-    trial = at(stories.rebuilt, "p1", "JoinOrder").when(knows(chosen), record_update(phase="quarantined"))
+    trial = at(stories.rebuilt, "p1", "JoinOrder").when(
+        knows(chosen), record_update(phase="quarantined")
+    )
     assert "quarantined" in trial.emitted
     assert not any(gate.open for gate in actions(trial, fx.Gate))
 

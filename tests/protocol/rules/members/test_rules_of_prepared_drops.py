@@ -88,7 +88,9 @@ def test_F165_a_spared_database_stays_as_it_was_unless_a_member_has_woken(
 
 
 def test_F165_nothing_is_left_of_a_drop_that_came_to_nothing() -> None:
-    trial = prepared().take(record_update(), database(drop__round=DropRound(2, set()), error="dropped?"))
+    trial = prepared().take(
+        record_update(), database(drop__round=DropRound(2, set()), error="dropped?")
+    )
     assert (rows(trial)["withdrawn"], trial.due("prepared")) == (None, None)
     assert (trial.replica.drop.epoch, trial.replica.drop.round, trial.replica.error) == (
         0,

@@ -48,7 +48,9 @@ from tests.protocol.rules.moments import (
 def test_P54_a_node_adopts_a_database_that_names_it_and_is_awake() -> None:
     adopts = Moment(stories.replaced, "p4", "new member")
     asleep = message_with(record=but(phase="hibernating"))
-    adopts.unless(SYNCING, DECOMMISSIONING, asleep, message_with(record=but(members=lambda _, old: old[:3])))
+    adopts.unless(
+        SYNCING, DECOMMISSIONING, asleep, message_with(record=but(members=lambda _, old: old[:3]))
+    )
     later = adopts.when(asleep)
     assert [one.until - later.now for one in later.state.unreplicated.values()] == [REPLACE_AFTER]
     assert not adopts.when().state.unreplicated
@@ -202,7 +204,9 @@ def test_P52_while_an_order_holds_only_its_member_is_answered() -> None:
     assert orders.when().take(again).emitted == {"JoinOrder"}
     stamp = orders.when().first(ms.JoinOrder).record.member("p3").join
     for token in ("", "~"):
-        assert orders.when().take(again, message_with(token=token, stamp=stamp)).emitted == {"Probe"}
+        assert orders.when().take(again, message_with(token=token, stamp=stamp)).emitted == {
+            "Probe"
+        }
         earlier = message_with(token=token, stamp=stamp - 1)
         assert orders.when().take(again, earlier).emitted == {"ReplicaStatus"}, "F337"
     other = both(given(sender="p2"), message_with(token="other", offer=but(peer="p2")))

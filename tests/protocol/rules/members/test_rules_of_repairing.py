@@ -119,7 +119,9 @@ def test_P40_a_wake_for_a_repair_names_the_epoch_of_the_sleep() -> None:
 
 
 def test_F68_news_of_a_sleep_does_not_put_off_the_wake_for_a_missing_copy() -> None:
-    asleep = message_with(record=but(phase="hibernating", version=lambda _, old: old._replace(epoch=50)))
+    asleep = message_with(
+        record=but(phase="hibernating", version=lambda _, old: old._replace(epoch=50))
+    )
     trial = at(stories.replaced, "p4", "new member").when(asleep, node(config=but(replace_after=0)))
     assert not trial.take(POLLS).emitted
     (record,) = trial.state.records.values()
@@ -146,7 +148,9 @@ def test_P54_a_newcomer_is_named_once_with_its_host_and_a_stamp_of_its_own() -> 
 
 def test_P53_a_member_that_is_taken_back_gets_a_new_copy_whatever_its_stamp() -> None:
     seeks = at(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
-    trial = seeks.when(message_with(room=0), reachable("p3"), member("p3", join=4), voteless("p3", HOUR))
+    trial = seeks.when(
+        message_with(room=0), reachable("p3"), member("p3", join=4), voteless("p3", HOUR)
+    )
     assert trial.replica.membership.change.request.join == 0
 
 

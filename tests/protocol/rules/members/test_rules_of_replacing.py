@@ -118,7 +118,10 @@ def test_R44_a_node_offers_the_room_that_it_has() -> None:
     offers = Moment(stories.replaced, "p4", "ReplacementOffer")
     offers.unless(SYNCING, UNKNOWN, member("p3", peer="p4"))
     one = node(config=but(max_databases=1))
-    rooms = [offers.when(it).first(ms.ReplacementOffer).room for it in (both(), one, DECOMMISSIONING, FULL)]
+    rooms = [
+        offers.when(it).first(ms.ReplacementOffer).room
+        for it in (both(), one, DECOMMISSIONING, FULL)
+    ]
     assert rooms == [100, 1, 0, 0]
 
 
@@ -137,7 +140,10 @@ def test_R44_the_leader_waits_for_all_that_could_offer() -> None:
 
 def test_F68_F171_without_room_the_leader_pauses_until_another_node_is_there() -> None:
     seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
-    for why, pause in ((message_with(room=0), limits.ROOMLESS), (passes("change"), limits.REPAIR_REPEAT)):
+    for why, pause in (
+        (message_with(room=0), limits.ROOMLESS),
+        (passes("change"), limits.REPAIR_REPEAT),
+    ):
         none = seeks.when(why)
         assert none.emitted == {"no replacement"}
         assert none.replica.membership.offers.until == none.now + pause
@@ -160,8 +166,13 @@ def test_P53_without_room_a_member_that_lost_its_vote_is_taken_back() -> None:
 def test_F354_a_member_that_comes_back_ends_the_pause_once() -> None:
     seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
     back = both(reachable("p3"), voteless("p3", HOUR))
-    assert seeks.when(message_with(room=0)).take(POLLS, back).emitted == {"Probe", "replacing ended"}
-    assert seeks.when(message_with(room=0), back).take(POLLS, NO_CHANGE).emitted == {"replacing ended"}
+    assert seeks.when(message_with(room=0)).take(POLLS, back).emitted == {
+        "Probe",
+        "replacing ended",
+    }
+    assert seeks.when(message_with(room=0), back).take(POLLS, NO_CHANGE).emitted == {
+        "replacing ended"
+    }
 
 
 def test_R44_the_node_with_the_most_room_is_named() -> None:
@@ -328,7 +339,9 @@ def test_R68_a_leader_that_has_to_leave_gives_up_the_lead_but_not_again_at_once(
     seeks = Moment(stories.shrunk, "p1", "PromiseRequest")
     before = database(lead=seeks.when(DECOMMISSIONING).replica.membership.lead)
     seeks.unless(both(before, DECOMMISSIONING))
-    seeks.even_if(before, both(database(lead=seeks.when().replica.membership.lead), DECOMMISSIONING))
+    seeks.even_if(
+        before, both(database(lead=seeks.when().replica.membership.lead), DECOMMISSIONING)
+    )
 
 
 def test_P53_P6_a_member_has_left_when_its_voter_has_and_most_have_stored_that() -> None:

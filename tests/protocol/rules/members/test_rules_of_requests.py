@@ -84,7 +84,10 @@ def test_F129_the_oldest_name_goes_next_when_a_creation_ends_or_takes_long() -> 
 
 def test_F3_a_node_that_has_made_an_offer_joins_that_attempt() -> None:
     trial = moment("p2", "CreateResponse").when().take(client(7))
-    assert (trial.recipients(ms.CreateRequest), trial.first(ms.CreateRequest).attempt) == (["p1"], FIRST)
+    assert (trial.recipients(ms.CreateRequest), trial.first(ms.CreateRequest).attempt) == (
+        ["p1"],
+        FIRST,
+    )
     assert trial.due("attempt") == limits.COORDINATOR_TIMEOUT
     assert trial.take(client(8, "other")).effects.broadcasts
 

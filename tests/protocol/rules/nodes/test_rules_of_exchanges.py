@@ -249,7 +249,11 @@ def test_P21_the_root_shows_each_change_and_is_the_same_after_a_restart() -> Non
         ms.KeyUpdate(key(1, revoked=True, store="s0")),
         ms.Dropped(ID),
     ):
-        assert bench.beat().root != bench.gets(record_update).beat().root == bench.restarted().beat().root
+        assert (
+            bench.beat().root
+            != bench.gets(record_update).beat().root
+            == bench.restarted().beat().root
+        )
 
 
 def test_R24_R36_a_key_is_created_as_it_was_ordered() -> None:
@@ -322,7 +326,9 @@ def test_P61_a_store_that_is_not_whole_says_so_when_it_asks() -> None:
 
 def test_F26_what_was_dropped_is_listed_no_more() -> None:
     dead, kept = in_one_leaf(2)
-    page = Bench(dead, kept).gets(ms.Dropped(dead.incarnation)).gets(sync_request()).first(ms.SyncPage)
+    page = (
+        Bench(dead, kept).gets(ms.Dropped(dead.incarnation)).gets(sync_request()).first(ms.SyncPage)
+    )
     assert [*dict(page.entries)] == [kept.incarnation]
 
 

@@ -175,7 +175,8 @@ def test_F93_the_newest_certificate_of_each_known_node_is_believed() -> None:
     bench = Bench().heartbeats("4").heartbeats("3", fingerprint=b"3").waits(HOUR)
     for shown, believed in ((b"a", (b"3", b"a")), (b"b", (b"3", b"b")), (b"", (b"3",))):
         assert (
-            bench.heartbeats("2", fingerprint=shown).first(fx.TrustGateways).fingerprints == believed
+            bench.heartbeats("2", fingerprint=shown).first(fx.TrustGateways).fingerprints
+            == believed
         )
         assert "TrustGateways" not in bench.take().emitted
     assert bench.does(ip.Retire, -1, "p3").first(fx.TrustGateways) == fx.TrustGateways(None, ())
@@ -190,8 +191,14 @@ def test_P50_repairs_go_on_as_soon_as_a_peer_hears_a_retired_node_no_more() -> N
 def test_P11_a_coordinator_that_knows_fewer_nodes_gets_a_heartbeat_first() -> None:
     bench, request = Bench(), ms.CreateRequest(Attempt(1, "p2"), "myapp", "users", 3)
     assert [*map(type, bench.gets(request, "p3").sent(object))] == [ms.Heartbeat, ms.CreateResponse]
-    assert bench.heartbeats("2", known=ALL[:4]).gets(request, "p3").recipients(ms.Heartbeat) == ["p2"]
-    assert not bench.heartbeats("2", known=ALL, reachable=()).gets(request, "p3").recipients(ms.Heartbeat)
+    assert bench.heartbeats("2", known=ALL[:4]).gets(request, "p3").recipients(ms.Heartbeat) == [
+        "p2"
+    ]
+    assert (
+        not bench.heartbeats("2", known=ALL, reachable=())
+        .gets(request, "p3")
+        .recipients(ms.Heartbeat)
+    )
 
 
 def test_R68_a_goodbye_lasts_from_its_last_heartbeat_and_is_passed_on_with_the_time_left() -> None:

@@ -182,7 +182,9 @@ def test_P62_a_process_that_no_longer_fits_into_the_trail_is_no_rollback() -> No
     old = message_with(store="", life=1, process="long ago")
     trail = tuple(ProcessMark(str(number), 0) for number in range(limits.TRAIL))
     back.unless(both(old, node(trail=trail)))
-    back.even_if(both(old, node(trail=trail[1:])), both(old, node(trail=trail), message_with(promised=99)))
+    back.even_if(
+        both(old, node(trail=trail[1:])), both(old, node(trail=trail), message_with(promised=99))
+    )
 
 
 def test_P63_a_twin_speaks_once_more_before_it_stops() -> None:

@@ -138,7 +138,12 @@ def test_F68_an_only_member_without_its_copy_has_nobody_to_copy_from(
     )
     assert bool(named.when(record_update).state.replicas) == copied
     assert (
-        bool(named.when(record_update, message_with(record=but(phase="hibernating"))).state.unreplicated) == copied
+        bool(
+            named.when(
+                record_update, message_with(record=but(phase="hibernating"))
+            ).state.unreplicated
+        )
+        == copied
     )
 
 

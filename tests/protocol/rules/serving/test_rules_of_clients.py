@@ -88,7 +88,10 @@ def test_F54_a_member_without_a_usable_copy_names_the_others_if_there_are_any(lo
 
 
 def test_F54_clients_that_wait_are_sent_on_when_the_copy_is_missing() -> None:
-    for cause in (both(exits("data_missing"), AWAKE_BY_RECORD), both(record_update("active", 4), NO_COPY)):
+    for cause in (
+        both(exits("data_missing"), AWAKE_BY_RECORD),
+        both(record_update("active", 4), NO_COPY),
+    ):
         trial = starting(cause, AWAITED)
         assert (trial.first(fx.Route).request, trial.replica.waiters) == (CLIENT, [])
 
@@ -140,7 +143,11 @@ def test_F51_a_wait_for_other_nodes_ends_at_its_deadline_and_says_why() -> None:
 
 def test_F51_neither_old_news_nor_a_heartbeat_begins_a_wait_anew() -> None:
     beat = step(stories.woken, "p4", on=ms.Heartbeat).when().given
-    for old in (record_update("active", 1), record_update("hibernating", SLEEP), comes(beat.sender, beat.message)):
+    for old in (
+        record_update("active", 1),
+        record_update("hibernating", SLEEP),
+        comes(beat.sender, beat.message),
+    ):
         assert "WakeIntent" not in outside(queries()).take(old).emitted
         assert "WakeIntent" not in starting(queries(), NO_COPY).take(old).emitted
     trial = outside(queries(), AWAKE_BY_RECORD, ALL_DOWN).take(comes(beat.sender, beat.message))
@@ -158,7 +165,9 @@ def test_P34_only_the_copy_of_this_very_seal_is_read() -> None:
     for seal in (Seal(9, 6), Seal(SLEEP, 7)):
         trial = stopped(record_update("hibernating", seal.epoch, seal=seal))
         assert not trial.take(reads()).first(fx.SealedCopy).open
-    killed = stopping(exits("killed")).take(record_update("hibernating", SLEEP, seal=Seal(SLEEP, 6)))
+    killed = stopping(exits("killed")).take(
+        record_update("hibernating", SLEEP, seal=Seal(SLEEP, 6))
+    )
     assert not killed.take(reads()).first(fx.SealedCopy).open
 
 

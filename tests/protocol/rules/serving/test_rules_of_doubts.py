@@ -42,4 +42,6 @@ def test_F273_a_node_that_gives_its_copy_up_sends_one_intent_for_its_clients() -
     queries = Moment(stories.woken, "p1", "WakeIntent")
     trial = queries.when(without("p1"), database(state="dropped", process__state="stopping"))
     assert "WakeIntent" in trial.emitted
-    assert "WakeIntent" not in trial.take(comes("p2", ms.RecordUpdate(trial.replica.record))).emitted
+    assert (
+        "WakeIntent" not in trial.take(comes("p2", ms.RecordUpdate(trial.replica.record))).emitted
+    )

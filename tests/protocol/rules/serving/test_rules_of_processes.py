@@ -197,7 +197,10 @@ def test_F46_each_deadline_of_a_start_is_the_one_of_the_settings() -> None:
     ):
         assert (trial.replica.state, trial.due("wake")) == ("waking", HOUR)
     assert reserving(passes("quorum")).due("quorum") == limits.QUORUM_POLL
-    assert snapshotting(queries()).take(passes("quorum")).recipients(ms.ReplicaStatusRequest) == ["p1", "p3"]
+    assert snapshotting(queries()).take(passes("quorum")).recipients(ms.ReplicaStatusRequest) == [
+        "p1",
+        "p3",
+    ]
 
 
 def test_F349_at_the_deadline_a_member_without_a_copy_sleeps_unless_it_can_start() -> None:
@@ -282,7 +285,9 @@ def test_P13_a_birth_is_reported_to_its_last_coordinator_with_exactly_the_chosen
         assert trial.take(passes("reprobe")).first(fx.Probe).strong
         assert not trial.take(sample(voters=())).emitted
     assert (pauses[0], pauses[-1]) == (limits.REPROBE, 4 * limits.REPROBE)
-    assert trial.take(sample(voters=active().replica.process.voters)).recipients(ms.Report) == ["p3"]
+    assert trial.take(sample(voters=active().replica.process.voters)).recipients(ms.Report) == [
+        "p3"
+    ]
     assert trial.replica.creation.complete
 
 

@@ -76,7 +76,9 @@ def test_P4_only_a_sender_that_is_behind_is_answered() -> None:
 def test_P20_whoever_speaks_of_a_dropped_database_is_told_so() -> None:
     old = record_of(asleep())
     for message in (ms.RecordUpdate(old), ms.WakeIntent(old.incarnation, SLEEP)):
-        assert asleep(sends("p1", ms.Dropped)).take(comes("p3", message)).recipients(ms.Dropped) == ["p3"]
+        assert asleep(sends("p1", ms.Dropped)).take(comes("p3", message)).recipients(
+            ms.Dropped
+        ) == ["p3"]
     assert not outside(sends("p3", ms.WakeIntent, SLEEP)).emitted
 
 
@@ -99,7 +101,10 @@ def test_P53_a_member_leaves_only_for_a_newer_list_and_sends_its_clients_on() ->
 
 def test_P15_clients_that_wait_learn_of_a_quarantine_at_once() -> None:
     for trial in (starting(queries()), outside(queries())):
-        assert trial.take(record_update("quarantined", SLEEP)).first(fx.Answer).problem == "instance-failed"
+        assert (
+            trial.take(record_update("quarantined", SLEEP)).first(fx.Answer).problem
+            == "instance-failed"
+        )
     assert "ReleasePorts" in active(record_update("quarantined", 1)).take(exits("stopped")).emitted
 
 
@@ -204,7 +209,9 @@ def test_P12_only_the_record_of_a_finished_birth_ends_it_and_its_outcome() -> No
 
 
 def test_F28_a_record_starts_a_member_as_the_lost_confirm_would_have() -> None:
-    step(stories.created, "p2", "Start").even_if(comes("p3", ms.RecordUpdate(record_of(creating()))))
+    step(stories.created, "p2", "Start").even_if(
+        comes("p3", ms.RecordUpdate(record_of(creating())))
+    )
 
 
 def test_P52_only_the_joiners_own_promise_shows_that_it_has_obeyed_the_order() -> None:

@@ -159,7 +159,9 @@ def test_F49_no_more_room_is_made_than_clients_need() -> None:
 def test_F129_starts_take_turns_and_those_of_clients_go_first(
     sought: bool, order: list[str]
 ) -> None:
-    trial = second_start(crowd(CALLED, settings(starts=0)).take(ports(), database(requested=sought)))
+    trial = second_start(
+        crowd(CALLED, settings(starts=0)).take(ports(), database(requested=sought))
+    )
     for timer, name in zip(("room", "start"), order, strict=True):
         trial.take(passes(timer), settings(starts=1))
         assert [one.internal for one in actions(trial, fx.Start)] == [f"myapp_{name}"]

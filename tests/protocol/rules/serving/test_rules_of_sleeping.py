@@ -151,7 +151,9 @@ def test_P30_a_member_votes_behind_a_door_that_is_drained() -> None:
 def test_P31_the_leader_is_asked_once_when_the_votes_are_enough() -> None:
     queries = moment("p1", "Probe", ms.SleepVote)
     leaderless = database(sleep__round=but(votes={"p1": False, "p2": False}))
-    minority = both(message_with(absent=True), down("p2"), database(sleep__round=but(votes={"p1": True})))
+    minority = both(
+        message_with(absent=True), down("p2"), database(sleep__round=but(votes={"p1": True}))
+    )
     queries.unless(*NO_SUCH_ROUND, COMMITTED, message_with(granted=False), leaderless, minority)
     queries.even_if(message_with(granted=False, absent=True), both(passes("votes"), down("p3")))
     assert not queries.when().take().emitted
@@ -173,7 +175,11 @@ def test_P34_a_copy_is_read_for_the_seal_when_it_has_the_leaders_entries() -> No
 def test_P34_a_sleep_is_committed_when_the_copies_are_alike() -> None:
     commits = moment("p1", "SleepCommit", ms.SealResponse)
     commits.unless(
-        *NO_SUCH_ROUND, COMMITTED, message_with(digest=b""), message_with(digest=b"odd"), message_with(thorough=True)
+        *NO_SUCH_ROUND,
+        COMMITTED,
+        message_with(digest=b""),
+        message_with(digest=b"odd"),
+        message_with(thorough=True),
     )
     for why in (OUTBID, message_with(index=plus(1)), message_with(index=0)):
         assert "SleepAbort" in commits.when(why).emitted
@@ -193,7 +199,9 @@ def test_P32_a_member_stops_only_for_its_own_vote() -> None:
         assert stops.when(why).emitted - {"commit ignored"} == {"ReplicaStatus"}
     assert stops.when(NO_VOTE).recipients(ms.WakeIntent) == ["p1", "p3"]
     for index, doubted in ((0, False), (-1, True)):
-        after = stops.when(database(replayed=True, copies_set_aside=1), message_with(index=index)).replica
+        after = stops.when(
+            database(replayed=True, copies_set_aside=1), message_with(index=index)
+        ).replica
         assert (
             after.sleep.replayed
             == after.membership.copies_set_aside
@@ -213,7 +221,12 @@ def test_P34_only_clean_stops_at_one_index_are_sealed() -> None:
     assert reports.when(database(promise=but(holder=""))).recipients(ms.SleepReport) == ["p1"]
     moment("p1", "hibernated").unless(*NO_SUCH_ROUND, OUTBID)
     seals = moment("p1", "sleep sealed")
-    seals.unless(message_with(clean=False), message_with(applied=plus(1)), message_with(applied=plus(-1)), passes("stops"))
+    seals.unless(
+        message_with(clean=False),
+        message_with(applied=plus(1)),
+        message_with(applied=plus(-1)),
+        passes("stops"),
+    )
     assert seals.when(message_with(epoch=plus(-1))).emitted == {"ReplicaStatus"}
     assert not seals.when(database(sleep__round=None)).emitted
 
@@ -241,11 +254,20 @@ def test_P35_a_copy_is_current_when_most_have_answered_this_very_question() -> N
     )
     permits = Moment(stories.read_asleep, "p1", "SealedCopy")
     permits.unless(
-        UNKNOWN, message_with(number=plus(-1)), message_with(asleep=False), given(sender="p4"), node(workers=set())
+        UNKNOWN,
+        message_with(number=plus(-1)),
+        message_with(asleep=False),
+        given(sender="p4"),
+        node(workers=set()),
     )
     requested = Moment(stories.read_asleep, "p1", "CurrentRequest").when()
     assert permits.when().replica.gate.readers.current_at == requested.now
-    assert not permits.when(message_with(asleep=False)).take(given(sender="p3")).first(fx.SealedCopy).open
+    assert (
+        not permits.when(message_with(asleep=False))
+        .take(given(sender="p3"))
+        .first(fx.SealedCopy)
+        .open
+    )
     assert not permits.when(passes("current")).first(fx.SealedCopy).open
     assert not requested.take().emitted, "a second client waits for the next question"
     assert "CurrentRequest" in requested.take(comes("p2", permits.when().given.message)).emitted

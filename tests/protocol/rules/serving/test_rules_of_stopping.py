@@ -157,8 +157,12 @@ def test_P33_a_member_without_a_record_of_its_sleep_starts_when_another_has_none
 
 
 def test_P33_neither_the_record_nor_the_doubt_of_an_earlier_sleep_counts() -> None:
-    assert stopped(passes("doubt"), recorded(phase="hibernating")).emitted == {"ReplicaStatusRequest"}
-    assert stopped(record_update("active", SLEEP)).take(passes("doubt")).emitted == {"ReplicaStatusRequest"}
+    assert stopped(passes("doubt"), recorded(phase="hibernating")).emitted == {
+        "ReplicaStatusRequest"
+    }
+    assert stopped(record_update("active", SLEEP)).take(passes("doubt")).emitted == {
+        "ReplicaStatusRequest"
+    }
     assert voted(COMMIT, database(doubt="shared")).take(passes("doubt")).emitted == {
         "ReplicaStatusRequest"
     }

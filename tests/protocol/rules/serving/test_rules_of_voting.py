@@ -105,7 +105,9 @@ def test_P31_a_member_answers_only_the_holder_of_its_promise() -> None:
     trial = voted(sends("p3", ms.SealRequest, SLEEP, -1), third)
     assert trial.take(sample(leader=True)).recipients(ms.SealResponse) == ["p3"]
     trial = voted(sends("p3", ms.SealRequest, SLEEP, 6), third)
-    assert trial.take(outcome(ip.ContentsRead, thorough=False)).recipients(ms.SealResponse) == ["p3"]
+    assert trial.take(outcome(ip.ContentsRead, thorough=False)).recipients(ms.SealResponse) == [
+        "p3"
+    ]
 
 
 def test_P54_a_node_is_absent_only_if_it_knows_the_database_and_makes_no_copy() -> None:
@@ -275,11 +277,15 @@ def test_P38_a_late_abort_or_commit_says_nothing_about_a_copy() -> None:
 
 
 def test_P34_an_index_that_comes_twice_is_no_digest() -> None:
-    assert not step(stories.falls_asleep, "p1", "SleepCommit").when(message_with(digest=b"")).emitted
+    assert (
+        not step(stories.falls_asleep, "p1", "SleepCommit").when(message_with(digest=b"")).emitted
+    )
 
 
 def test_R8_the_abort_of_a_sleep_opens_no_door_of_a_dropped_database() -> None:
     assert (
         "Gate"
-        not in voted(sends("p1", ms.Dropped)).take(comes("p1", voted(ABORTED).given.message)).emitted
+        not in voted(sends("p1", ms.Dropped))
+        .take(comes("p1", voted(ABORTED).given.message))
+        .emitted
     )

@@ -79,7 +79,10 @@ def test_P42_a_member_starts_at_once_only_where_its_group_knows_it() -> None:
 
 def test_P42_P6_a_member_moves_when_the_others_serve_and_have_stored_it() -> None:
     Moment(stories.moved, "p3", "StoreMembers").unless(
-        OUTBID, message_with(granted=False), database(process__state="none"), message_with(status=but(ready=False))
+        OUTBID,
+        message_with(granted=False),
+        database(process__state="none"),
+        message_with(status=but(ready=False)),
     )
     starts = Moment(stories.moved, "p3", "Start")
     starts.unless(
@@ -124,7 +127,8 @@ def test_F60_the_pause_after_a_failed_start_doubles_up_to_its_limit() -> None:
     assert ended.due("backoff") == limits.RESTART_BACKOFF
     assert "wake failed" in starting.when(exits("binary_missing")).emitted
     assert (
-        "wake failed" not in starting.when(exits("binary_missing"), recorded(phase="active")).emitted
+        "wake failed"
+        not in starting.when(exits("binary_missing"), recorded(phase="active")).emitted
     )
 
 
@@ -190,7 +194,12 @@ def test_P33_of_two_members_the_one_that_is_behind_follows() -> None:
     assert starting.when(sleeps, message_with(state="absent")).recipients(ms.WakeIntent) == ["p1"]
     again = both(sleeps, database(hung=1, waiters=[]), down("p1"), down("p3"))
     assert not starting.when(again).emitted, "F350"
-    for reason in (database(waiters=[1]), message_with(slept=plus(2)), database(hung=0), reachable("p1")):
+    for reason in (
+        database(waiters=[1]),
+        message_with(slept=plus(2)),
+        database(hung=0),
+        reachable("p1"),
+    ):
         assert starting.when(again, reason).recipients(ms.WakeIntent) == ["p1"]
     for other in (
         message_with(slept=0),
