@@ -116,13 +116,15 @@ def on_probed(turn: Turn, probed: Probed) -> None:
         or replica.process.probe[0] != probed.token
     ):
         return
+    purpose = replica.process.probe[1]
+    replica.process.probe = (0, purpose)  # a repeated response must not vote twice
     elected = probed.ok and probed.leader and not replica.process.leader
     if probed.ok:
         replica.process.voters, replica.process.leader = probed.voters, probed.leader
         replica.process.size = probed.file_bytes
         observe.note_probe(replica, probed)
     schedule.update_state(turn, replica)
-    match replica.process.probe[1]:
+    match purpose:
         case "idle":
             if replica.serving and not replica.closing:
                 voting.on_idle_sample(turn, replica, probed)
