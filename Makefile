@@ -46,7 +46,7 @@ help: ## This list
 
 # ------------------------------------------------------------------------------------------------------- what users do
 
-run: install ## Start a node on fresh ports and data and walk through a database's life (ONCE=1: leave after the walk)
+run: install ## Start three nodes on fresh ports and data and walk through a database's life (ONCE=1: leave after the walk)
 	@$(PY) -m runtime.demo
 
 test: dev lint ## Lint, the quick tests, and smoke tests on three real nodes (a few minutes)

@@ -16,5 +16,9 @@ number, so ``runtime`` and ``sim`` run the same code, and any run can be replaye
 - ``drop``: the drop of a database, and quarantine
 - ``report``: status, recordings and generated pages
 
+A *record* is a database's entry in the directory: its members and its phase. Its members change it
+as in Paxos: an *epoch* is a ballot number (not Raft's term), and a *promise* rejects lower ones. A
+*gate* admits queries to one replica. A *seal* certifies that hibernating replicas are identical.
+
 Numbers such as P5 (invariant), F41 (failure) and R44 (requirement) refer to ``specs/design/``.
 """

@@ -22,6 +22,7 @@ from protocol import limits
 from protocol.cluster import known_nodes, promises
 from protocol.ids import Peer, derived
 from protocol.replica import endings
+from protocol.serve import gates
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.turn import Turn
@@ -125,7 +126,7 @@ def _on_rollback(turn: Turn, life: int, because: str) -> None:
 def forget(turn: Turn, replica: Replica) -> None:
     """Mark this node's promises for the database as lost."""
     turn.state.forgotten[replica.incarnation] = {}
-    replica.gate.readers.pristine = None  # it may have run since, and forgotten that too
+    gates.distrust_files(replica)  # it may have run since, and forgotten that too
     turn.write(f"forgotten/{replica.incarnation}", Forgotten(replica.incarnation))
     turn.after("recall", "", 0)
 

@@ -3,6 +3,7 @@ another folder needs. It sends no message, so any file may import it."""
 
 from __future__ import annotations
 
+from protocol import limits
 from protocol.charts.hibernation import HIBERNATION
 from protocol.state.replica import Replica
 from protocol.turn import Turn
@@ -67,3 +68,10 @@ def note_counter(replica: Replica, counter: int) -> None:
 
 def forget_divergence(replica: Replica) -> None:
     replica.sleep.diverged = replica.sleep.replayed = False
+
+
+def request(turn: Turn, replica: Replica, idle_after: int | None = None) -> None:
+    """An eviction or an operator wants it to hibernate, once unused for ``idle_after`` µs."""
+    replica.sleep.requested_until = turn.now + limits.WISH
+    if idle_after is not None:
+        replica.sleep.idle_after = idle_after

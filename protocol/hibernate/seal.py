@@ -74,7 +74,7 @@ def _check_voters(turn: Turn, replica: Replica) -> None:
 
 
 def _compares(replica: Replica) -> bool:
-    """Whether this member's digest was requested since its last vote (F334)."""
+    """Whether this member's digest was requested since its last vote, not in an earlier round."""
     return replica.sleep.index >= 0
 
 
@@ -120,9 +120,7 @@ def on_response(turn: Turn, sender: Peer, message: SealResponse) -> None:
         return
     everyone = len(attempt.votes) == len(replica.record.members)
     if attempt.index < 0 and message.index < 0 and not everyone:
-        voting.abort(
-            turn, replica, "whether the Raft leader is among those that voted is not known"
-        )
+        voting.abort(turn, replica, "cannot confirm that the leader has voted")
     elif message.index < 0 or not everyone:
         voting.commit(turn, replica, -1)
     elif attempt.index < 0:
@@ -166,7 +164,7 @@ def _compare(turn: Turn, replica: Replica, attempt: SleepRound) -> None:
         return
     known = count >= replica.record.quorum
     odd = tuple(peer for peer, digest in attempt.contents.items() if not known or digest != most)
-    difference = f"{', '.join(odd)} unlike the others" if known else "no majority of them is alike"
+    difference = f"{', '.join(odd)} unlike the others" if known else "no majority agrees"
     turn.decide(
         "replicas differ",
         replica,

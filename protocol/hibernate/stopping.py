@@ -31,6 +31,8 @@ from protocol.wire.records import Seal, enough
 
 
 def commit(turn: Turn, replica: Replica, index: int, conflict: bool = False) -> None:
+    """Notify all members that they stop. ``index``: the Raft index of the seal; -1: unsealed.
+    ``conflict``: the replicas differ, and no majority agrees."""
     assert replica.sleep.round is not None
     replica.sleep.round.committed = True
     replica.sleep.round.index = index
@@ -88,7 +90,7 @@ def _serve_on(turn: Turn, replica: Replica, epoch: int) -> None:
 
 
 def _stops_window(turn: Turn, replica: Replica) -> int:
-    """How long a member may take from the commit to its exit."""
+    """How long a member may take from the commit to its exit, in µs."""
     snapshot = limits.SNAPSHOT_WINDOW + replica.process.size // limits.SLOWEST_COPY
     return snapshot + turn.state.config.stop_timeout + limits.STOP_MARGIN
 

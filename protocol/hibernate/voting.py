@@ -150,7 +150,7 @@ def on_absent(turn: Turn, replica: Replica, peer: Peer) -> None:
         turn.decide(
             "member absent",
             replica,
-            f"{peer} has nothing of it, and starts nothing",
+            f"{peer} has no replica",
             "P54",
             peer=peer,
         )

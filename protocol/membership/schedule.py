@@ -211,7 +211,7 @@ def _wake_unknown(turn: Turn) -> None:
                 turn, unreplicated[incarnation], observe.pause(turn)
             )
             turn.state.repairs.add(incarnation)
-            because = "this node is a member, and has nothing of it"
+            because = "this node is a member, and has no replica"
             name = record.creation.internal
             turn.decide("woken for a repair", None, because, "R44", database=name)
             turn.broadcast(WakeIntent(incarnation, record.version.epoch))

@@ -19,6 +19,7 @@ from typing import Final
 from attrs import evolve
 
 from protocol import limits
+from protocol.hibernate import machine as hibernation
 from protocol.ids import Peer
 from protocol.inputs import DiskChanged, PutToSleep, SetPreference
 from protocol.replica import process
@@ -261,7 +262,7 @@ def _make_room(turn: Turn, needed: int, app: str = "") -> None:
     """Request the sleep of ``needed`` databases, less those that are already leaving."""
     for replica in _of(app, _idle(turn))[: max(0, needed - len(_of(app, _leaving(turn))))]:
         turn.decide("eviction requested", replica, "it was idle for longest here", "F49")
-        replica.sleep.requested_until = turn.now + limits.WISH
+        hibernation.request(turn, replica)
         for peer in replica.record.peers:
             turn.send(peer, SleepRequest(replica.incarnation, limits.LEAST_AWAKE))
 
@@ -309,6 +310,6 @@ def on_sleep_request(turn: Turn, _sender: Peer, message: SleepRequest) -> None:
     replica = turn.state.replicas.get(message.incarnation)
     if replica is None or (message.idle and not replica.sleeps_after(turn.state.config)):
         return
-    replica.sleep.requested_until, replica.sleep.idle_after = turn.now + limits.WISH, message.idle
+    hibernation.request(turn, replica, message.idle)
     if replica.serving and replica.process.state == "ready" and not replica.closing:
         process.probe(turn, replica, "idle")

@@ -102,3 +102,8 @@ def on_worker_left(turn: Turn, worker: int) -> None:
 
 def on_exit(replica: Replica) -> None:
     replica.gate.in_flight.clear()
+
+
+def distrust_files(replica: Replica) -> None:
+    """Its files may have changed since they were sealed."""
+    replica.gate.readers.pristine = None

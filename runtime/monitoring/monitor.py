@@ -29,7 +29,6 @@ from runtime.monitoring.pace import Pace
 from runtime.monitoring.peer_query import PeerQuery
 from runtime.monitoring.raft_ports import RaftPorts
 from runtime.monitoring.usage import HOURS, STEP, STEPS, Usage, Use
-from runtime.node import legacy_limits
 from runtime.node_names import NAME, Names, with_names
 from runtime.rqlited import raft_log
 from runtime.transport.network import Network
@@ -233,7 +232,7 @@ class Monitor:
     def problems(self) -> list[Finding]:
         """What the runtime of this node finds, beside the engine's findings."""
         found = [*status.of_monitors(self._about()), *self.raft_ports.problems()]
-        return found + legacy_limits.problems(self._directory)
+        return found + status.unreadable_limits(self._directory)
 
     async def problems_elsewhere(self) -> list[Finding]:
         """What only other nodes know to be wrong. A node stays live for some time after its last

@@ -38,6 +38,7 @@ from runtime.machine.directories import Directories
 from runtime.machine.ports import Ports
 from runtime.machine.quota import AT_ITS_LIMIT, Quota
 from runtime.machine.reserve import DiskReserve
+from runtime.monitoring import status
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.monitor import Monitor
 from runtime.node import legacy_limits
@@ -258,7 +259,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     def trash_size(app: str) -> int:
         default = settings.database.max_size_per_app
         limit = quotas.trash_limit(engine.state, monotonic(), app, default)
-        return 0 if legacy_limits.problems(data_dir) else limit
+        return 0 if status.unreadable_limits(data_dir) else limit
 
     def recovering(names: Mapping[str, str]) -> None:
         gateway.close(tuple(names))

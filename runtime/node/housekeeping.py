@@ -80,7 +80,7 @@ async def bound(limit: TrashLimit, engine: Node, needed: Needed) -> None:
                 if deleted:
                     log.info("trash emptied early", entries=len(deleted))
             except OSError as error:  # it only takes room: no reason to end the node
-                log.warning("trash not bounded", because=str(error))
+                log.warning("trash limit not enforced", because=str(error))
             # A replica may be on its way into the trash: then the next check is needed too.
             done = min(changed, time.time() - _POLL_S)
         await trio.sleep(_POLL_S)

@@ -8,24 +8,23 @@ nodes agree on the same values as before, in whatever order they are upgraded.
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
 from protocol.effects import Write
-from protocol.report.advice import Finding
 from protocol.wire import codec
 from protocol.wire.records import AppLimit, LimitKind
+from runtime.monitoring.status import OLD_LIMITS
 from runtime.node.store import Store
 
-FILE: Final = "applications.json"
 _Table = dict[str, dict[LimitKind, tuple[int, int]]]
 
 
 def migrate(data_dir: Path, store: Store) -> None:
-    """Call it before the engine boots. An unreadable file stays: see :func:`problems`."""
+    """Call it before the engine boots. An unreadable file stays: see
+    :func:`runtime.monitoring.status.unreadable_limits`."""
     try:
-        table = msgspec.json.decode((data_dir / FILE).read_bytes(), type=_Table)
+        table = msgspec.json.decode((data_dir / OLD_LIMITS).read_bytes(), type=_Table)
     except (OSError, ValueError, msgspec.MsgspecError):
         return
     stored = dict(store.rows())  # a crash may have left the file after its migration
@@ -36,11 +35,4 @@ def migrate(data_dir: Path, store: Store) -> None:
     ]
     writes = [Write(f"limit/{row.key}", codec.encode(row)) for row in rows]
     store.write(write for write in writes if write.key not in stored)
-    (data_dir / FILE).unlink()
-
-
-def problems(data_dir: Path) -> list[Finding]:
-    """While there is one, size limits may be missing, so the trash must not be bounded (F308)."""
-    then = "Check torpor app list, set what is missing with torpor app set, and delete the file."
-    unread = Finding("warning", "limits-unreadable", f"{data_dir / FILE} cannot be read", then)
-    return [unread] if (data_dir / FILE).exists() else []
+    (data_dir / OLD_LIMITS).unlink()

@@ -1,8 +1,8 @@
 """Ablations of the engine's second lines of defence, which no scenario reaches.
 
-Some are behind other guards (P3, P5, P15, P32, P62). Some cover what the simulator does not model:
-the loss of one replica without its disk (F54), or a retirement (P12). Others need a message or disk
-to be lost at one exact moment (P11, P61). ``tests/protocol/test_ablations.py`` has a test for each.
+Some are behind other guards of promises, records, names and votes. Some cover what the simulator
+does not model: the loss of one replica without its disk (F54), or a retirement (P12). Others need a
+message or disk to be lost at one exact moment. ``tests/protocol/test_ablations.py`` tests each.
 """
 
 from __future__ import annotations

@@ -59,7 +59,7 @@ def test_the_runs_below_hold_while_every_guard_is_enabled() -> None:
 
 
 def test_P30_a_stop_with_queries_in_flight_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gates, "drained", lambda _turn, replica: not replica.open)
+    monkeypatch.setattr(gates, "drained", lambda _turn, replica: not replica.gate.open)
     # Two more guards stand behind the gate: the worker's report, and rqlite's own counters.
     monkeypatch.setattr(voting, "used", lambda *_: None)
     monkeypatch.setitem(HANDLERS, effects.Probe, _blind_probe)
@@ -150,8 +150,8 @@ def test_F61_an_orphan_that_nobody_stopped_is_noticed(monkeypatch: pytest.Monkey
 
 def test_P3_a_promise_that_goes_back_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     def fence(turn: Any, replica: Any, epoch: int) -> None:
-        replica.promise = EpochPromise(replica.incarnation, max(0, epoch - 2), "")
-        turn.write(f"promise/{replica.incarnation}", replica.promise)
+        replica.epochs.promise = EpochPromise(replica.incarnation, max(0, epoch - 2), "")
+        turn.write(f"promise/{replica.incarnation}", replica.epochs.promise)
 
     monkeypatch.setattr(promises, "fence", fence)
     assert "P" in broken(story("sleep_and_wake"))[:1]

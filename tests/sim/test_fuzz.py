@@ -139,7 +139,7 @@ def test_the_command_exits_with_1_when_a_seed_failed_and_2_when_it_makes_no_sens
         "fuzz", "--seeds", "2", "--profile", "cluster", "--coverage", "--save", str(tmp_path)
     )
     assert done.returncode == 0, done.stdout
-    assert "transition idle --commit--> hibernating" in done.stdout
+    assert "transition Lifecycle: idle --commit--> hibernating" in done.stdout
     assert "were never taken:" in done.stdout
 
 
@@ -155,7 +155,7 @@ def test_paths_taken_are_counted_and_the_others_are_listed() -> None:
         faults=(Fault("kill", "rqlited", 2 * SECOND), Fault("kill", "worker", 0)),
     )
     assert play(scenario, paths=paths).digest == play(scenario).digest, "counting changes nothing"
-    assert paths["transition creating --acknowledged--> active"] == 1
+    assert paths["transition Lifecycle: creating --acknowledged--> active"] == 1
     assert paths["decision “database created” [P13]"] == 1
     assert paths["fault kill rqlited"] == 1
     assert "fault kill worker" not in paths, "it came before there was any"

@@ -56,7 +56,7 @@ STALL_S: Final = 3.0
 because an abandoned write is in doubt."""
 IDLE_S: Final = 30.0
 """A connection that was idle for this long is not used again. The other side keeps it longer
-(``edge/members.py``), so it never closes one just when a query is sent."""
+(``edge/member_port.py``), so it never closes one just when a query is sent."""
 ROUTES: Final = 10_000
 """Databases whose routes are remembered."""
 HELLO: Final = "/v1/member/hello"

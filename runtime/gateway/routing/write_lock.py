@@ -3,12 +3,13 @@
 Each database has one :class:`Writer`, in one worker of the leader's node. A session takes the lock
 with :meth:`Writer.acquire`; other writes queue for it in :meth:`Writer.submit`.
 
-- Writes run under the lock, on a replica that has exactly this writer's epoch and batch count.
-  Queued writes run in sequence, and their changes go to rqlited as one batch.
+- Writes run under the lock, on a replica that has exactly this writer's fencing token and batch
+  count. Queued writes run in sequence, and their changes go to rqlited as one batch.
 - No client gets a response before that batch commits. An empty batch is sent too, since an error or
   "no row" is true only if this writer was still the newest.
-- A writer begins with a takeover, which raises the epoch. A batch with a lower epoch has no effect.
-- A batch is never sent twice. After an unknown outcome its epoch is ended, and the count shows
+- A writer begins with a takeover, which raises the token. A batch with a lower one has no effect.
+  (Its column is named ``epoch``. It is unrelated to the engine's epochs and to Raft's terms.)
+- A batch is never sent twice. After an unknown outcome the token is raised, and the count shows
   whether it committed.
 - An idempotency key is stored in the batch of its request, with the outcome.
 """
@@ -125,7 +126,8 @@ def origin(call: Call, statements: Sequence[Statement]) -> dict[str, object]:
 
 
 def stored(found: tuple[str, bytes], digest: str) -> Outcome:
-    """The outcome of the request that has stored this key. ``digest``: that of the new request."""
+    """The outcome of the request that has stored this key. ``found``: its digest, and its
+    outcome in MessagePack. ``digest``: that of the new request."""
     if found[0] != digest:
         reused = Failure(
             "idempotency-key-reused", "this key was used for another request: use a new one"
