@@ -38,7 +38,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited test-tools django-tests run test test-ci long lint terms types format pages docs screenshot fuzz seeds mutants stalls endure chaos storm bench lock dist clean distclean
+.PHONY: help install dev rqlited test-tools django-tests run test test-ci long lint types format pages docs screenshot fuzz seeds mutants stalls endure chaos storm bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
@@ -63,16 +63,14 @@ long: dev test-tools django-tests ## What is too long for CI: crash sweeps, Djan
 	$(MAKE) endure
 	$(MAKE) chaos
 
-lint: $(VENV)/.dev ## Check style, import rules, and that generated pages are up to date
+lint: $(VENV)/.dev ## Check style, terms, import rules, and that generated pages are up to date
 	$(PY) -m ruff check
 	$(PY) -m ruff format --check --quiet
 	$(MDFORMAT) --check $(PAGES)
 	$(PY) -c "from importlinter.cli import lint_imports_command; lint_imports_command()" --no-cache
 	$(PY) -m protocol.report.describe --check
 	$(PY) -m runtime.settings --markdown --check
-
-terms: $(UV) ## Check that code and pages use the field's terms (ARGS=runtime: only below this path)
-	$(PY) configs/terms.py $(ARGS)
+	$(PY) configs/terms.py
 
 types: $(VENV)/.dev ## Type-check protocol, sim and runtime
 	$(PY) -m pyright

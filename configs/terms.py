@@ -1,4 +1,4 @@
-"""Rejects words that this project once used in place of the field's terms (``make terms``).
+"""Rejects words that this project once used in place of the field's terms (``make lint``).
 
 It reads the name and the text of every file that git tracks or would add, below the paths given as
 arguments. Identifiers are split into words, so ``on_birth`` and ``DoorAck`` are found too. Only
@@ -48,6 +48,8 @@ ALLOWED: Final = (
     r"generalized processor sharing",
     # Seeds a random stream: another text would change the scenario of every recorded seed.
     r"torpor/births/",
+    # Seeds the nonce of an incarnation: with another text, existing recordings would not replay.
+    r'entropy, "birth",',
 )
 """Patterns for text that must stay: names of third parties, and keys of stored data."""
 

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from protocol.wire import messages
 from runtime import __version__
 from runtime.gateway.problems import TYPES, status_and_title
 from runtime.settings.load import fields_of
@@ -175,6 +176,24 @@ def test_commands_that_a_page_shows_exist(page: Path) -> None:
 
 def test_the_command_line_reference_is_fresh() -> None:
     assert commands.PAGE.read_text("utf-8") == commands.page(), "run `make pages`"
+
+
+@pytest.mark.parametrize(
+    ("name", "kind"),
+    [
+        ("DATABASE_CREATE_REQUEST", messages.CreateRequest),
+        ("DATABASE_CREATE_RESPONSE", messages.CreateResponse),
+        ("DATABASE_CREATE_CONFIRM", messages.CreateConfirm),
+        ("DATABASE_WAKEUP_REQUEST", messages.WakeIntent),
+        ("NODE_REPLACEMENT_NEEDED", messages.ReplacementNeeded),
+    ],
+)
+def test_the_message_reference_gives_the_class_of_each_required_message(
+    name: str, kind: type
+) -> None:
+    page = (ROOT / "specs" / "reference" / "messages.md").read_text()
+    assert f"| `{name}` | `{kind.__name__}` |" in page
+    assert f" · {kind.__name__}\n" in page, "the class has no section"
 
 
 def test_invariants_that_end_a_simulated_run_are_on_the_page_of_invariants() -> None:

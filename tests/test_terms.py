@@ -1,4 +1,4 @@
-"""The check behind ``make terms``, run on a small repository."""
+"""The check of terms in ``make lint``, run on a small repository."""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ from protocol.serve import requests, sealed
 from protocol.turn import Turn
 from protocol.wire.messages import CreateRequest, ReplicaStatusRequest, SyncDone
 from sim.ablations.ablation import Ablation
-from sim.ablations.creation import as_asked
+from sim.ablations.creation import as_requested
 from sim.ablations.dropping import DROPPING_BENEATH
 from sim.ablations.rebuilding import REBUILDING_BENEATH
 from sim.ablations.switches import (
@@ -44,7 +44,7 @@ from sim.ablations.switches import (
 )
 
 
-def only_tell(turn: Turn, sender: Peer, message: ReplicaStatusRequest) -> None:
+def only_send_status(turn: Turn, sender: Peer, message: ReplicaStatusRequest) -> None:
     replica_status.send(turn, sender, message.incarnation)
 
 
@@ -60,29 +60,35 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         "a drop that was overtaken by a request costs an answer",
         never_send(CreateRequest),
     ),
-    Ablation("P33", "who runs without a quorum calls nobody", replaced(wake, "insist", nothing)),
-    Ablation("P5", "a spent epoch is written in", replaced(promises, "next_version", version_in)),
+    Ablation(
+        "P33",
+        "a member that runs without a quorum wakes no others",
+        replaced(wake, "insist", nothing),
+    ),
+    Ablation("P5", "a fenced epoch is written in", replaced(promises, "next_version", version_in)),
     Ablation("P5", "an epoch below the record's is written in", version_below),
-    Ablation("P3", "nobody spends an epoch", replaced(promises, "spend", nothing)),
+    Ablation("P3", "no epoch is fenced", replaced(promises, "fence", nothing)),
     Ablation(
         "P11",
-        "a birth is stored beside a living database",
+        "a creation is stored beside a live database",
         replaced(coordinator, "living_other", nothing),
     ),
     Ablation(
         "P11", "what a lost store has promised counts", replaced(known_nodes, "counts", always)
     ),
     Ablation(
-        "P11", "who lost its disk uses an attempt again", replaced(coordinator, "_unused", as_asked)
+        "P11",
+        "a coordinator that lost its disk reuses an attempt",
+        replaced(coordinator, "_unused", as_requested),
     ),
     Ablation(
         "P12",
-        "a birth whose members are retired keeps its name",
-        replaced(orphaned, "forsaken", never),
+        "a creation whose members are retired keeps its name",
+        replaced(orphaned, "is_orphaned", never),
     ),
     Ablation(
         "P61",
-        "who was answered is not taken to have joined",
+        "a node that got a sync response does not count as joined",
         replaced(known_nodes, "may_join", nothing),
     ),
     Ablation(
@@ -104,7 +110,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
     Ablation("P15", "a later record ends a quarantine", replaced(directory, "join", later_phase)),
     Ablation(
         "F54",
-        "who waits at a member without its data is refused",
+        "a client that waits at a member without data is rejected",
         replaced(requests, "reroute_waiters", nothing),
     ),
     Ablation(
@@ -112,7 +118,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "F112",
-        "a member that had no data once is never reckoned with again",
-        handled_by(ReplicaStatusRequest, only_tell),
+        "a member that once had no data never counts again",
+        handled_by(ReplicaStatusRequest, only_send_status),
     ),
 )

@@ -1,4 +1,4 @@
-"""Replacements for the safeguards of a birth while these are switched off.
+"""The functions that replace the guards of a creation during an ablation.
 
 The others are in ``sim.ablations.switches``, which says what a switch is.
 """
@@ -16,6 +16,6 @@ def count_nobody(_turn: Turn, _named: tuple[KnownNode, ...]) -> tuple[Peer, ...]
     return ()
 
 
-def as_asked(_turn: Turn, _internal: str, attempt: Attempt) -> Attempt:
-    """Use the attempt again, even if a birth was made with it before."""
+def as_requested(_turn: Turn, _internal: str, attempt: Attempt) -> Attempt:
+    """Use the attempt again, even if a creation was made with it before."""
     return attempt

@@ -43,7 +43,7 @@ def ever_absent(turn: Turn, _asked: PromiseRound) -> set[str]:
     )
 
 
-def has_withdrawn(replica: Replica) -> bool:
+def has_prepared(replica: Replica) -> bool:
     return replica.drop.epoch > 0
 
 
@@ -68,13 +68,13 @@ DROPPING: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "F165",
-        "a drop that came to nothing takes effect later",
+        "a failed drop takes effect later",
         replaced(quorum, "can_abort", never),
         ("drop_half_way",),
     ),
     Ablation(
         "F165",
-        "nobody looks after a drop whose coordinator is gone",
+        "no member takes over a drop whose coordinator is dead",
         replaced(quorum, "prepared", nobody),
         ("drop_taken_over",),
     ),
@@ -86,25 +86,25 @@ DROPPING: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "F335",
-        "a member withdraws a database long after its drop has failed",
+        "a member prepares a drop long after it has failed",
         lambda: patch.dict(MESSAGES, {PrepareDrop: however_late}),
         ("prepare_drop_comes_late",),
     ),
     Ablation(
         "F336",
-        "a member that once had no copy is not asked how a drop has ended",
+        "a member that once had no data is left out when a drop is resolved",
         replaced(quorum, "excluded", ever_absent),
         ("drop_with_a_full_disk",),
     ),
     Ablation(
         "F339",
-        "a withdrawal is stored before its rqlited has ended",
-        replaced(Replica, "drop_stored", property(has_withdrawn)),
+        "a prepared drop is stored before its rqlited has ended",
+        replaced(Replica, "drop_stored", property(has_prepared)),
         ("killed_while_preparing_a_drop",),
     ),
     Ablation(
         "F343",
-        "a member that refuses an epoch counts as one that may have withdrawn the database",
+        "a member that rejects an epoch counts as one that may have prepared the drop",
         lambda: patch.multiple(quorum, _bound=only_granted, excluded=all_that_answered),
         ("drop_resolved_despite_a_rejection",),
     ),
@@ -147,7 +147,7 @@ DROPPING_BENEATH: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "F325",
-        "data of a dropped database waits for the next look",
+        "data of a dropped database waits for the next scan",
         replaced(orphans, "on_dropped", never),
     ),
     Ablation(

@@ -29,7 +29,7 @@ GATEWAY: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "F86",
-        "a writer does not wait for its local copy",
+        "a writer does not wait for its local replica",
         replaced(Writer, "_copy_shows", always),
         ("follower_stands_in",),
     ),
@@ -47,7 +47,7 @@ GATEWAY: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "F93",
-        "the search for the leader waits at a closed door",
+        "the search for the leader waits at a closed gate",
         replaced(Worker, "_may_wait", always),
         ("former_leader_does_not_start",),
     ),

@@ -25,7 +25,7 @@ def requested(_turn: Turn, replica: Replica) -> bool:
 OVERLOAD: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F129",
-        "everything that clients ask for starts at once",
+        "everything that clients request starts at once",
         replaced(Config, "starts", property(many, nothing)),
         ("storm",),
     ),

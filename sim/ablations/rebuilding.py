@@ -53,7 +53,7 @@ def absent_not_called() -> Switch:
     return patch.object(wake, "call_sleeper", choosy)
 
 
-def silent_here(turn: Turn, _record: Record, peer: Peer) -> bool:
+def dead_here(turn: Turn, _record: Record, peer: Peer) -> bool:
     return observe.is_dead(turn, peer)
 
 
@@ -61,7 +61,7 @@ def all_have_answered(_turn: Turn, replica: Replica, asked: PromiseRound) -> boo
     return len(asked.statuses) == len(replica.record.joined)
 
 
-def as_born(record: Record) -> int:
+def as_created(record: Record) -> int:
     return len(record.creation.members)
 
 
@@ -69,7 +69,7 @@ def nobody_awaited(_turn: Turn) -> tuple[()]:
     return ()
 
 
-def no_waiters(_turn: Turn, _hosted: Replica) -> list[int]:
+def no_waiters(_turn: Turn, _replica: Replica) -> list[int]:
     return []
 
 
@@ -80,19 +80,19 @@ def _none_missed(*_given: object) -> set[str]:
 REBUILDING: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P54",
-        "a member without a copy stays without one",
+        "a member without data is never rebuilt",
         handled_by(JoinRequest, nothing),
         ("diverged_replica_rebuilt", "disk_lost_and_rebuilt"),
     ),
     Ablation(
         "P51",
-        "who is rebuilt joins beside its former self",
+        "a rebuilt member joins beside its old voter",
         replaced(change, "_remove_voters", remove_nobody),
         ("diverged_replica_rebuilt", "disk_lost_and_rebuilt"),
     ),
     Ablation(
         "F119",
-        "a copy on which no rqlited lives is kept",
+        "a replica on which rqlited always dies is kept",
         replaced(limits, "DAMAGED", 1 << 30),
         ("replica_damaged",),
     ),
@@ -101,13 +101,13 @@ REBUILDING: Final[tuple[Ablation, ...]] = (
 REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "R9",
-        "a database keeps as many replicas as it was born with",
-        replaced(Record, "wanted", property(as_born)),
+        "a database keeps as many replicas as it was created with",
+        replaced(Record, "wanted", property(as_created)),
         ("one_becomes_three", "three_become_five"),
     ),
     Ablation(
         "R68",
-        "a member leaves before the others have their copies",
+        "a member leaves before the others have caught up",
         replaced(plan, "_copying", never),
         ("decommission_slow_join",),
     ),
@@ -119,8 +119,8 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P50",
-        "a machine is replaced that most hear",
-        replaced(observe, "_dead_for_most", silent_here),
+        "a node that most can reach is replaced",
+        replaced(observe, "_dead_for_most", dead_here),
         ("leader_misses_one",),
     ),
     Ablation(
@@ -131,25 +131,25 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "R44",
-        "a member that is gone stays a member",
+        "a dead member stays a member",
         replaced(observe, "is_dead", never),
         ("replace", "replacement_dies", "no_room_then_room"),
     ),
     Ablation(
         "R68",
-        "a node that is taken out of service keeps its databases",
+        "a decommissioning node keeps its databases",
         replaced(maintenance, "is_decommissioning", never),
         ("decommission", "decommission_while_asleep"),
     ),
     Ablation(
         "R68",
-        "a leader that is taken out of service goes on leading",
+        "a decommissioning leader does not step down",
         replaced(change, "_step_down", nothing),
         ("decommission",),
     ),
     Ablation(
         "R68",
-        "who said goodbye is replaced like any other",
+        "a node that announced its restart is replaced like any other",
         replaced(maintenance, "expected", never),
         ("restart_on_purpose",),
     ),
@@ -161,25 +161,25 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "F154",
-        "who is taken out of service leaves others that are no majority",
+        "a decommissioning member leaves others that are no majority",
         replaced(plan, "_can_grow", always),
         ("decommission_while_a_node_is_down", "decommission_under_replicated"),
     ),
     Ablation(
         "F155",
-        "a node that was restarted has forgotten who said goodbye",
+        "a restarted node forgets which restarts were announced",
         replaced(liveness, "_awaited", nobody_awaited),
         ("all_restart_on_purpose",),
     ),
     Ablation(
         "F68",
-        "who is named again has no time to ask",
+        "a candidate that is named again gets no new timeout",
         replaced(change, "_restart_timeout", nothing),
         ("decommission_without_a_port",),
     ),
     Ablation(
         "R44",
-        "who cannot make a copy keeps its place",
+        "a candidate that cannot catch up keeps its place",
         replaced(limits, "COPY_WINDOW", 1 << 40),
         ("candidate_without_rqlited",),
     ),
@@ -191,13 +191,13 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P53",
-        "who was replaced keeps its copy",
+        "a replaced member keeps its replica",
         replaced(reconcile, "leave", no_waiters),
         ("returns_after", "returns_during_replacement"),
     ),
     Ablation(
         "R44",
-        "who lost its copy of a sleeping database waits for a client",
+        "a lost replica of a sleeping database is not rebuilt until a client comes",
         replaced(schedule, "_wake_unknown", nothing),
         ("disk_lost_while_asleep", "candidate_cut_off"),
     ),
@@ -221,31 +221,31 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "F318",
-        "a leader waits for ever for the news that a copy is complete",
+        "a leader waits for ever for the message that a replica has caught up",
         replaced(schedule, "_poll_absent", nothing),
         ("caught_up_message_lost",),
     ),
     Ablation(
         "F337",
-        "a late request for a copy throws a complete one away",
+        "a late join request discards a complete replica",
         replaced(change, "_outdated", never),
         ("join_request_comes_late",),
     ),
     Ablation(
         "F323",
-        "a door stays closed for a sleep that a repair has overtaken",
+        "a gate stays closed for a sleep that a repair has overtaken",
         replaced(voting, "_overtaken", never),
         ("sleep_overtaken_by_a_repair",),
     ),
     Ablation(
         "F305",
-        "a voter without a complete copy waits for a leader that needs its vote",
+        "a voter that has not caught up waits for a leader that needs its vote",
         replaced(join, "is_needed", never),
         ("needed_before_it_has_caught_up",),
     ),
     Ablation(
         "F305",
-        "who has started by itself in vain waits for the end of that start",
+        "a member that started alone without a vote waits for the end of that start",
         replaced(join, "started_alone", never),
         ("started_alone_without_a_vote",),
     ),
@@ -263,7 +263,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "F349",
-        "a member without a copy waits for ever for others that sleep",
+        "a member without data waits for ever for others that sleep",
         replaced(startup, "_nobody_woke", never),
         ("wake_for_a_repair_is_lost",),
     ),
@@ -275,13 +275,13 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "F352",
-        "a member whose start has failed before calls nobody who comes back",
+        "a member whose start has failed before wakes no member that returns",
         replaced(wake, "_too_few", always),
         ("wake_after_an_outage",),
     ),
     Ablation(
         "F307",
-        "newcomers keep out the member without whose vote they cannot join",
+        "candidates keep out the member without whose vote they cannot join",
         replaced(plan, "_too_early", never),
         ("candidates_before_their_turn",),
     ),
@@ -299,37 +299,37 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P53",
-        "who comes back without a vote stays without one",
+        "a member that returns without a vote stays without one",
         replaced(change, "_readmit", nothing),
         ("returns_without_a_vote",),
     ),
     Ablation(
         "F354",
-        "who comes back without a vote waits for the next search for room",
+        "a member that returns without a vote waits for the next search for room",
         replaced(observe, "_newly_back", never),
         ("returns_after_the_search",),
     ),
     Ablation(
         "P51",
-        "a node asks for more copies than it can make",
+        "a node requests more joins than it can run",
         replaced(join, "_recent_requests", never),
         ("many_lose_a_member",),
     ),
     Ablation(
         "F185",
-        "the second member has a vote before it has a copy",
+        "the second member has a vote before it has the data",
         replaced(plan, "_copies_first", never),
         ("second_replica_fails",),
     ),
     Ablation(
         "F68",
-        "a newcomer that cannot ask keeps its place",
+        "a candidate that cannot request a join keeps its place",
         replaced(limits, "CANDIDATE_TIMEOUT", 1 << 60),
         ("candidate_without_a_port",),
     ),
     Ablation(
         "F68",
-        "what has no quorum is woken for a repair",
+        "a database without a quorum is woken for a repair",
         replaced(schedule, "enough", always),
         ("two_of_three_dead",),
     ),
@@ -338,7 +338,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
 REBUILDING_BENEATH: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F170",
-        "a database stands still if a member fails while another one joins beside it",
+        "a database stalls if a member fails while another one joins beside it",
         replaced(rollback, "_half", never),
     ),
     Ablation(
@@ -353,13 +353,13 @@ REBUILDING_BENEATH: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "F189",
-        "a database falls asleep before it has its missing copy",
+        "a database falls asleep before it has its missing replica",
         replaced(observe, "copy_due", never),
     ),
-    Ablation("P53", "a copy that was begun starts by itself", write_nothing("joining/")),
+    Ablation("P53", "an incomplete replica starts by itself", write_nothing("joining/")),
     Ablation(
         "P53",
-        "who was taken in twice stays with the first order",
+        "a member that was admitted twice follows the first order",
         replaced(join, "follow", nothing),
     ),
     Ablation(
@@ -367,19 +367,23 @@ REBUILDING_BENEATH: Final[tuple[Ablation, ...]] = (
         "a member joins before a majority has stored the new list",
         replaced(change, "enough", always),
     ),
-    Ablation("P54", "a copy serves before it has what the leader had", complete_at_once),
+    Ablation("P54", "a replica serves before it has what the leader had", complete_at_once),
     Ablation(
         "P38",
-        "one copy after the other is made and set aside",
+        "one replica after the other is rebuilt and set aside",
         replaced(limits, "SET_ASIDE_PAUSE", 0),
     ),
     Ablation(
-        "F329", "a node offers room for a copy of any size", replaced(admission, "fits", always)
+        "F329", "a node offers room for a replica of any size", replaced(admission, "fits", always)
     ),
     Ablation(
         "F333", "a member at a new address waits for ever", replaced(observe, "displaced", never)
     ),
-    Ablation("F329", "a member begins a copy of any size", replaced(join, "too_large", never)),
+    Ablation(
+        "F329",
+        "a member begins to rebuild a replica of any size",
+        replaced(join, "too_large", never),
+    ),
 )
 """Second lines of defence. No scenario gets to them, but a test of the engine alone notices
 each."""

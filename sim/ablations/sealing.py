@@ -45,13 +45,13 @@ SEALING: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P38",
-        "a copy that differs is sealed with the others",
+        "a replica that differs is sealed with the others",
         replaced(seal, "_compare", seal_whatever_it_holds),
         ("statement_fails_on_one_member", "diverged_replica_rebuilt"),
     ),
     Ablation(
         "F334",
-        "a member answers the question of an earlier sleep in the next one",
+        "a member responds to the seal request of an earlier sleep",
         replaced(seal, "_compares", has_voted),
         ("stale_seal_request",),
     ),

@@ -83,7 +83,7 @@ def write_nothing(prefix: str) -> Callable[[], Switch]:
 
 
 @contextmanager
-def look_before_expiring() -> Generator[None]:
+def handle_before_expiring() -> Generator[None]:
     step, expired = node.Node.step, Timers.expired
     ticking: list[bool] = []
 
@@ -155,7 +155,7 @@ def any_counter() -> Switch:
     return patch.object(voting, "on_vote_sample", trusting)
 
 
-def overhear_vetoes(turn: Turn, sender: str, message: SleepVote) -> None:
+def ignore_vetoes(turn: Turn, sender: str, message: SleepVote) -> None:
     if message.granted or message.absent:
         voting.on_vote(turn, sender, message)
 
@@ -176,7 +176,7 @@ def commit_by_majority(turn: Turn, incarnation: str) -> None:
 @contextmanager
 def veto_forbids_nothing() -> Generator[None]:
     with (
-        patch.dict(MESSAGES, {SleepVote: overhear_vetoes}),
+        patch.dict(MESSAGES, {SleepVote: ignore_vetoes}),
         patch.dict(TIMERS, {"votes": commit_by_majority}),
     ):
         yield
@@ -191,8 +191,8 @@ def seal_any_stop(turn: Turn, sender: str, message: SleepReport) -> None:
 
 
 @contextmanager
-def read_any_copy() -> Generator[None]:
-    """Let workers read any copy that a stop has left, sealed or not."""
+def read_any_replica() -> Generator[None]:
+    """Let workers read any replica that a stop has left, sealed or not."""
     keep = sealed.keep
 
     def keep_any(turn: Turn, replica: Replica, _clean: bool) -> None:
@@ -206,7 +206,7 @@ def read_any_copy() -> Generator[None]:
 
 
 def unknown_is_new() -> Switch:
-    """A node process that started after a seal takes the copy to be as old as the process
+    """A node process that started after a seal takes the replica to be as old as the process
     itself."""
 
     def hopeful(turn: Turn, asked: ReadSealed) -> None:
@@ -279,7 +279,7 @@ def at_one_moment() -> Switch:
     """Nodes that have not yet recorded that the database is awake all try again after the same
     time, whatever their rank."""
 
-    def alike(_turn: Turn, _hosted: Replica) -> int:
+    def alike(_turn: Turn, _replica: Replica) -> int:
         return 2 * limits.PROMISE_WINDOW
 
     return patch.object(wake, "_activate_delay", alike)

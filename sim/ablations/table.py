@@ -107,7 +107,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     Ablation("P2", "all try again at one moment", off.at_one_moment, ("both_record_the_wake",)),
     Ablation(
         "P5",
-        "each coordinator signs the birth that it carries on",
+        "each coordinator signs the creation that it resumes",
         off.coordinator_writes,
         ("creation_taken_over",),
     ),
@@ -119,8 +119,8 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P7",
-        "messages are looked at before deadlines",
-        off.look_before_expiring,
+        "messages are handled before deadlines",
+        off.handle_before_expiring,
         ("deadline_passes_in_the_pause",),
     ),
     Ablation(
@@ -134,37 +134,37 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P10",
-        "who still listens is not asked again",
+        "a request to a syncing node is not repeated",
         off.replaced(coordinator, "_wait_or_fail", coordinator._fail),  # pyright: ignore[reportPrivateUsage]
         ("create_while_node_syncs",),
     ),
     Ablation(
         "P11",
-        "the founder starts before its birth is durable",
+        "the founder starts before the creation is durable",
         off.write_nothing("name/"),
         ("creation_survives_power_loss",),
     ),
     Ablation(
         "P11",
-        "a coordinator counts whom it knows, not whom those know that answer",
+        "a coordinator ignores the nodes that responses name",
         off.replaced(known_nodes, "add_known", count_nobody),
         ("joined_while_cut_off",),
     ),
     Ablation(
         "P12",
-        "an unacknowledged birth is resumed",
+        "an unacknowledged creation is resumed",
         off.resume_unacknowledged,
         ("moved_and_then_a_member_is_lost",),
     ),
     Ablation(
         "P12",
-        "a birth's outcome is told before a majority has stored it",
+        "a creation's outcome is announced before a majority has stored it",
         off.replaced(decision, "enough", off.always),
         ("creation_aborted_and_finished",),
     ),
     Ablation(
         "P12",
-        "what was decided of a birth is decided anew",
+        "the outcome of a creation is decided twice",
         off.replaced(decision, "stored_before", off.nothing),
         ("creation_aborted_and_finished",),
     ),
@@ -182,13 +182,13 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P15",
-        "who was heard of first is the database",
+        "the first database seen wins the name",
         off.replaced(directory, "by_creation", off.zero),
         ("two_of_one_name",),
     ),
     Ablation(
         "P23",
-        "what was told last of a key counts",
+        "the last update of a key wins",
         off.replaced(keys, "join_keys", off.last_wins),
         ("key_revoked_partitioned",),
     ),
@@ -207,13 +207,13 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     Ablation("P23", "a key is not durable", off.write_nothing("key/"), ("key_known_everywhere",)),
     Ablation(
         "F87",
-        "a revocation whose news was lost is never told again",
+        "a lost revocation is never sent again",
         off.replaced(digest, "key_leaves", off.no_bytes),
         ("key_revocation_lost",),
     ),
     Ablation(
         "F87",
-        "a worker that joins is told of no keys",
+        "a worker that joins is sent no keys",
         off.replaced(keys, "notify_worker", off.nothing),
         ("key_known_everywhere", "key_revocation_lost"),
     ),
@@ -225,13 +225,13 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P10",
-        "who gives way does not say which attempt to beat",
+        "a superseded coordinator does not name the higher attempt",
         off.replaced(coordinator, "CreateSuperseded", off.give_way_to_nobody),
         ("outbid_creation",),
     ),
     Ablation(
         "P13",
-        "a replica that cannot serve when its birth is finished waits for ever",
+        "a replica that cannot serve when the creation finishes waits for ever",
         off.replaced(reconcile, "_on_created", off.acknowledge_only),
         ("created_while_member_has_no_quorum", "concurrent_create"),
     ),
@@ -243,7 +243,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P31",
-        "the last look at the counters is left out",
+        "the last sample of the counters is left out",
         off.any_counter,
         ("direct_at_the_last_moment",),
     ),
@@ -253,7 +253,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         off.veto_forbids_nothing,
         ("paused_coordinator",),
     ),
-    Ablation("P31", "who is heard is not waited for", off.wait_for_nobody, ("veto_delayed",)),
+    Ablation("P31", "a live member is not waited for", off.wait_for_nobody, ("veto_delayed",)),
     Ablation(
         "P32",
         "any commit is obeyed",
@@ -262,25 +262,25 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P33",
-        "who follows a sleep does not drain",
+        "a member that follows a sleep does not drain",
         off.replaced(voting, "follow", off.follow_at_once),
         ("followed_while_in_use",),
     ),
     Ablation(
         "P33",
-        "who stopped for a sleep without a record sleeps on",
+        "a member that stopped for an unrecorded sleep stays asleep",
         off.no_timer("doubt"),
         ("commit_then_death",),
     ),
     Ablation(
         "F113",
-        "who serves on while the others obey a commit calls nobody",
+        "a member that keeps serving after a commit wakes no others",
         off.replaced(stopping, "_serve_on", off.nothing),
         ("query_after_the_vote",),
     ),
     Ablation(
         "P33",
-        "who wakes without a quorum asks nobody",
+        "a member that wakes without a quorum requests no status",
         off.no_timer("quorum"),
         ("wakes_without_quorum",),
     ),
@@ -292,11 +292,13 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P34",
-        "a start does not wait for readers of the copy",
+        "a start does not wait for readers of the replica",
         off.replaced(sealed, "revoked", off.always),
         ("stale_read_while_waking", "reader_in_a_stopped_worker"),
     ),
-    Ablation("P34", "a copy without a seal is read", off.read_any_copy, ("stale_read_unsealed",)),
+    Ablation(
+        "P34", "a replica without a seal is read", off.read_any_replica, ("stale_read_unsealed",)
+    ),
     Ablation(
         "P35",
         "a member that has promised a newer epoch says that the database sleeps on",
@@ -305,7 +307,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P35",
-        "a copy is called current before a majority has said so",
+        "a replica counts as current before a majority has confirmed it",
         off.replaced(current, "enough", off.always),
         ("cold_read_partitioned",),
     ),
@@ -332,7 +334,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P42",
-        "a member moves before the database is born",
+        "a member moves before the database is created",
         off.replaced(process, "_being_created", off.never),
         ("port_taken_during_creation",),
     ),
@@ -351,7 +353,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     *SEALING,
     Ablation(
         "P38",
-        "a copy that its log does not mend is used on",
+        "a replica that its log does not repair stays in use",
         off.replaced(join, "set_aside", off.nothing),
         ("diverged_replica_rebuilt",),
     ),
@@ -375,19 +377,19 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P42",
-        "who moved and cannot tell its group never goes back",
+        "a member that moved and cannot notify its group never moves back",
         off.replaced(process, "_turn_back", off.nothing),
         ("back_where_it_was_known", "moved_and_then_a_member_is_lost"),
     ),
     Ablation(
         "P54",
-        "a member without a copy is waited for",
+        "a member without data is waited for",
         off.replaced(voting, "on_absent", off.nothing),
         ("wake_with_wiped_member",),
     ),
     Ablation(
         "P61",
-        "a node listens to nobody before it creates",
+        "a node does not sync before it creates",
         off.replaced(directory_sync, "enough", off.always),
         ("two_fresh_joiners",),
     ),
@@ -405,7 +407,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "F28",
-        "a birth that an answer tells of is only noted",
+        "a creation that a response reports is only merged",
         off.replaced(coordinator, "_learn", directory.merge),
         ("chosen_member_misses_the_confirm",),
     ),
@@ -432,7 +434,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "F51",
-        "each who waits outside sends an intent",
+        "each client that waits at a non-member sends an intent",
         off.replaced(routing, "_seek", off.one_intent_each),
         ("from_outside",),
     ),
@@ -450,13 +452,13 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "F93",
-        "members that are not heard are named",
+        "members that are down are named",
         off.replaced(routing, "is_live", off.always),
         ("only_member_dead",),
     ),
     Ablation(
         "F93",
-        "a changed certificate is not told",
+        "a changed certificate is not sent to the workers",
         off.replaced(liveness, "TrustGateways", off.believe_nobody),
         ("late_joiner",),
     ),

@@ -1,5 +1,5 @@
 """Several engines in one small world: messages take a millisecond, rqlite is a set of running
-voters. For the laws that need more than one node; the simulator is the place for faults in
+voters. For the invariants that need more than one node; the simulator is the place for faults in
 depth."""
 
 from __future__ import annotations
@@ -517,8 +517,8 @@ class Several:
         return {peer for peer, m in self.machines.items() if m.node and m.node.state.syncing}
 
     def problem(self, request: int) -> str | None:
-        """What the client is told; None: its query may go to the door here, or where :meth:`hops`
-        says."""
+        """The client's error, or None if its query may go to the gate here or to one of
+        :meth:`hops`."""
         answer = self.answers[request]
         return answer.problem if isinstance(answer, fx.Answer) else None
 

@@ -136,7 +136,7 @@ class Solo:
         return self.step(ip.Received, sender=peer, message=beat)
 
     def answer_as_p2(self, message: Any) -> None:
-        """Where p2 is known beside p1: it denies names and stores births, and is a member of
+        """Where p2 is known beside p1: it denies names and stores creations, and is a member of
         nothing."""
         if "p2" not in self.config.known:
             return

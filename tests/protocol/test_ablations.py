@@ -1,9 +1,8 @@
-"""Every safeguard has a proof: with the safeguard switched off, the test that is named beside it
-fails, or the story that names its law is broken when it is explored
-(``tests/sim/test_explore.py``).
+"""Every guard has a proof: with the guard disabled, the test that is named beside it fails, or the
+explorer finds a violation in the story that names its invariant (``tests/sim/test_explore.py``).
 
 The switches are in ``sim/ablations/table.py``; production code carries none. A row here that stops
-failing means that its test proves nothing any more, or that the safeguard is kept twice.
+failing means that its test proves nothing any more, or that the guard is redundant.
 """
 
 from __future__ import annotations
@@ -63,35 +62,33 @@ def copied() -> None:
 
 
 PROOFS: Final[dict[str, Callable[[], None]]] = {
-    "R44 a member that is gone stays a member": (
+    "R44 a dead member stays a member": (
         test_replacement.test_R44_P51_who_is_silent_for_too_long_is_replaced
     ),
-    "R68 a node that is taken out of service keeps its databases": (
+    "R68 a decommissioning node keeps its databases": (
         test_maintenance.test_R68_another_node_takes_the_place_of_one_that_drains
     ),
-    "R68 a leader that is taken out of service goes on leading": (
+    "R68 a decommissioning leader does not step down": (
         test_maintenance.test_R68_a_leader_first_leaves_the_lead_to_another_member
     ),
-    "R68 who said goodbye is replaced like any other": (
+    "R68 a node that announced its restart is replaced like any other": (
         test_maintenance.test_R68_who_says_goodbye_is_not_replaced_before_its_time_is_over
     ),
-    "R9 a database keeps as many replicas as it was born with": story("one_becomes_three"),
-    "R68 a member leaves before the others have their copies": story("decommission_slow_join"),
-    "F170 a database stands still if a member fails while another one joins beside it": (
+    "R9 a database keeps as many replicas as it was created with": story("one_becomes_three"),
+    "R68 a member leaves before the others have caught up": story("decommission_slow_join"),
+    "F170 a database stalls if a member fails while another one joins beside it": (
         test_maintenance.test_F170_a_member_fails_while_another_one_joins_beside_it
     ),
     "F153 a leader leaves the lead to members that cannot go on without it": story(
         "decommission_two_beside_a_broken_one"
     ),
-    "F154 who is taken out of service leaves others that are no majority": story(
+    "F154 a decommissioning member leaves others that are no majority": story(
         "decommission_while_a_node_is_down"
     ),
-    "F155 a node that was restarted has forgotten who said goodbye": story(
-        "all_restart_on_purpose"
-    ),
-    "F68 who is named again has no time to ask": story("decommission_without_a_port"),
-    "R44 who cannot make a copy keeps its place": story("candidate_without_rqlited"),
-    "R44 who lost its copy of a sleeping database waits for a client": story(
+    "F155 a restarted node forgets which restarts were announced": story("all_restart_on_purpose"),
+    "F68 a candidate that is named again gets no new timeout": story("decommission_without_a_port"),
+    "R44 a candidate that cannot catch up keeps its place": story("candidate_without_rqlited"),
+    "R44 a lost replica of a sleeping database is not rebuilt until a client comes": story(
         "disk_lost_while_asleep"
     ),
     "F303 a node with a full disk offers room": story("full_disk_offers_no_room"),
@@ -99,10 +96,10 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F304 a sleep that is under way goes on when a member loses its vote": story(
         "vote_lost_while_idle"
     ),
-    "F318 a leader waits for ever for the news that a copy is complete": story(
+    "F318 a leader waits for ever for the message that a replica has caught up": story(
         "caught_up_message_lost"
     ),
-    "F323 a door stays closed for a sleep that a repair has overtaken": story(
+    "F323 a gate stays closed for a sleep that a repair has overtaken": story(
         "sleep_overtaken_by_a_repair"
     ),
     "F391 a start that makes progress is ended": story("slow_wake"),
@@ -115,26 +112,22 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F390 the seal is stored beside a file that was not synced": story("cold_read_after_restart"),
     "F390 the file of an earlier seal is read": story("cold_read_of_other_files"),
     "F390 a file that has changed since its seal is read": story("cold_read_of_other_files"),
-    "F334 a member answers the question of an earlier sleep in the next one": story(
-        "stale_seal_request"
-    ),
-    "F335 a member withdraws a database long after its drop has failed": story(
-        "prepare_drop_comes_late"
-    ),
-    "F336 a member that once had no copy is not asked how a drop has ended": story(
+    "F334 a member responds to the seal request of an earlier sleep": story("stale_seal_request"),
+    "F335 a member prepares a drop long after it has failed": story("prepare_drop_comes_late"),
+    "F336 a member that once had no data is left out when a drop is resolved": story(
         "drop_with_a_full_disk"
     ),
-    "F339 a withdrawal is stored before its rqlited has ended": story(
+    "F339 a prepared drop is stored before its rqlited has ended": story(
         "killed_while_preparing_a_drop"
     ),
-    "F343 a member that refuses an epoch counts as one that may have withdrawn the database": story(
+    "F343 a member that rejects an epoch counts as one that may have prepared the drop": story(
         "drop_resolved_despite_a_rejection"
     ),
-    "F337 a late request for a copy throws a complete one away": story("join_request_comes_late"),
-    "F305 a voter without a complete copy waits for a leader that needs its vote": story(
+    "F337 a late join request discards a complete replica": story("join_request_comes_late"),
+    "F305 a voter that has not caught up waits for a leader that needs its vote": story(
         "needed_before_it_has_caught_up"
     ),
-    "F305 who has started by itself in vain waits for the end of that start": story(
+    "F305 a member that started alone without a vote waits for the end of that start": story(
         "started_alone_without_a_vote"
     ),
     "F347 a member that the others need goes back to the sleep from which it was woken": story(
@@ -143,45 +136,45 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F348 a member that cannot serve is not called to a wake": story(
         "damaged_replica_misses_the_wake"
     ),
-    "F349 a member without a copy waits for ever for others that sleep": story(
+    "F349 a member without data waits for ever for others that sleep": story(
         "wake_for_a_repair_is_lost"
     ),
     "F350 members without a quorum wake each other for ever": story("two_wake_without_quorum"),
-    "F352 a member whose start has failed before calls nobody who comes back": story(
+    "F352 a member whose start has failed before wakes no member that returns": story(
         "wake_after_an_outage"
     ),
-    "F354 who comes back without a vote waits for the next search for room": story(
+    "F354 a member that returns without a vote waits for the next search for room": story(
         "returns_after_the_search"
     ),
-    "F307 newcomers keep out the member without whose vote they cannot join": story(
+    "F307 candidates keep out the member without whose vote they cannot join": story(
         "candidates_before_their_turn"
     ),
     "F300 nobody misses the data of a sleeping database": story("directory_lost_while_asleep"),
     "R44 a repair begins with a heartbeat only": story("awake_for_seconds"),
-    "P53 who comes back without a vote stays without one": story("returns_without_a_vote"),
-    "P51 a node asks for more copies than it can make": story("many_lose_a_member"),
-    "F185 the second member has a vote before it has a copy": story("second_replica_fails"),
+    "P53 a member that returns without a vote stays without one": story("returns_without_a_vote"),
+    "P51 a node requests more joins than it can run": story("many_lose_a_member"),
+    "F185 the second member has a vote before it has the data": story("second_replica_fails"),
     "F187 two members wait for the answer of a dead one": (
         test_replacement.test_F187_two_members_that_want_the_same_epoch_do_not_wait_for_a_dead_third
     ),
     "F190 a repaired database stays awake as if a client had woken it": (
         test_replacement.test_F190_a_database_sleeps_soon_after_its_repair
     ),
-    "F189 a database falls asleep before it has its missing copy": (
+    "F189 a database falls asleep before it has its missing replica": (
         test_replacement.test_F189_a_database_does_not_fall_asleep_while_its_new_copy_is_due
     ),
-    "F68 a newcomer that cannot ask keeps its place": story("candidate_without_a_port"),
-    "F68 what has no quorum is woken for a repair": story("two_of_three_dead"),
+    "F68 a candidate that cannot request a join keeps its place": story("candidate_without_a_port"),
+    "F68 a database without a quorum is woken for a repair": story("two_of_three_dead"),
     "R44 nothing is woken for a repair": (
         test_replacement.test_R44_what_sleeps_is_woken_for_its_repair_and_sleeps_again
     ),
-    "P50 a machine is replaced that most hear": (
+    "P50 a node that most can reach is replaced": (
         test_replacement.test_F73_P50_a_machine_that_the_others_hear_is_not_replaced
     ),
     "P52 a voter that no record names stays": (
         test_replacement.test_P52_a_voter_that_no_record_names_is_removed
     ),
-    "P53 who was replaced keeps its copy": (
+    "P53 a replaced member keeps its replica": (
         test_replacement.test_P53_who_comes_back_after_it_was_replaced_sets_its_copy_aside
     ),
     "P1 a second coordinator is promised the same epoch": (
@@ -191,10 +184,10 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "P2 all try again at one moment": (
         test_several_sleep.test_P2_two_members_that_ask_at_one_moment_do_not_do_so_for_ever
     ),
-    "P3 nobody spends an epoch": (
+    "P3 no epoch is fenced": (
         test_lifecycle.test_F41_a_query_during_the_drain_vetoes_and_is_served_at_once
     ),
-    "P5 a spent epoch is written in": (
+    "P5 a fenced epoch is written in": (
         test_promises.test_P5_an_epoch_that_was_lost_while_it_was_asked_for_is_not_used
     ),
     "F46 a start that hung waits as one that failed does": story("two_take_turns"),
@@ -202,72 +195,74 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "P32 a coordinator that has promised above commits": (
         test_promises.test_P32_P5_a_coordinator_that_has_promised_above_commits_nothing
     ),
-    "P10 who still listens is not asked again": story("create_while_node_syncs"),
-    "P11 a birth is stored beside a living database": (
-        test_promises.test_P11_P10_a_node_that_knows_a_living_database_stores_no_other_birth_of_its_name
+    "P10 a request to a syncing node is not repeated": story("create_while_node_syncs"),
+    "P11 a creation is stored beside a live database": (
+        test_promises.test_P11_P10_a_node_that_knows_a_live_database_stores_no_other_creation_of_its_name
     ),
-    "P33 who follows a sleep does not drain": (
+    "P33 a member that follows a sleep does not drain": (
         test_promises.test_P33_P30_a_member_that_learns_of_a_sleep_drains_before_it_stops
     ),
     "P62 a record of its own betrays no rollback": (
         test_rollback.test_P62_P5_a_record_of_its_own_betrays_a_rollback_that_no_heartbeat_told_of
     ),
-    "P42 a member moves before the database is born": story("port_taken_during_creation"),
-    "P5 each coordinator signs the birth that it carries on": story("creation_taken_over"),
-    "P7 messages are looked at before deadlines": (
+    "P42 a member moves before the database is created": story("port_taken_during_creation"),
+    "P5 each coordinator signs the creation that it resumes": story("creation_taken_over"),
+    "P7 messages are handled before deadlines": (
         test_lifecycle.test_P7_deadlines_expire_before_the_input_is_looked_at
     ),
-    "P11 the founder starts before its birth is durable": (
-        test_lifecycle.test_P11_birth_promise_and_record_are_durable_before_the_founder_starts
+    "P11 the founder starts before the creation is durable": (
+        test_lifecycle.test_P11_creation_promise_and_record_are_durable_before_the_founder_starts
     ),
-    "P12 an unacknowledged birth is resumed": (
-        test_lifecycle.test_P12_an_unacknowledged_birth_is_dropped_at_boot
+    "P12 an unacknowledged creation is resumed": (
+        test_lifecycle.test_P12_an_unacknowledged_creation_is_dropped_at_boot
     ),
-    "P12 a birth's outcome is told before a majority has stored it": (
+    "P12 a creation's outcome is announced before a majority has stored it": (
         test_creation_outcome.test_P12_a_drop_that_no_majority_has_stored_is_not_one
     ),
-    "P11 a coordinator counts whom it knows, not whom those know that answer": (
-        test_creation.test_F104_P11_nodes_that_join_between_a_denial_and_the_birth_are_counted
+    "P11 a coordinator ignores the nodes that responses name": (
+        test_creation.test_F104_P11_nodes_that_join_between_a_denial_and_the_creation_are_counted
     ),
     "P11 what a lost store has promised counts": (
         test_creation.test_F104_P62_what_a_store_had_promised_before_it_was_lost_counts_no_more
     ),
-    "P11 who lost its disk uses an attempt again": (
+    "P11 a coordinator that lost its disk reuses an attempt": (
         test_creation.test_F105_P11_a_coordinator_that_lost_its_disk_uses_no_attempt_twice
     ),
-    "P12 a birth whose members are retired keeps its name": (
-        lambda: test_creation.test_F106_P12_a_birth_whose_members_are_retired_gives_its_name_back(1)
+    "P12 a creation whose members are retired keeps its name": (
+        lambda: test_creation.test_F106_P12_a_creation_whose_members_are_retired_releases_its_name(
+            1
+        )
     ),
-    "P61 who was answered is not taken to have joined": (
+    "P61 a node that got a sync response does not count as joined": (
         test_creation.test_F104_P61_who_joins_counts_those_that_may_have_joined_and_were_not_heard_to_say_so
     ),
     "P61 the first round counts as the whole directory": (
         test_many_databases.test_P61_a_directory_counts_after_its_last_round_and_only_whole_stores_move_the_cursor
     ),
-    "P12 what was decided of a birth is decided anew": (
+    "P12 the outcome of a creation is decided twice": (
         test_creation_outcome.test_P12_a_drop_that_nobody_has_heard_of_is_carried_on
     ),
     "P15 two databases of one name both go on": (
         test_quarantine.test_F11_P15_of_two_databases_one_is_chosen_and_the_other_is_stopped_and_kept
     ),
-    "P15 who was heard of first is the database": story("two_of_one_name"),
+    "P15 the first database seen wins the name": story("two_of_one_name"),
     "P15 a later record ends a quarantine": test_quarantine.test_P15_only_a_later_generation_ends_a_quarantine,
-    "P23 what was told last of a key counts": test_keys.test_P23_a_revocation_never_comes_undone,
+    "P23 the last update of a key wins": test_keys.test_P23_a_revocation_never_comes_undone,
     "P23 a key is not durable": test_keys.test_P23_keys_outlive_their_process,
-    "F87 a revocation whose news was lost is never told again": (
+    "F87 a lost revocation is never sent again": (
         test_keys.test_F87_a_revocation_whose_news_was_lost_is_known_after_the_next_heartbeat
     ),
-    "F87 a worker that joins is told of no keys": test_keys.test_F87_a_worker_that_joins_is_told_of_every_key,
+    "F87 a worker that joins is sent no keys": test_keys.test_F87_a_worker_that_joins_is_told_of_every_key,
     "P20 the context is forgotten": (test_directory.test_F26_F31_what_was_dropped_never_comes_back),
-    "P10 who gives way does not say which attempt to beat": story("outbid_creation"),
-    "P13 a replica that cannot serve when its birth is finished waits for ever": story(
+    "P10 a superseded coordinator does not name the higher attempt": story("outbid_creation"),
+    "P13 a replica that cannot serve when the creation finishes waits for ever": story(
         "concurrent_create"
     ),
     "P30 the vote does not wait for the workers": (
         test_lifecycle.test_P30_F56_no_vote_before_every_worker_acknowledged_this_generation
     ),
-    "P31 the last look at the counters is left out": (
-        test_lifecycle.test_P31_a_request_counted_while_the_door_was_closing_is_a_veto
+    "P31 the last sample of the counters is left out": (
+        test_lifecycle.test_P31_a_request_counted_while_the_gate_was_closing_is_a_veto
     ),
     "P32 any commit is obeyed": (
         test_promises.test_P32_a_commit_without_this_processs_vote_stops_nobody
@@ -295,32 +290,32 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "P13 every chosen member is waited for": (
         test_several.test_P13_F16_a_majority_that_sees_all_chosen_voters_is_success
     ),
-    "P31 who is heard is not waited for": (
+    "P31 a live member is not waited for": (
         test_several_sleep.test_P31_a_heard_member_that_does_not_vote_keeps_the_others_awake
     ),
-    "P33 who stopped for a sleep without a record sleeps on": (
+    "P33 a member that stopped for an unrecorded sleep stays asleep": (
         test_several_sleep.test_P33_a_sleep_that_nobody_recorded_is_over
     ),
-    "P33 who runs without a quorum calls nobody": (
+    "P33 a member that runs without a quorum wakes no others": (
         test_several_sleep.test_P33_who_runs_without_a_quorum_calls_the_others
     ),
-    "P33 who wakes without a quorum asks nobody": (
+    "P33 a member that wakes without a quorum requests no status": (
         test_several_sleep.test_P33_a_member_that_wakes_alone_asks_and_calls_the_others
     ),
     "P34 the commit does not wait for the followers": lambda: (
         test_several.test_P34_a_calm_sleep_is_sealed(3)
     ),
-    "P34 a start does not wait for readers of the copy": (
+    "P34 a start does not wait for readers of the replica": (
         test_sealed.test_P34_a_start_waits_until_the_last_reader_is_gone
     ),
-    "P34 a copy without a seal is read": test_sealed.test_F53_a_stop_that_was_not_clean_leaves_nothing_to_read,
+    "P34 a replica without a seal is read": test_sealed.test_F53_a_stop_that_was_not_clean_leaves_nothing_to_read,
     "P36 a snapshot that failed is followed by one like any other": story(
         "report_across_a_snapshot"
     ),
-    "P38 a copy that differs is sealed with the others": (
+    "P38 a replica that differs is sealed with the others": (
         test_seal.test_F103_P38_a_copy_that_differs_applies_its_log_again_and_the_next_sleep_is_sealed
     ),
-    "P38 a copy that its log does not mend is used on": (
+    "P38 a replica that its log does not repair stays in use": (
         test_seal.test_F103_P38_one_copy_after_the_other_differs_and_the_others_sleep_without_it
     ),
     "P34 an acknowledgement of an earlier closing counts": (
@@ -330,27 +325,27 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
         test_sealed.test_F53_an_age_that_is_unknown_is_refused_a_new_process_reads_nothing
     ),
     "P42 any number of members may move at once": test_several_sleep.test_P42_two_members_of_three_never_move,
-    "P42 who moved and cannot tell its group never goes back": (
+    "P42 a member that moved and cannot notify its group never moves back": (
         test_several_sleep.test_P42_F46_who_moved_goes_back_where_the_others_cannot_be_told
     ),
-    "P54 a member without a copy is waited for": (
+    "P54 a member without data is waited for": (
         lambda: test_several_sleep.test_F54_P54_a_wiped_member_is_not_waited_for("p3")
     ),
-    "P54 a member without a copy stays without one": copied,
-    "P51 who is rebuilt joins beside its former self": copied,
-    "P53 a copy that was begun starts by itself": (
+    "P54 a member without data is never rebuilt": copied,
+    "P51 a rebuilt member joins beside its old voter": copied,
+    "P53 an incomplete replica starts by itself": (
         test_rebuild.test_F70_P53_a_copy_that_was_begun_never_starts_by_itself
     ),
-    "P53 who was taken in twice stays with the first order": (
+    "P53 a member that was admitted twice follows the first order": (
         test_rebuild.test_F70_P53_who_was_taken_in_twice_at_one_time_follows_the_record
     ),
     "P6 a member joins before a majority has stored the new list": (
         test_rebuild.test_F70_P6_nobody_joins_before_a_majority_has_stored_the_new_members
     ),
-    "P54 a copy serves before it has what the leader had": (
+    "P54 a replica serves before it has what the leader had": (
         test_rebuild.test_F70_a_copy_serves_once_it_has_what_the_leader_had
     ),
-    "P38 one copy after the other is made and set aside": (
+    "P38 one replica after the other is rebuilt and set aside": (
         test_seal.test_F103_P38_one_copy_after_the_other_differs_and_the_others_sleep_without_it
     ),
     "F2 leases do not end": (
@@ -359,11 +354,11 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F6 nothing counts against max_databases": (
         test_lifecycle.test_F6_offers_in_flight_count_against_max_databases
     ),
-    "F28 a birth that an answer tells of is only noted": (
-        test_several.test_F28_F7_a_chosen_member_that_an_answer_tells_of_its_birth_takes_part
+    "F28 a creation that a response reports is only merged": (
+        test_several.test_F28_F7_a_chosen_member_that_learns_of_its_creation_from_a_response_takes_part
     ),
     "F40 direct clients are not noticed": (
-        test_lifecycle.test_F40_requests_that_no_door_saw_keep_it_awake
+        test_lifecycle.test_F40_requests_that_bypass_the_gates_keep_it_awake
     ),
     "F45 outcomes of older runs count": (
         test_lifecycle.test_F45_outcomes_of_an_older_run_change_nothing
@@ -374,38 +369,41 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "P4 an intent out of an old directory is not answered": (
         test_routing.test_F14_P4_an_intent_out_of_an_old_directory_is_answered_with_the_record
     ),
-    "F51 each who waits outside sends an intent": (
+    "F51 each client that waits at a non-member sends an intent": (
         test_routing.test_F51_many_who_wait_at_a_node_outside_make_one_intent_and_one_wake
     ),
     "F51 a lost intent is not repeated": test_routing.test_F51_a_lost_intent_is_repeated,
     "F93 a forwarded query is sent on": (
         test_routing.test_F93_one_hop_only_who_came_from_a_gateway_is_never_sent_on
     ),
-    "F54 who waits at a member without its data is refused": (
+    "F54 a client that waits at a member without data is rejected": (
         lambda: test_routing.test_F54_P54_a_member_without_its_data_sends_its_clients_to_the_others(
             "hibernating"
         )
     ),
-    "F93 members that are not heard are named": (
+    "F93 members that are down are named": (
         test_routing.test_F93_a_member_that_missed_heartbeats_is_named_last_and_then_not_at_all
     ),
-    "F93 a changed certificate is not told": (
+    "F93 a changed certificate is not sent to the workers": (
         test_routing.test_F93_workers_are_told_the_certificates_that_heartbeats_carry_and_again_when_one_changes
     ),
     "F110 a member whose data another major wrote is waited for": (
         test_several_sleep.test_F110_a_member_with_another_majors_data_is_not_waited_for_until_it_is_put_right
     ),
-    "F119 a copy on which no rqlited lives is kept": (
+    "F119 a replica on which rqlited always dies is kept": (
         test_rebuild.test_F119_P54_a_copy_on_which_no_rqlited_lives_is_made_anew
     ),
-    "F113 who serves on while the others obey a commit calls nobody": (
+    "F113 a member that keeps serving after a commit wakes no others": (
         test_several_sleep.test_F113_who_serves_on_when_a_commit_comes_calls_the_others_back
     ),
-    "F112 a member that had no data once is never reckoned with again": (
+    "F112 a member that once had no data never counts again": (
         test_absent.test_F112_a_member_that_has_its_data_again_is_reckoned_with_again
     ),
-    "F129 everything that clients ask for starts at once": (
+    "F129 everything that clients request starts at once": (
         test_admission.test_F129_only_a_few_databases_start_at_one_time
+    ),
+    "F363 a start that no client has requested waits behind all others": story(
+        "restart_of_a_full_node"
     ),
     "F156 a member that has not joined yet is waited for": (
         test_creation_outcome.test_F156_a_member_that_has_no_copy_yet_is_not_waited_for
@@ -424,10 +422,10 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
         test_dropping_half_way.test_F346_a_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_leaves
     ),
     "F344 members that serve on leave a failed drop open": story("drop_fails_then_a_member_dies"),
-    "F165 a drop that came to nothing takes effect later": story("drop_half_way"),
-    "F165 nobody looks after a drop whose coordinator is gone": story("drop_taken_over"),
+    "F165 a failed drop takes effect later": story("drop_half_way"),
+    "F165 no member takes over a drop whose coordinator is dead": story("drop_taken_over"),
     "F264 a drop begins although its operator has long given up": story("drop_comes_late"),
-    "F325 data of a dropped database waits for the next look": (
+    "F325 data of a dropped database waits for the next scan": (
         test_leftovers.test_F325_data_goes_to_the_trash_at_once_when_its_database_is_dropped
     ),
     "F328 an only member that has lost its store never agrees to a drop": story(
@@ -436,10 +434,10 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F328 a member without its store believes an old record": (
         test_dropping.test_F328_a_member_that_only_seems_to_be_alone_drops_nothing
     ),
-    "F329 a node offers room for a copy of any size": (
+    "F329 a node offers room for a replica of any size": (
         test_replacement.test_F329_a_node_offers_no_room_for_a_copy_that_would_fill_its_disk
     ),
-    "F329 a member begins a copy of any size": (
+    "F329 a member begins to rebuild a replica of any size": (
         test_replacement.test_F329_a_member_whose_new_disk_is_too_small_waits_for_room
     ),
     "F333 a member at a new address waits for ever": (
@@ -459,18 +457,18 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
         "decommission_only_replica"
     ),
     "F86 a batch of an earlier epoch is not fenced": story("stale_writer_is_fenced"),
-    "F86 a writer does not wait for its local copy": story("follower_stands_in"),
+    "F86 a writer does not wait for its local replica": story("follower_stands_in"),
     "F86 writes with an unknown outcome are run again": story("batch_in_doubt"),
     "F61 no follower stands in for the leader's gateway": story("follower_stands_in"),
-    "F93 the search for the leader waits at a closed door": story("former_leader_does_not_start"),
+    "F93 the search for the leader waits at a closed gate": story("former_leader_does_not_start"),
 }
-"""What a safeguard is called → the test that fails without it."""
+"""The name of an ablation → the test that fails under it."""
 
 
 @pytest.mark.parametrize(
     "ablation", [one for one in (*ABLATIONS, *BENEATH) if str(one) in PROOFS], ids=str
 )
-def test_a_safeguard_switched_off_is_caught(ablation: Ablation) -> None:
+def test_a_disabled_guard_is_detected(ablation: Ablation) -> None:
     proof = PROOFS[str(ablation)]
     proof()
     with without(ablation), pytest.raises((AssertionError, StopIteration, KeyError, ValueError)):
@@ -478,7 +476,7 @@ def test_a_safeguard_switched_off_is_caught(ablation: Ablation) -> None:
     proof()
 
 
-def test_each_safeguard_has_a_proof() -> None:
+def test_each_guard_has_a_proof() -> None:
     names = [str(one) for one in (*ABLATIONS, *BENEATH)]
     assert len(names) == len(set(names))
     assert PROOFS.keys() <= set(names)

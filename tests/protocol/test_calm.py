@@ -1,5 +1,5 @@
-"""Where nothing goes wrong, nothing is done twice and nothing in vain: no message, no row and no
-line in a log. A mistake that only costs work changes no answer, so nothing else would notice it."""
+"""Without faults, no message, row or log line is repeated or unnecessary. A mistake that only costs
+work changes no result, so no other test would notice it."""
 
 from __future__ import annotations
 

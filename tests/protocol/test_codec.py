@@ -64,7 +64,7 @@ def test_F92_a_mutated_message_is_refused_or_is_a_message(
         ({"a": 1}, "[version, tag, fields]"),
     ],
 )
-def test_F82_each_refusal_says_what_was_expected(value: Any, message_with: str) -> None:
+def test_F82_each_error_says_what_was_expected(value: Any, message_with: str) -> None:
     with pytest.raises(codec.CodecError, match=re.escape(message_with)):
         codec.decode(cbor2.dumps(value))
 

@@ -51,7 +51,7 @@ from tests.protocol.several import Several, only
 
 
 def new_database(attempt: int) -> Creation:
-    """A birth that p2 made in this attempt, and that was not confirmed."""
+    """A creation that p2 made in this attempt, and that was not confirmed."""
     members = (Member("p2", "hp2", 7009),)
     return Creation(f"aa-{attempt}-00", "myapp", "users", 1, "p2", members, Attempt(attempt, "p2"))
 
@@ -97,9 +97,9 @@ def test_P61_a_directory_is_merged_once_its_records_have_come() -> None:
     assert world.syncing() == set()
 
 
-def test_P61_P10_P11_of_each_name_the_highest_attempt_and_the_last_birth_are_taken_over() -> None:
-    """Who asked for names is told by two nodes: one has promised higher, the other has stored a
-    birth under a higher attempt."""
+def test_P61_P10_P11_a_sync_adopts_the_highest_attempt_and_the_last_creation_of_each_name() -> None:
+    """Two nodes respond to the request for names: one has promised higher, the other has stored a
+    creation under a higher attempt."""
     world = Several(3, 1, up=("p1", "p2"))
     world.run(2 * SECOND)
     creations = new_database(1), new_database(2)
@@ -296,12 +296,12 @@ def test_P33_P4_who_sleeps_since_before_its_restart_says_in_which_epoch() -> Non
     assert world.problem(request) is None, world.story()
 
 
-# --- births ---------------------------------------------------------------------------------------
+# --- creations ------------------------------------------------------------------------------------
 
 
-def test_P11_the_birth_that_was_stored_under_the_highest_attempt_is_carried_on() -> None:
-    """The first attempt's birth was carried on by the third, which stored it on a majority; that of
-    the second reached p5 alone."""
+def test_P11_the_creation_that_was_stored_under_the_highest_attempt_is_resumed() -> None:
+    """The third attempt resumed the creation of the first, and stored it on a majority. That of the
+    second reached only p5."""
     world = formed(5, 1)
     first, second = (new_database(n) for n in (1, 2))
     for peer in ("p2", "p3", "p4"):
@@ -321,7 +321,7 @@ def test_P11_the_birth_that_was_stored_under_the_highest_attempt_is_carried_on()
     assert carried == {first.incarnation}, world.story()
 
 
-def test_P11_how_a_birth_goes_is_reported_to_the_highest_attempt_that_carries_it() -> None:
+def test_P11_the_progress_of_a_creation_is_reported_to_its_highest_attempt() -> None:
     """p4 carries on what p1 began; a repeated confirm of p1 comes late, and then p2's copy
     fails."""
     world = formed(4)
@@ -350,8 +350,8 @@ def test_P11_how_a_birth_goes_is_reported_to_the_highest_attempt_that_carries_it
 def test_P12_a_member_that_has_not_seen_all_voters_drops_nothing_that_others_have_seen_complete() -> (
     None
 ):
-    """p1 and p2 have seen them, and success may have been told; p3, which has not, looks after the
-    birth."""
+    """p1 and p2 have seen them, so a client may have been notified of success. p3, which has not,
+    takes over the creation."""
     world = formed(4)
     incarnation = being_created(world)
     assert here(world, "p1", incarnation).creation.complete
@@ -361,7 +361,7 @@ def test_P12_a_member_that_has_not_seen_all_voters_drops_nothing_that_others_hav
     assert not world.events("creation aborted"), world.story()
 
 
-def test_P13_P12_who_restarts_in_a_birth_may_have_seen_it_complete() -> None:
+def test_P13_P12_a_member_that_restarts_during_a_creation_may_have_seen_it_complete() -> None:
     """p1 has acknowledged it on the reports of p2 and p3, and is gone before they hear so. Both
     restart, and cannot start their copies yet."""
     world = formed(4)
@@ -422,7 +422,7 @@ def test_P33_an_answer_that_comes_after_the_record_of_a_sleep_wakes_nobody() -> 
     assert not world.events("started after the others"), world.story()
 
 
-def test_P11_a_member_that_restarts_reports_to_the_last_coordinator_of_its_birth() -> None:
+def test_P11_a_member_that_restarts_reports_to_the_last_coordinator_of_its_creation() -> None:
     """p4 carried on what p2 had begun."""
     world = formed(4)
     members = (Member("p2", "hp2", 7009), Member("p3", "hp3", 7010))

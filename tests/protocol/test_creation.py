@@ -1,4 +1,4 @@
-"""A name is born once, whoever joins, is cut off, or loses its disk meanwhile (P11, P12, P61)."""
+"""A name is created once, even if nodes join, are cut off, or lose their disks (P11, P12, P61)."""
 
 from __future__ import annotations
 
@@ -67,9 +67,9 @@ def test_F104_P11_a_coordinator_counts_whom_an_answer_names_when_the_hint_beside
     one_is_created(world)
 
 
-def test_F104_P11_nodes_that_join_between_a_denial_and_the_birth_are_counted() -> None:
+def test_F104_P11_nodes_that_join_between_a_denial_and_the_creation_are_counted() -> None:
     """Nothing is lost but what the partitions take: p2 knows three nodes when it denies the name,
-    and five when it stores the birth."""
+    and five when it stores the creation."""
     world = Several(5, 1, up=("p1", "p2", "p3"))
     world.run(2100 * MILLISECOND)
     away = between(("p1",), ("p3", "p4", "p5"))
@@ -129,8 +129,8 @@ def test_P61_many_join_at_the_same_time_and_none_waits_for_another() -> None:
 
 
 def test_F104_P62_what_a_store_had_promised_before_it_was_lost_counts_no_more() -> None:
-    """p2 stores a birth, loses its disk, and is back before p3 hears of that birth: p3 knows that
-    p2 has forgotten it."""
+    """p2 stores a creation, loses its disk, and is back before p3 learns of that creation: p3 knows
+    that p2 has forgotten it."""
     world = Several(5, 1)
     world.run(2100 * MILLISECOND)
     late: list[Any] = []
@@ -164,8 +164,8 @@ def test_F104_P62_what_a_store_had_promised_before_it_was_lost_counts_no_more() 
 
 
 def test_F105_P11_a_coordinator_that_lost_its_disk_uses_no_attempt_twice() -> None:
-    """Its first birth is stored by p3 alone, which is away; p4 asks once more for the attempt in
-    which it was made."""
+    """Only p3, which is away, has stored its first creation. p4 requests that creation's attempt
+    again."""
     world = Several(5, 1, up=())
     for peer, machine in world.machines.items():
         machine.config = evolve(machine.config, max_databases=10 if peer == "p3" else 5)
@@ -223,7 +223,7 @@ def founder_dies(rf: int) -> Several:
 
 
 @pytest.mark.parametrize("rf", [1, 2])
-def test_F106_P12_a_birth_whose_members_are_retired_gives_its_name_back(rf: int) -> None:
+def test_F106_P12_a_creation_whose_members_are_retired_releases_its_name(rf: int) -> None:
     world = founder_dies(rf)
     request = world.query("p2")
     world.run(11 * SECOND)

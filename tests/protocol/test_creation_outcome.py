@@ -1,5 +1,5 @@
-"""What becomes of a birth whose coordinator is silent is decided once, whoever decides it and
-whoever is cut off right then (P12)."""
+"""The outcome of a creation whose coordinator is down is decided once, whichever member decides it
+and whichever is cut off at that moment (P12)."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ from protocol.wire.rows import Outcome
 from tests.protocol.setups import agreed, being_created, created, dies_unseen, formed, here, until
 
 COUNT = 4
-"""One node more than members, so that a birth that was dropped can be made anew without the member
-that is cut off."""
+"""One node more than members, so that an aborted creation can be retried without the member that is
+cut off."""
 
 
-def test_P12_who_finishes_a_birth_and_is_cut_off_is_not_contradicted() -> None:
+def test_P12_a_member_that_finishes_a_creation_and_is_cut_off_is_not_contradicted() -> None:
     world = formed(COUNT)
     incarnation = being_created(world)
     for peer in ("p2", "p3"):
@@ -48,7 +48,7 @@ def test_P12_who_finishes_a_birth_and_is_cut_off_is_not_contradicted() -> None:
         return bool(cut) and "p1" in (sender, to)
 
     world.lose = lose
-    world.run(11 * SECOND)  # p1's creation is over: it looks after the birth as a member does
+    world.run(11 * SECOND)  # p1's attempt is over: it takes over the creation as a member
     assert cut, "p1 has finished it"
     assert world.states()["p1"] in ("active", "idle"), "and serves"
     for peer in ("p2", "p3"):
@@ -65,8 +65,8 @@ def test_P12_who_finishes_a_birth_and_is_cut_off_is_not_contradicted() -> None:
 
 
 def test_P12_a_drop_that_nobody_has_heard_of_is_carried_on() -> None:
-    """p2 drops the birth, p3 has stored that, and p2 is gone: p1 and p3 see all voters, and finish
-    nothing."""
+    """p2 aborts the creation, p3 has stored that, and p2 is dead: p1 and p3 see all voters, and
+    finish nothing."""
     world = formed(COUNT)
     incarnation = being_created(world)
     for peer in ("p1", "p2", "p3"):
@@ -90,8 +90,8 @@ def test_P12_a_drop_that_nobody_has_heard_of_is_carried_on() -> None:
 
 
 def test_P12_a_drop_that_no_majority_has_stored_is_not_one() -> None:
-    """p2 would drop the birth, and is cut off before anybody stores that: it keeps what it has, and
-    the others finish."""
+    """p2 would abort the creation, but is cut off before any node stores that. It keeps its data,
+    and the others finish."""
     world = formed(COUNT)
     incarnation = being_created(world)
     for peer in ("p2", "p3"):
@@ -142,7 +142,7 @@ def test_P12_who_stores_an_outcome_promises_its_epoch_and_no_lower_one_after_it(
     assert isinstance(sent[-1], ReplicaStatus), "who refuses says how it stands (P4)"
 
 
-def test_P12_F24_a_stored_outcome_survives_its_process_and_ends_with_the_birth() -> None:
+def test_P12_F24_a_stored_outcome_survives_its_process_and_ends_with_the_creation() -> None:
     world = formed(COUNT)
     incarnation = being_created(world)
     outcome = Outcome(incarnation, 5, True)
@@ -163,7 +163,7 @@ def test_P12_F24_a_stored_outcome_survives_its_process_and_ends_with_the_birth()
     ]
 
 
-def test_P12_who_is_no_member_of_a_birth_stores_nothing_and_is_told_how_it_ended() -> None:
+def test_P12_a_non_member_stores_no_outcome_and_is_notified_how_the_creation_ended() -> None:
     world = created(COUNT)
     (incarnation,) = world.incarnations()
     outcome = Outcome(incarnation, 9, False)
@@ -179,7 +179,7 @@ def test_P12_who_is_no_member_of_a_birth_stores_nothing_and_is_told_how_it_ended
     assert world.incarnations() == {incarnation}
 
 
-def test_P12_R40_an_ordinary_birth_pays_nothing_for_it() -> None:
+def test_P12_R40_an_ordinary_creation_pays_nothing_for_it() -> None:
     world = created()
     assert {name for name, _size in world.sent} & {
         "StoreOutcome",
@@ -201,7 +201,7 @@ def test_P61_a_node_that_listens_stores_no_outcome() -> None:
     assert here(world, "p3", incarnation).creation.outcome is None
 
 
-def test_F26_a_birth_that_was_dropped_is_stored_by_nobody_any_more() -> None:
+def test_F26_no_node_stores_a_creation_that_was_dropped() -> None:
     world = formed()
     incarnation = being_created(world)
     creation = here(world, "p3", incarnation).record.creation
@@ -212,7 +212,7 @@ def test_F26_a_birth_that_was_dropped_is_stored_by_nobody_any_more() -> None:
     assert held is None or held.stored != Attempt(9, "p1")
 
 
-def test_P61_a_node_that_listens_stores_no_birth() -> None:
+def test_P61_a_syncing_node_stores_no_creation() -> None:
     world = formed()
     incarnation = being_created(world)
     creation = here(world, "p2", incarnation).record.creation
@@ -226,7 +226,7 @@ def test_P61_a_node_that_listens_stores_no_birth() -> None:
     assert not world.state("p3").names
 
 
-def test_P11_only_who_does_not_store_a_birth_names_a_higher_attempt() -> None:
+def test_P11_only_a_node_that_does_not_store_a_creation_names_a_higher_attempt() -> None:
     world = formed()
     notified: list[CreationStored] = []
     world.lose = lambda _s, _to, m: isinstance(m, CreationStored) and not notified.append(m)  # type: ignore[func-returns-value]
@@ -273,8 +273,8 @@ def test_P61_a_node_that_listens_does_not_say_that_it_has_nothing_of_a_database(
 
 
 @pytest.mark.parametrize("finished", ["here", "elsewhere"])
-def test_P12_nobody_decides_the_fate_of_a_birth_that_is_over(finished: str) -> None:
-    """Its members promise the epoch when one of them has heard that the birth is finished."""
+def test_P12_no_member_decides_the_outcome_of_a_creation_that_has_ended(finished: str) -> None:
+    """Its members promise the epoch when one of them has learned that the creation is finished."""
     world = formed(COUNT)
     incarnation = being_created(world)
     replica = here(world, "p2", incarnation)
@@ -304,7 +304,7 @@ def test_P12_of_several_outcomes_the_one_of_the_latest_epoch_is_carried_on() -> 
 
 
 def test_F156_a_member_that_has_no_copy_yet_is_not_waited_for() -> None:
-    """p1 is away at the birth, and back when somebody has to finish it in place of p2."""
+    """p1 is away during the creation, and back when a member has to finish it in place of p2."""
     world = formed()
     world.crash("p1")
     world.run(5 * SECOND)

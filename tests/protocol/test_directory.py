@@ -122,8 +122,8 @@ def test_F20_repetition_writes_nothing() -> None:
     assert all(isinstance(write, effects.Write) for write in here.writes)
 
 
-def test_P5_P11_the_first_two_records_of_a_birth_are_the_same_whoever_writes_them() -> None:
-    """Another version of Torpor may carry the birth on, so these numbers may never change."""
+def test_P5_P11_the_first_two_records_of_a_creation_do_not_depend_on_their_writer() -> None:
+    """Another version of Torpor may resume the creation, so these numbers may never change."""
     created = initial_record(CREATION)
     assert (created.version, created.stamp) == (Version(0, 1, 0, "aa"), Stamp(0, 0, 0))
     assert acknowledged(created).version == Version(0, 1, 1, "aa")

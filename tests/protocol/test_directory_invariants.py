@@ -226,7 +226,7 @@ def test_P20_absence_in_a_list_drops_nothing_that_was_never_seen() -> None:
     assert all(len(state.records) == 1 for state in all_of.states.values())
 
 
-def test_P20_gaps_of_births_that_came_to_nothing_cost_one_run_each() -> None:
+def test_P20_gaps_of_aborted_creations_cost_one_run_each() -> None:
     context = clocks.Context()
     for n in range(1, 3001):
         if n % 1000:
@@ -266,7 +266,7 @@ def test_F82_leaves_that_no_tree_has_are_compared_all_the_same(theirs: bytes) ->
 
 
 def test_F25_a_day_away_costs_the_differences_only() -> None:
-    """A thousand databases; while p3 was away ten changed, ten were born, ten dropped: counted in
+    """A thousand databases; while p3 was away ten changed, ten were created, ten dropped: counted in
     messages, and in bytes beside the tree's."""
     all_of = Directories()
     for n in range(1, 1001):

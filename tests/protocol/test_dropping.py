@@ -248,7 +248,7 @@ def test_F335_F179_a_drop_that_has_begun_ends_although_messages_are_slow() -> No
     assert "dropping" not in world.states().values()
 
 
-def test_F328_a_newcomer_beside_an_only_member_without_its_store_holds_no_drop_up() -> None:
+def test_F328_a_candidate_beside_an_only_member_without_its_store_delays_no_drop() -> None:
     world = created(3, rf=1)
     (alone,) = record(world).peers
     world.lose = only(JoinRequest)

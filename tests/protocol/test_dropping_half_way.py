@@ -142,7 +142,7 @@ def is_ended_while_p2_serves(world: Several) -> bool:
     return serving.record.version.epoch > prepared.drop.epoch
 
 
-def test_F344_a_failed_drop_is_ended_by_members_that_were_restarted_after_a_vain_try() -> None:
+def test_F344_a_failed_drop_is_ended_by_members_that_were_restarted_after_a_failed_try() -> None:
     world = sleepless(3)
     world.lose = only(PrepareDrop)
     p1_prepares(world)

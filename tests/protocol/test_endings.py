@@ -12,7 +12,7 @@ from tests.protocol.setups import created, until
 def test_F111_the_deadline_of_a_sleep_that_a_rollback_ended_ends_no_other_one() -> None:
     """p1 coordinates a sleep, and is told right after its commit that its store went back. The next
     sleep is being voted for when the stops of the first one would be overdue: that round was thrown
-    away, and its voters kept their doors closed until the drain ended."""
+    away, and its voters kept their gates closed until the drain ended."""
     world = created()
     until(world, "sleep committed", 3)
     world.step(

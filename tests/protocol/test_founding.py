@@ -333,7 +333,7 @@ def test_P60_a_heartbeat_of_another_cluster_changes_nothing() -> None:
     assert world.events("heartbeat refused") == ["p2"]
 
 
-# --- the safeguards, switched off -----------------------------------------------------------------
+# --- the guards, disabled --------------------------------------------------------------------------
 
 
 def test_P61_proof_a_fresh_store_that_calls_itself_whole_is_caught(
@@ -381,7 +381,7 @@ def test_P61_proof_names_that_are_not_told_are_caught(monkeypatch: pytest.Monkey
 
 
 def test_F81_P61_who_is_named_in_the_settings_counts_before_it_was_heard() -> None:
-    """A stranger does not, nor what comes under this node's own name."""
+    """A message from an unknown peer does not, nor one under this node's own name."""
     node = Node(Config("p1", known=("p1", "p2"), replication_factor=1))
     node.step(ip.Boot(0, b"e" * 32, found=True))
     reachable = []

@@ -60,7 +60,7 @@ OF_MEMBERS = (
     ),
     *(Report, MembersStored, OutcomeStored, JoinRequest),
 )
-"""What only members say, to each other or to the coordinator of their birth."""
+"""Messages that only members send, to each other or to the coordinator of their creation."""
 OUTSIDE = "p5"
 
 
@@ -115,7 +115,7 @@ def test_P8_who_is_no_member_counts_for_nothing_in_a_databases_life() -> None:
     assert seen >= wanted | {"MembersStored"}
 
 
-def test_P8_P12_who_is_no_member_counts_for_nothing_in_a_births_fate() -> None:
+def test_P8_P12_a_non_member_does_not_count_in_the_outcome_of_a_creation() -> None:
     world = formed(5)
     incarnation = being_created(world)
     seen = interfere(world)
@@ -205,7 +205,7 @@ def test_what_is_said_about_a_database_that_nobody_knows_is_answered_by_nobody()
 
 
 def test_P64_who_is_not_admitted_is_told_of_once() -> None:
-    """A stranger's heartbeats are not to fill the log."""
+    """Heartbeats of a rejected peer must not fill the log."""
     world = formed(3)
     with patch.object(limits, "KNOWN_NODES", 3):
         beat = evolve(liveness.heartbeat(Turn(world.state("p2"), world.now)), store="dd", life=0)
@@ -244,7 +244,7 @@ def capture(world: Several) -> list[tuple[str, str, Any]]:
 
 @pytest.mark.parametrize("again", ["asleep", "awake", "being voted for"])
 def test_F44_P4_a_whole_life_that_is_told_again_changes_nothing(again: str) -> None:
-    """Every message of a birth, a sleep and a wake comes once more, in its order."""
+    """Every message of a creation, a sleep and a wake comes once more, in its order."""
     world = formed(4)
     reachable = capture(world)
     world.query("p1")

@@ -100,7 +100,7 @@ def test_P23_two_halves_of_a_cluster_end_with_what_both_did() -> None:
     assert world.keys == {peer: {ID: False, "00000002": True} for peer in ("p1", "p2", "p3", "p4")}
 
 
-def test_P23_P61_a_newcomer_has_all_keys_when_it_has_listened() -> None:
+def test_P23_P61_a_new_node_has_all_keys_when_it_has_synced() -> None:
     world = Several(3, 1, up=("p1", "p2"))
     world.run(2 * SECOND)
     for n in range(limits.KEYS_PAGE + 1):
@@ -226,7 +226,7 @@ ONE_DIGEST = st.builds(
 
 @given(ONE_DIGEST, ONE_DIGEST, ONE_DIGEST)
 def test_F20_F21_keys_join(one: ApiKey, two: ApiKey, three: ApiKey) -> None:
-    """Commutative, associative, idempotent, even where facts of birth differ, which no two stores
+    """Commutative, associative, idempotent, even where the immutable fields differ, which no two stores
     ever made."""
     assert join_keys(one, two) == join_keys(two, one)
     assert join_keys(join_keys(one, two), three) == join_keys(one, join_keys(two, three))

@@ -71,7 +71,7 @@ def test_F80_what_no_node_knows_stays_until_an_operator_drops_it() -> None:
     assert len(world.incarnations()) == 1
 
 
-def test_F80_a_database_that_is_hosted_or_needs_its_member_is_no_leftover() -> None:
+def test_F80_a_database_that_has_a_replica_here_or_needs_its_member_is_no_leftover() -> None:
     world = created()
     incarnation = record(world).incarnation
     for _ in range(3):

@@ -36,7 +36,7 @@ from tests.protocol.solo import CONFIG, Solo
 # --- creation -------------------------------------------------------------------------------------
 
 
-def test_R1_R40_first_access_creates_and_opens_the_door() -> None:
+def test_R1_R40_first_access_creates_and_opens_the_gate() -> None:
     solo = Solo()
     request = solo.query()
     assert solo.answers[request].problem is None
@@ -58,7 +58,7 @@ def test_F12_nobody_is_answered_before_a_strong_read_passed() -> None:
     assert solo.answers[request].problem is None
 
 
-def test_P11_birth_promise_and_record_are_durable_before_the_founder_starts() -> None:
+def test_P11_creation_promise_and_record_are_durable_before_the_founder_starts() -> None:
     solo = Solo(hold={fx.ReservePorts})
     solo.query()
     ticket = solo.release(fx.ReservePorts).ticket
@@ -197,7 +197,7 @@ def test_F40_a_query_in_flight_keeps_it_awake() -> None:
     assert solo.db.state == "hibernating"
 
 
-def test_F40_requests_that_no_door_saw_keep_it_awake() -> None:
+def test_F40_requests_that_bypass_the_gates_keep_it_awake() -> None:
     solo = Solo().awake()
     for _ in range(20):
         solo.counter[solo.db.incarnation] = solo.counter.get(solo.db.incarnation, 0) + 1
@@ -245,7 +245,7 @@ def test_F41_a_query_during_the_drain_vetoes_and_is_served_at_once() -> None:
     assert "sleep vetoed" in solo.events()
 
 
-def test_F41_a_drain_that_does_not_end_reopens_the_door() -> None:
+def test_F41_a_drain_that_does_not_end_reopens_the_gate() -> None:
     solo = Solo(hold={fx.Gate})
     solo.query()
     solo.held.clear()
@@ -256,7 +256,7 @@ def test_F41_a_drain_that_does_not_end_reopens_the_door() -> None:
     assert solo.db.state == "active"
 
 
-def test_P31_a_request_counted_while_the_door_was_closing_is_a_veto() -> None:
+def test_P31_a_request_counted_while_the_gate_was_closing_is_a_veto() -> None:
     solo = Solo(hold={fx.Gate})
     solo.query()
     solo.held.clear()
@@ -483,7 +483,7 @@ def test_F46_F60_a_restart_that_hangs_is_ended_and_tried_again() -> None:
     assert solo.actions(fx.Start)[-1].run > hung.run, "tried again"
 
 
-def test_R38_clients_that_wait_for_a_birth_are_told_when_it_comes_to_nothing() -> None:
+def test_R38_clients_that_wait_for_a_creation_are_notified_when_it_fails() -> None:
     solo = Solo(hold={fx.Start})
     first = solo.query()
     start = solo.release(fx.Start)
@@ -556,7 +556,7 @@ def test_F84_a_new_process_holds_every_raft_port_before_it_looks_for_one() -> No
     assert kinds == [fx.HoldPort, fx.HoldPort, fx.ReservePorts, fx.ReservePorts]
 
 
-def test_P12_an_unacknowledged_birth_is_dropped_at_boot() -> None:
+def test_P12_an_unacknowledged_creation_is_dropped_at_boot() -> None:
     solo = Solo(hold={fx.Start})
     solo.query()
     start = solo.release(fx.Start)
@@ -566,7 +566,7 @@ def test_P12_an_unacknowledged_birth_is_dropped_at_boot() -> None:
     assert solo.actions(fx.Trash)[-1].incarnation == start.incarnation
     assert not any(key.startswith(("record/", "promise/", "instance/")) for key in solo.rows)
     assert solo.answers[solo.query()].problem is None
-    assert solo.db.incarnation != start.incarnation, "P14: a birth's number never repeats"
+    assert solo.db.incarnation != start.incarnation, "P14: a creation's number never repeats"
 
 
 def test_P32_a_vote_dies_with_its_process() -> None:
@@ -613,7 +613,7 @@ def test_R35_databases_are_listed_by_application() -> None:
     assert solo.node.databases("myapp") == ("books", "users")
 
 
-def test_R35_a_database_that_is_being_born_is_not_listed() -> None:
+def test_R35_a_database_that_is_being_created_is_not_listed() -> None:
     solo = Solo(hold={fx.Start})
     solo.query()
     assert solo.node.databases("myapp") == ()
@@ -672,7 +672,7 @@ def test_F114_a_start_that_hangs_is_ended_after_one_two_and_four_deadlines() -> 
     assert given == [1, 2, 4]
 
 
-def test_F8_P10_a_birth_that_takes_long_is_not_asked_for_again() -> None:
+def test_F8_P10_a_slow_creation_is_not_requested_again() -> None:
     solo = Solo(hold={fx.Start})
     solo.query()
     solo.wait(2 * COORDINATOR_TIMEOUT)
@@ -720,7 +720,7 @@ def test_F24_P20_what_a_drop_had_left_when_the_node_died_is_cleared_away() -> No
     assert solo.actions(fx.Trash) == [fx.Trash("myapp_users", incarnation)]
 
 
-def test_F9_a_port_that_is_taken_again_and_again_is_given_up_after_three_births() -> None:
+def test_F9_a_creation_fails_after_three_tries_if_its_port_is_always_taken() -> None:
     solo = Solo(hold={fx.Start})
     request, creations = solo.query(), 0
     while request not in solo.answers:
@@ -787,12 +787,12 @@ def test_R45_a_full_node_says_that_it_has_no_room() -> None:
     assert liveness.heartbeat(Turn(solo.node.state, solo.now)).room == 0
 
 
-@pytest.mark.parametrize("waits", ["for its birth", "for its wake"])
+@pytest.mark.parametrize("waits", ["for its creation", "for its wake"])
 def test_F51_waiting_for_a_database_is_bounded_in_number(
     waits: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "WAITERS", 2)
-    solo = Solo() if waits == "for its birth" else Solo().asleep()
+    solo = Solo() if waits == "for its creation" else Solo().asleep()
     solo.hold.add(fx.Start)
     requests = [solo.query() for _ in range(3)]
     assert [solo.answers[one].problem for one in requests if one in solo.answers] == ["busy"]

@@ -48,7 +48,7 @@ def formed() -> Several:
     return world
 
 
-def test_F203_a_node_that_has_missed_a_birth_finds_the_database() -> None:
+def test_F203_a_node_that_has_missed_a_creation_finds_the_database() -> None:
     world = formed()
     world.lose = lambda _from, to, message: to == "p2" and type(message).__name__ != "Heartbeat"
     created = world.query("p1")
@@ -60,7 +60,7 @@ def test_F203_a_node_that_has_missed_a_birth_finds_the_database() -> None:
     assert world.hops(REQUEST)
 
 
-def test_F203_a_stored_birth_counts_until_all_have_answered() -> None:
+def test_F203_a_stored_creation_counts_until_all_have_responded() -> None:
     world = formed()
     creation = Creation(f"{'0' * 16}-1-{'0' * 8}", "myapp", "users", 1, "p1", (), Attempt(1, "p1"))
     world.step("p3", Received, sender="p1", message=StoreCreation(creation, creation.attempt))

@@ -102,7 +102,7 @@ def test_F170_a_member_fails_while_another_one_joins_beside_it() -> None:
     assert world.problem(request) is None
 
 
-def test_R68_nothing_new_comes_to_a_node_that_drains_and_what_is_born_lacks_a_copy() -> None:
+def test_R68_a_decommissioning_node_gets_nothing_new_and_a_new_database_lacks_a_replica() -> None:
     world = Several(3, 3, hibernation_timeout=0, replace_after=REPLACE_AFTER)
     world.run(2 * SECOND)
     decommission(world, "p1", "p2")

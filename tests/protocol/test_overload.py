@@ -118,7 +118,7 @@ def test_F274_under_strain_creations_take_turns_and_none_begins_too_late() -> No
     assert solo.answers[requested[-1]].problem == "busy"
 
 
-def test_F284_a_choked_node_begins_nothing_for_who_fills_it_and_lets_idle_ones_sleep() -> None:
+def test_F284_an_overloaded_node_starts_nothing_for_a_heavy_user_and_lets_idle_ones_sleep() -> None:
     solo = with_databases(40, starts=1)
     lag(solo, 14)
     assert "d0" in asleep(solo), "although no client has asked for room"

@@ -226,7 +226,7 @@ def test_P32_a_vote_of_a_node_that_is_no_member_counts_for_nothing() -> None:
     solo.step(
         ip.Received,
         sender="p3",
-        message=SleepVote(solo.db.incarnation, epoch, False, reason="a stranger"),
+        message=SleepVote(solo.db.incarnation, epoch, False, reason="not a member"),
     )
     solo.step(
         ip.Received, sender="p3", message=SleepVote(solo.db.incarnation, epoch, True, leader=True)
@@ -244,8 +244,9 @@ def test_P30_a_proposal_under_another_epoch_than_the_promised_is_refused() -> No
     assert not vote.granted
 
 
-def test_P11_P10_a_node_that_knows_a_living_database_stores_no_other_birth_of_its_name() -> None:
-    """Whoever coordinates that birth has not asked it, or has not waited for its answer."""
+def test_P11_P10_a_node_that_knows_a_live_database_stores_no_other_creation_of_its_name() -> None:
+    """The coordinator of that creation has sent it no request, or has not waited for its
+    response."""
     solo = Solo(TWO).awake()
     (record,) = solo.node.state.records.values()
     held = solo.node.state.names["myapp_users"]
@@ -277,7 +278,7 @@ def test_P33_P30_a_member_that_learns_of_a_sleep_drains_before_it_stops() -> Non
 
 
 @pytest.mark.parametrize("vote", [True, False])
-def test_P30_P33_a_worker_that_joins_while_a_door_closes_is_told_so(vote: bool) -> None:
+def test_P30_P33_a_worker_that_joins_while_a_gate_closes_is_notified(vote: bool) -> None:
     """Its word is waited for. Were it told nothing, the drain would last until its deadline, and
     the others be kept awake, or woken, for nobody."""
     solo = with_another_member()

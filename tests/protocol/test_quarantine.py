@@ -1,5 +1,5 @@
-"""A name with two databases: facts of birth choose one, alike on every node and whatever came
-first; the other is stopped, kept, and said aloud (F11, P15)."""
+"""A name with two databases: their creations decide between them, alike on every node and in any
+order. The other one is stopped, kept, and reported (F11, P15)."""
 
 from __future__ import annotations
 
@@ -165,8 +165,8 @@ def test_P15_clients_that_wait_for_the_other_one_are_sent_to_the_chosen_one() ->
     assert [world.hops(one) for one in (inside, outside)] == [["p3"], ["p3"]], world.story()
 
 
-def test_P15_a_node_that_has_both_opens_the_door_of_the_chosen_one_again() -> None:
-    """A worker knows a name by the door that opened last, which was that of the other one."""
+def test_P15_a_node_that_has_both_reopens_the_gate_of_the_chosen_one() -> None:
+    """A worker knows a name by the gate that opened last, which was that of the other one."""
     world = formed(2, 1)
     world.query("p1")
     world.run(2 * SECOND)
@@ -202,7 +202,7 @@ def test_P15_a_node_that_has_both_opens_the_door_of_the_chosen_one_again() -> No
     assert (last.incarnation, last.open) == (first, True)
 
 
-def test_P15_a_birth_that_is_not_acknowledged_is_no_second_database() -> None:
+def test_P15_an_unacknowledged_creation_is_no_second_database() -> None:
     world = created(4)
     (mine,) = world.incarnations()
     notify(world, evolve(other(LATE), phase="creating", version=Version(0, 1, 0, "ff")), "p4")

@@ -177,7 +177,7 @@ def test_F119_a_copy_that_the_others_need_is_tried_again() -> None:
     assert not world.events("member readmitted")
 
 
-def test_F70_P12_a_member_that_lost_its_disk_in_a_birth_finishes_it_and_is_rebuilt() -> None:
+def test_F70_P12_a_member_that_lost_its_disk_during_a_creation_finishes_it_and_is_rebuilt() -> None:
     """All were voters, and p1, which coordinates, dies before it tells anybody. Two others have the
     data: p3 does not bury the replica."""
     world = formed(3)
@@ -244,7 +244,7 @@ def test_F70_P30_nobody_is_taken_in_while_a_sleep_is_being_prepared(stage: str) 
     assert (replica.membership.change is not None) == (stage == "awake")
 
 
-def test_P7_a_member_that_has_joined_in_vain_keeps_no_deadline_of_its_vote() -> None:
+def test_P7_a_member_whose_join_has_failed_keeps_no_deadline_of_its_vote() -> None:
     world = created()
     world.lose = only(SealRequest)
     (replica,) = world.state("p3").replicas.values()

@@ -206,7 +206,7 @@ def test_P52_a_voter_that_no_record_names_is_removed() -> None:
     all_asleep(world)
 
 
-def test_R44_a_database_is_born_while_one_of_three_machines_is_down() -> None:
+def test_R44_a_database_is_created_while_one_of_three_machines_is_down() -> None:
     """It has two copies at first. The third node makes its own as soon as it is back."""
     world = Several(3, 3, hibernation_timeout=5 * SECOND)
     world.run(2 * SECOND)
@@ -279,7 +279,7 @@ def test_F5_a_node_that_became_a_member_since_it_offered_is_not_taken_twice() ->
     assert sorted(record(world).peers) == ["p1", "p2", "p3", "p6", "p7"]
 
 
-def test_P6_a_newcomer_promises_nothing_before_it_is_ordered_to_join() -> None:
+def test_P6_a_candidate_promises_nothing_before_it_is_ordered_to_join() -> None:
     """The list that gives it a say may be known to its author alone."""
     world = created()
     world.crash("p3")
@@ -327,7 +327,7 @@ def test_P53_no_list_leaves_a_member_out_whose_voter_is_still_in_the_group() -> 
     assert record(world).peers == ("p1", "p2", "p4")
 
 
-def test_R44_a_newcomer_goes_when_the_machine_is_back() -> None:
+def test_R44_a_candidate_is_removed_when_the_machine_is_back() -> None:
     world = created()
     world.crash("p3")
     until(world, "candidate nominated")

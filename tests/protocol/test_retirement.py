@@ -109,7 +109,7 @@ def test_P64_two_operators_at_once_end_in_one_set() -> None:
 
 
 def test_P64_a_member_that_has_not_heard_of_it_does_not_bring_the_retired_node_back() -> None:
-    """Its answer to a birth names whom it counts, and p4 is among them."""
+    """Its response to a creation names the nodes that it counts, and p4 is among them."""
     world = formed(4)
     world.crash("p4")
     world.lose = only(Heartbeat, "p3")

@@ -382,7 +382,7 @@ def test_P63_a_process_that_was_stopped_while_its_successor_started_stops_with_i
     assert set(world.halted) == {"p2", twin}
 
 
-# --- the safeguards, switched off -----------------------------------------------------------------
+# --- the guards, disabled --------------------------------------------------------------------------
 
 
 def test_P62_proof_without_the_echo_a_rollback_is_not_noticed(

@@ -95,9 +95,9 @@ def test_F93_one_hop_only_who_came_from_a_gateway_is_never_sent_on() -> None:
     assert len(world.groups) == 1, "nor create"
 
 
-def test_F93_a_birth_that_moved_away_under_a_forwarded_query_sends_it_nowhere() -> None:
-    """It waits at a chosen member while the database is being born; when the birth is then finished
-    by others, it is not sent on to them."""
+def test_F93_a_forwarded_query_is_not_sent_on_when_its_creation_moves_away() -> None:
+    """It waits at a chosen member while the database is being created. If other nodes then finish
+    the creation, it is not sent on to them."""
     world = Several(4, 2)
     world.run(2 * SECOND)
     world.query("p3")
@@ -281,10 +281,10 @@ def test_F54_P54_a_member_without_its_data_sends_its_clients_to_the_others(phase
     assert world.problem(forwarded) == "not-a-member"
 
 
-def test_F54_P54_who_waits_for_a_birth_at_a_member_that_loses_its_data_is_sent_to_the_others() -> (
+def test_F54_P54_a_client_that_awaits_a_creation_at_a_member_that_loses_its_data_is_rerouted() -> (
     None
 ):
-    """The member hears only later that the database was born without it."""
+    """The member learns only later that the database was created without it."""
     world = formed()
     being_created(world)
     world.partition("p3")

@@ -82,7 +82,7 @@ def test_F103_P38_where_no_majority_is_alike_nothing_is_set_aside_by_a_coordinat
 
 
 def test_P34_what_was_written_since_the_leader_was_asked_ends_the_sleep() -> None:
-    """Somebody writes past every door while the copies are read."""
+    """A client bypasses the gates and writes while the replicas are read."""
     world = created()
 
     def written_meanwhile(_peer: str, _thorough: bool) -> bytes:

@@ -43,9 +43,7 @@ def test_P34_the_age_counts_from_before_the_snapshot_and_not_from_the_exit() -> 
     solo = Solo(hold={fx.Snapshot}).awake()
     solo.wait(3 * SECOND)
     begun = solo.now
-    solo.wait(
-        SECOND // 2
-    )  # somebody past every door may write meanwhile: that need not be in the copy
+    solo.wait(SECOND // 2)  # a direct client may write meanwhile: that need not be in the replica
     taken = solo.release(fx.Snapshot)
     solo.step(
         ip.Snapshotted, incarnation=taken.incarnation, run=taken.run, ok=True, applied=solo.applied

@@ -90,9 +90,9 @@ def test_F7_a_lost_confirm_is_repeated() -> None:
     assert len(next(iter(world.groups.values())).voters) == 3
 
 
-def test_F28_F7_a_chosen_member_that_an_answer_tells_of_its_birth_takes_part() -> None:
-    """p2 is chosen, and hears neither of the birth nor of its confirm; the next attempt makes it
-    the coordinator, and p1 tells it that the name lives."""
+def test_F28_F7_a_chosen_member_that_learns_of_its_creation_from_a_response_takes_part() -> None:
+    """p2 is chosen, and receives neither the creation nor its confirm. The next attempt makes it
+    the coordinator, and p1 responds that the name exists."""
     world = formed(rf=2)
     world.lose = lambda _sender, to, message: (
         to == "p2" and not isinstance(message, CreateRequest | CreateResponse)
@@ -151,11 +151,11 @@ def test_F5_an_answer_that_overtakes_its_request_counts() -> None:
 
 
 def test_F9_P10_a_request_that_overtakes_a_drop_is_made_again() -> None:
-    """p1's birth is given up, and p3 hears the next request before the drop: it knows a database
-    that is no more."""
+    """p1's creation is aborted, and p3 receives the next request before the drop: it knows a
+    database that no longer exists."""
     world = formed()
     request = world.query("p1")
-    world.run(5 * MILLISECOND)  # the birth is confirmed
+    world.run(5 * MILLISECOND)  # the creation is confirmed
     (incarnation,) = world.incarnations()
     world.lose = lambda _s, to, message: (
         isinstance(message, Dropped) and to == "p3" and not released
@@ -191,7 +191,7 @@ def test_F8_F15_the_coordinator_dies_in_a_creation(after: int) -> None:
 
 
 def test_P10_who_has_not_heard_of_a_drop_is_told_and_asked_again() -> None:
-    """The request for the next birth overtook the news of the drop of the last one."""
+    """The request for the next creation overtook the notification that the last one was dropped."""
     world = created(3, 1)
     (incarnation,) = world.incarnations()
     world.step("p1", ip.Received, sender="p2", message=Dropped(incarnation))
@@ -349,7 +349,7 @@ def test_F42_a_dead_member_does_not_keep_the_others_awake() -> None:
     assert world.problem(request) is None, "F50: a quorum serves"
 
 
-def test_F52_a_lost_vote_reopens_the_doors() -> None:
+def test_F52_a_lost_vote_reopens_the_gates() -> None:
     world = created()
     world.lose = lambda _s, _to, m: isinstance(m, SleepVote)
     world.run(25 * SECOND)
@@ -487,7 +487,7 @@ def test_P42_a_start_names_who_may_have_the_databases_TLS_identity_the_founder_f
     world.query("p1")
     world.run(2 * SECOND)
     founder = next(peer for peer, start in starts if start.mode == "found")
-    assert len(starts) == 6, "born, and woken"
+    assert len(starts) == 6, "created, and woken"
     for peer, start in starts:
         assert sorted(start.sources) == sorted({"p1", "p2", "p3"} - {peer})
         assert peer == founder or start.sources[0] == founder
@@ -506,7 +506,7 @@ def test_F14_P10_who_asks_for_a_name_that_exists_is_told_at_once() -> None:
     assert world.hops(late), world.story()
 
 
-def test_P12_F8_only_the_first_of_the_members_looks_after_a_birth() -> None:
+def test_P12_F8_only_the_first_of_the_members_takes_over_a_creation() -> None:
     """Two that ask for the same epoch may each keep the other from a majority."""
     world = formed(4)
     world.lose = lambda _sender, _to, message: isinstance(message, Report)

@@ -1,6 +1,5 @@
-"""Falling asleep and waking where messages are lost, members die, lose their disks or their ports:
-nobody stays behind (P4, P33), nobody is waited for in vain (P31, P54), and one member may move
-(P42)."""
+"""Sleep and wake while messages are lost, and members die or lose their disks or ports. No member
+stays behind (P4, P33), none is awaited needlessly (P31, P54), and one may move (P42)."""
 
 from __future__ import annotations
 
@@ -500,7 +499,7 @@ def test_P32_who_cancels_its_stop_gives_the_others_time_to_end(rf: int) -> None:
 
 
 def test_P30_a_look_at_the_counters_from_before_the_proposal_ends_no_drain() -> None:
-    """p2's worker has a query in flight when the door closes. The sleep waits for its end; only a
+    """p2's worker has a query in flight when the gate closes. The sleep waits for its end; only a
     client that comes after the proposal forbids the sleep."""
     world = created()
     world.lose = only(PromiseResponse)
@@ -526,7 +525,9 @@ def test_P30_a_look_at_the_counters_from_before_the_proposal_ends_no_drain() -> 
 
 
 @pytest.mark.parametrize("stage", ["closing", "voted", "following"])
-def test_P30_F56_a_worker_that_joins_while_a_door_is_closed_is_asked_as_well(stage: str) -> None:
+def test_P30_F56_a_worker_that_joins_while_a_gate_is_closed_must_acknowledge_too(
+    stage: str,
+) -> None:
     """Otherwise its acknowledgement would never come."""
     world = created()
     (replica,) = world.state("p1").replicas.values()
@@ -555,7 +556,7 @@ def test_P41_who_follows_a_wake_spends_the_epoch_after_its_sleep_and_no_other() 
 
 
 def test_P33_who_was_about_to_follow_a_sleep_serves_on_when_the_others_have_woken() -> None:
-    """p3 has a query in flight, and closes its door for the sleep that it missed."""
+    """p3 has a query in flight, and closes its gate for the sleep that it missed."""
     world = created()
     world.partition("p3")
     until(world, "hibernated")

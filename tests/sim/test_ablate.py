@@ -72,7 +72,9 @@ def test_the_explorer_and_seeds_notice_what_no_scenario_is_named_for() -> None:
     assert (explored.how, explored.name) == ("story", "stale_node")
     assert explored.count > 10
     early = next(
-        ablation for ablation in ABLATIONS if ablation.off == "an unacknowledged birth is resumed"
+        ablation
+        for ablation in ABLATIONS
+        if ablation.off == "an unacknowledged creation is resumed"
     )
     seeded = ablate.caught(0, Ablation("P12", early.off, early.switch), seeds=40)
     assert (seeded.how, seeded.name) == ("seeds", str(seeded.count))

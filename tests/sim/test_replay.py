@@ -207,8 +207,8 @@ def test_an_engine_that_remembers_otherwise_is_found_at_the_next_segment(
     assert "10 steps match" in output
     assert "000001.rec does not lead to the state with which 000002.rec begins" in output
     assert [line for line in output.splitlines() if line.startswith(("-", "+"))] == [
-        "- strangers: set()",
-        "+ strangers: {'nobody'}",
+        "- rejected_peers: set()",
+        "+ rejected_peers: {'nobody'}",
     ]
 
 

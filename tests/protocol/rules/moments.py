@@ -1,7 +1,7 @@
 """One step of a real story, taken again with one circumstance changed.
 
 Whole runs forgive much: if a node acts when it should not, or the other way round, the next try
-mends it. So each condition of a rule is shown here by itself. A test names the step in which a node
+repairs it. So each condition of a rule is shown here by itself. A test names the step in which a node
 does something, and then all circumstances under which it must not do it, or must do it all the
 same. A *deed* is the name of an action, of a message to another node, or of a decision."""
 

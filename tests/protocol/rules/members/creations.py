@@ -1,5 +1,5 @@
-"""What the rules of a birth have in common. In its story, a client of p1 asks, and p1 coordinates
-the first attempt."""
+"""Helpers for the rules of creation. In their story, a client of p1 requests a database, and p1
+coordinates the first attempt."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ RIVAL = Attempt(1, "p4")
 
 
 def creation_on(*peers: str, attempt: Attempt = EARLIER, store: str = "aaaa") -> Creation:
-    """Another birth of the same name."""
+    """Another creation of the same name."""
     members = tuple(Member(one, f"h{one}", 7001) for one in peers)
     return Creation(f"{store}-1-00", "myapp", "users", len(peers), peers[0], members, attempt)
 

@@ -155,20 +155,20 @@ def test_R40_offers_are_awaited_only_as_long_as_more_are_needed() -> None:
     )
 
 
-def test_P11_a_birth_needs_denials_of_most_known_nodes_however_few_are_heard() -> None:
+def test_P11_a_creation_needs_denials_of_most_known_nodes_however_few_are_live() -> None:
     away = both(down("p4"), down("p5"), creation(replication_factor=1))
     assert len(gathered(denies("p2"), denies("p3"), why=away).recipients(ms.StoreCreation)) == 4
     for void in (UNSURE, {"life": 0}, {"attempt": Attempt(1, "p0")}):
         assert "StoreCreation" not in gathered(denies("p2"), denies("p3", **void), why=away).emitted
 
 
-def test_P11_a_birth_is_stored_by_most_known_nodes_however_few_are_heard() -> None:
+def test_P11_a_creation_is_stored_by_most_known_nodes_however_few_are_live() -> None:
     second = moment("p1", on=ms.CreationStored)
     for why in (both(down("p4"), down("p5")), node(known=("p1", "p2", "p3", "p4"))):
         assert not second.when(why).emitted
 
 
-def test_R44_absent_nodes_fill_up_a_birth_of_which_a_majority_is_there() -> None:
+def test_R44_absent_nodes_fill_up_a_creation_whose_majority_is_present() -> None:
     def closed(why: Change) -> Trial:
         return gathered(denies("p2"), denies("p3", offer=None), CLOSES, why=why)
 
@@ -193,7 +193,7 @@ def test_R61_a_failure_names_the_shortage_that_ends_soonest() -> None:
     assert problem({"offer": None}, {}, {}, {}) == "insufficient-nodes"
 
 
-def test_P11_the_birth_that_was_stored_last_is_carried_on_under_this_attempt() -> None:
+def test_P11_the_creation_that_was_stored_last_is_resumed_under_this_attempt() -> None:
     younger = creation_on("p5", attempt=Attempt(0, "p2"), store="bbbb")
     steps = (
         denies("p2", creation=younger, stored=younger.attempt),
@@ -213,7 +213,7 @@ def test_P11_the_birth_that_was_stored_last_is_carried_on_under_this_attempt() -
     assert trial.take(expires("confirm")).first(ms.CreateConfirm).attempt == FIRST
 
 
-def test_P14_a_birth_has_a_durable_number_and_differs_from_that_of_a_cloned_store() -> None:
+def test_P14_a_creation_has_a_durable_number_and_differs_from_that_of_a_cloned_store() -> None:
     mints = moment("p1", "StoreCreation")
     assert rows(mints.when(node(created=7), promised(RIVAL)))["identity"].created == 8
     clone = mints.when(node(entropy=bytes(32)))
@@ -232,7 +232,7 @@ def test_P10_unsure_nodes_are_asked_again_for_the_same_requesters_in_the_same_ti
     assert not trial.state.creations
 
 
-def test_F7_a_confirm_is_repeated_to_who_has_not_reported_until_the_birth_is_over() -> None:
+def test_F7_a_confirm_is_repeated_until_the_member_reports_or_the_creation_ends() -> None:
     assert founding().due("confirm") == limits.CONFIRM_REPEAT
     trial = founding().take(reports("p2")).take(expires("confirm"))
     assert (trial.recipients(ms.CreateConfirm), trial.due("confirm")) == (
@@ -265,7 +265,7 @@ def test_P13_absent_members_count_for_the_majority_that_has_to_report() -> None:
 
 
 @pytest.mark.parametrize("cause", ["port_taken", "abandoned", "crashed", "binary_missing"])
-def test_F9_a_birth_is_tried_again_only_if_that_can_help(cause: str) -> None:
+def test_F9_a_creation_is_retried_only_if_that_can_help(cause: str) -> None:
     trial = founding().take(reports("p2", "failed", cause=cause))
     trial.take(comes("p2", ms.Dropped(trial.replica.incarnation)))
     assert ("CreateRequest" in trial.emitted) == (cause in ("port_taken", "abandoned"))
@@ -284,7 +284,7 @@ def test_P12_at_its_deadline_a_coordinator_looks_after_its_incomplete_replica(
     assert "Dropped" not in trial.emitted
 
 
-def test_F106_forsaken_births_end_only_when_every_known_node_has_denied_the_name() -> None:
+def test_F106_orphaned_creations_end_only_when_every_known_node_has_denied_the_name() -> None:
     second = creation_on("p9", store="eeee")
     most = denies("p2", creation=second, stored=EARLIER), denies("p3"), denies("p4")
     ended = gathered(*most, denies("p5"), why=ABORTED_CREATION)
@@ -318,7 +318,7 @@ def test_R40_a_creation_that_still_gathers_offers_fails_at_its_deadline() -> Non
     assert answers(gathered(expires("creation"))) == {1: "create-timeout"}
 
 
-def test_P11_an_answer_finds_its_birth_among_several_creations() -> None:
+def test_P11_a_response_is_matched_to_its_creation_among_several() -> None:
     other = CreationRound(
         "myapp", "other", "myapp_other", FIRST, 3, 0, creation=evolve(OTHER, name="other")
     )

@@ -86,7 +86,7 @@ def test_P54_nothing_is_adopted_that_nobody_could_copy() -> None:
         assert (state.replicas, state.unreplicated) == ({}, {})
 
 
-def test_F185_a_newcomer_beside_an_only_member_wants_its_copy_awake_or_asleep() -> None:
+def test_F185_a_candidate_beside_an_only_member_requests_the_data_awake_or_asleep() -> None:
     adopts = at(stories.grown, "p2", "new member")
     assert adopts.when().take(reserved).recipients(ms.JoinRequest) == ["p1"]
     assert adopts.when(message_with(record=but(phase="hibernating"))).state.unreplicated

@@ -1,4 +1,4 @@
-"""Each condition of a birth (P10–P13)."""
+"""Each condition of a creation (P10–P13)."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ def test_P15_who_asks_for_a_name_with_two_databases_learns_the_one_that_owns_it(
     assert trial.first(ms.CreateResponse).record.creation.attempt == LATER
 
 
-def test_P11_a_birth_is_made_from_the_denials_of_this_attempt() -> None:
+def test_P11_a_creation_is_built_from_the_denials_of_this_attempt() -> None:
     stores = moment("p1", "StoreCreation")
     stores.unless(
         message_with(attempt=EARLIER),
@@ -113,7 +113,7 @@ def test_R61_a_creation_that_fails_says_why_to_all_that_took_part() -> None:
         assert failed.first(fx.Answer).problem == problem
 
 
-def test_P11_a_birth_is_confirmed_when_a_majority_has_stored_it() -> None:
+def test_P11_a_creation_is_confirmed_when_a_majority_has_stored_it() -> None:
     answers = moment("p2", "CreationStored")
     answers.unless(SYNCING)
     for why, expected in (
@@ -145,14 +145,14 @@ def test_F2_a_chosen_member_starts_on_the_ports_of_its_offer() -> None:
     moment("p4", "ReleasePorts").unless(node(leases=each(attempt=LATER)))
 
 
-def test_P13_a_birth_is_finished_when_most_members_have_seen_all_voters() -> None:
+def test_P13_a_creation_is_finished_when_most_members_have_seen_all_voters() -> None:
     moment("p3", "Report").unless(OUTBID, given(voters=lambda _, old: old[1:]))
     finishes = moment("p1", "database created")
     finishes.unless(creation(phase="storing"), creation(reports={}), node(creations={}))
     assert not finishes.when(recorded(phase="active")).state.creations
 
 
-def test_F9_a_birth_is_tried_three_times() -> None:
+def test_F9_a_creation_is_tried_three_times() -> None:
     confirms = moment("p1", "CreateConfirm")
     dropped = comes("p2", ms.Dropped(confirms.when().replica.incarnation))
     again = confirms.when().take(dropped, creation(tries=2))
@@ -163,7 +163,7 @@ def test_F9_a_birth_is_tried_three_times() -> None:
     assert outbid.first(ms.CreateRequest).attempt == (6, "p1")
 
 
-def test_F8_a_member_looks_after_a_birth_if_it_is_the_first_or_has_failed() -> None:
+def test_F8_a_member_takes_over_a_creation_if_it_is_the_first_or_has_failed() -> None:
     starts = moment("p2", "Start")
     for why, polls in (
         (both(), False),
@@ -175,7 +175,7 @@ def test_F8_a_member_looks_after_a_birth_if_it_is_the_first_or_has_failed() -> N
     assert not moment("p1", "Start").when().take(passes("takeover")).emitted
 
 
-def test_P12_a_birth_of_retired_members_is_given_up_only_when_all_nodes_have_answered() -> None:
+def test_P12_an_orphaned_creation_is_aborted_only_when_all_nodes_have_responded() -> None:
     stores = moment("p1", "StoreCreation")
     old = evolve(
         stores.when().first(ms.StoreCreation).creation,
@@ -209,7 +209,7 @@ def test_P11_nodes_that_an_answer_names_are_asked_too() -> None:
     ]
 
 
-def test_P8_only_reports_of_members_finish_a_birth() -> None:
+def test_P8_only_reports_of_members_finish_a_creation() -> None:
     reported = moment("p1", on=ms.Report)
     for second, counts in (("p2", True), ("p4", False)):
         trial = reported.when(creation(reports={}), given(sender="p3")).take(given(sender=second))
@@ -217,7 +217,7 @@ def test_P8_only_reports_of_members_finish_a_birth() -> None:
 
 
 @pytest.mark.parametrize(("life", "finished"), [(1, False), (2, True)])
-def test_P12_who_never_was_a_voter_drops_a_birth_unless_it_has_lost_a_store(
+def test_P12_a_member_that_never_was_a_voter_aborts_a_creation_unless_it_lost_a_store(
     life: int, finished: bool
 ) -> None:
     trial = moment("p2", "Start").when().take(passes("takeover"), database(process__state="none"))

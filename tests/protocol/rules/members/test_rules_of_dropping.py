@@ -36,7 +36,7 @@ from tests.protocol.rules.moments import (
 NOT_TO_BE_DROPPED = (SYNCING, UNKNOWN, DISCARDED, recorded(phase="creating"))
 
 
-def test_F322_a_birth_is_dropped_when_most_of_its_members_are_retired() -> None:
+def test_F322_a_creation_is_dropped_when_most_of_its_members_are_retired() -> None:
     queries = Moment(stories.dropped, "p4", "DropRequest")
     creating = recorded(phase="creating")
     assert queries.when(creating, node(retired={"p2"})).first(fx.Answer).problem == "busy"

@@ -127,7 +127,7 @@ def test_R44_a_database_is_settled_with_just_the_wanted_members_if_all_stay() ->
         assert not settled(why)
 
 
-def test_F189_a_copy_is_due_for_a_lost_member_also_once_a_newcomer_is_named() -> None:
+def test_F189_a_lost_members_replica_is_still_due_once_a_candidate_is_named() -> None:
     trial = leading(
         dead("p3"), candidate("p4"), down("p5"), database(woken_at=ago(limits.COPY_HOLD - 1))
     )
@@ -145,7 +145,7 @@ def test_P6_a_member_leaves_on_the_word_of_most_of_those_that_stay() -> None:
     assert trial.take(stores("p2")).emitted >= {"member left", "RecordUpdate"}
 
 
-def test_R68_a_leader_closes_its_door_when_it_gives_up_the_lead() -> None:
+def test_R68_a_leader_closes_its_gate_when_it_steps_down() -> None:
     trial = at(stories.leader_drained, "p1", "Terminate", ms.PromiseResponse).when()
     assert not trial.first(fx.Gate).open
     assert trial.emitted & {"Terminate", "RemoveVoters"} == {"Terminate"}
@@ -191,7 +191,7 @@ def test_P51_one_of_four_is_taken_in_while_two_of_the_others_serve() -> None:
     assert "RemoveVoters" in trial.emitted
 
 
-def test_P6_a_waiting_newcomer_gives_no_say_to_the_one_that_joins() -> None:
+def test_P6_a_waiting_candidate_does_not_make_the_joining_one_count() -> None:
     trial = join_requested_by("p3", candidate("p4")).take(serves("p2")).take(removed)
     for void in ("p3", "p4"):
         assert not trial.take(stores(void)).emitted
@@ -219,7 +219,7 @@ def test_P52_all_stray_voters_are_removed_under_an_epoch_within_a_deadline() -> 
     assert (trial.take(removed).emitted, trial.due("change")) == (set(), None)
 
 
-def test_R44_a_newcomer_that_is_not_needed_any_more_is_struck_from_the_list() -> None:
+def test_R44_a_candidate_that_is_no_longer_needed_is_removed_from_the_list() -> None:
     trial = leading(candidate("p4")).take(POLLS).take(sampled())
     assert trial.emitted == {"PromiseRequest", "replacing"}, "it waits for no offers"
     trial.take(serves("p2"))
@@ -235,7 +235,7 @@ def test_P51_nobody_leaves_while_a_copy_is_missing() -> None:
     assert "ReplacementNeeded" in trial.emitted
 
 
-def test_R44_a_newcomer_is_given_up_only_after_it_was_heard_and_did_not_ask() -> None:
+def test_R44_a_candidate_times_out_only_if_it_was_live_and_sent_no_request() -> None:
     def replaced(since: int, *changes: Change) -> bool:
         requested = database(
             membership=but(requested_at=lambda trial, _: {"p4": trial.now - since})
@@ -283,7 +283,7 @@ def test_P51_only_the_removal_of_this_epoch_counts_and_gives_the_index_to_wait_f
     assert trial.take(has_copy).due("change") is None
 
 
-def test_F185_a_newcomer_that_copies_is_no_stray_voter() -> None:
+def test_F185_a_candidate_that_catches_up_is_no_stray_voter() -> None:
     copies = both(voter("p4"), member("p4", raft=0))
     assert leading(copies).take(sampled()).due("change") is None
     trial = leading(copies, database(voters=lambda _, old: (*old, "p9.late"))).take(sampled())

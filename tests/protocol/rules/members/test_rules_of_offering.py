@@ -81,7 +81,7 @@ def test_P62_P11_an_answer_names_the_life_of_its_store_and_the_nodes_that_it_cou
     assert not reserving(SYNCING, node(whole=False)).first(ms.CreateResponse).known
 
 
-def test_P11_a_stored_birth_outlives_higher_promises_and_is_in_every_denial() -> None:
+def test_P11_a_stored_creation_outlives_higher_promises_and_is_in_every_denial() -> None:
     stored = Attempt(0, "p3")
     held = both(promised(FIRST, OTHER, stored), message_with(attempt=RIVAL))
     assert rows(reserving(held))["name"] == NamePromise(NAME, RIVAL, OTHER, stored)
@@ -111,7 +111,7 @@ def test_F2_a_lease_ends_by_its_deadline_by_a_rival_or_for_lack_of_ports() -> No
         assert (trial.first(fx.ReleasePorts), trial.state.load()) == (fx.ReleasePorts(ticket), 0)
 
 
-def test_P11_one_attempt_stores_one_birth_durably() -> None:
+def test_P11_one_attempt_stores_one_creation_durably() -> None:
     def requested(why: Change) -> Trial:
         return reserving(why, comes("p1", ms.StoreCreation(OTHER, FIRST)))
 
@@ -125,7 +125,7 @@ def test_P11_one_attempt_stores_one_birth_durably() -> None:
     assert requested(knows(initial_record(ORPHANED))).emitted == {"RecordUpdate"}
 
 
-def test_P12_only_the_founder_founds_whoever_has_confirmed_the_birth() -> None:
+def test_P12_only_the_founder_bootstraps_whichever_node_confirmed_the_creation() -> None:
     attempt = Attempt(5, "p2")
     trial = moment("p2", "Start").when(message_with(attempt=attempt))
     start, row = trial.first(fx.Start), rows(trial)
@@ -137,7 +137,7 @@ def test_P12_only_the_founder_founds_whoever_has_confirmed_the_birth() -> None:
     assert trial.replica.ticket == reserving().first(fx.ReservePorts).ticket
 
 
-def test_P54_a_confirm_starts_nothing_of_a_birth_that_is_over_or_on_an_absent_member() -> None:
+def test_P54_a_confirm_starts_nothing_after_the_creation_or_on_an_absent_member() -> None:
     starts = moment("p2", "Start")
     record = starts.when().replica.record
     absent = (record.members[0], Member("p2", "", 0), record.members[2])
@@ -166,7 +166,7 @@ def test_P11_a_failure_is_reported_to_the_highest_coordinator_and_fits_a_message
         assert len(trial.first(ms.Report).detail) == limits.DETAIL
 
 
-def test_F8_members_that_have_failed_look_after_the_birth_in_their_order() -> None:
+def test_F8_members_that_have_failed_take_over_the_creation_in_their_order() -> None:
     assert "PromiseRequest" in moment("p1", "Start").when().take(exits()).emitted
     third = moment("p3", "Start").when().take(exits())
     assert (third.emitted, third.due("takeover")) == ({"Report"}, 2 * limits.RANK_DELAY)

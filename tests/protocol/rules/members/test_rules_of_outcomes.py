@@ -1,4 +1,4 @@
-"""What becomes of a birth without a coordinator (P12), and of a second one of a name (P15)."""
+"""The outcome of a creation without a coordinator (P12), and of a duplicate of a name (P15)."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def ready() -> Trial:
 
 
 def decided(trial: Trial, *changes: Change, **status: Any) -> bool | None:
-    """Whether the birth is finished, once p1 has promised the epoch. None: nothing is decided."""
+    """Whether the creation is finished, once p1 has promised the epoch. None: nothing is decided."""
     trial.take(*changes, promises("p1", "creating", **status))
     return (
         trial.first(ms.StoreOutcome).outcome.finished if "StoreOutcome" in trial.emitted else None
@@ -85,14 +85,14 @@ def decided(trial: Trial, *changes: Change, **status: Any) -> bool | None:
         ("port_taken", both(node(life=2), without("p3")), False),
     ],
 )
-def test_P12_who_may_have_been_a_voter_drops_no_birth_that_another_has_seen_complete(
+def test_P12_a_possible_voter_aborts_no_creation_that_another_has_seen_complete(
     cause: str, before: Change, expected: bool | None
 ) -> None:
     assert decided(failed(cause, before), complete=True) is expected
     assert decided(failed(cause, before), ready=True) is False
 
 
-def test_P13_a_member_finishes_a_birth_only_while_it_runs_with_all_voters() -> None:
+def test_P13_a_member_finishes_a_creation_only_while_it_runs_with_all_voters() -> None:
     assert decided(ready()) is True
     for why in (database(voters=()), database(process__state="stopping"), database(state="waking")):
         trial = ready()
@@ -158,7 +158,7 @@ def test_P12_an_outcome_is_told_once_most_members_have_stored_it_in_this_epoch(
         (2, 1, database(joined=True, outcome=Outcome("", 2, False)), True),
     ],
 )
-def test_F106_a_birth_is_stillborn_only_if_this_member_rules_out_a_success(
+def test_F106_a_creation_counts_as_aborted_only_if_this_member_rules_out_a_success(
     members: int, retired: int, here: Change, expected: bool
 ) -> None:
     trial = moment("p2", "Start").when()
@@ -167,7 +167,7 @@ def test_F106_a_birth_is_stillborn_only_if_this_member_rules_out_a_success(
     assert orphaned.aborted(trial.state, trial.replica.record) == expected
 
 
-def test_P12_a_member_keeps_the_outcome_of_a_member_until_the_birth_is_over() -> None:
+def test_P12_a_member_keeps_the_outcome_of_a_member_until_the_creation_ends() -> None:
     def requested(*changes: Change) -> Trial:
         trial = moment("p2", "Start").when()
         return trial.take(
@@ -219,7 +219,7 @@ def test_P15_nobody_reads_the_sealed_copy_of_a_quarantined_database() -> None:
     assert not trial.first(fx.SealedCopy).open
 
 
-def test_P15_a_quarantine_opens_no_door_of_a_database_that_is_not_ready() -> None:
+def test_P15_a_quarantine_opens_no_gate_of_a_database_that_is_not_ready() -> None:
     chosen = initial_record(creation_on("p1", "p4", "p5", attempt=LATER))
     trial = at(stories.rebuilt, "p1", "JoinOrder").when(
         knows(chosen), record_update(phase="quarantined")

@@ -52,7 +52,7 @@ def test_F164_a_withdrawal_ends_a_sleep_that_was_prepared_and_its_deadlines() ->
     assert [kind for kind, key in trial.state.timers.names() if key == incarnation] == ["prepared"]
 
 
-def test_F164_a_drop_waits_for_a_silent_member_but_not_for_a_newcomer() -> None:
+def test_F164_a_drop_waits_for_a_member_that_is_down_but_not_for_a_candidate() -> None:
     known = at(stories.dropped, "p1", "Dropped", ms.DropPrepared)
     known.even_if(candidate("p4"))
     known.unless(both(voter("p4"), down("p4")))
@@ -133,7 +133,7 @@ def test_F165_a_record_ends_no_drop_where_there_was_none() -> None:
     assert trial.take(record_update(phase="active")).replica.process.failures == 1
 
 
-def test_F164_a_newcomer_is_no_part_of_the_majority_that_has_withdrawn() -> None:
+def test_F164_a_candidate_is_no_part_of_the_majority_that_has_prepared_a_drop() -> None:
     def with_candidate() -> Trial:
         known = at(stories.dropped, "p1", "Dropped", ms.DropPrepared)
         return known.when(

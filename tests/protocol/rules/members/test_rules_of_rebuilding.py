@@ -262,7 +262,7 @@ def test_F185_a_second_member_gets_its_vote_after_its_copy() -> None:
     assert "ReservePorts" in ready.take(exits("stopped")).emitted
 
 
-def test_R44_a_newcomer_is_sent_away_if_the_member_is_back() -> None:
+def test_R44_a_candidate_is_removed_if_the_member_is_back() -> None:
     back = Moment(stories.replaced, "p1", "RemoveVoters").when(reachable("p3"))
     assert back.first(ms.RecordUpdate).record.peers == ("p1", "p2", "p3")
     assert "RemoveVoters" not in back.emitted

@@ -70,7 +70,7 @@ def woken(trial: Trial) -> list[str]:
         assert trial.due("sleeper") == limits.REPAIR_PACE
         for replica in trial.state.replicas.values():
             if replica.process.state == "reserving":
-                replica.process.state = "starting"  # it has had its share of the processor
+                replica.process.state = "starting"  # it has had its share of the CPU
         trial.take(passes("sleeper"))
     return names
 
@@ -139,7 +139,7 @@ def test_F190_all_members_are_asked_to_sleep_once_no_stray_voter_is_left() -> No
     assert queries.when(database(state="waking", process__state="none")).state.repairs
 
 
-def test_P54_a_newcomer_is_named_once_with_its_host_and_a_stamp_of_its_own() -> None:
+def test_P54_a_candidate_is_named_once_with_its_host_and_a_stamp_of_its_own() -> None:
     names = at(stories.replaced, "p1", "candidate nominated")
     record = names.when().replica.record
     assert record.member("p4") == Member("p4", "hp4", 0, record.version.epoch)
@@ -181,7 +181,7 @@ def test_R44_the_databases_of_a_lost_machine_spread_over_nodes_with_equal_room()
     assert {chosen(number) for number in range(1, 7)} == {"p2", "p4"}
 
 
-def test_F68_a_wake_is_not_for_a_newcomer_that_cannot_join() -> None:
+def test_F68_nothing_is_woken_for_a_candidate_that_cannot_join() -> None:
     assert not woken(polled(1, candidate("p4"), peer("p4", decommissioning=True)))
 
 
@@ -194,7 +194,7 @@ def test_R9_a_sleeping_database_is_woken_for_more_replicas() -> None:
 
 
 @pytest.mark.parametrize(("lost", "away"), [("", down("p2")), ("missing", AS_IT_IS)])
-def test_F68_a_newcomer_makes_no_quorum_for_a_wake(lost: str, away: Change) -> None:
+def test_F68_a_candidate_makes_no_quorum_for_a_wake(lost: str, away: Change) -> None:
     both_short = both(
         candidate("p4"), reachable("p5"), away, another(lost=lost), another(lost=lost)
     )

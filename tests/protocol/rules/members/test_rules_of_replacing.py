@@ -90,7 +90,7 @@ def test_P50_an_earlier_silence_does_not_count() -> None:
 
 
 @pytest.mark.parametrize(
-    ("absent", "patience"), [(set(), 2 * limits.JOIN_LEASE), ({"p3"}, limits.COPY_WINDOW)]
+    ("absent", "timeout"), [(set(), 2 * limits.JOIN_LEASE), ({"p3"}, limits.COPY_WINDOW)]
 )
 def test_R44_a_member_without_a_vote_has_its_time(absent: set[str], timeout: int) -> None:
     needed = Moment(stories.replaced, "p1", "ReplacementNeeded")
@@ -104,7 +104,7 @@ def test_R44_a_member_without_a_vote_has_its_time(absent: set[str], timeout: int
 
 
 @pytest.mark.parametrize("purpose", ["idle", "rebuild", "replace"])
-def test_F40_every_sample_notices_queries_that_no_door_saw(purpose: str) -> None:
+def test_F40_every_sample_notices_queries_that_bypassed_the_gates(purpose: str) -> None:
     sample = Moment(stories.falls_asleep, "p2", "database idle")
     taken = database(probe=lambda _, old: (old[0], purpose))
     sample.even_if(taken)
@@ -186,7 +186,7 @@ def test_R44_the_node_with_the_most_room_is_named() -> None:
         assert done.replica.membership.change is None
 
 
-def test_R44_a_newcomer_has_its_time_to_ask() -> None:
+def test_R44_a_candidate_has_until_its_timeout_to_request_a_join() -> None:
     names = Moment(stories.replaced, "p1", "candidate nominated")
     long_ago = database(membership=but(requested_at=lambda trial, _: {"p4": trial.now - HOUR}))
     assert not names.when(long_ago).take(POLLS).due("repairs")
@@ -229,7 +229,7 @@ def test_F68_a_database_is_woken_for_a_repair_only_if_that_can_help() -> None:
     assert wakes.when(reachable("p3")).due("repairs") is None
 
 
-def test_F68_wakes_in_vain_come_less_and_less_often() -> None:
+def test_F68_unsuccessful_wakes_back_off() -> None:
     wakes = Moment(stories.replaced_asleep, "p1", "woken for a repair")
 
     def tried(over: int, pause: int, nodes: tuple[str, ...] = ("p1", "p2", "p4")) -> Change:
@@ -363,7 +363,7 @@ def test_P53_P6_a_member_has_left_when_its_voter_has_and_most_have_stored_that()
     assert left.when().replica.membership.change is None
 
 
-def test_R44_a_newcomer_knows_after_a_restart_that_it_has_no_copy() -> None:
+def test_R44_a_candidate_knows_after_a_restart_that_it_has_no_data() -> None:
     world = stories.Recorded()
     world.crash("p3")
     until(world, "new member")

@@ -1,4 +1,4 @@
-"""How clients wait for a birth, and when they are told that a name is unknown (R1, R23)."""
+"""How clients wait for a creation, and when a name is reported as unknown (R1, R23)."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def next_attempt(trial: Trial, *changes: Change) -> Attempt:
 
 
 @pytest.mark.parametrize("why", [AS_IT_IS, SYNCING, knows(initial_record(OTHER))])
-def test_R40_all_clients_of_a_birth_are_answered_at_the_deadline(why: Change) -> None:
+def test_R40_all_clients_of_a_creation_are_answered_at_the_deadline(why: Change) -> None:
     trial = requested(why)
     assert trial.due("request") == limits.REQUEST_DEADLINE
     assert answers(trial.take(expires("request"))) == dict.fromkeys((7, 8), "create-timeout")
@@ -92,7 +92,7 @@ def test_F3_a_node_that_has_made_an_offer_joins_that_attempt() -> None:
     assert trial.take(client(8, "other")).effects.broadcasts
 
 
-def test_F8_a_known_birth_is_waited_for_until_it_is_dropped() -> None:
+def test_F8_clients_wait_for_a_known_creation_until_it_is_dropped() -> None:
     confirmed = knows(initial_record(evolve(OTHER, attempt=LATER)))
     meanwhile = requested(SYNCING).take(confirmed, node(syncing=False), passes("next"))
     for trial in (requested(confirmed), meanwhile):
@@ -101,7 +101,7 @@ def test_F8_a_known_birth_is_waited_for_until_it_is_dropped() -> None:
         assert next_attempt(trial, OTHER_DROPPED) == (6, "p2")
 
 
-def test_F106_nobody_waits_for_a_stillborn_database() -> None:
+def test_F106_no_client_waits_for_an_aborted_creation() -> None:
     assert next_attempt(requested(ABORTED_CREATION)) == (2, "p2")
 
 
@@ -136,7 +136,7 @@ def test_F2_a_failure_ends_no_later_attempt(
     assert ("ReleasePorts" in trial.emitted) == (trial.due("lease") is None) == released
 
 
-def test_F203_a_node_is_sure_of_an_unknown_name_only_if_it_holds_no_birth_of_it() -> None:
+def test_F203_a_node_is_sure_of_an_unknown_name_only_if_it_stores_no_creation_of_it() -> None:
     def notified(*changes: Change) -> Trial:
         return moment("p2", "ReservePorts").when(*changes, comes("p1", ms.LookupRequest("t", NAME)))
 

@@ -45,13 +45,13 @@ def peers(digits: str) -> tuple[str, ...]:
 
 
 def members(digits: str) -> tuple[Member, ...]:
-    """``12+4``: p1 and p2 have joined, and p4 is a newcomer."""
+    """``12+4``: p1 and p2 have joined, and p4 is a candidate."""
     joined = digits.partition("+")[0]
     return tuple(Member(f"p{n}", f"hp{n}", 7001 * (n in joined)) for n in digits.replace("+", ""))
 
 
 def record(digits: str = "123", incarnation: str = ID, **fields: Any) -> Record:
-    """A database that sleeps. The fields may be those of its birth too."""
+    """A database that sleeps. The fields may be those of its creation too."""
     creation = Creation(incarnation, "myapp", "users", 3, "p2", members("123"), Attempt(2, "p2"))
     creation = evolve(
         creation, **{key: fields.pop(key) for key in [*fields] if hasattr(creation, key)}

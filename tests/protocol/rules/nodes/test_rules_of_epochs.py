@@ -194,7 +194,7 @@ def test_F22_a_round_goes_on_beside_further_wishes_and_answers_for_other_epochs(
 
 
 @pytest.mark.parametrize(("unheard", "windows"), [("3", (1, 2, 4, 4)), ("23", (1, 1))])
-def test_F179_patience_doubles_while_members_that_are_heard_answer_late(
+def test_F179_the_timeout_doubles_while_live_members_respond_late(
     unreachable: str, windows: tuple[int, ...]
 ) -> None:
     bench = Bench(*replica_rows()).synced().having(*map(down, peers(unreachable)))
@@ -260,7 +260,7 @@ def test_P8_P61_nothing_is_promised_by_who_listens_or_to_who_is_no_member() -> N
 
 
 @pytest.mark.parametrize(("spent", "vote"), [(EPOCH - 1, EPOCH), (EPOCH, 0), (NEXT, 0)])
-def test_P3_P32_spending_voids_a_vote_but_lowers_no_promise_and_opens_no_door(
+def test_P3_P32_fencing_voids_a_vote_but_lowers_no_promise_and_opens_no_gate(
     fenced: int, vote: int
 ) -> None:
     bench = Bench(*replica_rows()).having(database(sleep__stage="voted", sleep__epoch=EPOCH))

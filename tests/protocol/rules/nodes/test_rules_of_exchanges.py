@@ -231,7 +231,7 @@ def test_F25_a_peer_gets_back_what_it_wants_or_knows_less_of() -> None:
     assert not bench.gets(*back).emitted
 
 
-def test_P10_P11_the_highest_attempt_and_the_last_birth_of_a_name_are_joined() -> None:
+def test_P10_P11_the_highest_attempt_and_the_last_creation_of_a_name_are_joined() -> None:
     high = rows.NamePromise(NAME, Attempt(9, "p2"), record().creation, Attempt(2, "p2"))
     carried = record("234", "s3-1-00", attempt=Attempt(1, "p3")).creation
     last = rows.NamePromise(NAME, Attempt(4, "p3"), carried, Attempt(3, "p3"))
@@ -335,7 +335,7 @@ def test_F26_what_was_dropped_is_listed_no_more() -> None:
 @pytest.mark.parametrize(
     "fact", [{"databases": "a*"}, {"scope": "admin"}, {"expires": 9}, {"app": "b"}, {"name": "b"}]
 )
-def test_P23_two_births_of_one_key_are_joined_alike_on_both_sides(fact: dict[str, Any]) -> None:
+def test_P23_two_creations_of_one_key_are_joined_alike_on_both_sides(fact: dict[str, Any]) -> None:
     assert join_keys(key(1), key(1, **fact)) == join_keys(key(1, **fact), key(1))
 
 

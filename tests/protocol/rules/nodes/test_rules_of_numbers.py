@@ -76,10 +76,10 @@ def test_P54_who_waits_to_be_taken_in(digits: str, begun: int, state: str, needs
 
 
 @pytest.mark.parametrize(
-    ("replicas", "offers", "born"),
+    ("replicas", "offers", "created"),
     [(3, 2, True), (3, 1, False), (2, 1, False), (4, 2, False), (5, 3, True)],
 )
-def test_R44_a_birth_needs_a_majority_of_its_members_and_two(
+def test_R44_a_creation_needs_a_majority_of_its_members_and_at_least_two(
     replicas: int, offers: int, created: bool
 ) -> None:
     def three_answers(trial: Trial) -> None:

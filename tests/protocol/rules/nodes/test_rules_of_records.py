@@ -32,7 +32,7 @@ OLDER = record("234", "s3-1-00", attempt=Attempt(1, "p3"), version=Version(0, 9,
 """Another database of the same name."""
 
 
-def test_P6_R44_a_newcomer_has_no_say_and_no_voter() -> None:
+def test_P6_R44_a_candidate_does_not_count_and_has_no_voter() -> None:
     one = record("123+45", replication_factor=5)
     assert records.enough(peers("12"), one)
     assert not records.enough(peers("1459"), one)
@@ -90,7 +90,7 @@ def test_P15_a_later_generation_ends_a_quarantine() -> None:
         assert records.join(*pair) == recovered
 
 
-def test_P15_of_several_databases_of_a_name_all_but_the_latest_birth_are_quarantined() -> None:
+def test_P15_of_several_databases_of_a_name_all_but_the_last_created_are_quarantined() -> None:
     for order in permutations((OLDER, record("234"), record("234", "s0-1-00"))):
         bench = Bench().gets(ms.SyncRecords(0, 0, order, (), ()))
         assert bench.node.incarnation("myapp", "users") == ID
@@ -104,7 +104,7 @@ def test_P15_a_quarantine_holds_in_the_step_that_finds_the_conflict() -> None:
     assert directory.merge(bench.turn, OLDER).phase == "quarantined"
 
 
-def test_P15_a_birth_quarantines_another_database_only_when_it_is_acknowledged() -> None:
+def test_P15_a_creation_quarantines_another_database_only_when_it_is_acknowledged() -> None:
     first = records.initial_record(evolve(record().creation, members=members("234")))
     bench = Bench(OLDER).gets(ms.RecordUpdate(first))
     assert "conflict" not in bench.emitted
@@ -133,7 +133,7 @@ def test_P20_F26_a_drop_outlives_the_process_whether_the_record_came_before_it_o
         assert bench.gets(ms.Dropped(ID)).restarted().gets(record_update).emitted == {"Dropped"}
 
 
-def test_P20_exactly_the_births_that_were_seen_are_stored_in_whatever_order() -> None:
+def test_P20_exactly_the_creations_that_were_seen_are_stored_in_any_order() -> None:
     for seen in permutations(range(1, 7), 4):
         context, restored = Context(), Context()
         assert all(context.add(Dot("s", n)) for n in seen)
@@ -142,7 +142,7 @@ def test_P20_exactly_the_births_that_were_seen_are_stored_in_whatever_order() ->
         assert {n for n in range(1, 8) if Dot("s", n) in restored} == {*seen}
 
 
-def test_P10_P11_a_drop_frees_a_name_of_its_own_birth_only_and_keeps_the_promise() -> None:
+def test_P10_P11_a_drop_frees_a_name_of_its_own_creation_only_and_keeps_the_promise() -> None:
     held = rows.NamePromise(NAME, Attempt(9, "p3"), record().creation, Attempt(3, "p3"))
     bench = Bench(held, OLDER, record("234"))
     assert bench.gets(ms.Dropped(OLDER.incarnation)).state.names[NAME] == held

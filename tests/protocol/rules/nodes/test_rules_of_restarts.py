@@ -156,7 +156,7 @@ def test_P15_a_quarantine_is_still_explained() -> None:
         ("1", "p1", 2, "2", False),
     ],
 )
-def test_P12_P13_a_birth_is_dropped_only_if_nobody_can_believe_it_finished(
+def test_P12_P13_a_creation_is_aborted_only_if_no_node_can_consider_it_finished(
     digits: str, minter: str, promised: int, others: str, dropped: bool
 ) -> None:
     attempt = Attempt(2, minter)

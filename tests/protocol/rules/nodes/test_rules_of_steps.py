@@ -124,7 +124,7 @@ def test_P30_a_vote_goes_on_when_the_worker_that_it_waited_for_is_gone() -> None
     assert "Probe" in trial.take().emitted
 
 
-def test_P61_a_node_that_listens_coordinates_no_birth() -> None:
+def test_P61_a_syncing_node_coordinates_no_creation() -> None:
     assert not Bench().gets(ms.CreateRequest(Attempt(1, "p1"), "myapp", "users", 3)).state.creations
 
 
@@ -135,7 +135,7 @@ def test_R8_F10_a_drop_answers_its_operator_and_clients_go_on_with_the_name() ->
     assert "CreateRequest" in bench.emitted
 
 
-def test_P12_a_coordinator_confirms_no_birth_that_was_dropped() -> None:
+def test_P12_a_coordinator_confirms_no_creation_that_was_dropped() -> None:
     trial = Moment(stories.created, "p1", "CreateConfirm").when()
     assert trial.take(comes("p2", ms.Dropped(trial.replica.incarnation))).due("confirm") is None
 

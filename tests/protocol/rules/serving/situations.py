@@ -57,7 +57,7 @@ outside = after(stories.falls_asleep, "p4", on=ms.RecordUpdate)
 
 
 def following(*changes: Change) -> Trial:
-    """The others have fallen asleep without its vote, and its door is not drained yet."""
+    """The others have fallen asleep without its vote, and its gate is not drained yet."""
     trial = active(record_update("hibernating", SLEEP))
     return trial.take(*changes) if changes else trial
 

@@ -101,7 +101,7 @@ def test_F160_a_member_that_stands_still_keeps_its_client_if_nobody_else_serves(
     assert active(queries(elsewhere=True), OTHERS_DOWN).first(fx.Answer).problem is None
 
 
-def test_F93_a_forwarded_query_waits_for_a_birth_only_at_a_member() -> None:
+def test_F93_a_forwarded_query_waits_for_a_creation_only_at_a_member() -> None:
     creation = recorded(phase="creating")
     assert "Answer" not in creating(queries(forwarded=True)).emitted
     assert "Answer" not in outside(queries(), creation).emitted

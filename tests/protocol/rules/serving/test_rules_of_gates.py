@@ -1,4 +1,4 @@
-"""What the doors of a database are told, and when it counts as used (P30, R41)."""
+"""When the gates of a database open and close, and when it counts as used (P30, R41)."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def poll(trial: Trial, *changes: Change) -> Trial:
 UNUSED = database(last_used=ago(HOUR))
 
 
-def test_F56_a_new_worker_learns_each_door_that_is_open_or_must_be_acknowledged() -> None:
+def test_F56_a_new_worker_learns_each_gate_that_is_open_or_must_be_acknowledged() -> None:
     for situation in (active, closing, voted, following):
         trial = situation(gets(ip.WorkerJoined, 2))
         gate = trial.first(fx.Gate)
@@ -73,7 +73,7 @@ def test_F56_a_new_worker_learns_each_door_that_is_open_or_must_be_acknowledged(
     assert asleep(gets(ip.WorkerJoined, 2)).emitted == {"Keys", "TrustGateways"}
 
 
-def test_P30_each_swing_of_a_door_needs_acknowledgements_of_its_own() -> None:
+def test_P30_each_change_of_a_gate_needs_acknowledgements_of_its_own() -> None:
     swings = (closing(), closing(queries()))
     closed, reopened = (one.first(fx.Gate).generation for one in swings)
     assert idle().replica.gate.generation < closed < reopened
@@ -112,7 +112,7 @@ def test_R41_each_query_is_a_use_and_the_coordinator_hears_of_it() -> None:
     assert not active(uses()).emitted
 
 
-def test_F40_a_changed_counter_is_a_use_once_unless_a_door_explains_it() -> None:
+def test_F40_a_changed_counter_is_a_use_once_unless_a_gate_explains_it() -> None:
     for counter in (4, 6):
         trial = poll(active(), UNUSED, database(counter=5), given(counter=counter))
         assert trial.replica.sleep.last_used == trial.now
@@ -131,7 +131,7 @@ def test_R9_a_database_is_watched_by_its_own_timeout() -> None:
     assert trial.replica.state == "idle"
 
 
-def test_R9_only_a_new_timeout_moves_the_next_look_at_an_open_door() -> None:
+def test_R9_only_a_new_timeout_moves_the_next_poll_at_an_open_gate() -> None:
     longer = record_update("active", 1, preference=Preference(1, "", HOUR))
     trial = active(longer)
     assert trial.due("idle") == HOUR // 4
@@ -174,7 +174,7 @@ def test_F176_a_restart_is_no_use_and_forgets_none() -> None:
         assert trial.take(ports()).take(ready()).replica.sleep.last_used == trial.now - unused
 
 
-def test_P30_a_look_at_the_counters_counts_only_while_the_door_is_open() -> None:
+def test_P30_a_sample_of_the_counters_counts_only_while_the_gate_is_open() -> None:
     for why in (CLOSING, database(state="waking"), database(process__state="stopping")):
         assert poll(idle(), given(ok=False), why).due("idle") is None
 

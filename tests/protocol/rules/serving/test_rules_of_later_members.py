@@ -1,4 +1,4 @@
-"""Sleeps and wakes go by the members of today, and a newcomer has no say in them (P6, R44)."""
+"""Sleeps and wakes use the current members, and a candidate does not count in them (P6, R44)."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from tests.protocol.rules.serving.situations import (
 )
 
 
-def test_R44_a_member_that_came_after_the_birth_is_told_what_the_others_are() -> None:
+def test_R44_a_member_added_after_the_creation_gets_the_same_messages_as_the_others() -> None:
     later = member("p3", peer="p4")
     for trial, kind in (
         (active(gets(ip.PutToSleep, -9), later), ms.SleepRequest),
@@ -48,7 +48,7 @@ def test_R44_a_member_that_came_after_the_birth_is_told_what_the_others_are() ->
     assert {hop.peer for hop in hops} == {"p1", "p4"}
 
 
-def test_P31_a_newcomer_is_asked_about_a_sleep_and_told_how_it_ends() -> None:
+def test_P31_a_candidate_receives_the_proposal_of_a_sleep_and_its_outcome() -> None:
     commits = step(stories.falls_asleep, "p1", "SleepCommit")
     proposes = step(stories.falls_asleep, "p1", "SleepProposal")
     assert "p4" in proposes.when(CANDIDATE).recipients(ms.SleepProposal)
@@ -58,7 +58,7 @@ def test_P31_a_newcomer_is_asked_about_a_sleep_and_told_how_it_ends() -> None:
     step(stories.falls_asleep, "p1", "sleep sealed").unless(CANDIDATE)
 
 
-def test_P6_a_newcomer_makes_no_majority() -> None:
+def test_P6_a_candidate_makes_no_majority() -> None:
     candidate = both(CANDIDATE, given(sender="p4"))
     step(stories.moved, "p3", "Start").unless(candidate)
     step(stories.read_asleep, "p1", "SealedCopy").unless(candidate)

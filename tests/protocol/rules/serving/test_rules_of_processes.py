@@ -124,7 +124,7 @@ def test_P54_R68_a_start_says_as_whom_it_runs_whom_it_joins_and_whether_it_may_l
     assert "Terminate" in trial.take(member("p2", join=4)).emitted, "P53"
 
 
-def test_P41_a_wake_spends_one_epoch_a_restart_the_next_and_a_birth_none() -> None:
+def test_P41_a_wake_fences_one_epoch_a_restart_the_next_and_a_creation_none() -> None:
     assert fenced(stopped(queries())) == SLEEP + 1
     assert fenced(asleep(queries(), OUTBID)) is None
     assert fenced(starting(exits()).take(passes("backoff"))) is None
@@ -136,7 +136,7 @@ def test_P41_a_wake_spends_one_epoch_a_restart_the_next_and_a_birth_none() -> No
     assert (trial.emitted, fenced(trial), trial.due("wake")) == ({"ReservePorts"}, None, HOUR)
 
 
-def test_P42_newcomers_do_not_count_when_a_member_needs_another_address() -> None:
+def test_P42_candidates_do_not_count_when_a_member_needs_another_address() -> None:
     assert reserving(ports(7999), member("p3", raft=0)).emitted == {"start postponed"}
     trial = reserving(ports(7999), ONLY_VOTER, AWAITED)
     start, written = trial.first(fx.Start), trial.first(ms.RecordUpdate).record
@@ -241,7 +241,7 @@ def test_F114_each_start_has_its_own_deadlines_and_their_number_is_bounded() -> 
     assert starting(passes("wake"), longest).replica.process.hung == limits.HUNG
 
 
-def test_F46_in_a_birth_only_a_start_that_hangs_is_ended() -> None:
+def test_F46_during_a_creation_only_a_start_that_hangs_is_ended() -> None:
     assert creating(passes("wake")).emitted == {"Terminate"}
     assert not creating(ready()).take(passes("wake")).emitted
     waits = step(stories.created, "p2", "Start").when(settings(starts=0)).take(passes("wake"))
@@ -249,7 +249,7 @@ def test_F46_in_a_birth_only_a_start_that_hangs_is_ended() -> None:
 
 
 @pytest.mark.parametrize("cause", ["binary_missing", "data_missing", "data_foreign"])
-def test_F46_what_no_other_try_can_mend_is_said_at_once(cause: str) -> None:
+def test_F46_a_failure_that_no_retry_can_fix_is_reported_at_once(cause: str) -> None:
     assert cause in starting(exits(cause), ALONE, AWAITED).first(fx.Answer).detail
 
 
@@ -276,7 +276,9 @@ def test_F60_only_a_process_that_dies_young_again_has_to_pause(situation: Situat
         ) == (False, (), "")
 
 
-def test_P13_a_birth_is_reported_to_its_last_coordinator_with_exactly_the_chosen_voters() -> None:
+def test_P13_a_creation_is_reported_to_its_last_coordinator_with_exactly_the_chosen_voters() -> (
+    None
+):
     trial = creating(ready(voters=("three", "other", "voters")), database(attempt=Attempt(2, "p3")))
     assert (trial.replica.creation.joined, trial.replica.creation.complete) == (True, False)
     pauses = []
@@ -357,7 +359,7 @@ def test_P42_a_member_that_goes_back_to_its_old_address_joins_nobody() -> None:
     assert (trial.first(fx.Start).raft, trial.first(fx.Start).join) == (7999, ())
 
 
-def test_P42_an_only_member_may_move_during_its_birth() -> None:
+def test_P42_an_only_member_may_move_during_the_creation() -> None:
     assert "port replaced" in reserving(ports(7999), ALONE, recorded(phase="creating")).emitted
 
 
@@ -374,6 +376,6 @@ def test_R8_a_drop_ends_the_process_whatever_it_does_and_a_wake_that_waits_for_i
     assert trial.take(exits("stopped")).recipients(ms.DropPrepared) == ["p1"]
 
 
-def test_P6_a_refusal_that_says_how_its_sender_stands_is_still_a_refusal() -> None:
+def test_P6_a_rejection_that_carries_a_replica_status_is_still_a_rejection() -> None:
     status = woken(sends("p3", ms.ReplicaStatusRequest)).first(ms.ReplicaStatus)
     step(stories.moved, "p3", "Start").unless(message_with(stored=False, status=status))

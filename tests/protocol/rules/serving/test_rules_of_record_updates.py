@@ -154,9 +154,7 @@ def test_P42_P62_only_a_forgotten_move_of_one_of_several_voters_is_remembered() 
     assert "moved" not in rows(active(ONLY_VOTER, moved))
 
 
-def test_P13_a_member_that_cannot_serve_at_the_end_of_its_birth_goes_on_like_one_that_wakes() -> (
-    None
-):
+def test_P13_a_member_that_cannot_serve_when_the_creation_ends_acts_as_in_a_wake() -> None:
     assert creating(CREATED).due("quorum") == limits.QUORUM_POLL
     assert creating(ready()).take(CREATED).first(fx.Probe).strong
     complete = after(stories.created, "p2", "Report")
@@ -197,7 +195,7 @@ def test_P4_a_standing_is_told_to_whoever_asks_and_its_record_is_learnt() -> Non
         assert rows(situation(comes("p5", notified)))["record"] == notified.record
 
 
-def test_P12_only_the_record_of_a_finished_birth_ends_it_and_its_outcome() -> None:
+def test_P12_only_the_record_of_a_finished_creation_ends_it_and_its_outcome() -> None:
     stored = database(outcome=Outcome(creating().replica.incarnation, 2, True))
     trial = creating(record_update("creating", 1), stored)
     assert (trial.replica.state, rows(trial)) == ("creating", {})

@@ -123,7 +123,7 @@ def test_P31_a_member_that_cannot_sleep_says_so() -> None:
     assert "Probe" in closes.when(node(workers=set())).emitted
 
 
-def test_P30_a_member_votes_behind_a_door_that_is_drained() -> None:
+def test_P30_a_member_votes_only_when_its_gate_is_drained() -> None:
     moment("p2", "Probe", ip.GateAck).unless(
         NO_VOTE,
         given(in_flight=1),

@@ -202,7 +202,7 @@ def test_F130_a_member_rests_and_asks_the_others_until_it_starts() -> None:
 
 
 @pytest.mark.parametrize("situation", [active, idle, voted])
-def test_P33_P38_a_member_follows_a_sleep_behind_a_drained_door_without_a_snapshot(
+def test_P33_P38_a_member_follows_a_sleep_behind_a_drained_gate_without_a_snapshot(
     situation: Situation,
 ) -> None:
     trial = situation(record_update("hibernating", 5), database(compared=True))

@@ -128,7 +128,7 @@ def test_P31_a_counter_that_went_back_is_a_veto_too() -> None:
 
 
 @pytest.mark.parametrize("cause", [queries(), uses(), ABORTED, passes("drain")])
-def test_F52_P3_a_veto_opens_the_door_and_spends_its_own_epoch(cause: Change) -> None:
+def test_F52_P3_a_veto_opens_the_gate_and_fences_its_own_epoch(cause: Change) -> None:
     for trial in (closing(cause), voted(cause)):
         assert (trial.first(fx.Gate).open, trial.replica.closing) == (True, 0)
         assert (fenced(trial), trial.due("drain"), trial.replica.state) == (SLEEP, None, "active")
@@ -282,7 +282,7 @@ def test_P34_an_index_that_comes_twice_is_no_digest() -> None:
     )
 
 
-def test_R8_the_abort_of_a_sleep_opens_no_door_of_a_dropped_database() -> None:
+def test_R8_the_abort_of_a_sleep_opens_no_gate_of_a_dropped_database() -> None:
     assert (
         "Gate"
         not in voted(sends("p1", ms.Dropped))
