@@ -52,7 +52,7 @@ def test_F92_a_mutated_message_is_refused_or_is_a_message(
 
 
 @pytest.mark.parametrize(
-    ("value", "said"),
+    ("value", "expected"),
     [
         ([2, 20, ["a", 1]], "version 2"),
         ([True, 20, ["a", 1]], "version True"),
@@ -64,8 +64,8 @@ def test_F92_a_mutated_message_is_refused_or_is_a_message(
         ({"a": 1}, "[version, tag, fields]"),
     ],
 )
-def test_F82_each_error_says_what_was_expected(value: Any, message_with: str) -> None:
-    with pytest.raises(codec.CodecError, match=re.escape(message_with)):
+def test_F82_each_error_says_what_was_expected(value: Any, expected: str) -> None:
+    with pytest.raises(codec.CodecError, match=re.escape(expected)):
         codec.decode(cbor2.dumps(value))
 
 

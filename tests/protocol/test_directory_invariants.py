@@ -122,7 +122,7 @@ STEP = st.one_of(
     st.tuples(st.just("bear"), st.sampled_from(PEERS)),
     st.tuples(st.just("update"), st.sampled_from(PEERS), st.integers(0, NAMES), st.booleans()),
     st.tuples(st.just("drop"), st.sampled_from(PEERS), st.integers(0, NAMES)),
-    st.tuples(st.just("ask"), st.sampled_from(PEERS), st.sampled_from(PEERS)),
+    st.tuples(st.just("sync"), st.sampled_from(PEERS), st.sampled_from(PEERS)),
     st.tuples(st.just("deliver"), st.integers(0, 60), st.booleans()),
     st.tuples(st.just("deliver"), st.integers(0, 60), st.just(False)),
     st.tuples(st.just("lose"), st.integers(0, 60)),
@@ -145,9 +145,9 @@ def happen(history: list[tuple[Any, ...]]) -> Directories:
                 all_of.update(*what)
             case "drop":
                 all_of.drop(*what)
-            case "ask":
+            case "sync":
                 if what[0] != what[1]:
-                    all_of.query(*what)
+                    all_of.sync(*what)
             case "deliver" if all_of.flying:
                 at = what[0] % len(all_of.flying)
                 message = all_of.flying[at] if what[1] else all_of.flying.pop(at)
@@ -282,7 +282,7 @@ def test_F25_a_day_away_costs_the_differences_only() -> None:
         all_of.drop("p1", 13 * n)
         all_of.create("p1", "aa", 1001 + n)
     all_of.flying.clear()
-    all_of.query("p3", "p1")
+    all_of.sync("p3", "p1")
     sent: list[Any] = []
     while all_of.flying:
         sender, to, message = all_of.flying.pop(0)

@@ -78,7 +78,7 @@ def test_F340_a_drop_that_has_begun_is_not_called_done_while_others_could_serve(
     world.partition("p1", "p2")
     world.run(30 * SECOND)
     assert not world.events("database dropped")
-    assert "retire the silent ones" in message_with(world, "p3")
+    assert "retire those that are down" in message_with(world, "p3")
     assert "drop it again" not in message_with(world, "p3"), "that would be refused"
     for peer in ("p1", "p2"):
         world.crash(peer)

@@ -245,7 +245,7 @@ class Rings(Three):
             case ("revoke", peer, n) if key(n).digest in self.states[peer].keys:
                 known = self.states[peer].keys[key(n).digest]
                 self.turn(peer, lambda turn: turn.broadcast(KeyUpdate(evolve(known, revoked=True))))
-            case ("ask", peer, other) if peer != other:
+            case ("sync", peer, other) if peer != other:
                 self.sync(peer, other)
             case ("deliver", n, again) if self.flying:
                 at = n % len(self.flying)
@@ -260,7 +260,7 @@ HISTORY = st.lists(
     st.one_of(
         st.tuples(st.just("create"), st.sampled_from(PEERS), st.integers(0, 4)),
         st.tuples(st.just("revoke"), st.sampled_from(PEERS), st.integers(0, 4)),
-        st.tuples(st.just("ask"), st.sampled_from(PEERS), st.sampled_from(PEERS)),
+        st.tuples(st.just("sync"), st.sampled_from(PEERS), st.sampled_from(PEERS)),
         st.tuples(st.just("deliver"), st.integers(0, 60), st.booleans()),
         st.tuples(st.just("lose"), st.integers(0, 60)),
     ),
@@ -321,7 +321,7 @@ def test_F25_who_misses_one_key_of_many_is_told_of_one_leaf() -> None:
         rings.flying = [one for one in rings.flying if n and one[1] == "p2"]
         while rings.flying:
             rings.deliver(*rings.flying.pop(0))
-    rings.query("p2", "p1")
+    rings.sync("p2", "p1")
     sent: list[Any] = []
     while rings.flying:
         sent.append(rings.flying[0][2])

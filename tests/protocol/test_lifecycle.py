@@ -777,7 +777,7 @@ def test_R2_settings_that_make_no_sense_are_refused() -> None:
     for factor in (0, MEMBERS + 1):
         with pytest.raises(ValueError, match="replication_factor"):
             Config("p1", replication_factor=factor)
-    with pytest.raises(ValueError, match="a node knows itself"):
+    with pytest.raises(ValueError, match="`known` must contain `peer`"):
         Config("p1", known=("p2",))
     assert Config("p1", replication_factor=MEMBERS).known == ()
 

@@ -182,7 +182,7 @@ def test_F93_when_no_member_is_heard_the_client_is_told_who_they_are() -> None:
     answer = world.answers[request]
     assert isinstance(answer, fx.Answer)
     assert answer.problem == "members-unheard"
-    assert all(f"{peer} (not heard)" in answer.detail for peer in hosts)
+    assert all(f"{peer} (down)" in answer.detail for peer in hosts)
 
 
 def test_F93_a_client_waits_for_the_first_heartbeat_of_a_member() -> None:

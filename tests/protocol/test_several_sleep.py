@@ -456,9 +456,9 @@ def test_P33_a_member_that_does_not_follow_spends_the_epoch_after_that_sleep() -
     assert set(world.states().values()) == {"active"}
 
 
-@pytest.mark.parametrize("spent", [False, True])
+@pytest.mark.parametrize("fenced", [False, True])
 def test_P41_who_does_not_serve_any_more_writes_no_awake_record(fenced: bool) -> None:
-    """Its rqlited died, or its epoch was spent, before the members had promised it."""
+    """Its rqlited died, or its epoch was fenced, before the members had promised it."""
     world = created()
     (replica,) = world.state("p1").replicas.values()
     turn = Turn(world.state("p1"), world.now)

@@ -123,7 +123,7 @@ def test_P12_the_latest_stored_outcome_holds_whatever_it_is_and_whoever_has_it(
     assert decided(ready(), outcome=new) is finished
 
 
-@pytest.mark.parametrize(("member", "deed"), [(failed, "Dropped"), (ready, "RecordUpdate")])
+@pytest.mark.parametrize(("member", "effect"), [(failed, "Dropped"), (ready, "RecordUpdate")])
 def test_P12_an_outcome_is_told_once_most_members_have_stored_it_in_this_epoch(
     member: Callable[[], Trial], effect: str
 ) -> None:

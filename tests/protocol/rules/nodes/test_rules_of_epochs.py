@@ -80,7 +80,7 @@ def outcome(bench: Bench, answers: str) -> str:
 
 
 @pytest.mark.parametrize(
-    ("digits", "answers", "unheard", "result"),
+    ("digits", "answers", "unreachable", "result"),
     [
         ("123", "yn", "", ""),
         ("123", "yny", "", "won"),
@@ -165,7 +165,7 @@ def test_R8_F165_F336_F343_an_interrupted_drop_is_settled_first_and_only_when_it
     bench = token(digits, "wake").having(change)
     requested = bench.replica.epochs.round
     assert outcome(bench, answers) == result
-    assert quorum.spared(bench.replica, requested) == spared
+    assert quorum.can_abort(bench.replica, requested) == spared
     assert bench.replica.epochs.promise.holder == ("" if result == "lost" else "p1")
 
 
@@ -193,7 +193,7 @@ def test_F22_a_round_goes_on_beside_further_wishes_and_answers_for_other_epochs(
         )
 
 
-@pytest.mark.parametrize(("unheard", "windows"), [("3", (1, 2, 4, 4)), ("23", (1, 1))])
+@pytest.mark.parametrize(("unreachable", "windows"), [("3", (1, 2, 4, 4)), ("23", (1, 1))])
 def test_F179_the_timeout_doubles_while_live_members_respond_late(
     unreachable: str, windows: tuple[int, ...]
 ) -> None:
@@ -259,7 +259,7 @@ def test_P8_P61_nothing_is_promised_by_who_listens_or_to_who_is_no_member() -> N
     assert bench.synced().gets(promise_request(9), "p4").emitted == {"ReplicaStatus"}
 
 
-@pytest.mark.parametrize(("spent", "vote"), [(EPOCH - 1, EPOCH), (EPOCH, 0), (NEXT, 0)])
+@pytest.mark.parametrize(("fenced", "vote"), [(EPOCH - 1, EPOCH), (EPOCH, 0), (NEXT, 0)])
 def test_P3_P32_fencing_voids_a_vote_but_lowers_no_promise_and_opens_no_gate(
     fenced: int, vote: int
 ) -> None:
@@ -349,7 +349,7 @@ def test_P2_a_member_that_is_to_leave_still_counts_for_the_majority_of_promises(
 
 def test_F165_the_promise_of_a_member_that_has_left_since_spares_no_database() -> None:
     requested = rounds.PromiseRound(NEXT, "wake", granted={"p1", "p4"})
-    assert not quorum.spared(Bench(*replica_rows()).replica, requested)
+    assert not quorum.can_abort(Bench(*replica_rows()).replica, requested)
 
 
 @pytest.mark.parametrize("purpose", get_args(ms.Purpose))

@@ -80,7 +80,7 @@ def test_P61_a_node_listens_to_a_majority_in_which_only_a_whole_store_counts_its
 
 
 @pytest.mark.parametrize(
-    ("row", "life", "listens"),
+    ("row", "life", "syncs"),
     [
         (known("p3"), 1, False),
         (rows.Known("p3", True), 1, False),

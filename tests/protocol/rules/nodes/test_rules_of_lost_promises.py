@@ -173,7 +173,7 @@ def test_P62_F170_all_others_with_a_say_report_or_half_of_an_even_number(
 
 
 @pytest.mark.parametrize(
-    ("digits", "epochs", "spent"), [("1", (), EPOCH), ("123", (3, 4), EPOCH), ("123", (9, 7), 9)]
+    ("digits", "epochs", "fenced"), [("1", (), EPOCH), ("123", (3, 4), EPOCH), ("123", (9, 7), 9)]
 )
 def test_P3_P62_all_that_was_reported_or_recorded_is_spent_when_listening_ends(
     digits: str, epochs: tuple[int, ...], fenced: int

@@ -154,7 +154,7 @@ def test_F49_no_more_room_is_made_than_clients_need() -> None:
 
 
 @pytest.mark.parametrize(
-    ("asked", "order"), [(True, ["users", "more0"]), (False, ["more0", "users"])]
+    ("sought", "order"), [(True, ["users", "more0"]), (False, ["more0", "users"])]
 )
 def test_F129_starts_take_turns_and_those_of_clients_go_first(
     sought: bool, order: list[str]
