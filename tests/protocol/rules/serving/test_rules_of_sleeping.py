@@ -67,7 +67,9 @@ def test_P30_a_database_is_idle_when_nobody_has_used_it_for_its_time() -> None:
     assert idle.when(given(ok=False)).due("idle") == limits.PROBE_RETRY
     assert idle.when(never, requested).due("idle") == limits.PROBE_RETRY
     assert idle.when().due("idle") == stories.TIMEOUT // 4
-    assert not idle.when().take(given(counter=9)).first(ms.IdleUpdate).idle
+    again = idle.when()
+    again.replica.process.probe = (again.given.token, "idle")  # the next probe is under way
+    assert not again.take(given(counter=9)).first(ms.IdleUpdate).idle
 
 
 def test_P54_only_an_idle_member_tells_the_next_coordinator_so() -> None:
