@@ -17,8 +17,7 @@ from typing import TypeVar
 from attrs import evolve
 
 from protocol import limits
-from protocol.cluster import digest
-from protocol.cluster.liveness import is_live
+from protocol.cluster import digest, liveness
 from protocol.effects import Keys
 from protocol.ids import Peer
 from protocol.inputs import CreateKey, RevokeKey
@@ -82,7 +81,7 @@ def on_revoke(turn: Turn, order: RevokeKey) -> None:
 
 def _unreachable(turn: Turn, will: str) -> str:
     """Names the nodes that are down. An operator who revokes a key needs to know them (R61)."""
-    down = [peer for peer in turn.state.known if not is_live(turn, peer)]
+    down = [peer for peer in turn.state.known if not liveness.is_live(turn, peer)]
     return f"; not heard now, and to {will} it once they are: {', '.join(down)}" if down else ""
 
 

@@ -248,6 +248,8 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "P15 the first database seen wins the name": story("two_of_one_name"),
     "P15 a later record ends a quarantine": test_quarantine.test_P15_only_a_later_generation_ends_a_quarantine,
     "P23 the last update of a key wins": test_keys.test_P23_a_revocation_never_comes_undone,
+    "R69 the limit that arrives last wins": story("limit_set_apart"),
+    "R69 limits are not in the digest tree": story("limit_set_apart"),
     "P23 a key is not durable": test_keys.test_P23_keys_outlive_their_process,
     "F87 a lost revocation is never sent again": (
         test_keys.test_F87_a_revocation_whose_news_was_lost_is_known_after_the_next_heartbeat
