@@ -21,7 +21,7 @@ node:
 
 database:
   engine: rqlite
-  replication_factor: 3         # of each new database: 3 survives one failure, 5 two; on a single node set 1
+  replication_factor: 3         # of each new database: 3 survives one failure, 5 two; on one or two nodes set 1
   hibernation_timeout: 60s      # idle for so long, a database goes to sleep; 0 = never
   create: write                 # write: the first write creates a database; explicit: only `torpor create` and imports
   wake_on: query                # a sleeping database answers reads at once; query: they wake it a second later, write: never

@@ -30,6 +30,7 @@ Problem = Literal[
     "create-timeout",
     "wake-timeout",
     "invalid-name",
+    "bad-request",
     "busy",
     "not-a-member",
     "not-retired",

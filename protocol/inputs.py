@@ -170,6 +170,8 @@ class SetPreference:
     incarnation: str
     sleep_after: int
     replicas: int
+    inherited: bool = False
+    """``replicas`` is what an existing database had, so it may be a number that is not offered."""
 
 
 @frozen

@@ -17,7 +17,14 @@ NAME_LENGTH: Final = 63
 NAMES_CACHED: Final = 10_000
 """Internal names that are cached instead of validated again."""
 MEMBERS: Final = 9
-"""Replicas of one database. More voters would only slow Raft down."""
+"""Members in the record of one database. More voters would only slow Raft down."""
+REPLICA_COUNTS: Final = (1, 3, 5)
+"""The numbers of replicas that users can choose. The engine runs any number up to ``MEMBERS``: a
+resize passes through the even ones, and earlier versions offered them."""
+WHY_REPLICA_COUNTS: Final = (
+    "a database has 1, 3 or 5 replicas: an even number survives no more failures than the odd "
+    "number below it, and more than 5 slow down every write"
+)
 KNOWN_NODES: Final = 250
 """Nodes that one cluster counts."""
 RETIRED: Final = 250

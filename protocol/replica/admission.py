@@ -286,6 +286,9 @@ def on_preference(turn: Turn, order: SetPreference) -> None:
     if record is None:
         turn.answer(order.request, "not-a-member", "this database was dropped meanwhile")
         return
+    if order.replicas not in (0, record.wanted, *limits.REPLICA_COUNTS) and not order.inherited:
+        turn.answer(order.request, "bad-request", limits.WHY_REPLICA_COUNTS)
+        return
     known = len(turn.state.known)
     if order.replicas > known:
         are = "node is" if known == 1 else "nodes are"

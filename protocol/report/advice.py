@@ -235,6 +235,8 @@ def _zones(turn: Turn) -> Iterator[Finding]:
     if shared:
         count, (group, zones) = size_of(group for group, _ in shared), shared[0]
         then = "To move one, raise its number of replicas and then lower it again."
+        if not any(len(zones) < more <= len(staying) for more in limits.REPLICA_COUNTS):
+            then = "To move them, decommission a node of that zone, and then run that with --undo."
         if placement.zone_count(state, staying) < len(zones):
             then = "Add a node in another zone."
         example = f"{_name(group.example)} ({', '.join(zones)})"

@@ -190,8 +190,8 @@ def _rest(_context: click.Context, _parameter: click.Parameter, text: str | None
 )
 @click.option(
     "--replicas",
-    metavar="3",
-    type=click.IntRange(1, 9),
+    metavar="1|3|5",
+    type=click.IntRange(1),
     help="On how many nodes it is kept. Its clients go on while replicas are added or removed.",
 )
 @json_too

@@ -72,9 +72,8 @@ def recover(
 
     def importing() -> None:
         admin.request("recovery imports", database=database)
-        admin.request(
-            "set", **{key: str(recovery[key]) for key in ("sleep_after", "replicas")}, **named
-        )
+        settings = {key: str(recovery[key]) for key in ("sleep_after", "replicas")}
+        admin.request("set", inherited="yes", **settings, **named)
 
     try:
         copy = _in_trash(admin, where, recovery["incarnation"])

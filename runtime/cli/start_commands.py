@@ -15,7 +15,9 @@ from runtime.cli.admin import HOME
 
 @click.command()
 @click.option(
-    "--nodes", type=click.IntRange(1, 9), help="How many nodes, each with a replica. Default: 1."
+    "--nodes",
+    type=click.IntRange(1, 9),
+    help="How many nodes. Databases get 1, 3 or 5 replicas: the most that fit. Default: 1.",
 )
 @click.option(
     "--dir",

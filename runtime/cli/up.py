@@ -21,6 +21,7 @@ from typing import Any, Final
 
 import trio
 
+from protocol.limits import REPLICA_COUNTS
 from runtime.gateway.callers.key_ring import digest_of, new_key
 from runtime.machine.directories import write_atomic
 from runtime.machine.ports import can_bind
@@ -153,7 +154,7 @@ def _write(
     its["node"]["listen_addresses"] = [f"/ip4/127.0.0.1/tcp/{peers}"]
     its["gateway"]["listen"] = f"127.0.0.1:{gateway}"
     its["console"]["listen"] = f"127.0.0.1:{console}"
-    its["database"]["replication_factor"] = count
+    its["database"]["replication_factor"] = max(one for one in REPLICA_COUNTS if one <= count)
     its["database"]["max_databases"] = _awake(count)
     if nodes:
         join(its, nodes[0])

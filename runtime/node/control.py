@@ -326,10 +326,11 @@ class Control:
         replicas = str(request.get("replicas", before.replicas))
         if not re.fullmatch(r"-1|\d{1,18}", after):
             raise Rejected("a time is a whole number of microseconds, 0 for never, or -1")
-        if not re.fullmatch(r"\d", replicas):
-            raise Rejected("a database has 1 to 9 replicas; 0: as many as at its creation")
+        if not re.fullmatch(r"\d{1,18}", replicas):
+            raise Rejected("replicas is a whole number, or 0 for as many as at the creation")
+        inherited = bool(request.get("inherited"))
         return await self._done(
-            lambda number: SetPreference(0, number, chosen, int(after), int(replicas))
+            lambda number: SetPreference(0, number, chosen, int(after), int(replicas), inherited)
         )
 
     async def _drop(self, request: Mapping[str, Any]) -> Any:

@@ -13,6 +13,7 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from attrs import field, frozen
 
+from protocol import limits
 from runtime import durations
 from runtime.node_names import NAME
 from runtime.settings.file import Location, Value
@@ -84,16 +85,29 @@ def quoted(value: Value) -> str:
     )
 
 
+def _whole_number(value: Value) -> int:
+    # bool is a subclass of int, but `max_databases: true` is a mistake.
+    if not isinstance(value.data, int) or isinstance(value.data, bool):
+        raise InvalidValue(f"{quoted(value)} is not a whole number")
+    return value.data
+
+
 def integer(minimum: int, maximum: int) -> Kind[int]:
     def read(value: Value) -> int:
-        # bool is a subclass of int, but `max_databases: true` is a mistake.
-        if not isinstance(value.data, int) or isinstance(value.data, bool):
-            raise InvalidValue(f"{quoted(value)} is not a whole number")
-        if not minimum <= value.data <= maximum:
-            raise InvalidValue(f"{value.data} is not between {minimum} and {maximum}")
-        return value.data
+        if not minimum <= (number := _whole_number(value)) <= maximum:
+            raise InvalidValue(f"{number} is not between {minimum} and {maximum}")
+        return number
 
     return Kind(f"number, {minimum} to {maximum}", read, str)
+
+
+def _read_replicas(value: Value) -> int:
+    if _whole_number(value) not in limits.REPLICA_COUNTS:
+        raise InvalidValue(f"{value.data} is not possible; {limits.WHY_REPLICA_COUNTS}")
+    return _whole_number(value)
+
+
+REPLICAS: Final = Kind(" or ".join(map(str, limits.REPLICA_COUNTS)), _read_replicas, str)
 
 
 def duration(minimum: float, maximum: float, *, zero: str = "") -> Kind[float]:

@@ -10,7 +10,6 @@ from typing import Literal
 
 from attrs import frozen
 
-from protocol import limits
 from runtime.settings.kinds import (
     ADDRESS,
     ADDRESS_OR_NOTHING,
@@ -21,6 +20,7 @@ from runtime.settings.kinds import (
     PATH,
     PATH_OR_NOTHING,
     PEER_ADDRESSES,
+    REPLICAS,
     ZONE,
     Address,
     choice,
@@ -92,7 +92,7 @@ class DatabaseSettings:
         "The storage engine.",
     )
     replication_factor: int = setting(
-        integer(1, limits.MEMBERS),
+        REPLICAS,
         3,
         "How many nodes have a replica of each new database. 3 survive the failure of one "
         "node, 5 of two, 1 of none.",

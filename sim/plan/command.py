@@ -13,7 +13,7 @@ from typing import Final
 
 from attrs import asdict
 
-from protocol.limits import SECOND
+from protocol.limits import REPLICA_COUNTS, SECOND, WHY_REPLICA_COUNTS
 from sim.plan import needs
 from sim.plan.needs import Needs
 from sim.plan.trial import Load
@@ -44,7 +44,7 @@ OPTIONS: Final[dict[str, tuple[str, str, str, Units, str]]] = {
     "visit": ("1m", "1s", "1h", TIME, "how long a database is used once it was woken"),
     "sleep-after": ("1m", "1s", "1h", TIME, "the setting database.hibernation_timeout"),
     "nodes": ("3", "1", str(MAX_NODES), COUNT, "how many machines there are"),
-    "replicas": ("", "1", str(MAX_NODES), COUNT, "replicas of a database (3, or 1 on fewer nodes)"),
+    "replicas": ("", "1", str(MAX_NODES), COUNT, "1, 3 or 5 (3, or 1 on fewer nodes)"),
     "cores": ("2", "1", "256", COUNT, "of each machine"),
     "workers": ("1", "1", "64", COUNT, "the setting gateway.workers"),
 }
@@ -80,6 +80,8 @@ def _load(given: dict[str, str]) -> Load:
         return number
 
     given = given | {"replicas": given["replicas"] or ("3" if value("nodes") >= 3 else "1")}
+    if _number(given["replicas"], COUNT) not in REPLICA_COUNTS:
+        raise PlanError(f"--replicas: {WHY_REPLICA_COUNTS}")
     load = Load(
         awake=max(1, round(value("databases") * value("awake"))),
         writes=value("writes"),

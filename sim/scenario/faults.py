@@ -381,7 +381,8 @@ class Faults:
             self._note(machine, fault, "an operator wants to resize it", NO_TARGET)
             return
         wants = f"wants {fault.replicas} replicas of it"
-        self._command(machine, fault, wants, SetPreference, known, -1, fault.replicas)
+        inherited = True  # scenarios also cover the sizes that earlier versions offered
+        self._command(machine, fault, wants, SetPreference, known, -1, fault.replicas, inherited)
 
     def drop(self, machine: Machine, fault: Fault) -> None:
         """Drop this node's quarantined replica of the name, or else the database that has it."""

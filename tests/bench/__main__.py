@@ -16,7 +16,7 @@ import httpx
 import trio
 from rich.console import Console
 
-from protocol.limits import MEMBERS
+from protocol.limits import REPLICA_COUNTS, WHY_REPLICA_COUNTS
 from runtime.demo.baseline import BaselineFailed
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.spawned import NodeDidNotStart
@@ -181,8 +181,8 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     for command in commands.choices.values():
         command.add_argument("--json", action="store_true", help="one JSON object, nothing else")
     given: Any = parser.parse_args(arguments)
-    if getattr(given, "rf", 1) > MEMBERS:
-        parser.error(f"--rf: 1 to {MEMBERS}")
+    if getattr(given, "rf", 1) not in REPLICA_COUNTS:
+        parser.error(f"--rf: {WHY_REPLICA_COUNTS}")
     if given.bench == "thousand" and given.awake > min(given.databases, MOST_AWAKE):
         parser.error(f"--awake: at most --databases, and {MOST_AWAKE}")
     return given

@@ -143,6 +143,7 @@ def test_F253_F256_nodes_outlive_each_other_but_not_their_terminal(
             process.send_signal(signal.SIGHUP)
             process.wait(60)
     assert (process.returncode, other.is_running()) == (0, False)
+    assert load(tmp_path / "node2" / "node.yaml").database.replication_factor == 1, "2 is no choice"
 
 
 def test_F254_the_folder_data_of_a_project_is_not_taken_for_a_node(tmp_path: Path) -> None:

@@ -17,13 +17,15 @@ from typing import Any, TypeVar
 import trio
 from attrs import frozen
 
+from protocol.limits import REPLICA_COUNTS
 from runtime.node.recorder import DIRECTORY as RECORDINGS
+from runtime.rqlited.binary import find_binary
 from runtime.spawned_cluster import node_rpc
 from runtime.transport import identity
 from runtime.transport.addresses import check_listen
 from runtime.transport.identity import DIRECTORY, SECRET
 from sim.replay import Replay, files
-from tests.node.node_world import LOOK, Line, World, inspected, world
+from tests.node.node_world import APP, LOOK, Line, World, inspected, until_one, world
 
 T = TypeVar("T")
 
@@ -66,7 +68,8 @@ async def cluster(
 ) -> AsyncGenerator[list[World]]:
     """``size`` nodes that see each other as live, and whose listening is over (P61). ``roomy``: the
     first one has the most room, and so founds every database. ``each``: more settings, node by node."""
-    database = {"replication_factor": size} | overrides.pop("database", {})
+    replicas = max(one for one in REPLICA_COUNTS if one <= size)
+    database = {"replication_factor": replicas} | overrides.pop("database", {})
     async with AsyncExitStack() as stack:
         nodes: list[World | None] = [None] * size
 
@@ -189,6 +192,43 @@ async def die(*nodes: World) -> None:
         process.kill()
     for node in nodes:
         await node.node.process.wait()
+
+
+def holdable(directory: Path) -> dict[str, Any]:
+    """The section ``rqlite`` for the nodes of a :func:`cluster` that uses :func:`starts_held`."""
+    script = directory / "rqlited"
+    script.write_text(
+        "#!/bin/bash\n"
+        f'for held in {directory}/*.held; do while [[ -e $held && "$*" == *${{held%.held}}/* ]]\n'
+        f'do sleep 0.05; done; done; exec -a "$0" {find_binary().path} "$@"\n'
+    )
+    script.chmod(0o755)
+    return {
+        "binary": str(script),
+        "allow_untested": True,
+        "confine": "off",
+        "heartbeat_timeout": RAFT,
+    }
+
+
+@contextmanager
+def starts_held(*nodes: World) -> Generator[None]:
+    """Meanwhile, each rqlited that these nodes start hangs before it has done anything."""
+    marks = [node.directory.with_suffix(".held") for node in nodes]
+    for mark in marks:
+        mark.touch()
+    try:
+        yield
+    finally:
+        for mark in marks:
+            mark.unlink()
+
+
+async def two_replicas(nodes: list[World]) -> None:
+    """Give the database ``users`` a replica on both nodes, as earlier versions allowed."""
+    await node_rpc(nodes[0].node, "set", app=APP, name="users", replicas="2", inherited="yes")
+    for node in nodes:
+        await until_one(node, lambda one: sum(bool(it["raft"]) for it in one["members"]) == 2)
 
 
 def lose_disk(node: World) -> None:

@@ -10,8 +10,8 @@ import pytest
 import trio
 
 from tests.cli.command import answer, torpor
-from tests.cluster.cluster_world import cluster
-from tests.node.node_world import APP, World, until_asleep
+from tests.cluster.cluster_world import cluster, two_replicas
+from tests.node.node_world import APP, World, inspected, until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -23,6 +23,8 @@ async def damage(nodes: list[World], files: str, content: bytes, advice: str) ->
     """The first node's replica, which has one row. Returns when the last node gives this advice."""
     await nodes[0].execute("users", "CREATE TABLE t (n INT)")
     await nodes[0].execute("users", "INSERT INTO t VALUES (1)")
+    if len(nodes) == 2:
+        await two_replicas(nodes)
     await until_asleep(nodes, sealed=True)
     place = nodes[0].data / f"{APP}_users"
     for file in place.glob(f"*/rqlite/{files}"):
@@ -48,6 +50,7 @@ async def test_F330_one_of_two_replicas_is_damaged(tmp_path: Path) -> None:
         place = await damage(nodes, "**/*.db", GARBAGE, f"move {APP}_users out of this node's data")
         place.rename(tmp_path / "damaged")
         await brings_back(nodes[1], "recover", NAME, "--yes")
+        assert (await inspected(nodes[1]))["replication_factor"] == 2
 
 
 @pytest.mark.parametrize(

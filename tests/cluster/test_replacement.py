@@ -10,7 +10,8 @@ import pytest
 import trio
 
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.cluster_world import cluster, die, members, until_rows
+from tests.cli.command import torpor
+from tests.cluster.cluster_world import cluster, die, holdable, members, starts_held, until_rows
 from tests.node.node_world import LOOK, World, event, until_asleep, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -20,7 +21,9 @@ async def test_R44_P51_P53_a_dead_machine_is_replaced_and_its_old_replica_is_set
     tmp_path: Path,
 ) -> None:
     replaced = {"replication_factor": 3, "replace_after": "3s"}
-    async with cluster(tmp_path, 4, hibernation_timeout="4s", database=replaced) as nodes:
+    async with cluster(
+        tmp_path, 4, hibernation_timeout="4s", database=replaced, rqlite=holdable(tmp_path)
+    ) as nodes:
         await nodes[0].execute("users", "CREATE TABLE t (n INT)")
         await nodes[0].execute("users", "INSERT INTO t VALUES (7)")
         view = await until_one(nodes[0], lambda one: one["phase"] == "active")
@@ -28,7 +31,6 @@ async def test_R44_P51_P53_a_dead_machine_is_replaced_and_its_old_replica_is_set
         (other,) = (node for node in nodes if node.peer not in members)
         dead = next(node for node in nodes if node.peer in members and node is not nodes[0])
         left = [node for node in nodes if node is not dead]
-        await die(dead)
         async with trio.open_nursery() as nursery:
 
             async def write() -> None:
@@ -36,11 +38,18 @@ async def test_R44_P51_P53_a_dead_machine_is_replaced_and_its_old_replica_is_set
                     await left[0].execute("users", "INSERT INTO t VALUES (8)")
                     await trio.sleep(0.1)
 
-            nursery.start_soon(write)
+            with starts_held(other), trio.fail_after(60):  # so the replacement cannot end
+                await die(dead)
+                nursery.start_soon(write)
+                while "replacing" not in (await torpor(left[0], "databases"))[1]:
+                    await trio.lowlevel.checkpoint()
+                while (await in_console(left[0])) != ("replacing", "degraded"):
+                    await trio.lowlevel.checkpoint()
             await other.until(event("copy complete"), within=60)
             nursery.cancel_scope.cancel()
         await until_rows(other, [7, 8])
         await until_asleep(left, sealed=True)
+        assert "replacing" not in (await torpor(left[0], "databases"))[1]
         await dead.start()
         await dead.until(event("replaced here"))
         rows = await dead.rows("users", "SELECT DISTINCT n FROM t ORDER BY n")
@@ -75,6 +84,12 @@ async def test_F71_a_replacement_that_dies_is_replaced_in_its_turn(
 
         for member in members(nodes, await until_one(left[0], without_the_dead))[0]:
             await until_rows(member, [7, 8])
+
+
+async def in_console(node: World) -> tuple[str, str]:
+    """The state and the health from which the console chooses the only database's badge."""
+    (row,) = await node_rpc(node.node, "uses")
+    return row["state"], row["health"]
 
 
 def kill_the_first(node: World, dead: list[World]) -> None:

@@ -8,7 +8,15 @@ import pytest
 import trio
 
 from tests.cli.command import torpor
-from tests.cluster.cluster_world import cluster, die, until_rows, write_on
+from tests.cluster.cluster_world import (
+    cluster,
+    die,
+    holdable,
+    starts_held,
+    two_replicas,
+    until_rows,
+    write_on,
+)
 from tests.node.node_world import APP, action, event, inspected, until_asleep, until_one
 
 pytestmark = pytest.mark.real
@@ -28,7 +36,9 @@ async def test_R9_one_replica_becomes_three_under_writes_and_the_first_machine_m
         async with trio.open_nursery() as nursery:
             for node in nodes:
                 nursery.start_soon(write_on, node, written)
-            code, text = await torpor(nodes[2], "set", f"{APP}/users", "--replicas", "4")
+            code, text = await torpor(nodes[2], "set", f"{APP}/users", "--replicas", "2")
+            assert (code, "1, 3 or 5 replicas: an even number" in text) == (1, True), text
+            code, text = await torpor(nodes[2], "set", f"{APP}/users", "--replicas", "5")
             assert (code, "3 nodes are known" in text) == (1, True), text
             code, text = await torpor(nodes[2], "set", f"{APP}/users", "--replicas", "3")
             assert (code, "gets 3 replicas" in text) == (0, True), text
@@ -43,10 +53,10 @@ async def test_R9_one_replica_becomes_three_under_writes_and_the_first_machine_m
 
 
 async def test_F174_two_replicas_become_one_and_the_only_one_moves(tmp_path: Path) -> None:
-    two = {"replication_factor": 2}
-    async with cluster(tmp_path, 2, hibernation_timeout="0", roomy=True, database=two) as nodes:
+    async with cluster(tmp_path, 2, hibernation_timeout="0", roomy=True) as nodes:
         first, second = nodes
         await first.execute("users", "CREATE TABLE t (n INT)")
+        await two_replicas(nodes)
         await torpor(first, "set", f"{APP}/users", "--replicas", "1")
         left = await until_one(first, lambda one: len(one["members"]) == 1)
         (only,) = (node for node in nodes if node.peer == left["members"][0]["peer"])
@@ -59,27 +69,29 @@ async def test_F174_two_replicas_become_one_and_the_only_one_moves(tmp_path: Pat
 
 
 @pytest.mark.slow
-async def test_F185_the_second_machine_dies_while_it_catches_up_and_nobody_needs_it(
+async def test_F185_the_new_machines_die_before_they_catch_up_and_nobody_needs_them(
     tmp_path: Path,
 ) -> None:
     one = {"replication_factor": 1}
-    async with cluster(tmp_path, 2, hibernation_timeout="3s", roomy=True, database=one) as nodes:
-        first, second = nodes
+    async with cluster(
+        tmp_path, hibernation_timeout="3s", roomy=True, database=one, rqlite=holdable(tmp_path)
+    ) as nodes:
+        first, *others = nodes
         await first.execute("users", "CREATE TABLE t (n INT)")
-        first.trap(action("JoinOrder"), second.kill)
-        await torpor(first, "set", f"{APP}/users", "--replicas", "2")
-        await second.node.process.wait()
-        for process in second.rqliteds():
-            process.kill()
-        (_, candidate) = (await inspected(first))["members"]
-        if candidate["raft"]:
-            assert second.count(event("copy ready")), "it has a say before it has a copy"
-            pytest.skip("this machine stalled, and the second copy was complete by then")
+        with starts_held(*others):
+            await torpor(first, "set", f"{APP}/users", "--replicas", "3")
+            await first.until(action("JoinOrder"))
+            await die(*others)
+        only, *candidates = (await inspected(first))["members"]
+        assert (only["peer"], {bool(it["raft"]) for it in candidates}) == (first.peer, {False})
         await first.execute("users", "INSERT INTO t VALUES (1)")
         await until_asleep([first])
         assert await first.rows("users", "SELECT n FROM t") == [{"n": 1}]
-        seen = len(second.lines)
-        await second.start()
-        await second.until(event("copy complete"), since=seen, within=60)
+        seen = [len(node.lines) for node in others]
+        for node in others:
+            await node.start()
+        for node, since in zip(others, seen, strict=True):
+            await node.until(event("copy complete"), since=since, within=60)
         await first.execute("users", "INSERT INTO t VALUES (2)")
-        await until_rows(second, [1, 2])
+        for node in others:
+            await until_rows(node, [1, 2])

@@ -14,7 +14,15 @@ import psutil
 import pytest
 import trio
 
-from tests.cluster.cluster_world import cluster, die, is_live, merged, until_down, until_named
+from tests.cluster.cluster_world import (
+    cluster,
+    die,
+    is_live,
+    merged,
+    two_replicas,
+    until_down,
+    until_named,
+)
 from tests.node.node_world import World, event, until_asleep, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -144,6 +152,7 @@ async def test_F33_R61_two_nodes_lose_one_and_the_other_says_what_to_do(tmp_path
         left, lost = nodes
         await left.execute("users", "CREATE TABLE t (n INT)")
         await left.execute("users", "INSERT INTO t VALUES (7)")
+        await two_replicas(nodes)
         await die(lost)
         await until_named(left, "node0", "node1")
         await until_down(left, lost)

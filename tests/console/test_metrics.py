@@ -49,14 +49,9 @@ async def use(w: World, counted: Counter[object]) -> None:
 async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
     tmp_path: Path,
 ) -> None:
-    async with cluster(
-        tmp_path,
-        hibernation_timeout="1h",
-        database={"replication_factor": 2},
-        gateway={"workers": 2},
-    ) as nodes:
+    async with cluster(tmp_path, 4, hibernation_timeout="1h", gateway={"workers": 2}) as nodes:
         await nodes[0].execute("users", TABLE)
-        (member, other), (outsider,) = members(nodes, await inspected(nodes[0]))
+        (member, *others), (outsider,) = members(nodes, await inspected(nodes[0]))
         before = await until_metrics(
             outsider, lambda m: m("requests_total") == (outsider is nodes[0])
         )
@@ -82,8 +77,8 @@ async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
         assert await torpor(outsider, "wake", f"{APP}/users") == (0, f"{APP}/users is awake\n")
         its = await until_metrics(member, lambda m: m("wake_duration_seconds_count") == 1)
         assert its("requests_total") == 3 * EACH + (member is nodes[0]), "a hop does not count"
-        both = (its, await until_metrics(other))
-        assert sum(one("sleep_duration_seconds_count") for one in both) == 1
+        each = [its, *[await until_metrics(other) for other in others]]
+        assert sum(one("sleep_duration_seconds_count") for one in each) == 1
         assert its("database_hourly_wakes_max") == 1
         assert its("rqlited_resident_memory_bytes") > 1 << 20
         promtool("check", "metrics", given=its.text)
@@ -94,13 +89,13 @@ async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
         (row,) = await answer(outsider, "databases", "--sort", "queries")
         assert (row["queries"], row["wakes"], row["size"] > 0) == (1 + 15 * EACH, 1, True)
 
-        await until_named(member, "node0", "node1", "node2")
-        await die(other)
+        await until_named(member, "node0", "node1", "node2", "node3")
+        await die(*others)
         await member.node.stop()
         await member.start()
         lost = await until_metrics(member, lambda m: m("peers_live") == 2)
         assert lost("databases_without_quorum") == lost("databases_underreplicated") == 1
-        assert f"! {other.directory.name} is down" in (await torpor(member, "status"))[1]
+        assert f"! {others[0].directory.name} is down" in (await torpor(member, "status"))[1]
         (row,) = (await request(member, "/api/top")).json()
         assert (row["queries"] >= 3 * EACH, row["wakes"]) == (True, 1), "they outlive the process"
 
@@ -195,7 +190,7 @@ async def test_F252_the_console_shows_what_is_wrong_on_another_machine(
     monkeypatch.setattr(
         cluster_world, "HEALTH", "10s"
     )  # the dead count as heard for three of these
-    async with cluster(tmp_path, 2, hibernation_timeout="1h") as (first, second):
+    async with cluster(tmp_path, hibernation_timeout="1h") as (first, second, _):
 
         async def until_shown(text: str) -> None:
             with trio.fail_after(60):

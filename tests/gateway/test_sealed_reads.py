@@ -105,8 +105,7 @@ async def test_F53_an_age_that_is_not_known_is_refused(tmp_path: Path) -> None:
 async def test_P34_each_member_answers_from_its_own_replica_and_other_nodes_forward(
     tmp_path: Path,
 ) -> None:
-    two = {"replication_factor": 2}
-    async with cluster(tmp_path, 3, roomy=True, hibernation_timeout="2s", database=two) as nodes:
+    async with cluster(tmp_path, 4, roomy=True, hibernation_timeout="2s") as nodes:
         await filled(
             nodes[0], 10
         )  # by the founder: who is no member knows the members from its directory alone
@@ -121,7 +120,7 @@ async def test_P34_each_member_answers_from_its_own_replica_and_other_nodes_forw
         async with outside.client() as client:
             old = await query(client, STATE, max_stale="1h")
             assert old.pop("age_s") > 0
-            assert [node.count(action("Start"), since=at[node.peer]) for node in its] == [0, 0]
+            assert [node.count(action("Start"), since=at[node.peer]) for node in its] == [0, 0, 0]
             assert outside.count(outcome("DatabaseRequest"), since=at[outside.peer]) == 0
             new = await query(client, STATE, max_stale=0.001, wake=True)
             assert new == old, "the same answer, without an age"

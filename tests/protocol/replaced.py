@@ -39,7 +39,7 @@ def created_with(count: int, replicas: int, hibernation_timeout: int = 0) -> Sev
     return world
 
 
-def want(world: Several, replicas: int) -> str | None:
+def want(world: Several, replicas: int, *, inherited: bool = False) -> str | None:
     incarnation = record(world).incarnation
     order = {"incarnation": incarnation, "sleep_after": -1, "replicas": replicas}
-    return world.command("p1", ip.SetPreference, **order).problem
+    return world.command("p1", ip.SetPreference, inherited=inherited, **order).problem

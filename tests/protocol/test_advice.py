@@ -195,7 +195,7 @@ def test_R68_an_only_copy_that_has_moved_is_not_missed() -> None:
 
 def test_R9_a_second_copy_that_is_complete_is_not_missed() -> None:
     world = created_with(2, 1)
-    want(world, 2)
+    want(world, 2, inherited=True)
     until(world, "copy complete")
     world.run(SECOND)
     assert not message_with(world)

@@ -253,7 +253,7 @@ def test_F328_a_candidate_beside_an_only_member_without_its_store_delays_no_drop
     (alone,) = record(world).peers
     world.lose = only(JoinRequest)
     preference = {"incarnation": record(world).incarnation, "sleep_after": -1, "replicas": 2}
-    world.command(alone, ip.SetPreference, **preference)
+    world.command(alone, ip.SetPreference, inherited=True, **preference)
     until(world, "candidate nominated")
     while record(world).phase != "hibernating":
         world.run(SECOND // 100)

@@ -113,7 +113,7 @@ def test_F346_a_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_le
     world = sleepless(7)
     (group,) = world.groups.values()
     fewer = {"incarnation": record(world).incarnation, "sleep_after": -1, "replicas": 6}
-    world.command("p1", ip.SetPreference, **fewer)
+    world.command("p1", ip.SetPreference, inherited=True, **fewer)
     run_until(world, lambda: len(group.voters) == 6)
     world.lose = lambda _from, _to, request: (
         isinstance(request, PromiseRequest) and request.purpose == "replace"

@@ -424,7 +424,7 @@ def test_F341_a_second_member_that_gets_another_address_while_it_copies_gets_its
     world.query("p1")
     world.run(2 * SECOND)
     preference = {"incarnation": record(world).incarnation, "sleep_after": 0, "replicas": 2}
-    world.command("p1", ip.SetPreference, **preference)
+    world.command("p1", ip.SetPreference, inherited=True, **preference)
     until(world, "copy begun")
     (new,) = [one.peer for one in record(world).members if not one.raft]
     world.crash(new)

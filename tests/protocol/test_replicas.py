@@ -25,7 +25,9 @@ def has(world: Several, replicas: int) -> None:
     assert world.problem(request) is None
 
 
-@pytest.mark.parametrize(("before", "after"), [(1, 3), (1, 2), (2, 3), (3, 5), (3, 1), (5, 3)])
+@pytest.mark.parametrize(
+    ("before", "after"), [(1, 3), (2, 1), (2, 3), (4, 3), (3, 5), (3, 1), (5, 3)]
+)
 def test_R9_a_database_gets_another_number_of_replicas(before: int, after: int) -> None:
     world = created_with(5, before)
     assert want(world, after) is None
@@ -49,6 +51,24 @@ def test_R9_more_replicas_than_nodes_are_refused() -> None:
     world = created_with(3, 3)
     assert want(world, 5) == "insufficient-nodes"
     assert record(world).wanted == 3
+
+
+@pytest.mark.parametrize("replicas", [2, 4, 7])
+def test_R2_a_number_that_is_not_offered_is_rejected_with_the_reason(replicas: int) -> None:
+    world = created_with(7, 3)
+    order = {"incarnation": record(world).incarnation, "sleep_after": -1, "replicas": replicas}
+    answer = world.command("p1", ip.SetPreference, **order)
+    assert (answer.problem, record(world).wanted) == ("bad-request", 3)
+    assert "1, 3 or 5 replicas: an even number survives no more failures" in answer.detail
+
+
+def test_R2_a_database_may_keep_the_even_number_that_it_has() -> None:
+    """A change of its hibernation timeout repeats that number."""
+    world = created_with(3, 1)
+    assert want(world, 2, inherited=True) is None
+    world.run(30 * SECOND)
+    assert want(world, 2) is None
+    has(world, 2)
 
 
 @pytest.mark.parametrize("replicas", [1, 2])
@@ -80,6 +100,6 @@ def test_F171_a_node_that_has_room_again_gets_a_copy_at_once() -> None:
     world.run(5 * SECOND)
     assert record(world).peers == ("p1",)
     world.command("p2", ip.Decommission, peer="p2", begin=False)
-    want(world, 2)
+    want(world, 2, inherited=True)
     world.run(5 * SECOND)
     has(world, 2)

@@ -151,10 +151,10 @@ WRONG = [
     ),
     ("database:\n  max_databases:", 2, "database.max_databases", "has no value"),
     (
-        "database:\n  replication_factor: 10",
+        "database:\n  replication_factor: 2",
         2,
         "database.replication_factor",
-        "10 is not between 1 and 9",
+        "2 is not possible; a database has 1, 3 or 5 replicas: an even number survives no more",
     ),
     ("database:\n  engine: postgres", 2, "database.engine", '"postgres" is not one of rqlite'),
     (

@@ -133,8 +133,8 @@ def test_zones_come_before_balance_at_creations_replacements_decommissions_and_r
     assert (cluster.zones(), cluster.replicas()["n5"]) == ({"abc"}, 12)
     assert not cluster.warnings()
 
-    cluster.resize(4)
-    assert cluster.zones() == {"aabc"}
+    cluster.resize(5)
+    assert cluster.zones() == {"aaabc"}
     cluster.resize(3)
     assert cluster.zones() == {"abc"}
 
@@ -163,6 +163,18 @@ def test_the_status_names_databases_that_share_a_zone_and_its_advice_helps() -> 
     cluster.world.machines["n4"].start_node()
     cluster.run(25)
     assert "raise its number of replicas and then lower it" in cluster.warnings()[0]
-    cluster.resize(4)
+    cluster.resize(5)
     cluster.resize(3)
+    assert (cluster.zones(), cluster.warnings()) == ({"abc"}, [])
+
+
+def test_the_advice_on_a_shared_zone_helps_with_too_few_nodes_for_five_replicas() -> None:
+    cluster = Cluster(4, zones="aabc", late=("n3",))
+    cluster.create(2)
+    cluster.world.machines["n3"].start_node()
+    cluster.run(25)
+    assert "decommission a node of that zone" in cluster.warnings()[0]
+    for request, begin in ((-1, True), (-2, False)):
+        cluster.running[0].node.feed(Decommission, request, "n1", begin)
+        cluster.run(90)
     assert (cluster.zones(), cluster.warnings()) == ({"abc"}, [])

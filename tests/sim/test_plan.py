@@ -85,6 +85,7 @@ def test_R64_settings_that_are_too_small_are_named(plan: Any) -> None:
         ("--nodes 2.5", "--nodes: expected 1 to 9"),
         ("--queries nan", "--queries: expected"),
         (f"--size {'9' * 400}GB", "--size: expected"),
+        ("--replicas 2", "--replicas: a database has 1, 3 or 5 replicas: an even number"),
         ("--replicas 5", "needs as many --nodes"),
         ("--databases 9000 --awake 50%", "at most 2000"),
         ("--databases 9000", "need 10.8 cores on each node without any query"),

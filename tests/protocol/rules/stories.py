@@ -51,7 +51,7 @@ class Recorded(Several):
             "sleep_after": -1,
             "replicas": replicas,
         }
-        self.command("p1", ip.SetPreference, **preference)
+        self.command("p1", ip.SetPreference, inherited=True, **preference)
         return self.after(5)
 
 

@@ -206,7 +206,11 @@ def test_R9_F20_a_preference_is_told_to_all_above_the_one_before() -> None:
     trial = active(order, recorded(preference=Preference(4)))
     assert trial.first(ms.RecordUpdate).record.preference == (5, trial.state.store, HOUR, 5)
     assert trial.first(fx.Answer).problem is None
-    for flaw in (given(replicas=6), given(incarnation="dropped")):
+    for flaw in (
+        given(replicas=4),
+        given(replicas=6, inherited=True),
+        given(incarnation="dropped"),
+    ):
         refused = active(order, flaw)
         assert refused.emitted == {"Answer"}
         assert refused.first(fx.Answer).problem
