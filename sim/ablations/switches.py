@@ -29,7 +29,7 @@ from protocol.inputs import (
     Tick,
 )
 from protocol.replica import boot, process, startup
-from protocol.replica.transitions import fire
+from protocol.replica.transitions import Subject, fire
 from protocol.serve import routing, sealed
 from protocol.state.node import NodeState, Seeking
 from protocol.state.replica import Replica
@@ -440,3 +440,21 @@ def give_way_to_nobody(attempt: Attempt, app: str, name: str, _higher: int) -> C
 
 def acknowledge_only(turn: Turn, replica: Replica) -> None:
     fire(turn, replica, "acknowledged")
+
+
+@contextmanager
+def obey_any_commit() -> Generator[None]:
+    """Both charts guard the stop: the lifecycle by a condition, hibernation by having no such
+    transition without a vote."""
+    real = hibernation.fire
+
+    def stop_anyway(turn: Turn, replica: Replica, event: str) -> None:
+        if event == "stop":
+            replica.sleep.stage = "voted"
+        real(turn, replica, event)
+
+    with (
+        patch.object(Subject, "vote_is_highest_promise", ALWAYS),
+        patch.object(hibernation, "fire", stop_anyway),
+    ):
+        yield

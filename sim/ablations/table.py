@@ -257,7 +257,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P32",
         "any commit is obeyed",
-        off.replaced(Subject, "vote_is_highest_promise", off.ALWAYS),
+        off.obey_any_commit,
         ("late_commit_to_the_idle",),
     ),
     Ablation(

@@ -81,7 +81,7 @@ async def test_F67_F297_F299_a_database_comes_back_from_one_replica_while_its_cl
         assert (code, "it runs" in text) == (1, True), text
         await lose(one, *lost)
         code, text = await recover(others[0])
-        assert (code, "no copy" in text) == (1, True), text
+        assert (code, "no replica" in text) == (1, True), text
         code, text = await recover(one, key="wrong")
         assert code == 2, text
         assert (await answer(one, "inspect", NAME))[0]["incarnation"] == view["incarnation"]
@@ -406,7 +406,7 @@ async def undropped(node: World, file: Path) -> str:
     with trio.fail_after(60):
         while True:
             _, text = await torpor(node, "undrop", NAME, "--file", str(file))
-            if "has no copy" not in text and "or unreachable" not in text:
+            if "has no replica" not in text and "or unreachable" not in text:
                 return text
 
 
