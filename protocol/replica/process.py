@@ -33,6 +33,7 @@ TIMERS = (
     *("current", "behind", "prepared"),
 )
 """All deadlines that a database can have on this node."""
+_WHILE_SERVED: Final = "only while a majority of the members serves the database without it"
 
 
 def fire(turn: Turn, replica: Replica, event: str) -> None:
@@ -154,7 +155,7 @@ def on_ports(turn: Turn, replica: Replica, http: int, raft: int) -> None:
         if replica.process.moved_from:
             because = "its group may not know yet where it is"
         if replica.process.moved_from == raft:
-            because = "back to where its group knew it: the others are no quorum to accept another"
+            because = "back to where its group knew it: no majority serves the database without it"
         turn.decide("port replaced", replica, because, "P42", raft_port=raft)
         epochs.request_epoch(turn, replica, "address")
 
@@ -247,10 +248,10 @@ def on_address_lost(turn: Turn, replica: Replica) -> None:
         return
     if replica.process.moved_from:
         _turn_back(replica)
-        because = "the others are no quorum that could learn where it is"
+        because = f"it has a new Raft port, which its group can learn {_WHILE_SERVED}"
     else:
         port = _own(turn, replica).raft
-        because = f"its Raft port {port} is taken, and the others are no quorum to accept another"
+        because = f"its Raft port {port} is taken, and it can move to another {_WHILE_SERVED}"
     try_again(turn, replica, because)
 
 

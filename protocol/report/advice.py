@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from typing import Literal, get_args
+from typing import Final, Literal, get_args
 
 from attrs import frozen
 
@@ -47,8 +47,21 @@ class Finding:
         return f"{self.summary}. {self.detail}".rstrip()
 
 
+_KINDS: Final = (
+    *("replicas-lost", "creation-lost", "node-down", "under-replicated", "unresponsive"),
+    "",  # all others
+    "shared-zone",
+)
+
+
 def worst_first(findings: Iterable[Finding]) -> list[Finding]:
-    return sorted(findings, key=lambda one: get_args(Severity).index(one.severity))
+    """By severity. Within one, what has failed comes first, and a mere risk last."""
+
+    def rank(one: Finding) -> tuple[int, int]:
+        kind = one.kind if one.kind in _KINDS else ""
+        return get_args(Severity).index(one.severity), _KINDS.index(kind)
+
+    return sorted(findings, key=rank)
 
 
 def roughly(span: int) -> str:

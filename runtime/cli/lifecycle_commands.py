@@ -20,7 +20,9 @@ _COUNTED: Final = ("size", "queries", "wakes", "last_used", "replicas")
 @click.command()
 @click.option("--app", help="Only this application's.")
 @click.option("--prefix", help="Only those whose APP/NAME begins so; with --app, whose NAME does.")
-@click.option("--cursor", metavar="APP/NAME", help="Only those whose name comes after this one.")
+@click.option(
+    "--cursor", metavar="APP/NAME", help="Only those after this one. With --app, NAME will do."
+)
 @click.option(
     "--sort",
     type=click.Choice(("size", "queries", "wakes", "last-used")),

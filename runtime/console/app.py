@@ -185,6 +185,8 @@ def _page(rows: list[dict[str, Any]], given: Mapping[str, str]) -> dict[str, Any
     prefix, cursor, limit = given.get("prefix", ""), given.get("cursor", ""), given.get("limit")
     if limit is not None and not re.fullmatch(r"[1-9][0-9]{0,17}", limit):
         raise HTTPException(400, "limit is a whole number, at least 1")
+    if cursor and "/" not in cursor:
+        raise HTTPException(400, "cursor names no application: write it as APP/NAME")
     rows = [row for row in rows if row["database"].startswith(prefix) and row["database"] > cursor]
     names = list(dict.fromkeys(row["database"] for row in rows))
     if limit is None or len(names) <= int(limit):

@@ -263,10 +263,14 @@ class Control:
         return {"url": url, "key": key, "link": f"{url}/#key={key}"}
 
     def _page(self, request: Mapping[str, Any]) -> tuple[list[Record], str]:
-        """``prefix`` is of APP/NAME, or of NAME if ``app`` is given. ``cursor`` is an APP/NAME."""
+        """``prefix`` is of APP/NAME, or of NAME if ``app`` is given. ``cursor`` is an APP/NAME, or
+        then also a NAME."""
         prefix, cursor = str(request.get("prefix") or ""), str(request.get("cursor") or "")
         if request.get("app") is not None:
             prefix = f"{request['app']}/{prefix}"
+            cursor = cursor if "/" in cursor else f"{request['app']}/{cursor}"
+        if cursor and "/" not in cursor:
+            raise Rejected(f"the cursor {cursor!r} names no application: write it as APP/NAME")
         limit = str(request.get("limit") or PAGE)
         if not re.fullmatch(r"[1-9][0-9]{0,17}", limit):
             raise Rejected("a limit is a whole number, at least 1")

@@ -127,7 +127,7 @@ class DatabaseSettings:
         integer(1, 10_000),
         100,
         "The maximum number of awake databases on this node. One application gets up to a tenth "
-        "fewer if others have databases here.",
+        "fewer if others have databases here. Each port range needs at least this many ports.",
     )
     max_size: int = setting(
         size(0, 1 << 50),
@@ -155,9 +155,9 @@ class DatabaseSettings:
     port_range_raft_start: int = setting(
         integer(1, 65535),
         7001,
-        "The first port for Raft. Other nodes have to reach these ports. The range does not limit "
-        "the number of databases: when each port has a database, further ones share a port. Nodes "
-        "with the same address need separate ranges.",
+        "The first port for Raft. Other nodes have to reach these ports. The range needs at least "
+        "`max_databases` ports. It does not limit the number of databases: when each port has a "
+        "database, further ones share a port. Nodes with the same address need separate ranges.",
     )
     port_range_raft_end: int = setting(
         integer(1, 65535),

@@ -231,6 +231,14 @@ def test_without_a_retry_timeout_each_gateway_is_tried_once() -> None:
     assert played.pauses == []
 
 
+@pytest.mark.parametrize("vague", [unsent, broken, says("stopping")])
+def test_the_error_is_the_most_informative_one_whichever_gateway_was_last(vague: Any) -> None:
+    for outcomes in ((says("busy"), vague), (vague, says("busy"))):
+        error = play(READ, *outcomes, retry_timeout=0).error
+        assert error is not None
+        assert error.type == "busy"
+
+
 def test_no_try_begins_after_the_total_time() -> None:
     played = play(READ, broken, takes=8.0, timeout=10.0, retry_timeout=60.0)
     assert played.sent == [ONE, TWO]

@@ -29,7 +29,7 @@ async def over_http(w: World) -> None:
         assert await listed(cursor=NAMES[1004], limit=1005) == {"databases": NAMES[1005:]}
         assert await listed(prefix="d10", cursor=D10[1]) == {"databases": D10[2:]}
         assert await listed(prefix="../") == {"databases": []}
-        for wrong in ({"limit": 0}, {"limit": "x"}, {"limits": 1}):
+        for wrong in ({"limit": 0}, {"limit": "x"}, {"limits": 1}, {"cursor": "old/d10"}):
             assert (await listed(**wrong))["status"] == 400
     async with w.client(app="narrow") as client:
         reply = await client.get("/v1/database/list?limit=1")
@@ -56,6 +56,9 @@ async def as_an_operator(w: World) -> None:
     assert await listed() == NAMES
     assert await listed("--cursor", f"old/{NAMES[9]}", "--limit", "300") == NAMES[10:310]
     assert await listed("--app", "old", "--prefix", "d10") == D10
+    for cursor in (D10[1], f"old/{D10[1]}"):
+        assert await listed("--app", "old", "--prefix", "d10", "--cursor", cursor) == D10[2:]
+    assert "write it as APP/NAME" in str(await torpor(w, "databases", "--cursor", "d10"))
     text = (await torpor(w, "databases", "--prefix", "old/d10", "--limit", "2"))[1]
     assert f"next page: --cursor old/{D10[1]}" in text
 
@@ -64,7 +67,8 @@ async def as_an_operator(w: World) -> None:
     page = (await request(w, f"/api/cluster?prefix=old/d10&cursor=old/{D10[0]}&limit=2")).json()
     assert [row["database"] for row in page["databases"]] == [f"old/{one}" for one in D10[1:3]]
     assert (page["next_cursor"], page["totals"]["databases"]) == (f"old/{D10[2]}", len(NAMES))
-    assert (await request(w, "/api/cluster?limit=0")).status_code == 400
+    for wrong in ("limit=0", "cursor=d10"):
+        assert (await request(w, f"/api/cluster?{wrong}")).status_code == 400
 
 
 @pytest.mark.real

@@ -32,6 +32,12 @@ def test_R61_the_worst_finding_comes_first_and_all_go_with_their_causes() -> Non
     assert not message_with(world)
 
 
+def test_R61_a_node_that_does_not_respond_comes_before_other_warnings() -> None:
+    kinds = ["node-down", "unresponsive", "overloaded", "shared-zone"]
+    found = [advice.Finding("warning", kind, "") for kind in reversed(kinds)]
+    assert [one.kind for one in advice.worst_first(found)] == kinds
+
+
 def test_R61_the_cpu_warning_is_one_line_and_ends_with_the_overload() -> None:
     solo = with_databases(40, starts=1)
     lag(solo, 14)

@@ -559,7 +559,8 @@ class Client:
 
         Args:
             prefix: Only names that begin with this.
-            cursor: Only names after this one. Pass the last name of a page to get the next page.
+            cursor: Only names after this one. Pass the last name of a page, without its
+                application, to get the next page.
             limit: The maximum number of names. Defaults to all.
             timeout: Seconds for the whole call, retries included. Defaults to the client's.
 

@@ -150,11 +150,13 @@ def conversation(
         chance: Jitter from 0 to 1, so that clients which failed together do not retry together.
 
     Raises:
-        TorporError: The call failed.
+        TorporError: The call failed. If every gateway had a transient problem, this is the most
+            informative of their last ones.
     """
     deadline, retry_deadline = now + timeout, now + min(retry_timeout, timeout)
     pause = FIRST_PAUSE * (1 + chance)
     doubt = False  # an earlier try may have committed, and a later failure does not change that
+    latest: dict[str, Problem] = {}
     while True:
         problem = None
         for peer in gateways.order(now):
@@ -166,6 +168,9 @@ def conversation(
                 return _read(call, peer, outcome)
             problem, again = _judged(call, peer, outcome)
             doubt = doubt or problem.may_have_committed
+            if again:
+                latest[peer] = problem
+                problem = max((problem, *latest.values()), key=_information)
             problem = evolve(
                 problem, may_have_committed=doubt, idempotency_key=call.idempotency_key
             )
@@ -182,6 +187,12 @@ def conversation(
             raise error_of(problem)
         now = (yield Pause(wait)).now
         pause = min(2 * pause, LONGEST_PAUSE)
+
+
+def _information(problem: Problem) -> int:
+    """How much a problem says about the database. That one gateway is down says least."""
+    vague = ("unreachable", "broken", "stopping", "not-a-member")
+    return vague.index(problem.type) if problem.type in vague else len(vague)
 
 
 def _read(call: Call[T], peer: str, answer: Answered) -> T:

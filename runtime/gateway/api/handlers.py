@@ -295,6 +295,10 @@ class Handlers:
         a database that the key does not open."""
         body = bodies.parameters(call.body, bodies.Listing)
         names, cursor = list[str](), body.cursor
+        if "/" in cursor:
+            raise ApiError(
+                "bad-request", "the cursor is a database's name: leave out its application"
+            )
         while True:
             page = await self.queues.names(call.app, body.prefix, cursor, call.deadline)
             names += filter(call.caller.opens, page.names)
