@@ -20,7 +20,7 @@ from typing import Literal
 from attrs import frozen
 
 from protocol.wire.messages import Message
-from protocol.wire.records import ApiKey, AppLimit, Seal
+from protocol.wire.records import ApiKey, AppLimit, Phase, Seal
 
 Problem = Literal[
     "insufficient-nodes",
@@ -317,6 +317,18 @@ class Limits:
 
 
 @frozen
+class Described:
+    """The response to :class:`protocol.inputs.DescribeDatabase`. Workers cache it, so all of them
+    get another, without a ``request``, when the tokens are revoked or the database is dropped."""
+
+    request: int | None
+    incarnation: str
+    phase: Phase | None
+    """None: it was dropped."""
+    token_generation: int = 0
+
+
+@frozen
 class KeepCopy:
     """A clean stop has left the database file with the contents that ``seal`` names. The runtime
     records the file's identity, syncs the file, and then stores the record beside it, so that a
@@ -377,6 +389,7 @@ Action = (
     | TrustGateways
     | Keys
     | Limits
+    | Described
     | KeepCopy
     | SealedCopy
 )

@@ -5,7 +5,8 @@ process. The outcome of an effect is an input too. It repeats the effect's ids (
 ``incarnation``, ``run``), so that the engine can ignore the late outcome of an older run.
 
 ``request`` is unique within a process, positive for gateways and negative for operators' commands.
-Each gets exactly one :class:`protocol.effects.Answer` or :class:`protocol.effects.Route`.
+Each gets exactly one :class:`protocol.effects.Answer`, :class:`protocol.effects.Route` or
+:class:`protocol.effects.Described`.
 """
 
 from __future__ import annotations
@@ -220,6 +221,28 @@ class RevokeKey:
     now: int
     request: int
     id: str
+
+
+@frozen
+class DescribeDatabase:
+    """A gateway needs a database's incarnation and token generation. Nothing is woken or
+    created."""
+
+    now: int
+    request: int
+    app: str
+    name: str
+    incarnation: str = ""
+    """The one that a token or a client names. If it was dropped, the response says so."""
+
+
+@frozen
+class RevokeTokens:
+    """Revoke all tokens that the cluster has issued for this database so far (P24)."""
+
+    now: int
+    request: int
+    incarnation: str
 
 
 @frozen
@@ -475,6 +498,8 @@ Input = (
     | SetLimits
     | CreateKey
     | RevokeKey
+    | DescribeDatabase
+    | RevokeTokens
     | WorkerJoined
     | WorkerLeft
     | GateAck

@@ -74,6 +74,11 @@ INQUIRIES: Final = 64
 """Concurrent lookups of unknown names for one application (R23)."""
 INQUIRY_AGAIN: Final = 500 * MILLISECOND
 """The interval at which an unanswered lookup is resent."""
+REVOCATIONS: Final = 64
+"""Concurrent revocations of tokens for one application (P24)."""
+REVOCATION_REPEAT: Final = 250 * MILLISECOND
+REVOCATION_WINDOW: Final = 3 * SECOND
+"""How long each of a revocation's phases waits for responses."""
 REQUEST_DEADLINE: Final = 10 * SECOND
 """How long the clients of a creation wait."""
 OFFER_LEASE: Final = 15 * SECOND

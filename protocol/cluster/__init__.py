@@ -3,6 +3,6 @@
 - Nodes: ``liveness`` (heartbeats), ``known_nodes`` (who counts for majorities), ``maintenance``,
   ``twins`` (duplicate peer ids), ``rollback`` (restored stores), ``placement``.
 - Epochs: ``promises`` (the member's side), ``epochs`` (the coordinator's), ``replica_status``.
-- The directory: ``directory``, ``keys``, ``quotas``; ``digest`` and ``directory_sync`` replicate
-  it.
+- The directory: ``directory``, ``keys``, ``tokens``, ``quotas``; ``digest`` and ``directory_sync``
+  replicate it.
 """

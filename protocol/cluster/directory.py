@@ -8,6 +8,7 @@ brings it back (F26, F31). If a name has two databases, the facts of their creat
 from __future__ import annotations
 
 from protocol.cluster import digest
+from protocol.effects import Described
 from protocol.ids import dot_of
 from protocol.state.node import NodeState
 from protocol.turn import Turn
@@ -45,12 +46,22 @@ def merge(turn: Turn, record: Record) -> Record | None:
 
 def _store(turn: Turn, record: Record) -> None:
     state, incarnation = turn.state, record.incarnation
+    if incarnation in state.described:
+        notify_workers(turn, state.records[incarnation], record)
     state.catalog.put(record)
     state.records[incarnation] = record
     digest.replace(state, incarnation, turn.write(f"record/{incarnation}", record))
     replica = state.replicas.get(incarnation)
     if replica is not None:
         state.renew(replica, record)
+
+
+def notify_workers(turn: Turn, before: Record, after: Record | None) -> None:
+    """Update what workers have cached to check tokens. ``after`` is None for a drop (P24)."""
+    if after is None:
+        turn.act(Described(None, before.incarnation, None))
+    elif after.token_generation != before.token_generation:
+        turn.act(Described(None, after.incarnation, after.phase, after.token_generation))
 
 
 def _quarantine_duplicates(turn: Turn, internal: str) -> None:
@@ -86,6 +97,9 @@ def drop(turn: Turn, incarnation: str) -> Record | None:
     record = state.records.pop(incarnation, None)
     if record is None:
         return None
+    if incarnation in state.described:
+        state.described.remove(incarnation)
+        notify_workers(turn, record, None)
     digest.replace(state, incarnation, None)
     turn.erase(f"record/{incarnation}")
     state.dots[record.creation.dot].remove(incarnation)

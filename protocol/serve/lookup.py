@@ -1,4 +1,4 @@
-"""Confirms that a database does not exist before a client gets that error (R23).
+"""Looks up a name, and confirms that it has no database before a client gets that error (R23).
 
 This node may have missed a creation, and would deny a database that others have written to (F203).
 A majority stores each creation before it begins (P11), so the name is unknown if a majority says
@@ -10,14 +10,44 @@ from protocol import limits
 from protocol.cluster import directory, epochs
 from protocol.cluster.known_nodes import majority
 from protocol.create import orphaned
-from protocol.ids import Peer
-from protocol.inputs import DatabaseRequest
-from protocol.state.node import Inquiry
+from protocol.effects import Described
+from protocol.ids import DatabaseName, Peer
+from protocol.inputs import DatabaseRequest, DescribeDatabase
+from protocol.state.node import Inquiry, NodeState
 from protocol.turn import Turn
 from protocol.wire.messages import LookupMiss, LookupRequest, RecordUpdate
 
 
-def begin(turn: Turn, query: DatabaseRequest, internal: str) -> None:
+def on_describe(turn: Turn, query: DescribeDatabase) -> None:
+    """A syncing node may have missed a revocation or a drop, so it describes nothing (P24)."""
+    state = turn.state
+    try:
+        internal = DatabaseName.internal_of(query.app, query.name)
+        dropped = query.incarnation != "" and directory.dropped(state, query.incarnation)
+    except ValueError as error:  # also InvalidName
+        turn.answer(query.request, "bad-request", f"no name and id of a database: {error}")
+        return
+    if dropped:
+        turn.act(Described(query.request, query.incarnation, None))
+    elif may_be_behind(state):
+        turn.answer(query.request, "busy", "this node is still syncing: retry, or use another")
+    elif not orphaned.living(state, internal):
+        begin(turn, query, internal)
+    elif (record := directory.chosen(state, internal)) is None:
+        detail = f"{internal} is quarantined until an operator decides"
+        turn.answer(query.request, "instance-failed", detail)
+    else:
+        state.described.add(record.incarnation)
+        turn.act(
+            Described(query.request, record.incarnation, record.phase, record.token_generation)
+        )
+
+
+def may_be_behind(state: NodeState) -> bool:
+    return state.syncing
+
+
+def begin(turn: Turn, query: DatabaseRequest | DescribeDatabase, internal: str) -> None:
     """A client that creates nothing has named a database that this node does not know."""
     state = turn.state
     if sum(one.app == query.app for one in state.inquiries.values()) >= limits.INQUIRIES:
@@ -27,7 +57,10 @@ def begin(turn: Turn, query: DatabaseRequest, internal: str) -> None:
         return
     token = f"{state.process}/{query.request}"  # no response to an earlier lookup matches it
     deadline = turn.now + limits.REQUEST_DEADLINE
-    state.inquiries[token] = Inquiry(query.request, query.app, query.name, internal, deadline)
+    describes = isinstance(query, DescribeDatabase)
+    state.inquiries[token] = Inquiry(
+        query.request, query.app, query.name, internal, deadline, describes
+    )
     on_timer(turn, token)
 
 
@@ -73,7 +106,14 @@ def on_miss(turn: Turn, sender: Peer, message: LookupMiss) -> None:
 def found(turn: Turn, internal: str) -> list[int]:
     """A record of this name has arrived. The caller must retry the returned requests."""
     tokens = [token for token, one in turn.state.inquiries.items() if one.internal == internal]
-    return [_end(turn, token) for token in tokens if orphaned.living(turn.state, internal)]
+    waiting: list[int] = []
+    for token in tokens if tokens and orphaned.living(turn.state, internal) else ():
+        one, request = turn.state.inquiries[token], _end(turn, token)
+        if one.describes:
+            on_describe(turn, DescribeDatabase(turn.now, request, one.app, one.name))
+        else:
+            waiting.append(request)
+    return waiting
 
 
 def _end(turn: Turn, token: str) -> int:

@@ -7,6 +7,7 @@ process: a vote, for example, must not outlive it (P32). Times are in µs on the
 from __future__ import annotations
 
 from collections import Counter
+from typing import Literal
 
 from attrs import Factory, define, field, frozen
 
@@ -68,8 +69,29 @@ class Inquiry:
     name: str
     internal: str
     deadline: int
+    describes: bool = False
+    """The client only wants the database described, not opened."""
     answers: dict[str, bool] = Factory(dict[str, bool])
     """The nodes that do not know it either, and whether each is sure."""
+
+
+RevocationPhase = Literal["read", "reserve", "publish"]
+
+
+@define
+class Revocation:
+    """A revocation of one database's tokens that this node coordinates (P24)."""
+
+    request: int
+    app: str
+    incarnation: str
+    deadline: int
+    """That of the current phase."""
+    phase: RevocationPhase = "read"
+    generation: int = 0
+    """The new token generation: above every reserved one that was read."""
+    confirmed: set[Peer] = Factory(set[Peer])
+    """The nodes that have completed the current phase."""
 
 
 @define
@@ -213,6 +235,10 @@ class NodeState:
     """Every API key ever known, even if revoked or expired, by SHA-256 in hex. Durable (P23)."""
     quotas: dict[str, AppLimit] = Factory(dict[str, AppLimit])
     """The limits of applications, by ``app/kind``. Durable (R69)."""
+    revocations: dict[str, Revocation] = Factory(dict[str, Revocation])
+    """By their ``round``."""
+    described: set[str] = Factory(set[str])
+    """The living incarnations whose token generation a gateway worker may have cached (P24)."""
     trash_grace: dict[str, int] = Factory(dict[str, int])
     """Application → until when its new size limit does not apply to its trash (F308)."""
     recovering: dict[str, Peer] = Factory(dict[str, Peer])

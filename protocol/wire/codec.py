@@ -76,6 +76,8 @@ TAGS: Final[dict[int, type]] = {
     135: messages.DropCheck,
     136: messages.PrepareDropCheck,
     140: messages.SyncLimits,
+    141: messages.TokenGenerationRequest,
+    142: messages.TokenGenerationResponse,
     150: messages.SyncRequest,
     151: messages.SyncDone,
     160: messages.WakeProgress,
@@ -95,14 +97,14 @@ TAGS: Final[dict[int, type]] = {
     77: rows.Joining,
     78: rows.Identity,
     80: rows.PreparedDrop,
-    81: records.Record,
     83: records.ApiKey,
     90: records.AppLimit,
+    91: records.Record,
 }
 """Wire tags. A tag never gets another meaning. A class whose shape changes gets a new tag."""
 
 WIRE: Final = frozenset(tag for tag in TAGS if not 64 <= tag < 128)
-GROWN: Final = {74: (83, ["*"])}
+GROWN: Final = {74: (83, ["*"]), 81: (91, [0, 0])}
 """Old tags that existing stores may contain → the current tag, and the fields added since."""
 ROWS: Final = (TAGS.keys() - WIRE) | GROWN.keys()
 

@@ -256,6 +256,25 @@ class KeyUpdate:
 
 
 @frozen
+class TokenGenerationRequest:
+    """Direct, to every known node: store this record, and respond with the token generation that
+    you have then. ``round`` identifies one revocation (P24)."""
+
+    round: str
+    record: Record
+
+
+@frozen
+class TokenGenerationResponse:
+    """Direct: the token generation and the reserved one that the sender has stored. A syncing node
+    sends none (P24)."""
+
+    round: str
+    generation: int
+    reserved: int
+
+
+@frozen
 class SyncLimits:
     """Direct: the applications' limits in the leaves that differ. With number 0, a broadcast of
     those that an operator has just changed (R69)."""
@@ -828,4 +847,6 @@ Message = (
     | SyncKeys
     | SyncLimits
     | KeyUpdate
+    | TokenGenerationRequest
+    | TokenGenerationResponse
 )

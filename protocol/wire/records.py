@@ -136,6 +136,10 @@ class Record:
     stamp: Stamp
     seal: Seal | None = None
     preference: Preference = NO_PREFERENCE
+    token_generation: int = 0
+    """Each revocation raises it. A token that names a lower one is revoked (P24)."""
+    token_reserved: int = 0
+    """The highest token generation that a revocation has reserved. It revokes nothing."""
 
     @property
     def incarnation(self) -> str:
@@ -183,6 +187,16 @@ class Record:
         assert version > self.version, (version, self.version)
         return evolve(self, version=version, phase=phase, seal=seal)
 
+    def with_tokens(self, generation: int, reserved: int) -> Record:
+        """The record with at least this token generation, and at least this reserved one (P24)."""
+        if generation <= self.token_generation and reserved <= self.token_reserved:
+            return self
+        return evolve(
+            self,
+            token_generation=max(generation, self.token_generation),
+            token_reserved=max(reserved, self.token_reserved),
+        )
+
     def of(self, members: tuple[Member, ...]) -> Record:
         """The same version with other members. The caller must hold the promise of its epoch."""
         generation, epoch, _, _ = self.version
@@ -223,8 +237,8 @@ def by_creation(record: Record) -> tuple[Attempt, str]:
 
 def join(left: Record, right: Record) -> Record:
     """The join of two views of one incarnation: the facts of the later version, with the members of
-    the later stamp and the later preference (F20). A quarantine ends only in a later generation,
-    whatever else is written (P15)."""
+    the later stamp, the later preference (F20) and the higher token generation (P24). A quarantine
+    ends only in a later generation, whatever else is written (P15)."""
     assert left.incarnation == right.incarnation
     later = left if left.version >= right.version else right
     if left.version.generation == right.version.generation and "quarantined" in (
@@ -232,6 +246,8 @@ def join(left: Record, right: Record) -> Record:
         right.phase,
     ):
         later = quarantined(later)
+    other = right if left.version >= right.version else left
+    later = later.with_tokens(other.token_generation, other.token_reserved)
     stamped = left if left.stamp >= right.stamp else right
     preference = max(left.preference, right.preference)
     if (later.stamp, later.preference) == (stamped.stamp, preference):

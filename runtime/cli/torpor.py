@@ -30,6 +30,7 @@ SECTIONS: Final = {
         "export": ("database_commands:export_", "Write a database to a SQLite file."),
         "import": ("importing.command:import_", "Fill a database from SQLite or rqlite."),
         "key": ("key_commands:key", "Make, list and revoke API keys."),
+        "token": ("token_commands:token", "Issue and revoke the tokens of one database."),
         "app": ("app_commands:app", "Limit an application's size, databases and rate."),
     },
     "Databases": {

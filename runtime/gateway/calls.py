@@ -28,6 +28,8 @@ MILLISECONDS: Final = b"x-torpor-milliseconds-left"
 FORWARDED: Final = b"x-torpor-call"
 """Between gateways: the scope, the id of the key, and those of these flags that are set."""
 _FLAGS: Final = ("awake", "stand_in", "settling")
+INCARNATION: Final = b"x-torpor-incarnation"
+"""Between gateways: :attr:`Caller.incarnation`."""
 REQUEST_ID: Final = b"x-request-id"
 IDEMPOTENCY_KEY: Final = b"idempotency-key"
 JSON: Final = "application/json"
@@ -71,6 +73,14 @@ class Caller(msgspec.Struct, frozen=True):
     charge: Callable[[str], None] | None = None
     """Charges the request to this database's share of the application's rate, if there is a rate
     (R69). Raises :class:`ApiError`."""
+
+    incarnation: str = ""
+    """For a token of the cluster: the only incarnation that it opens. It creates none (R90)."""
+
+    def reaches(self, incarnation: str) -> bool:
+        """Check this wherever a name has led to data. The first gateway may not know yet that the
+        token's database was dropped, and that another one has its name (F398)."""
+        return not self.incarnation or self.incarnation == incarnation
 
     def opens(self, name: str) -> bool:
         return self.databases == "*" or fnmatchcase(name, self.databases)
@@ -171,6 +181,8 @@ class Call(msgspec.Struct, frozen=True):
             f"{MILLISECONDS.decode()}: {max(1, int(seconds_left * 1000))}\r\n"
             f"{FORWARDED.decode()}: {self.caller.scope} {quote(self.key_id) or '-'} {flags}\r\n"
         )
+        if self.caller.incarnation:
+            headers += f"{INCARNATION.decode()}: {self.caller.incarnation}\r\n"
         return headers + (
             f"{IDEMPOTENCY_KEY.decode()}: {self.idempotency_key}\r\n"
             if self.idempotency_key

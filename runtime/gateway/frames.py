@@ -236,6 +236,18 @@ class Names:
     """For the next page. Empty: this is the last one."""
 
 
+@frozen
+class Described:
+    """The response to a :class:`Describe`. Without a ``request``: what the node has described
+    earlier has changed, because the tokens were revoked or the database was dropped (P24)."""
+
+    request: int | None
+    incarnation: str
+    phase: str | None
+    """That of its record. None: it was dropped."""
+    token_generation: int = 0
+
+
 # From a worker to the node.
 
 
@@ -325,6 +337,30 @@ class DropDatabase:
     name: str
     sent_at: float
     """By the machine's monotonic clock."""
+    incarnation: str = ""
+    """Only this one, which the node has described under this name. Empty: whichever has the
+    name."""
+
+
+@frozen
+class Describe:
+    """Requests the incarnation and token generation of a database, without waking it."""
+
+    worker: int
+    request: Request
+    app: str
+    name: str
+    incarnation: str = ""
+    """If this one was dropped, the response is about it."""
+
+
+@frozen
+class RevokeTokens:
+    """A client revokes all tokens of a database that the node has described (P24)."""
+
+    worker: int
+    request: Request
+    incarnation: str
 
 
 @frozen
@@ -413,6 +449,7 @@ ToWorker = (
     | SealedReplica
     | ExtendWake
     | Names
+    | Described
     | Keys
     | Writes
     | Full
@@ -425,6 +462,8 @@ FromWorker = (
     | DatabaseRequest
     | ListNames
     | DropDatabase
+    | Describe
+    | RevokeTokens
     | ReadSealed
     | SealedReadServed
     | SealedAck

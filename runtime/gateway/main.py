@@ -46,6 +46,7 @@ from runtime.gateway.frames import (
     Answer,
     ChannelBroken,
     Closed,
+    Described,
     ExtendWake,
     Forget,
     FrameReader,
@@ -124,7 +125,7 @@ def assemble(
     context = tls.client(config.identity, config.authority) if config.identity else None
     hops = Hops(context, config.connections, time.monotonic)
     forwarding = Forwarding(config, hops)
-    callers = Callers(config, time.time)
+    callers = Callers(config, time.time, queues.describe)
     scheduler = Scheduler(config.of_one_application, CpuSaturation(time.monotonic).saturated)
     sandboxes = Sandboxes(
         Limits(
@@ -385,7 +386,10 @@ class Worker:
             case Keys():
                 parts.callers.learn(frame)
             case Names():
-                parts.queues.listed(frame)
+                parts.queues.responded(frame)
+            case Described():
+                parts.callers.described(frame)
+                parts.queues.responded(frame)
             case Leave():
                 parts.router.leave()
                 self.end(frame.drain_s, frame.idle_s)

@@ -41,6 +41,8 @@ class WorkerConfig:
     scopes: Mapping[str, str] = field(factory=dict[str, str], repr=False)
     """The scopes of those keys that may not do everything."""
     issuers: tuple[Issuer, ...] = ()
+    token_key: bytes = field(default=b"", repr=False)
+    """Signs and verifies the tokens that the cluster issues itself. The same on all nodes."""
     requests_per_second: int = 0
     """The limit for one key in this worker; 0 means no limit. The requests of one second may all
     come at once."""

@@ -28,6 +28,7 @@ from protocol.replica import admission
 from protocol.report import views
 from protocol.wire import codec
 from runtime import __version__, logs
+from runtime.gateway.callers.tokens import signing_key
 from runtime.gateway.frames import FromWorker, NewLeader
 from runtime.gateway.node_side import certificates
 from runtime.gateway.node_side.bind import bound, reached_at
@@ -243,6 +244,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
             identity=str(certificate.file),
             authority=certificate.authority,
             peer=means.identity.peer,
+            token_key=signing_key(means.identity.secret),
         ),
         deliver=deliver,
         internal=internal,

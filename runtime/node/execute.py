@@ -130,6 +130,7 @@ class Executor:
             effects.TrustGateways: self._believe,
             effects.Keys: self._keys,
             effects.Limits: self._set_limits,
+            effects.Described: self._described,
             effects.KeepCopy: self._keep_copy,
             effects.SealedCopy: self._sealed_copy,
         }
@@ -185,8 +186,12 @@ class Executor:
             case frames.ListNames(_, request, app, prefix, cursor):
                 names = frames.Names(request, *self._names(app, prefix, cursor, NAMES_PAGE))
                 self._gateway.send(frames.worker_of(request), names)
-            case frames.DropDatabase(worker, request, app, name, sent_at):
-                if (incarnation := self._incarnation(app, name)) is None:
+            case frames.Describe(_, request, app, name, incarnation):
+                self._report(inputs.DescribeDatabase(0, request, app, name, incarnation))
+            case frames.RevokeTokens(_, request, incarnation):
+                self._report(inputs.RevokeTokens(0, request, incarnation))
+            case frames.DropDatabase(worker, request, app, name, sent_at, named):
+                if (incarnation := named or self._incarnation(app, name)) is None:
                     nothing = f"there is no database {name}"
                     self._gateway.send(worker, frames.Answer(request, "no-such-database", nothing))
                 else:
@@ -493,6 +498,12 @@ class Executor:
         for one in action.changed:
             self._limits[one.kind][one.app] = max(0, one.value)  # unset: no limit
         self._gateway.allow(AppLimits(dict(self._limits["databases"]), dict(self._limits["rate"])))
+
+    def _described(self, action: effects.Described) -> None:
+        request = action.request
+        frame = frames.Described(request, action.incarnation, action.phase, action.token_generation)
+        worker = None if request is None else frames.worker_of(frames.Request(request))
+        self._gateway.send(worker, frame)
 
     def _keys(self, action: effects.Keys) -> None:
         keys = tuple(

@@ -42,6 +42,7 @@ from sim.ablations.switches import (
     version_below,
     version_in,
 )
+from sim.ablations.tokens import TOKENS_BENEATH
 
 
 def only_send_status(turn: Turn, sender: Peer, message: ReplicaStatusRequest) -> None:
@@ -55,6 +56,7 @@ def done_after_one_round(turn: Turn, sender: Peer, done: SyncDone) -> None:
 BENEATH: Final[tuple[Ablation, ...]] = (
     *REBUILDING_BENEATH,
     *DROPPING_BENEATH,
+    *TOKENS_BENEATH,
     Ablation(
         "P10",
         "a drop that was overtaken by a request costs an answer",

@@ -175,7 +175,14 @@ class Checks:
         if "quarantined" in (row.phase, first.phase):
             first = quarantined(first)  # a register of its own, like the members (P15)
             row = quarantined(row)
-        facts = evolve(first, members=row.members, stamp=row.stamp, preference=row.preference)
+        facts = evolve(
+            first,
+            members=row.members,
+            stamp=row.stamp,
+            preference=row.preference,
+            token_generation=row.token_generation,
+            token_reserved=row.token_reserved,
+        )
         if row is not first and row != facts:
             raise Violation(
                 "P5", f"two records of {row.incarnation} have version {version}: {first}, {row}"

@@ -445,6 +445,7 @@ HANDLERS: Final[dict[type, Callable[[Executor, Any], None]]] = {
     effects.TrustGateways: Executor.trust,
     effects.Keys: Executor.keys,
     effects.Limits: lambda _executor, _action: None,  # the modelled gateway enforces no limits
+    effects.Described: lambda _executor, _action: None,  # nor does it check tokens
     effects.KeepCopy: Executor.keep_copy,
     effects.SealedCopy: Executor.sealed_copy,
 }

@@ -25,11 +25,14 @@ from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.openapi import KEYED
 from runtime.gateway.api.routes import endpoints_of
 from runtime.gateway.api.sessions import SessionEndpoints
+from runtime.gateway.api.tokens import TokenEndpoints
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.calls import public_path
 from runtime.gateway.frames import (
     Answer,
     DatabaseRequest,
+    Describe,
+    Described,
     DropDatabase,
     FromWorker,
     Gate,
@@ -40,6 +43,7 @@ from runtime.gateway.frames import (
     ListNames,
     Names,
     ReadSealed,
+    RevokeTokens,
     Routed,
     SealedReplica,
     Used,
@@ -160,6 +164,8 @@ class FakeEngine:
     """(app, name) → where others serve it when the rqlited here is stalled."""
     sealed: dict[tuple[str, str], SealedReplica] = field(factory=dict)
     """(app, name) → the sealed replica that a worker gets on request."""
+    outdated: dict[tuple[str, str], str] = field(factory=dict)
+    """(app, name) → a dropped incarnation that the directory still has under this name."""
     refuse: Problem | None = None
     silent: bool = False
     directory: tuple[Key, ...] = ()
@@ -184,6 +190,15 @@ class FakeEngine:
         if isinstance(frame, DropDatabase):
             problem = "" if (frame.app, frame.name) in self.urls else "no-such-database"
             self.host.send(frame.worker, Answer(frame.request, problem))
+        if isinstance(frame, Describe):
+            key = frame.app, frame.name
+            found = Described(frame.request, self.outdated.get(key, "-".join(key)), "active")
+            known = key in self.urls or key in self.outdated
+            self.host.send(
+                frame.worker, found if known else Answer(frame.request, "no-such-database")
+            )
+        if isinstance(frame, RevokeTokens):
+            self.host.send(frame.worker, Answer(frame.request))
         if isinstance(frame, ListNames):
             names = tuple(
                 sorted(
@@ -312,7 +327,7 @@ async def gateway(
     engine = FakeEngine(dict(urls or {}))
     settings = WorkerConfig(
         {digest: app for app, (_key, digest) in keys.items()},
-        **{"peer": "here", **config},
+        **{"peer": "here", "token_key": os.urandom(32), **config},
     )
     listener = None
     if certificate is not None:
@@ -414,4 +429,5 @@ def _described() -> dict[tuple[str, str], tuple[str, ...]]:
     config = WorkerConfig({})
     table = endpoints_of(Handlers(config, *[nothing] * 8))
     table += SessionEndpoints(config, nothing, nothing).table()
+    table += TokenEndpoints(config, nothing, nothing).table()
     return {(m, public_path(e.path)): (*e.problems, *KEYED) for e in table for m in e.methods}

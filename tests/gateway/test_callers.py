@@ -89,9 +89,9 @@ def test_R24_a_token_can_be_for_some_databases() -> None:
     tokens = Tokens((SHARED,), Clock())
     names = ["t-4", "t-42", "at-4"]
     for claim, opened in ((None, names), ("t-4", ["t-4"]), ("t-*", ["t-4", "t-42"])):
-        assert list(filter(tokens.caller(token(database=claim)).opens, names)) == opened
+        assert list(filter(tokens.verified(token(database=claim)).caller.opens, names)) == opened
     for wrong in ("", ["t-4"], 4, "t-?", "[a-z]*", "*" * 500):
-        said = problem(lambda wrong=wrong: tokens.caller(token(database=wrong)))
+        said = problem(lambda wrong=wrong: tokens.verified(token(database=wrong)).caller)
         assert "names no database" in said
 
 
@@ -102,8 +102,14 @@ def test_R24_an_issuer_can_require_the_database_claim(tmp_path: Path) -> None:
     strict = JwtIssuer("HS256", path, "torpor", database_claim="db", require_database_claim=True)
     tokens = Tokens(issuers.read((strict,)), Clock())
     for text in (token(), token(database="t-4"), token(DB="t-4")):
-        assert problem(lambda text=text: tokens.caller(text)) == "the token lacks the claim 'db'"
-    assert [tokens.caller(token(db=claim)).opens("t-5") for claim in ("t-4", "*")] == [False, True]
+        assert (
+            problem(lambda text=text: tokens.verified(text).caller)
+            == "the token lacks the claim 'db'"
+        )
+    assert [tokens.verified(token(db=claim)).caller.opens("t-5") for claim in ("t-4", "*")] == [
+        False,
+        True,
+    ]
 
 
 @pytest.mark.parametrize(
@@ -113,9 +119,14 @@ def test_R36_a_token_carries_its_application_and_the_highest_of_its_scopes(
     issuer: Issuer, key: Any
 ) -> None:
     tokens = Tokens((issuer,), Clock())
-    assert tokens.caller(token(key, issuer.algorithm)) == Caller("shop", "write", "jwt")
-    assert tokens.caller(token(key, issuer.algorithm, scope="read openid admin")).scope == "admin"
-    assert tokens.caller(token(key, issuer.algorithm, aud=["other", "torpor"])).app == "shop"
+    assert tokens.verified(token(key, issuer.algorithm)).caller == Caller("shop", "write", "jwt")
+    assert (
+        tokens.verified(token(key, issuer.algorithm, scope="read openid admin")).caller.scope
+        == "admin"
+    )
+    assert (
+        tokens.verified(token(key, issuer.algorithm, aud=["other", "torpor"])).caller.app == "shop"
+    )
 
 
 def test_R36_each_bad_token_has_one_clear_error() -> None:
@@ -123,14 +134,14 @@ def test_R36_each_bad_token_has_one_clear_error() -> None:
     good = token()
     for text, why in (
         ("a.b.c", "the token is malformed"),
-        (good[:-3], "the token's signature is not that of a key of security.jwt"),
+        (good[:-3], "the token was signed neither by this cluster nor by a key of security.jwt"),
         (
             token(b"another secret of more than 32 bytes"),
-            "the token's signature is not that of a key of security.jwt",
+            "the token was signed neither by this cluster nor by a key of security.jwt",
         ),
         (
             token(Ed25519PrivateKey.generate(), "EdDSA"),
-            "the token's signature is not that of a key of security.jwt",
+            "the token was signed neither by this cluster nor by a key of security.jwt",
         ),
         (token(exp=None), "the token lacks the claim 'exp'"),
         (token(aud=None), "the token lacks the claim 'aud'"),
@@ -159,10 +170,10 @@ def test_R36_each_bad_token_has_one_clear_error() -> None:
         (by_hand({"alg": "HS256"}, claims(exp=True), SECRET), "the token's claim 'exp' is no time"),
         (f"{good}{'x' * 9000}", "the token is longer than 8192 characters"),
     ):
-        assert problem(lambda text=text: tokens.caller(text)) == why, text
+        assert problem(lambda text=text: tokens.verified(text).caller) == why, text
     assert (
-        problem(lambda: Tokens((), Clock()).caller(good))
-        == "tokens are not accepted here: security.jwt names no issuer"
+        problem(lambda: Tokens((), Clock()).verified(good).caller)
+        == "the token's algorithm is none of those of security.jwt"
     )
 
 
@@ -175,8 +186,10 @@ def test_F87_a_public_key_is_never_taken_for_a_secret() -> None:
         {"alg": "HS256", "jwk": {"kty": "oct", "k": "cA"}},
     ):
         forged = by_hand(header, claims(), PUBLIC)
-        assert problem(lambda forged=forged: Tokens((SIGNED,), Clock()).caller(forged))
-        assert problem(lambda forged=forged: Tokens((SIGNED, SHARED), Clock()).caller(forged))
+        assert problem(lambda forged=forged: Tokens((SIGNED,), Clock()).verified(forged).caller)
+        assert problem(
+            lambda forged=forged: Tokens((SIGNED, SHARED), Clock()).verified(forged).caller
+        )
     other = (
         generate_private_key(SECP256R1())
         .public_key()
@@ -198,17 +211,19 @@ def test_R36_a_verified_token_is_remembered_no_longer_than_it_is_valid() -> None
     short = token(exp=NOW + 5)
     for second in range(5):
         clock.now = NOW + second
-        assert tokens.caller(short).app == "shop"
+        assert tokens.verified(short).caller.app == "shop"
     clock.now = NOW + 5
-    assert problem(lambda: tokens.caller(short)) == "the token has expired"
+    assert problem(lambda: tokens.verified(short).caller) == "the token has expired"
 
 
 def test_R36_while_a_key_is_replaced_both_are_trusted() -> None:
     old = Issuer("HS256", b"the old secret, of more than 32 bytes", "torpor", "app", "scope")
     tokens = Tokens((old, SHARED), Clock())
-    assert tokens.caller(token()).app == tokens.caller(token(old.key)).app == "shop"
     assert (
-        problem(lambda: tokens.caller(token(aud="x")))
+        tokens.verified(token()).caller.app == tokens.verified(token(old.key)).caller.app == "shop"
+    )
+    assert (
+        problem(lambda: tokens.verified(token(aud="x")).caller)
         == "the token is for another audience than 'torpor'"
     )
 
@@ -235,6 +250,10 @@ def test_R61_F87_key_files_that_cannot_be_used_name_file_and_cause(tmp_path: Pat
 # --- keys -----------------------------------------------------------------------------------------
 
 
+def no_directory(*_request: Any) -> Any:
+    pytest.fail("only a token of the cluster needs its database described")
+
+
 def of(callers: Callers, text: str) -> Caller:
     return asyncio.run(callers.of({b"authorization": f"Bearer {text}".encode()}))
 
@@ -242,7 +261,7 @@ def of(callers: Callers, text: str) -> Caller:
 def callers(
     *keys: Key, complete: bool = True, clock: Clock | None = None, **config: Any
 ) -> Callers:
-    made = Callers(WorkerConfig({}, **config), clock or Clock())
+    made = Callers(WorkerConfig({}, **config), clock or Clock(), no_directory)
     made.learn(Keys(keys, complete))
     return made
 
@@ -311,7 +330,7 @@ def test_P61_a_worker_that_has_no_keys_yet_waits_before_it_says_that_it_is_not_r
     complete: bool,
 ) -> None:
     """Else a load balancer would leave a gateway whenever its workers are replaced."""
-    made = Callers(WorkerConfig({}), Clock())
+    made = Callers(WorkerConfig({}), Clock(), no_directory)
 
     async def ready() -> bool:
         asyncio.get_running_loop().call_soon(made.learn, Keys((), complete))
@@ -322,7 +341,7 @@ def test_P61_a_worker_that_has_no_keys_yet_waits_before_it_says_that_it_is_not_r
 
 def test_R36_a_worker_that_has_no_keys_yet_waits_for_it() -> None:
     text, digest = new_key()
-    made = Callers(WorkerConfig({}), Clock())
+    made = Callers(WorkerConfig({}), Clock(), no_directory)
 
     async def both() -> Caller:
         asyncio.get_running_loop().call_soon(
@@ -503,7 +522,7 @@ def test_R69_a_tenant_at_its_limit_leaves_room_for_the_first_request_of_another(
 def test_R69_tokens_have_the_limits_of_a_key_for_each_database_claim() -> None:
     tokens = Tokens((SHARED,), Clock())
     one, again, two = (
-        tokens.caller(token(database=name, sub=user))
+        tokens.verified(token(database=name, sub=user)).caller
         for name, user in (("t-1", "a"), ("t-1", "b"), ("t-2", "a"))
     )
     for per_second, at_once in ((1, 0), (0, 1)):

@@ -44,9 +44,11 @@ async def test_every_endpoint_is_described_with_its_problems() -> None:
                 "import-step",
                 "session",
                 "settings",
+                "create-token",
+                "revoke-tokens",
             )
         ),
-        *(f"get {below}{name}" for name in ("schema", "settings", "list", "export")),
+        *(f"get {below}{name}" for name in ("schema", "settings", "list", "export", "info")),
         "get /healthz",
         "get /readyz",
     }

@@ -22,6 +22,7 @@ NEEDS = {
     "create": "write",
     "schema": "read",
     "list": "read",
+    "info": "read",
     "export": "read",
     "exec": "write",
     "transaction": "read",

@@ -144,6 +144,7 @@ class Several:
         """Peer → whether its worker may take these for all there are."""
         self.sealed_copies: dict[str, fx.SealedCopy] = {}
         """Peer → what its gateway worker was last told of a sealed copy."""
+        self.described: list[tuple[str, fx.Described]] = []
         self.requests = 0
         self.log: list[tuple[int, str, Any]] = []
         self.broadcasts = 0
@@ -394,6 +395,8 @@ class Several:
             case fx.Answer() | fx.Route():
                 assert action.request not in self.answers
                 self.answers[action.request] = action
+            case fx.Described():
+                self.described.append((peer, action))
             case fx.Halt():
                 self.halted[peer] = action.reason
                 self.later(0, lambda: self.crash(peer))

@@ -43,6 +43,7 @@ from tests.protocol import (
     test_sealed,
     test_several,
     test_several_sleep,
+    test_tokens,
 )
 
 pytestmark = pytest.mark.slow
@@ -249,6 +250,27 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "P15 a later record ends a quarantine": test_quarantine.test_P15_only_a_later_generation_ends_a_quarantine,
     "P23 the last update of a key wins": test_keys.test_P23_a_revocation_never_comes_undone,
     "R69 the limit that arrives last wins": story("limit_set_apart"),
+    "P24 a revocation reads only its own node's generation": (
+        test_tokens.test_P24_a_node_that_missed_a_revocation_still_revokes_the_tokens_issued_since
+    ),
+    "P24 a generation is published without a reservation": (
+        test_tokens.test_P24_tokens_issued_after_a_failed_revocation_are_revoked_by_the_next
+    ),
+    "P24 a revocation needs no majority": (
+        test_tokens.test_P24_without_a_majority_nothing_is_revoked
+    ),
+    "P24 a revocation waits for no live node": (
+        test_tokens.test_P24_the_response_waits_for_every_live_node
+    ),
+    "P24 a later record undoes a revocation": (
+        test_tokens.test_P24_a_later_record_of_nodes_that_missed_a_revocation_does_not_undo_it
+    ),
+    "P24 a syncing node vouches for tokens": (
+        test_tokens.test_P24_a_node_that_was_down_describes_nothing_until_it_knows_the_revocation
+    ),
+    "P24 workers keep an old generation": (
+        test_tokens.test_P24_workers_are_notified_of_a_revocation_and_a_drop
+    ),
     "R69 limits are not in the digest tree": story("limit_set_apart"),
     "P23 a key is not durable": test_keys.test_P23_keys_outlive_their_process,
     "F87 a lost revocation is never sent again": (

@@ -35,7 +35,7 @@ from torpor.errors import (
     Unavailable,
     Unreachable,
 )
-from torpor.values import Rows, Schema, Settings, Table, Value, Written
+from torpor.values import Info, Rows, Schema, Settings, Table, Token, Value, Written
 
 __all__ = [
     "AlreadyCommitted",
@@ -47,6 +47,7 @@ __all__ = [
     "Conflict",
     "Database",
     "Forbidden",
+    "Info",
     "LimitExceeded",
     "MayHaveCommitted",
     "NoSuchDatabase",
@@ -61,6 +62,7 @@ __all__ = [
     "Stream",
     "Table",
     "Timeout",
+    "Token",
     "TooLarge",
     "TorporError",
     "Transaction",

@@ -15,17 +15,19 @@ import anyio
 import httpx
 
 from torpor import calls
-from torpor.calls import Call, Consistency, Key, Statement
+from torpor.calls import Call, Consistency, Key, Statement, TokenScope
 from torpor.errors import Conflict, TorporError
 from torpor.policy import Answered, Failed, Gateways, Pause, Rested, Send, conversation
 from torpor.steps import TRIES, Exchange, Steps, pauses
 from torpor.stream import Pages
 from torpor.values import (
     Arguments,
+    Info,
     Row,
     Rows,
     Schema,
     Settings,
+    Token,
     Written,
     as_rows,
     as_written,
@@ -420,6 +422,71 @@ class AsyncDatabase:
             Unavailable: Too few nodes are live or have room for its replicas.
         """
         await self._client.request(calls.create(self.name), timeout)
+
+    async def info(self, *, timeout: float | None = None) -> Info:
+        """Return the database's id, and whether it hibernates. This does not wake it.
+
+        Args:
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Raises:
+            NoSuchDatabase: The database has not been created.
+        """
+        return await self._client.request(calls.info(self.name), timeout)
+
+    async def drop(self, *, id: str | None = None, timeout: float | None = None) -> None:
+        """Drop the database, which also revokes its tokens. Retries never drop a newer one.
+
+        Args:
+            id: Drop only the database with this id, from :meth:`info`, and do nothing if it is
+                already dropped. Pass it if your program may repeat the call. Defaults to the
+                database that has the name now.
+            timeout: Seconds for each of the two requests, retries included. Defaults to the
+                client's.
+
+        Raises:
+            NoSuchDatabase: The database has not been created.
+            Conflict: ``id`` was never that of this database.
+            Forbidden: The API key does not have the scope ``admin``.
+        """
+        chosen = (await self.info(timeout=timeout)).id if id is None else id
+        await self._client.request(calls.drop(self.name, chosen), timeout)
+
+    async def create_token(
+        self,
+        *,
+        scope: TokenScope = "write",
+        expires_in: float | str | None = None,
+        timeout: float | None = None,
+    ) -> Token:
+        """Issue a token that opens only this database. This does not wake it.
+
+        Args:
+            scope: ``"read"`` or ``"write"``.
+            expires_in: Seconds, or a duration such as ``"30d"``. By default it does not expire.
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Returns:
+            The token. It is not stored, so it cannot be shown again.
+
+        Raises:
+            NoSuchDatabase: The database has not been created.
+            Forbidden: The API key does not have the scope ``admin``.
+        """
+        return await self._client.request(calls.create_token(self.name, scope, expires_in), timeout)
+
+    async def revoke_tokens(self, *, timeout: float | None = None) -> None:
+        """Revoke all tokens that were issued for this database so far. This does not wake it.
+
+        Args:
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Raises:
+            NoSuchDatabase: The database has not been created.
+            Forbidden: The API key does not have the scope ``admin``.
+            Unavailable: A majority of the nodes did not respond. Call it again.
+        """
+        await self._client.request(calls.revoke_tokens(self.name), timeout)
 
     async def create_table(
         self, schema: str, *, idempotency_key: Key = False, timeout: float | None = None

@@ -18,11 +18,13 @@ from attrs import frozen
 from torpor.errors import PREFIX, Problem
 from torpor.values import (
     Arguments,
+    Info,
     Row,
     Rows,
     Schema,
     Settings,
     Table,
+    Token,
     Written,
     as_rows,
     as_written,
@@ -34,6 +36,7 @@ from torpor.values import (
 T = TypeVar("T")
 
 Consistency: TypeAlias = Literal["weak", "strong", "none"]
+TokenScope: TypeAlias = Literal["read", "write"]
 Statement: TypeAlias = "str | tuple[str, Arguments]"
 """One statement of a transaction: alone, or with its arguments."""
 Key: TypeAlias = "bool | str"
@@ -236,6 +239,25 @@ def create(database: str) -> Call[bool]:
     return Call("POST", f"{_BASE}create", _success, orjson.dumps({"database": database}))
 
 
+def info(database: str) -> Call[Info]:
+    return Call("GET", f"{_BASE}info?database={quote(database, safe='')}", _info)
+
+
+def drop(database: str, id: str) -> Call[bool]:
+    """The id makes it safe to repeat: it never drops a newer database of this name (F399)."""
+    body = orjson.dumps({"database": database, "id": id})
+    return Call("POST", f"{_BASE}drop", _success, body, writes=True, once=True)
+
+
+def create_token(database: str, scope: TokenScope, expires_in: float | str | None) -> Call[Token]:
+    body = orjson.dumps({"database": database, "scope": scope, "expires_in": expires_in})
+    return Call("POST", f"{_BASE}create-token", _token, body)
+
+
+def revoke_tokens(database: str) -> Call[bool]:
+    return Call("POST", f"{_BASE}revoke-tokens", _success, orjson.dumps({"database": database}))
+
+
 def create_table(database: str, schema: str, idempotency_key: Key) -> Call[int]:
     body = orjson.dumps({"database": database, "schema": schema})
     key = _key(idempotency_key)
@@ -333,6 +355,16 @@ def _session_step(body: bytes) -> SessionStep:
 
 def _settings(body: bytes) -> Settings:
     return Settings(orjson.loads(body)["foreign_keys"])
+
+
+def _info(body: bytes) -> Info:
+    members = orjson.loads(body)
+    return Info(members["id"], members["hibernating"])
+
+
+def _token(body: bytes) -> Token:
+    members = orjson.loads(body)
+    return Token(members["token"], members["expires_at"])
 
 
 def _committed(body: bytes) -> bool:

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, TypeAlias, cast
 
 import orjson
-from attrs import frozen
+from attrs import field, frozen
 
 Value: TypeAlias = int | float | str | bytes | None
 """A value in a row, or an argument."""
@@ -85,6 +85,24 @@ class Settings:
 
     foreign_keys: bool
     """Whether foreign keys are enforced, unless a connection's own pragma says otherwise."""
+
+
+@frozen
+class Token:
+    """A token for one database. Use ``text`` wherever an API key is accepted."""
+
+    text: str = field(repr=False)
+    expires_at: int | None
+    """Unix seconds, or None if it is valid until it is revoked."""
+
+
+@frozen
+class Info:
+    """What the directory knows of a database."""
+
+    id: str
+    """Differs from the id of every earlier or later database of the same name."""
+    hibernating: bool
 
 
 @frozen

@@ -48,11 +48,13 @@ from runtime.gateway.api.openapi import Description
 from runtime.gateway.api.routes import endpoints_of
 from runtime.gateway.api.rqlite_interface import RqliteInterface
 from runtime.gateway.api.sessions import SessionEndpoints
+from runtime.gateway.api.tokens import TokenEndpoints
 from runtime.gateway.callers.authentication import Callers, check_application
 from runtime.gateway.callers.rate_limits import RateLimits
 from runtime.gateway.callers.scheduler import ANONYMOUS
 from runtime.gateway.calls import (
     APPLICATION,
+    INCARNATION,
     MEMBERS,
     MILLISECONDS,
     REQUEST_ID,
@@ -103,6 +105,7 @@ class Gateway:
         endpoints = (
             *endpoints_of(sql),
             *sessions.table(),
+            *TokenEndpoints(config, sql.queues, callers).table(),
             ImportSteps(config, sql.router, sql.storage, sql.checks).endpoint(),
         )
         rqlite = self._rqlite_interface = RqliteInterface(config, sql, self._ready)
@@ -259,7 +262,9 @@ class Gateway:
         left = headers.get(MILLISECONDS, b"")
         if left.isdigit():
             scope[LEFT] = int(left[:9]) / 1000
-        return Caller(app, forwarded_with(headers)[0], forwarded=True), self._internal
+        incarnation = headers.get(INCARNATION, b"").decode("latin-1")
+        caller = Caller(app, forwarded_with(headers)[0], forwarded=True, incarnation=incarnation)
+        return caller, self._internal
 
     async def _hello(self, _call: Call) -> bytes:
         """The ping of another gateway. A response proves that its certificate was accepted."""

@@ -61,6 +61,24 @@ class Named(Struct, frozen=True, forbid_unknown_fields=True):
     database: Name
 
 
+class Drop(Named, frozen=True):
+    """``id``: drop only the database with this id, from ``info``. The request may then be repeated:
+    it succeeds if that database is already dropped, and never drops a newer one of its name."""
+
+    id: (
+        Annotated[str, Meta(pattern=r"^[0-9a-f]+-[0-9]+-[0-9a-f]+$", max_length=80)]
+        | msgspec.UnsetType
+    ) = msgspec.UNSET
+
+
+class CreateToken(Named, frozen=True):
+    """A token for one database. ``expires_in``: seconds, or a duration such as ``30d``. Without it,
+    the token is valid until it is revoked."""
+
+    scope: Literal["read", "write"] = "write"
+    expires_in: float | str | None = None
+
+
 class Settings(Named, frozen=True):
     """The settings of a database. One that is given is changed. ``foreign_keys``: whether they are
     enforced, unless a pragma says otherwise."""
@@ -292,6 +310,21 @@ class SessionAnswer(Struct, frozen=True):
     state: State
     session: str | None
     error: Failure | msgspec.UnsetType = msgspec.UNSET
+
+
+class CreatedToken(Struct, frozen=True):
+    """``token``: a JSON Web Token. ``expires_at``: Unix seconds, or null for never."""
+
+    token: str
+    expires_at: int | None
+
+
+class Info(Struct, frozen=True):
+    """``id``: differs from that of every earlier or later database of this name."""
+
+    database: str
+    id: str
+    hibernating: bool
 
 
 class Configured(Struct, frozen=True):

@@ -40,6 +40,12 @@ EXAMPLES: Final[dict[str, tuple[str, dict[str, Any]]]] = {
     "settings": ("Read or change the settings of a database", _DATABASE),
     "schema": ("The tables of a database", _DATABASE),
     "list": ("The databases that the key opens", {}),
+    "info": ("The id of a database, and whether it hibernates", _DATABASE),
+    "create-token": (
+        "Issue a token for one database",
+        _DATABASE | {"scope": "read", "expires_in": "1h"},
+    ),
+    "revoke-tokens": ("Revoke all tokens of a database", _DATABASE),
     "export": ("The database as an SQLite file", _DATABASE),
     "import": ("Fill an empty database from an SQLite file", {"database": "docs-example-copy"}),
     "import-step": (

@@ -19,6 +19,7 @@ from runtime import durations
 from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.callers.scheduler import Scheduler
+from runtime.gateway.callers.tokens import DROPPED, unauthorized
 from runtime.gateway.calls import Call, checked
 from runtime.gateway.problems import ApiError
 from runtime.gateway.routing import divergence
@@ -318,11 +319,32 @@ class Handlers:
 
         return await self.router.run(call, name, "any replica", work)
 
-    async def drop(self, call: Call) -> bytes:
+    async def info(self, call: Call) -> bytes:
         name = checked(call, bodies.decode(call.body, bodies.Named).database)
-        self.storage.admit(call, name)
-        await self.queues.drop(call.app, name, call.deadline)
+        found = await self.queues.describe(call.app, name, call.deadline)
+        if not call.caller.reaches(found.incarnation):
+            raise unauthorized(DROPPED)
+        return msgspec.json.encode(
+            bodies.Info(name, found.incarnation, found.phase == "hibernating")
+        )
+
+    async def drop(self, call: Call) -> bytes:
+        body = bodies.decode(call.body, bodies.Drop)
+        await self.drop_database(call, body.database, body.id or "")
         return _SUCCESS
+
+    async def drop_database(self, call: Call, name: str, incarnation: str = "") -> None:
+        """Drop the database ``name``. With ``incarnation``, only that one, and nothing if it is
+        already dropped (F399). The caller must be an admin. Raises :class:`ApiError`."""
+        self.storage.admit(call, checked(call, name))
+        if incarnation:
+            found = await self.queues.describe(call.app, name, call.deadline, incarnation)
+            if found.phase is None:
+                return
+            if found.incarnation != incarnation:
+                detail = f"nothing was dropped: {name!r} has the id {found.incarnation}"
+                raise ApiError("conflict", detail)
+        await self.queues.drop(call.app, name, call.deadline, incarnation)
 
     async def position(self, call: Call) -> bytes:
         """For the gateway of another member, whose writer takes over."""

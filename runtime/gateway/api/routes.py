@@ -26,6 +26,11 @@ DATABASE: Final = (
     *sorted(NODE),
 )
 """The problems that any call about a database can end with."""
+DIRECTORY: Final = (
+    *("bad-request", "body-too-large", "invalid-name", "busy", "stopping", "query-timeout"),
+    *("no-such-database", "members-unheard", "instance-failed"),
+)
+"""Those of a call that needs only the directory's record of a database."""
 SQL: Final = (
     *("sql-error", "sql-refused", "sql-too-long", "sql-too-deep"),
     *("too-many-parameters", "too-many-statements", "limit-exceeded"),
@@ -145,6 +150,16 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
             problems=("bad-request", "busy", "stopping", "query-timeout"),
         ),
         Endpoint(
+            "info",
+            ("GET",),
+            "read",
+            sql.info,
+            json,
+            bodies.Named,
+            bodies.Info,
+            problems=DIRECTORY,
+        ),
+        Endpoint(
             "create",
             ("POST",),
             "write" if config.writes_create else "admin",
@@ -161,10 +176,10 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
             "admin",
             sql.drop,
             json,
-            bodies.Named,
+            bodies.Drop,
             bodies.Success,
             keyed=None,
-            problems=DATABASE,
+            problems=(*DATABASE, "conflict"),
         ),
         Endpoint(
             "export",

@@ -3,7 +3,8 @@
 - A request has exactly one credential, which alone decides the application. If the client names
   another application, the request is rejected, so that databases are never mixed up (F142).
 - Each cause of rejection has its own message, which never repeats the credential.
-- A key is rejected as soon as its revocation arrives (F87).
+- A key or a token is rejected as soon as its revocation arrives (F87). A worker requests the token
+  generation of a database once, and the node reports every later change (P24).
 - In a worker that has just started, a request with an unknown key waits until the node has sent all
   keys, so that its client need not retry.
 """
@@ -11,13 +12,15 @@
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final
 
 from runtime.gateway.callers.key_ring import KeyRing, id_of
-from runtime.gateway.callers.tokens import Tokens, is_token, unauthorized
+from runtime.gateway.callers.tokens import DROPPED, Tokens, Verified, is_token, unauthorized
 from runtime.gateway.calls import APPLICATION, ByName, Caller
-from runtime.gateway.frames import Keys
+from runtime.gateway.frames import Described, Keys
 from runtime.gateway.problems import ApiError
 from runtime.gateway.worker_config import WorkerConfig
 
@@ -27,12 +30,23 @@ LONGEST_SHOWN: Final = 80
 """Characters of an application's name that an error repeats."""
 
 
+GENERATIONS: Final = 100_000
+"""Databases whose token generation a worker caches."""
+
+Describe = Callable[[str, str, float, str], Awaitable[Described]]
+""":meth:`runtime.gateway.routing.queues.Queues.describe`."""
+
+
 class Callers:
     """``wall``: Unix time, by which keys and tokens expire."""
 
-    def __init__(self, config: WorkerConfig, wall: Callable[[], float]) -> None:
+    def __init__(self, config: WorkerConfig, wall: Callable[[], float], describe: Describe) -> None:
         self._ring = KeyRing(config.keys, config.scopes)
-        self._tokens = Tokens(config.issuers, wall)
+        self.tokens = Tokens(config.issuers, wall, config.token_key)
+        self._describe = describe
+        self._generations = OrderedDict[str, int | None]()
+        """By incarnation. None: it was dropped."""
+        self._synced = asyncio.Event()
         self._wall = wall
         self._keys_arrived = asyncio.Event()
         self._complete = False
@@ -41,8 +55,17 @@ class Callers:
         """Apply API keys of the directory from the node."""
         self._ring.put(frame.keys)
         self._complete = frame.complete
+        self._synced.set() if frame.complete else self._synced.clear()
         if not frame.keys or frame.complete:
             self._keys_arrived.set()
+
+    def described(self, frame: Described) -> None:
+        """Cache a token generation. Call it in the order of the frames, so that a response never
+        overwrites a later revocation."""
+        self._generations[frame.incarnation] = frame.token_generation if frame.phase else None
+        self._generations.move_to_end(frame.incarnation)
+        if len(self._generations) > GENERATIONS:
+            self._generations.popitem(last=False)
 
     async def complete(self) -> bool:
         """Whether the node has finished syncing (P61). Waits for its first report."""
@@ -60,7 +83,10 @@ class Callers:
     async def who(self, text: str) -> Caller:
         """The caller with this key or token. Raises :class:`ApiError`."""
         if is_token(text):
-            return self._tokens.caller(text)
+            token = self.tokens.verified(text)
+            if token.caller.incarnation:
+                await self._check_generation(token)
+            return token.caller
         key_id = id_of(text)
         if key_id is None:
             raise unauthorized(
@@ -82,6 +108,33 @@ class Callers:
         if key.expires and key.expires <= self._wall():
             raise unauthorized(f"the API key {key_id} has expired")
         return Caller(key.app, key.scope, key_id, databases=key.databases)
+
+    async def _check_generation(self, token: Verified) -> None:
+        """A higher generation than the known one is valid: this node has yet to learn of it."""
+        incarnation = token.caller.incarnation
+        if incarnation not in self._generations:
+            await self._fetch_generation(token.caller)
+        if incarnation not in self._generations:
+            detail = "this node knows another database of this name than the token's: retry"
+            raise ApiError("unavailable", detail)
+        if (generation := self._generations[incarnation]) is None:
+            raise unauthorized(DROPPED)
+        if token.generation < generation:
+            raise unauthorized("the token was revoked")
+
+    async def _fetch_generation(self, caller: Caller) -> None:
+        """The response arrives through :meth:`described`."""
+        with suppress(TimeoutError):  # libSQL's clients do not retry while a node starts
+            async with asyncio.timeout(KEYS_WITHIN_S):
+                await self._synced.wait()
+        deadline = asyncio.get_running_loop().time() + KEYS_WITHIN_S
+        try:
+            await self._describe(caller.app, caller.databases, deadline, caller.incarnation)
+        except ApiError as problem:
+            if problem.type == "no-such-database":
+                raise unauthorized(DROPPED) from None
+            detail = f"the token cannot be checked now: {problem.detail}"
+            raise ApiError("unavailable", detail) from None
 
 
 def check_application(headers: ByName, caller: Caller) -> None:

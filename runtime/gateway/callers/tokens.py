@@ -1,19 +1,21 @@
-"""Checks JSON Web Tokens (RFC 7519), and reads the application and scope from them (R36).
+"""Issues and checks JSON Web Tokens (RFC 7519), and reads the caller from them (R36, R90).
 
 - An issuer has one algorithm and one key of the right kind for it, both fixed when the worker
   starts. So a token cannot choose how it is verified.
-- A token must have an expiry, and must be meant for us.
-- A verified token is remembered only as long as it is valid.
+- A token must be meant for us. A verified token is remembered only as long as it is valid.
+- The cluster is an issuer too, with a key derived from its secret. Its tokens name an incarnation
+  and a token generation, by which they are revoked (P24). Nothing revokes those of other issuers,
+  so they must have an expiry.
 
-Single tokens cannot be revoked, so they should not live long.
-
-jwt and cryptography are loaded only where an issuer is named. Without them a worker starts a tenth
-faster.
+jwt and cryptography are loaded at the start only where the settings name an issuer. Without them a
+worker starts a tenth faster.
 """
 
 from __future__ import annotations
 
+import hmac
 import importlib
+import math
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
@@ -23,6 +25,7 @@ from attrs import frozen
 from protocol.ids import DatabaseName, InvalidName, check_pattern
 from protocol.wire.records import SCOPES
 from runtime.gateway.calls import Caller
+from runtime.gateway.frames import Described
 from runtime.gateway.problems import ApiError
 from runtime.gateway.worker_config import Issuer
 
@@ -34,9 +37,13 @@ LEAST_SECRET: Final = 32
 """The shortest secret for HS256, in bytes (RFC 7518, 3.2)."""
 _LONGEST: Final = 8_192
 _REMEMBERED: Final = 1_024
-_BY_TOKEN: Final = "jwt"
+BY_TOKEN: Final = "jwt"
 """Used in place of a key's id: an application's tokens with the same database claim have the
 limits of one key."""
+
+
+DROPPED: Final = "the token's database was dropped: a new database of its name needs a new token"
+_AUDIENCE: Final = "torpor"
 
 
 class BadKey(ValueError):
@@ -52,6 +59,11 @@ def unauthorized(detail: str) -> ApiError:
 def is_token(text: str) -> bool:
     """Whether the text looks like a JSON Web Token, not like a key."""
     return text.count(".") == 2
+
+
+def signing_key(secret: bytes) -> bytes:
+    """The key of the cluster's own tokens. It reveals nothing of the cluster's ``secret``."""
+    return hmac.digest(secret, b"torpor tokens 1", "sha256")
 
 
 def verification_key(algorithm: str, data: bytes) -> Any:
@@ -76,39 +88,66 @@ def verification_key(algorithm: str, data: bytes) -> Any:
 
 
 @frozen
-class _Verified:
+class Verified:
+    """A token whose signature and times are valid. ``expires``: Unix seconds."""
+
     caller: Caller
     expires: float
+    generation: int = 0
+    """With ``caller.incarnation``: the token generation in which it was issued."""
 
 
 class Tokens:
-    """``wall``: Unix time."""
+    """``wall``: Unix time. ``key``: the :func:`signing_key`; empty if there is no cluster."""
 
-    def __init__(self, issuers: tuple[Issuer, ...], wall: Callable[[], float]) -> None:
+    def __init__(
+        self, issuers: tuple[Issuer, ...], wall: Callable[[], float], key: bytes = b""
+    ) -> None:
         if issuers:
             importlib.import_module("jwt")  # now, not while the first token waits
         self._issuers = [
             (issuer, verification_key(issuer.algorithm, issuer.key)) for issuer in issuers
         ]
+        self._own = Issuer("HS256", key, _AUDIENCE, "app", "scope", require_database_claim=True)
+        if key:
+            self._issuers.append((self._own, key))
         self._wall = wall
-        self._verified: OrderedDict[str, _Verified] = OrderedDict()
+        self._verified: OrderedDict[str, Verified] = OrderedDict()
 
-    def caller(self, token: str) -> Caller:
-        """The caller with this token. Raises :class:`ApiError`."""
+    def issue(
+        self, app: str, name: str, database: Described, scope: str, lifetime_s: float | None
+    ) -> tuple[str, int | None]:
+        """Sign a token for one database. Returns it, and its expiry in Unix seconds, or None."""
+        import jwt
+
+        now = self._wall()
+        expires = None if lifetime_s is None else math.ceil(now + lifetime_s)
+        claims = {
+            "aud": _AUDIENCE,
+            "iat": int(now),
+            "app": app,
+            "scope": scope,
+            "database": name,
+            "database_id": database.incarnation,
+            "generation": database.token_generation,
+        }
+        timed = claims if expires is None else claims | {"exp": expires}
+        return jwt.encode(timed, self._own.key, self._own.algorithm), expires
+
+    def verified(self, token: str) -> Verified:
+        """What this token says. Whether it was revoked is not checked. Raises :class:`ApiError`."""
         known = self._verified.get(token)
         if known is not None and self._wall() < known.expires:
-            return known.caller
+            return known
         if known is not None:
             del self._verified[token]
         verified = self._verify(token)
         while len(self._verified) >= _REMEMBERED:
             self._verified.popitem(last=False)
         self._verified[token] = verified
-        return verified.caller
+        return verified
 
-    def _verify(self, token: str) -> _Verified:
-        if not self._issuers:
-            raise unauthorized("tokens are not accepted here: security.jwt names no issuer")
+    def _verify(self, token: str) -> Verified:
         if len(token) > _LONGEST:
             raise unauthorized(f"the token is longer than {_LONGEST} characters")
         import jwt
@@ -134,7 +173,7 @@ class Tokens:
                     algorithms=[issuer.algorithm],
                     audience=issuer.audience,
                     options={
-                        "require": ["exp", "aud"],
+                        "require": ["aud"] if issuer is self._own else ["exp", "aud"],
                         "verify_exp": False,
                         "verify_nbf": False,
                         "verify_iat": False,
@@ -148,9 +187,9 @@ class Tokens:
         assert problem is not None
         raise problem
 
-    def _from_claims(self, claims: dict[str, Any], issuer: Issuer) -> _Verified:
+    def _from_claims(self, claims: dict[str, Any], issuer: Issuer) -> Verified:
         """Read the application and scope from a token with a valid signature."""
-        expires = _time(claims, "exp")
+        expires = _time(claims, "exp") if "exp" in claims else math.inf
         if self._wall() >= expires:
             raise unauthorized("the token has expired")
         if "nbf" in claims and self._wall() < _time(claims, "nbf"):
@@ -177,7 +216,11 @@ class Tokens:
             raise unauthorized(
                 f"the token's claim {issuer.database_claim!r} names no database and no pattern"
             ) from None
-        return _Verified(Caller(str(app), named[-1], _BY_TOKEN, databases=databases), expires)
+        incarnation, generation = "", 0
+        if issuer is self._own:
+            incarnation, generation = claims["database_id"], claims["generation"]
+        caller = Caller(str(app), named[-1], BY_TOKEN, databases=databases, incarnation=incarnation)
+        return Verified(caller, expires, generation)
 
 
 def _time(claims: dict[str, Any], name: str) -> float:
@@ -196,5 +239,7 @@ def _token_error(error: jwt.InvalidTokenError, issuer: Issuer) -> ApiError:
     if isinstance(error, jwt.InvalidAudienceError):
         return unauthorized(f"the token is for another audience than {issuer.audience!r}")
     if isinstance(error, jwt.InvalidSignatureError):
-        return unauthorized("the token's signature is not that of a key of security.jwt")
+        return unauthorized(
+            "the token was signed neither by this cluster nor by a key of security.jwt"
+        )
     return unauthorized("the token is malformed")

@@ -19,11 +19,14 @@ from attrs import define, field
 from runtime.gateway.frames import (
     Answer,
     DatabaseRequest,
+    Describe,
+    Described,
     DropDatabase,
     Hop,
     ListNames,
     Names,
     Request,
+    RevokeTokens,
     Routed,
     request_of,
 )
@@ -38,6 +41,7 @@ _LONGEST_PAUSE_S: Final = 0.25
 notices the exit."""
 
 
+_ToNode = DatabaseRequest | ListNames | DropDatabase | Describe | RevokeTokens
 _Key = tuple[str, str, bool, bool]
 """Application, name, whether the query came from another gateway, and whether it may create."""
 
@@ -61,7 +65,7 @@ class Queues:
         config: WorkerConfig,
         gates: Gates,
         routes: Routes,
-        send: Callable[[DatabaseRequest | ListNames | DropDatabase], None],
+        send: Callable[[_ToNode], None],
     ) -> None:
         self._config = config
         self._gates = gates
@@ -183,9 +187,24 @@ class Queues:
         request = ListNames(self._config.worker, self._next(), app, prefix, cursor)
         return await self._answer(request, deadline)
 
-    async def drop(self, app: str, name: str, deadline: float) -> None:
-        """Have a database dropped. Raises :class:`ApiError`."""
-        order = DropDatabase(self._config.worker, self._next(), app, name, time.monotonic())
+    async def describe(
+        self, app: str, name: str, deadline: float, incarnation: str = ""
+    ) -> Described:
+        """Fetch what the directory says about the database of this name, or that ``incarnation``
+        was dropped. Wakes nothing. Raises :class:`ApiError`."""
+        request = Describe(self._config.worker, self._next(), app, name, incarnation)
+        return await self._answer(request, deadline)
+
+    async def revoke_tokens(self, incarnation: str, deadline: float) -> None:
+        """Have all tokens of a database revoked. Raises :class:`ApiError`."""
+        await self._answer(RevokeTokens(self._config.worker, self._next(), incarnation), deadline)
+
+    async def drop(self, app: str, name: str, deadline: float, incarnation: str = "") -> None:
+        """Have a database dropped. ``incarnation``: only this one, which the node has described
+        under this name. Raises :class:`ApiError`."""
+        order = DropDatabase(
+            self._config.worker, self._next(), app, name, time.monotonic(), incarnation
+        )
         try:
             await self._answer(order, deadline)
         except ApiError as problem:
@@ -205,9 +224,7 @@ class Queues:
         except ApiError:
             return False
 
-    async def _answer(
-        self, request: DatabaseRequest | ListNames | DropDatabase, deadline: float
-    ) -> Any:
+    async def _answer(self, request: _ToNode, deadline: float) -> Any:
         if not self._gates.serving:
             raise ApiError("stopping", "this gateway has lost its node")
         if len(self._direct) >= self._config.waiting:
@@ -264,11 +281,11 @@ class Queues:
                 waiter.set_result(None)
         self._drop_if_over(key, queue)
 
-    def listed(self, names: Names) -> None:
-        """Apply the node's response to a :class:`ListNames`."""
-        answer = self._direct.get(names.request)
+    def responded(self, frame: Names | Described) -> None:
+        """Apply the node's response to a :class:`ListNames` or a :class:`Describe`."""
+        answer = None if frame.request is None else self._direct.get(Request(frame.request))
         if answer is not None and not answer.done():
-            answer.set_result(names)
+            answer.set_result(frame)
 
     def shut(self) -> None:
         """The node is dead: fail every wait."""

@@ -21,6 +21,7 @@ from typing import Final, Literal
 import msgspec
 from attrs import frozen
 
+from runtime.gateway.callers.tokens import DROPPED, unauthorized
 from runtime.gateway.calls import Call
 from runtime.gateway.frames import Gate, Hop, LeaderSuspected
 from runtime.gateway.problems import NODE, ApiError, Retry
@@ -337,9 +338,10 @@ class Router:
         storage = self._storage
         if not (tries or storage.closed or recovers(call)):
             if (permit := self._gates.enter(call.app, name)) is not None:
-                return permit
+                return self._if_reached(call, permit)
         by_write = self._config.writes_create
         wanted = call.writes and by_write if call.creates is None else call.creates
+        wanted = wanted and not call.caller.incarnation
         room = recovers(call) or not storage.is_full(call.app)
         storage.admit(call, name)
         try:
@@ -358,6 +360,8 @@ class Router:
             if problem.type != "no-such-database":
                 raise
             storage.admit(call, name)  # a recovery may have dropped it meanwhile
+            if call.caller.incarnation:
+                raise unauthorized(DROPPED) from None
             if wanted:
                 storage.check_new(call)
             how = "its first write, or `torpor create`," if by_write else "`torpor create`"
@@ -368,7 +372,17 @@ class Router:
             if isinstance(way, Permit):
                 self._gates.leave(way)
             raise
-        return way
+        return self._if_reached(call, way) if isinstance(way, Permit) else way
+
+    def _if_reached(self, call: Call, permit: Permit) -> Permit:
+        """Release the permit and raise :class:`ApiError`, if it is for another database of the name
+        than the caller's token (F398)."""
+        if call.caller.reaches(permit.incarnation):
+            return permit
+        self._gates.leave(permit)
+        if call.caller.forwarded:  # either node may be behind, so another member may still serve
+            raise ApiError("not-a-member", "the database of this name here is not the token's")
+        raise unauthorized(DROPPED)
 
     @property
     def _in_flight(self) -> int:

@@ -173,7 +173,9 @@ class SealedReader:
         """
         wanted = self._any_age if max_stale_s is not None else self._newest
         replica = await wanted(call, name)
-        if replica is None or not self._fresh(replica, max_stale_s):
+        if replica is None or not call.caller.reaches(replica.incarnation):
+            return None
+        if not self._fresh(replica, max_stale_s):
             return None
         if sum(one.app == call.app for one in self._readings) >= READERS:
             if max_stale_s is None:
@@ -204,7 +206,9 @@ class SealedReader:
         """An open file with the newest rows of the database. None means that it has to
         wake."""
         replica = await self._newest(call, name)
-        return None if replica is None else await exported(replica)
+        if replica is None or not call.caller.reaches(replica.incarnation):
+            return None
+        return await exported(replica)
 
     def _finished(self, reading: _Reading, done: asyncio.Task[Reply | None]) -> None:
         if not done.cancelled():

@@ -309,7 +309,9 @@ class Sessions:
 
     def _find(self, call: Call, token: Token) -> Session | None:
         session = self._open.get(token) or self._ended.get(token)
-        return session if session is not None and session.app == call.app else None
+        if session is None or session.app != call.app:
+            return None
+        return session if call.caller.reaches(session.permit.incarnation) else None
 
     async def _in_order(
         self,

@@ -1,0 +1,63 @@
+"""``torpor token``: issues and revokes the tokens of one database (R90)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from runtime.cli.admin import Admin, json_too, pass_admin
+from runtime.cli.target import failed, options, target
+from torpor import TorporError
+from torpor.calls import TokenScope
+
+
+@click.group()
+def token() -> None:
+    """Tokens for one database. These commands need a key of scope admin."""
+
+
+@token.command()
+@click.argument("database", metavar="APP/NAME")
+@click.option("--scope", type=click.Choice(("read", "write")), default="write", show_default=True)
+@click.option(
+    "--expires", metavar="30d", help="Without it, the token is valid until it is revoked."
+)
+@options
+@json_too
+@pass_admin
+def create(
+    admin: Admin,
+    database: str,
+    scope: TokenScope,
+    expires: str | None,
+    url: str | None,
+    key: str | None,
+    key_file: Path | None,
+) -> None:
+    """Print a new token that opens only this database. It is not stored."""
+    where = target(database, admin.data_dir, url, key, key_file)
+    try:
+        with where.client() as client:
+            issued = client.database(where.database).create_token(scope=scope, expires_in=expires)
+    except TorporError as error:
+        raise failed(error) from None
+    admin.show({"token": issued.text, "expires_at": issued.expires_at}, issued.text)
+
+
+@token.command()
+@click.argument("database", metavar="APP/NAME")
+@options
+@json_too
+@pass_admin
+def revoke(
+    admin: Admin, database: str, url: str | None, key: str | None, key_file: Path | None
+) -> None:
+    """Revoke all tokens that were issued for this database so far."""
+    where = target(database, admin.data_dir, url, key, key_file)
+    try:
+        with where.client() as client:
+            client.database(where.database).revoke_tokens()
+    except TorporError as error:
+        raise failed(error) from None
+    admin.show({"app": where.app, "name": where.database}, f"{database}: its tokens are revoked")

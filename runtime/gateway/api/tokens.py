@@ -1,0 +1,88 @@
+"""The endpoints that issue and revoke the tokens of one database (R90).
+
+A token is signed, not stored, so issuing one sends no message to another node. Neither call wakes
+its database. :mod:`runtime.gateway.callers.tokens` has the format, and
+:mod:`protocol.cluster.tokens` the revocation.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+import orjson
+from attrs import frozen
+
+from runtime import durations
+from runtime.gateway.api import bodies
+from runtime.gateway.api.endpoint import Bounds, Endpoint
+from runtime.gateway.api.routes import DIRECTORY
+from runtime.gateway.callers.authentication import Callers
+from runtime.gateway.callers.tokens import BY_TOKEN
+from runtime.gateway.calls import Call, checked
+from runtime.gateway.problems import ApiError
+from runtime.gateway.routing.queues import Queues
+from runtime.gateway.worker_config import WorkerConfig
+
+LONGEST_S: Final = 100 * 365 * 86400.0
+
+
+@frozen
+class TokenEndpoints:
+    """``create-token`` and ``revoke-tokens``."""
+
+    config: WorkerConfig
+    queues: Queues
+    callers: Callers
+
+    def table(self) -> tuple[Endpoint, ...]:
+        bounds = Bounds(self.config.query_timeout_s, self.config.body_bytes)
+        return tuple(
+            Endpoint(path, ("POST",), "admin", run, bounds, takes, gives, problems=DIRECTORY)
+            for path, run, takes, gives in (
+                ("create-token", self._create, bodies.CreateToken, bodies.CreatedToken),
+                ("revoke-tokens", self._revoke, bodies.Named, bodies.Success),
+            )
+        )
+
+    async def issue(
+        self, call: Call, name: str, scope: str, lifetime_s: float | None
+    ) -> bodies.CreatedToken:
+        """Sign a token for the database ``name``, which must exist. The caller must be an admin.
+
+        Args:
+            scope: ``read`` or ``write``.
+            lifetime_s: None: it does not expire.
+
+        Raises:
+            ApiError: One of :data:`runtime.gateway.api.routes.DIRECTORY`, or ``forbidden``.
+        """
+        if call.caller.key_id == BY_TOKEN:  # it would outlive its own expiry
+            raise ApiError(
+                "forbidden", "a token cannot issue tokens: use an API key of scope admin"
+            )
+        if lifetime_s is not None and not 1 <= lifetime_s <= LONGEST_S:
+            raise ApiError("bad-request", "a token expires after 1 s to 100 years, or never")
+        database = await self.queues.describe(call.app, checked(call, name), call.deadline)
+        return bodies.CreatedToken(
+            *self.callers.tokens.issue(call.app, name, database, scope, lifetime_s)
+        )
+
+    async def revoke(self, call: Call, name: str) -> None:
+        """Revoke all tokens of the database ``name``. The caller must be an admin. Raises as
+        :meth:`issue`."""
+        database = await self.queues.describe(call.app, checked(call, name), call.deadline)
+        await self.queues.revoke_tokens(database.incarnation, call.deadline)
+
+    async def _create(self, call: Call) -> bytes:
+        body = bodies.decode(call.body, bodies.CreateToken)
+        given = body.expires_in
+        lifetime_s = durations.seconds(given) if isinstance(given, str) else given
+        if lifetime_s is None and given is not None:
+            detail = "expires_in must be a number of seconds, or a duration such as 15m or 30d"
+            raise ApiError("bad-request", detail)
+        return msgspec.json.encode(await self.issue(call, body.database, body.scope, lifetime_s))
+
+    async def _revoke(self, call: Call) -> bytes:
+        await self.revoke(call, bodies.decode(call.body, bodies.Named).database)
+        return orjson.dumps({"success": True})

@@ -1,0 +1,52 @@
+"""Ablations of the revocation of tokens. The simulator's gateways check no tokens."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from attrs import evolve
+
+from protocol.cluster import directory, tokens
+from protocol.ids import Peer
+from protocol.serve import lookup
+from protocol.turn import Turn
+from protocol.wire.messages import TokenGenerationResponse
+from protocol.wire.records import Record, join
+from sim.ablations.ablation import Ablation
+from sim.ablations.switches import always, handled_by, never, nothing, replaced
+
+
+def read_only_own(turn: Turn, sender: Peer, message: TokenGenerationResponse) -> None:
+    one = turn.state.revocations.get(message.round)
+    ignored = one is not None and one.phase == "read" and sender != turn.me
+    tokens.on_response(turn, sender, evolve(message, reserved=0) if ignored else message)
+
+
+def generation_of_later(left: Record, right: Record) -> Record:
+    later = max(left, right, key=lambda record: (record.version, record.token_generation))
+    return evolve(join(left, right), token_generation=later.token_generation)
+
+
+TOKENS_BENEATH: Final[tuple[Ablation, ...]] = (
+    Ablation(
+        "P24",
+        "a revocation reads only its own node's generation",
+        handled_by(TokenGenerationResponse, read_only_own),
+    ),
+    Ablation(
+        "P24",
+        "a generation is published without a reservation",
+        replaced(tokens, "NEXT", {"read": "publish"}),
+    ),
+    Ablation("P24", "a revocation needs no majority", replaced(tokens, "has_majority", always)),
+    Ablation("P24", "a revocation waits for no live node", replaced(tokens, "awaited", never)),
+    Ablation(
+        "P24",
+        "a later record undoes a revocation",
+        replaced(directory, "join", generation_of_later),
+    ),
+    Ablation("P24", "a syncing node vouches for tokens", replaced(lookup, "may_be_behind", never)),
+    Ablation(
+        "P24", "workers keep an old generation", replaced(directory, "notify_workers", nothing)
+    ),
+)

@@ -1,0 +1,189 @@
+"""The cluster's own tokens on three real nodes, through HTTP, the clients and ``torpor`` (R90).
+
+All tests share one cluster, and each uses databases of its own."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import httpx
+import jwt
+import pytest
+import trio
+
+from runtime.spawned_cluster import node_rpc
+from tests.cli.command import torpor
+from tests.cluster.cluster_world import SharedCluster, shared_cluster, until_heard
+from tests.gateway.gateway_world import NO_TLS, kind_of
+from tests.node.node_world import APP, World, until_asleep
+from torpor import AsyncClient, Client, Conflict, Forbidden, NoSuchDatabase, Unauthorized
+
+pytestmark = [pytest.mark.real, pytest.mark.slow]
+
+TABLE = "CREATE TABLE t (name TEXT)"
+INSERT = "INSERT INTO t VALUES ('ada')"
+REVOKED = "the token was revoked"
+
+
+@pytest.fixture(scope="module")
+def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[SharedCluster]:
+    with shared_cluster(tmp_path_factory.mktemp("tokens")) as running:
+        yield running
+
+
+def client(node: World, key: str = "") -> Client:
+    return Client(APP, [node.node.gateway], key or node.key)
+
+
+def send(node: World, key: str, method: str, path: str, **options: Any) -> httpx.Response:
+    url, headers = f"{node.node.gateway}/v1/{path}", {"Authorization": f"Bearer {key}"}
+    return httpx.request(method, url, headers=headers, timeout=35, verify=NO_TLS, **options)
+
+
+def post(node: World, key: str, endpoint: str, **body: Any) -> httpx.Response:
+    return send(node, key, "POST", f"database/{endpoint}", json=body)
+
+
+def rejections(three: SharedCluster, token: str, database: str) -> list[str | None]:
+    """Why each node rejects a read with this token, or None."""
+    read = {"database": database, "sql": "SELECT * FROM t", "wake": False}
+    return [post(node, token, "query", **read).json().get("detail") for node in three.nodes]
+
+
+def test_R90_a_token_opens_one_database_with_its_scope_on_every_node(three: SharedCluster) -> None:
+    first, second, third = three.nodes
+    with client(first) as admin:
+        for name in ("mine", "other"):
+            admin.database(name).execute(TABLE)
+        writes = admin.database("mine").create_token()
+        reads = admin.database("mine").create_token(scope="read", expires_in="1h")
+        with pytest.raises(NoSuchDatabase):
+            admin.database("none").create_token()
+    claims = jwt.decode(reads.text, options={"verify_signature": False})
+    assert (writes.expires_at, reads.expires_at) == (None, claims["exp"])
+    assert claims["exp"] - claims["iat"] in (3600, 3601)
+    with client(second, writes.text) as tenant:
+        assert tenant.list() == ("mine",)
+        mine = tenant.database("mine")
+        mine.atomically(lambda transaction: transaction.execute(INSERT))
+        other = tenant.database("other")
+        for forbidden in (
+            other.schema,
+            other.info,
+            mine.create_token,
+            mine.revoke_tokens,
+            mine.drop,
+        ):
+            with pytest.raises(Forbidden):
+                forbidden()
+    with client(third, reads.text) as tenant:
+        assert tenant.database("mine").query("SELECT name FROM t").scalar() == "ada"
+        with pytest.raises(Forbidden):
+            tenant.database("mine").execute(INSERT)
+    forged = jwt.encode(claims | {"scope": "write"}, os.urandom(32), "HS256")
+    assert kind_of(post(first, forged, "exec", database="mine", sql=INSERT)) == "unauthorized"
+    for wrong in ({"scope": "admin"}, {"expires_in": 0}, {"expires_in": "soon"}):
+        refused = post(first, first.key, "create-token", database="mine", **wrong)
+        assert kind_of(refused) == "bad-request"
+
+
+def test_P24_a_revocation_holds_on_all_nodes_at_once_and_wakes_nothing(
+    three: SharedCluster,
+) -> None:
+    first, second, _ = three.nodes
+    with client(first) as admin, client(second) as elsewhere:
+        for name in ("asleep", "spared"):
+            admin.database(name).execute(TABLE)
+        old, spared = (admin.database(name).create_token().text for name in ("asleep", "spared"))
+        three.run(node_rpc, first.node, "sleep", app=APP, name="asleep")
+        three.run(until_asleep, three.nodes, "asleep", sealed=True)
+        assert rejections(three, old, "asleep") == [None] * 3
+        elsewhere.database("asleep").revoke_tokens()
+        assert rejections(three, old, "asleep") == [REVOKED] * 3
+        new = admin.database("asleep").create_token().text
+        assert rejections(three, new, "asleep") == rejections(three, spared, "spared") == [None] * 3
+        assert admin.database("asleep").info().hibernating
+
+
+def test_P24_a_revoked_token_cannot_commit_its_open_transaction(three: SharedCluster) -> None:
+    first, second, _ = three.nodes
+    with client(first) as admin:
+        database = admin.database("open")
+        database.execute(TABLE)
+        with client(second, database.create_token().text) as tenant:
+            transaction = tenant.database("open").begin()
+            transaction.execute(INSERT)
+            database.revoke_tokens()
+            with pytest.raises(Unauthorized):
+                transaction.commit()
+        assert database.query("SELECT count(*) FROM t").scalar() == 0
+
+
+def test_F398_F399_neither_a_token_nor_a_drop_reaches_a_newer_database(
+    three: SharedCluster,
+) -> None:
+    first, second, _ = three.nodes
+    with client(first) as admin:
+        database = admin.database("again")
+        database.execute(TABLE)
+        token, old = database.create_token().text, database.info().id
+        assert rejections(three, token, "again") == [None] * 3
+        database.drop()
+        assert kind_of(post(first, token, "exec", database="again", sql=TABLE)) == "unauthorized"
+        assert "again" not in admin.list()
+        database.execute(TABLE)
+        assert all("was dropped" in str(why) for why in rejections(three, token, "again"))
+        assert post(second, second.key, "drop", database="again", id=old).json() == {
+            "success": True
+        }
+        admin.database("bystander").create()
+        with pytest.raises(Conflict):
+            database.drop(id=admin.database("bystander").info().id)
+        assert {"again", "bystander"} <= set(admin.list())
+
+
+def test_R90_the_command_and_the_asynchronous_client(three: SharedCluster) -> None:
+    first, second, _ = three.nodes
+
+    async def story() -> None:
+        async with AsyncClient(APP, [first.node.gateway], first.key) as admin:
+            database = admin.database("cli")
+            await database.execute(TABLE)
+            own = await database.create_token(expires_in=60)
+            where = (f"{APP}/cli", "--key", second.key)
+            code, text = await torpor(
+                second, "token", "create", *where, "--scope", "read", "--json"
+            )
+            assert code == 0, text
+            tokens = own.text, json.loads(text)["token"]
+            assert [rejections(three, one, "cli") for one in tokens] == [[None] * 3] * 2
+            assert (await torpor(second, "token", "revoke", *where))[0] == 0
+            assert [rejections(three, one, "cli") for one in tokens] == [[REVOKED] * 3] * 2
+            await database.revoke_tokens()
+            await database.drop()
+            assert "cli" not in await admin.list()
+
+    trio.run(story)
+
+
+@pytest.mark.long
+def test_P24_a_node_that_was_down_during_a_revocation_accepts_no_old_token(
+    three: SharedCluster,
+) -> None:
+    first, _, third = three.nodes
+    with client(first) as admin:
+        database = admin.database("missed")
+        database.execute(TABLE)
+        token = database.create_token().text
+        assert rejections(three, token, "missed") == [None] * 3
+        three.run(third.killed)
+        try:
+            database.revoke_tokens()
+        finally:
+            three.run(third.start)
+        assert rejections(three, token, "missed") == [REVOKED] * 3
+        three.run(until_heard, three.nodes)
