@@ -167,8 +167,9 @@ $(VENV)/.docs: $(LOCK)/docs.txt | $(UV)
 rqlited: $(UV)
 	@configs/rqlited/provide.sh $(VENV)
 
-test-tools: $(UV)
+test-tools: $(VENV)/.dev
 	@configs/test-tools.sh $(VENV)
+	@configs/example-tools.sh $(VENV)
 
 django-tests: $(UV)
 	@configs/django-tests.sh $(VENV)

@@ -46,6 +46,7 @@ ALLOWED: Final = (
     r"\bprocessors=",
     r"\b(bind|result|literal)_processor\b",
     r"generalized processor sharing",
+    r" -vet=off\b",  # a flag of `go test`
     # Seeds a random stream: another text would change the scenario of every recorded seed.
     r"torpor/births/",
     # Seeds the nonce of an incarnation: with another text, existing recordings would not replay.
@@ -53,7 +54,13 @@ ALLOWED: Final = (
 )
 """Patterns for text that must stay: names of third parties, and keys of stored data."""
 
-SKIPPED: Final = ("configs/terms.py", "tests/test_terms.py", "configs/lock/")
+SKIPPED: Final = (
+    "configs/terms.py",
+    "tests/test_terms.py",
+    "configs/lock/",
+    "specs/examples/package-lock.json",
+    "specs/examples/go/go.sum",
+)
 
 _INSTEAD: Final = {word: term for words, term in TERMS.items() for word in words.split()}
 _WORD: Final = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+")

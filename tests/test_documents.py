@@ -26,7 +26,7 @@ PAGES = sorted(
         ROOT / "README.md",
         ROOT / "CONTRIBUTING.md",
         ROOT / "CHANGELOG.md",
-        *(ROOT / "specs").rglob("*.md"),
+        *(page for page in (ROOT / "specs").rglob("*.md") if "node_modules" not in page.parts),
     ]
 )
 STATES = {"here", "partly", "kept", "impossible", "next", "later"}

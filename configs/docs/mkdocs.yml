@@ -7,6 +7,7 @@ hooks: [source_links.py]
 exclude_docs: |
   /*.py
   __pycache__/
+  node_modules/
 not_in_nav: /design/decisions/0*.md
 
 validation:

@@ -12,7 +12,10 @@ from typing import Final
 from attrs import frozen
 
 ROOT: Final = Path(__file__).resolve().parents[2]
-PAGES: Final = [ROOT / "README.md", *sorted((ROOT / "specs").rglob("*.md"))]
+PAGES: Final = [
+    ROOT / "README.md",
+    *sorted(page for page in (ROOT / "specs").rglob("*.md") if "node_modules" not in page.parts),
+]
 
 _FENCED: Final = re.compile(r"^( *)```(\S*)[^\n]*\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
 _SETTING: Final = re.compile(r"`([a-z]+)\.([a-z_]+): ([^`\n]+)`")
