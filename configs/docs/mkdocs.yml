@@ -52,6 +52,7 @@ nav:
       - guide/faq.md
   - Reference:
       - reference/http.md
+      - reference/libsql.md
       - reference/sql.md
       - reference/python.md
       - Command line: reference/cli.md

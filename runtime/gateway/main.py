@@ -35,11 +35,12 @@ from runtime.gateway.callers.authentication import Callers
 from runtime.gateway.callers.rate_limits import RateLimits
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.calls import Call
-from runtime.gateway.edge.connection import Connection, Owner
+from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.exchange import App
 from runtime.gateway.edge.listener import Listener
 from runtime.gateway.edge.member_port import MemberConnection, MemberPort
 from runtime.gateway.edge.server import Server, configured, with_cors
+from runtime.gateway.edge.websocket import Owner
 from runtime.gateway.frames import (
     SNAPSHOT_WAIT_S,
     Alive,
@@ -290,7 +291,10 @@ class Worker:
 
         def clients(socket: socket.socket, app: App) -> Listener:
             def make(owner: Owner) -> Connection:
-                return Connection(http, state, app, client_timeout, owner)
+                connection = Connection(http, state, app, client_timeout, owner)
+                if socket is self._listener:
+                    connection.websockets = parts.gateway.sockets.handler
+                return connection
 
             return Listener(socket, make, lambda: self._public, limit, self._log)
 

@@ -107,6 +107,8 @@ class WorkerConfig:
     """How long a client may take to send the head of a request."""
     origins: tuple[str, ...] = ()
     """Websites whose pages may read responses (CORS)."""
+    domain: str = ""
+    """The host name ``NAME.domain`` names a database."""
     access: bool = False
     """Whether every request gets a log line."""
     writes: bool = True

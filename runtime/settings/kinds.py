@@ -356,6 +356,15 @@ def _origin(value: Value) -> str:
 ORIGINS: Final = Kind("list of origins", list_of(_origin, "origins"), _write_all, collection=True)
 
 
+def _read_domain(value: Value) -> str:
+    if value.data != "" and not _HOST.fullmatch(text_of(value, "a domain such as db.example.org")):
+        raise InvalidValue(f"{quoted(value)} is not a domain (write db.example.org)")
+    return str(value.data).lower()
+
+
+DOMAIN: Final = Kind('domain; "" = none', _read_domain, lambda name: name or '""')
+
+
 def _read_name(value: Value) -> str:
     if value.data != "" and not NAME.fullmatch(text_of(value, "a name such as db1")):
         raise InvalidValue(

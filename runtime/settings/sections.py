@@ -13,6 +13,7 @@ from attrs import frozen
 from runtime.settings.kinds import (
     ADDRESS,
     ADDRESS_OR_NOTHING,
+    DOMAIN,
     HOST_OR_NOTHING,
     LISTEN_ADDRESSES,
     NODE_NAME,
@@ -350,6 +351,12 @@ class GatewaySettings:
         4_000,
         "How many clients may be connected to one worker. When there are more, the connection "
         "that was idle for longest is closed. If none is idle, the new client waits.",
+    )
+    domain: str = setting(
+        DOMAIN,
+        "",
+        "With `db.example.org`, libSQL clients can name the database `shop` as "
+        "`libsql://shop.db.example.org`. That needs a wildcard in DNS and in the certificate.",
     )
     cors_origins: tuple[str, ...] = setting(
         ORIGINS,

@@ -61,18 +61,18 @@ class Database:
     """Its requests go to the gateways of all nodes in turn."""
 
     def __init__(self, nodes: Sequence[World], name: str, key: str = "") -> None:
-        self.nodes, self.name, self._key = nodes, name, key
+        self.nodes, self.name, self.key = nodes, name, key
         self._round_robin = itertools.cycle(nodes)
-        self._http = httpx.Client(timeout=200, verify=False)
+        self.http = httpx.Client(timeout=200, verify=False)
 
     def close(self) -> None:
-        self._http.close()
+        self.http.close()
 
     def post(self, path: str, headers: dict[str, str] | None = None, **body: Any) -> httpx.Response:
         named = body if "transaction" in body else {"database": self.name} | body
         node = next(self._round_robin)
-        headers = {"Authorization": f"Bearer {self._key or node.key}"} | (headers or {})
-        return self._http.post(f"{node.node.gateway}/v1/{path}", json=named, headers=headers)
+        headers = {"Authorization": f"Bearer {self.key or node.key}"} | (headers or {})
+        return self.http.post(f"{node.node.gateway}/v1/{path}", json=named, headers=headers)
 
     def must(self, path: str, headers: dict[str, str] | None = None, **body: Any) -> dict[str, Any]:
         """The response. Raises :class:`Problem`."""

@@ -42,6 +42,9 @@ from runtime.gateway.api.endpoint import (
     respond,
 )
 from runtime.gateway.api.handlers import Handlers
+from runtime.gateway.api.hrana import http as hrana
+from runtime.gateway.api.hrana.runs import Runs
+from runtime.gateway.api.hrana.socket import Sockets
 from runtime.gateway.api.import_steps import ImportSteps
 from runtime.gateway.api.metrics import RequestMetrics
 from runtime.gateway.api.openapi import Description
@@ -70,6 +73,7 @@ from runtime.gateway.problems import RETRY_AFTER, ApiError
 from runtime.gateway.routing import divergence
 from runtime.gateway.routing.gates import Gates
 from runtime.gateway.routing.hops import HELLO
+from runtime.gateway.routing.sandboxes import Slots
 from runtime.gateway.worker_config import WorkerConfig
 
 _PROBLEM: Final = "application/problem+json"
@@ -131,17 +135,25 @@ class Gateway:
         """Endpoints that are found without a search through the routes."""
         hello = Route(HELLO, Endpoint(HELLO, ("GET",), "", self._hello, bounds), methods=["GET"])
         position = Endpoint(divergence.ENDPOINT, ("POST",), "read", sql.position, bounds)
-        self._by_path = {endpoint.path: endpoint for endpoint in endpoints}
-        self._internal = _router((*endpoints, position), _member_path, hello, *rqlite.internal())
+        runs = Runs(sessions)
+        self._hrana = hrana.Http(runs, callers)
+        self.sockets = Sockets(runs, callers, self._of_socket, Slots(config.of_one_application))
+        of_members = (position, runs.endpoint())
+        self._by_path = {endpoint.path: endpoint for endpoint in (*endpoints, runs.endpoint())}
+        self._internal = _router((*endpoints, *of_members), _member_path, hello, *rqlite.internal())
         self._rqlite = Router(rqlite.public(), redirect_slashes=False, default=_nothing)
         self._paths = {
             *self._open,
+            *hrana.PATHS,
             *(at(each.path) for each in endpoints for at in (public_path, _member_path)),
         }
         self._paths |= {route.path for route in (*rqlite.public(), *rqlite.internal())}
 
     def __call__(self, scope: Scope, receive: Receive, send: Send) -> Awaitable[None]:
         """One request of a client."""
+        if hrana.serves(scope["path"]):
+            identify = self._hrana.identify
+            return self._answer(scope, receive, send, _new_id(), identify, hrana.send_error)
         return self._answer(scope, receive, send, _new_id(), self._of_client, _send_error)
 
     def rqlite(self, scope: Scope, receive: Receive, send: Send) -> Awaitable[None]:
@@ -156,6 +168,13 @@ class Gateway:
         given = by_name(scope["headers"]).get(REQUEST_ID, b"")
         request_id = given.decode() if _REQUEST_ID.fullmatch(given) else _new_id()
         return self._answer(scope, receive, send, request_id, self._of_gateway, _send_error)
+
+    def _of_socket(
+        self, scope: Scope, identify: Identify, send_error: SendError
+    ) -> Awaitable[None]:
+        """One request on a WebSocket, which sends its response itself."""
+        nothing: Any = None
+        return self._answer(scope, nothing, nothing, _new_id(), identify, send_error)
 
     async def sibling(self, call: Call) -> bytes:
         """Answer a call that another worker of this node has sent. Raises :class:`ApiError`."""
@@ -193,6 +212,7 @@ class Gateway:
                 if not path.isprintable():  # a route would also match with a line's end behind it
                     raise ApiError("not-found", "there is nothing at this path: see /docs")
                 caller, application = await identify(scope)
+                path = scope["path"]  # now without the name of a database
             finally:
                 is_hello = (
                     caller.forwarded and path == HELLO

@@ -117,8 +117,9 @@ class Handlers:
         return await self.router.run(call, name, place, work)
 
     async def _write(self, call: Call, name: str, request: Request, render: Render) -> bytes:
-        request.key = call.idempotency_key
-        digest = statements.digest_of(call, request) if request.key else ""
+        digest = str(request.serial)
+        if call.idempotency_key:
+            request.key, digest = call.idempotency_key, statements.digest_of(call, request)
 
         async def work(call: Call, local: Local, permit: Permit) -> bytes:
             outcome = await local.writer.submit(call, permit, request, digest)

@@ -87,9 +87,11 @@ class SessionEndpoints:
         await self.sql.scheduler.yield_if_large(call.app, call.body)
         return statements.parse(call, statements.all_given(body.queries, self.config), self.config)
 
-    async def _begin(
-        self, call: Call, name: str, request: Request, number: int, step: Step
-    ) -> bytes:
+    def _creating(self, call: Call, request: Request) -> Call:
+        creates = self.config.writes_create and statements.writes(request.statements)
+        return msgspec.structs.replace(call, creates=creates)
+
+    async def begin(self, call: Call, name: str, number: int, step: Step) -> bytes:
         """Answer the first step, in a new session. If it raises, there is none."""
 
         async def work(call: Call, local: Local, permit: Permit) -> bytes:
@@ -103,10 +105,7 @@ class SessionEndpoints:
                 self.sessions.end(session)
                 raise
 
-        creates = self.config.writes_create and statements.writes(request.statements)
-        return await self.sql.router.run(
-            msgspec.structs.replace(call, creates=creates), name, "writer", work
-        )
+        return await self.sql.router.run(call, name, "writer", work)
 
     # Sessions.
 
@@ -163,7 +162,7 @@ class SessionEndpoints:
             except ApiError as problem:
                 if not pages or problem.type not in _TOO_LARGE:
                     raise  # otherwise it needs a cursor
-        return await self._begin(call, name, request, body.n, step)
+        return await self.begin(self._creating(call, request), name, body.n, step)
 
     # Open transactions.
 
@@ -187,7 +186,7 @@ class SessionEndpoints:
             raise ApiError(GONE, f"{outcome.error.detail}: begin again")
 
         if token is None:
-            return await self._begin(call, name, request, body.n, step)
+            return await self.begin(self._creating(call, request), name, body.n, step)
         return await self.sessions.resume(call, token, body.n, step, _key(token), resolved)
 
     async def _within(

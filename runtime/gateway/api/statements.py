@@ -18,7 +18,7 @@ from runtime.gateway.worker_config import WorkerConfig
 
 BEGIN: Final = Statement("BEGIN", "begin")
 COMMIT: Final = Statement("COMMIT", "commit")
-_PER_TEXT: Final = 20
+PER_TEXT: Final = 20
 """A request may have this many statements for each text that it may have."""
 
 Given = tuple[str, list[Any] | dict[str, Any] | None]
@@ -54,7 +54,7 @@ def parse(call: Call, texts: Sequence[Given], config: WorkerConfig) -> list[Stat
     """The statements of these texts. Raises :class:`ApiError` if they exceed a limit, or need more
     than the caller's key allows."""
     statements: list[Statement] = []
-    limit = _PER_TEXT * config.statements
+    limit = PER_TEXT * config.statements
     for entry, (sql, args) in enumerate(texts):
         if 4 * len(sql) > config.sql_bytes and len(sql.encode()) > config.sql_bytes:
             raise ApiError("sql-too-long", f"more than {config.sql_bytes} bytes")

@@ -169,9 +169,13 @@ class Scheduler:
             raise ApiError("busy", f"this application's requests here have {BODIES} bytes already")
         self._held[app] += size
 
-    def leave(self, app: str, held: int = 0) -> None:
+    def release(self, app: str, held: int) -> None:
+        """These bytes no longer count."""
         if held:
             self._held -= Counter({app: held})
+
+    def leave(self, app: str, held: int = 0) -> None:
+        self.release(app, held)
         if count := self._in_flight.pop(app) - 1:
             self._in_flight[app] = count
 

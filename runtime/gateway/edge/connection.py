@@ -7,8 +7,8 @@
 - A connection that we close ends, even if the client never reads the last bytes (F282).
 - Invalid HTTP gets a problem document. Responses to earlier requests go first, and the last has
   ``Connection: close``, so the client cannot mistake the error for one of them (F108).
-- An upgrade request is served like any other (RFC 9110, 7.8). llhttp would end it at its head, and
-  parse its body as the next request (F108).
+- A request for a WebSocket hands its connection over. Any other upgrade request is served as if it
+  were none (RFC 9110, 7.8). llhttp would parse its body as the next request (F108).
 - Only a few pipelined requests are parsed ahead: each takes 100 times its size in memory (F250).
 - A stopping worker sends ``Connection: close`` with every response, and closes only connections
   with nothing in flight. One that has sent nothing yet still gets its first response.
@@ -24,8 +24,9 @@ import fcntl
 import secrets
 import termios
 import urllib.parse
+from collections.abc import Callable
 from functools import lru_cache
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 import httptools
 from uvicorn.config import Config
@@ -33,9 +34,11 @@ from uvicorn.protocols.http.flow_control import HIGH_WATER_LIMIT
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE, HttpToolsProtocol
 from uvicorn.server import ServerState
 
-from runtime.gateway.api.endpoint import CALLER, Scope
+from runtime.gateway.api.endpoint import CALLER, Headers, Scope
+from runtime.gateway.api.hrana.socket import Socket
 from runtime.gateway.edge.exchange import HARDENED, Exchange
-from runtime.gateway.edge.parse_budget import SLICE, InputBuffer, ParseBudget
+from runtime.gateway.edge.parse_budget import SLICE, InputBuffer
+from runtime.gateway.edge.websocket import RATE, Owner, WebSocket
 from runtime.gateway.problems import ApiError
 
 HEAD_BYTES: Final = 64 << 10
@@ -49,8 +52,6 @@ COSTLY: Final = 64
 _REQUEST: Final = 8
 DISCARD_S: Final = 0.01
 """The pause between two reads of a body whose request is answered already."""
-RATE: Final = 32 << 10
-"""The fewest bytes a second that a client must send or read, once its timeout has passed."""
 KEEP_ALIVE_S: Final = 75
 """Longer than clients keep an idle connection (httpx 5 s, browsers a minute). So the client closes
 it first, and only the client knows whether it is about to send."""
@@ -75,18 +76,6 @@ def _target(url: bytes) -> tuple[str, bytes, bytes]:
     return urllib.parse.unquote(path.decode("ascii")), path, parsed.query or b""
 
 
-class Owner(Protocol):
-    """The listener that counts this connection."""
-
-    budget: ParseBudget
-
-    def began(self, connection: Connection) -> None: ...
-
-    def ended(self, connection: Connection) -> None: ...
-
-    def limit_unread(self) -> None: ...
-
-
 class Connection(HttpToolsProtocol):
     """``client_timeout``: seconds for the head of a request."""
 
@@ -96,6 +85,8 @@ class Connection(HttpToolsProtocol):
         super().__init__(config, state, {})
         self.app = app
         self.keep_alive_s = KEEP_ALIVE_S
+        self.websockets: Callable[[str, Headers], Socket | None] = lambda _path, _headers: None
+        """Finds what answers a WebSocket at a path, if anything does."""
         self.leaving = False
         self.costly = False
         self.created_at = self.loop.time()
@@ -313,6 +304,8 @@ class Connection(HttpToolsProtocol):
                     self.parser.feed_data(data)
                     break
                 except httptools.HttpParserUpgrade as upgrade:
+                    if self._upgrade(data[upgrade.args[0] :]):
+                        return
                     data = self._head_without_upgrade() + data[upgrade.args[0] :]
         except httptools.HttpParserError as error:
             ours = error.__context__
@@ -331,6 +324,32 @@ class Connection(HttpToolsProtocol):
     def _discard_more(self) -> None:
         if not self.transport.is_closing():
             self.flow.resume_reading()
+
+    def _upgrade(self, rest: bytes) -> bool:
+        """Whether the connection is a WebSocket from here on, or has ended."""
+        assert self.parser is not None
+        if self._running or self.parser.get_method() != b"GET":
+            return False
+        try:
+            handler = self.websockets(_target(self.url)[0], self.headers)
+        except (httptools.HttpParserInvalidURLError, UnicodeError):
+            return False
+        if handler is None:
+            return False
+        rest += self._input.unparsed
+        self._input.discard()
+        try:
+            socket = WebSocket(
+                self.transport, self.headers, handler, self._owner, self._client_timeout, self.tasks
+            )
+        except ApiError as problem:
+            self.reject(problem)
+            return True
+        self.connections.discard(self)
+        self._owner.began(socket)
+        self._owner.ended(self)
+        socket.data_received(rest)
+        return True
 
     def _head_without_upgrade(self) -> bytes:
         """The request's head again, without its upgrade, for a new parser."""

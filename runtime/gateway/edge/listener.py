@@ -26,8 +26,9 @@ from collections.abc import Callable
 from itertools import islice
 from typing import Final
 
-from runtime.gateway.edge.connection import Connection, Owner
+from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.parse_budget import ParseBudget
+from runtime.gateway.edge.websocket import Owner, WebSocket
 from runtime.gateway.log import Log
 
 HANDSHAKE_S: Final = 5.0
@@ -76,7 +77,7 @@ class Listener:
         self._loop = asyncio.get_running_loop()
         self._opening: dict[asyncio.Task[None], float] = {}
         """Handshake → when it began."""
-        self._open: set[Connection] = set()
+        self._open: set[Connection | WebSocket] = set()
         self._accepting = self._leaving = False
         self._shed_at = -math.inf
         self._tick: asyncio.TimerHandle | None = None
@@ -211,12 +212,12 @@ class Listener:
     def _one(self) -> Connection:
         return self._make(self)
 
-    def began(self, connection: Connection) -> None:
+    def began(self, connection: Connection | WebSocket) -> None:
         self._open.add(connection)
         if self._leaving:
             connection.leave()
 
-    def ended(self, connection: Connection) -> None:
+    def ended(self, connection: Connection | WebSocket) -> None:
         self._open.discard(connection)
         if not self._leaving:
             self._resume()

@@ -14,8 +14,9 @@ from typing import Final
 from uvicorn.config import Config
 from uvicorn.server import ServerState
 
-from runtime.gateway.edge.connection import Connection, Owner
+from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.exchange import App
+from runtime.gateway.edge.websocket import Owner
 from runtime.gateway.tls import fingerprint_of
 
 KEEP_ALIVE_S: Final = 120

@@ -110,6 +110,7 @@ _TAKES: Final = (
     "X-Torpor-Application",
     "Content-Type",
     "Idempotency-Key",
+    "X-Namespace",
 )
 _SHOWS: Final = ("X-Request-Id", "Retry-After", "WWW-Authenticate", "Allow")
 _PREFLIGHT_S: Final = 600

@@ -56,6 +56,7 @@ def worker_config(settings: Settings) -> WorkerConfig:
         client_connections=gateway.max_connections,
         client_timeout_s=gateway.client_timeout,
         origins=gateway.cors_origins,
+        domain=gateway.domain,
         access=settings.logging.access,
         drain_s=DRAIN,
         log_level=settings.logging.level,

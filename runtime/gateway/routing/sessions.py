@@ -231,7 +231,10 @@ class Sessions:
                     whole = not rest or outcome.error is not None
                     result = outcome if whole else Outcome(error=_INTERRUPTED)
                     keys = writer.key(request.key, "", result) if request.key else []
+                    # The statement that commits has succeeded only when its batch has.
+                    last = [outcome.results.pop()] if done and outcome.error is None else []
                     await writer.commit(call, session.permit, reply.changes, keys, session.origins)
+                    outcome.results += last
                     session.committed, key = True, ""
                 self._unlock(session)
             if not rest:

@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
+import zlib
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
@@ -57,6 +58,9 @@ STORED_BYTES: Final = 64 << 10
 """Rows are stored with an idempotency key only up to this size."""
 RESOLVE_S: Final = 10.0
 """How long a writer waits for a leader, to resolve an unknown outcome."""
+_DEFLATE_BYTES: Final = 512
+_DEFLATED: Final = b"x"
+"""The first byte of zlib's format. No outcome begins with it."""
 _POLL_S: Final = 0.05
 _GROUP: Final = 128
 _GROUP_BYTES: Final = 1 << 20
@@ -134,8 +138,9 @@ def stored(found: tuple[str, bytes], digest: str) -> Outcome:
         )
         return Outcome(error=reused, repeated=True)
     try:
-        outcome = _decode(found[1])
-    except msgspec.MsgspecError:  # the key of an import
+        packed = found[1].startswith(_DEFLATED)
+        outcome = _decode(zlib.decompress(found[1]) if packed else found[1])
+    except (msgspec.MsgspecError, zlib.error):  # the key of an import
         outcome = Outcome()
     outcome.repeated = True
     return outcome
@@ -272,7 +277,9 @@ class Writer:
             request = write.request
             request.seconds = seconds_until(write.call.deadline)
             if request.statements:
-                growth = growth_of(request.statements, keyed=bool(request.key))
+                growth = growth_of(
+                    request.statements, keyed=bool(request.key and not request.serial)
+                )
                 request.rejected = storage.failure(gate.app, gate.incarnation, growth)
         deadline = group[0].call.deadline
         if len(group) > 1:
@@ -317,9 +324,10 @@ class Writer:
         if sum(len(result.rows) for result in outcome.results) > STORED_BYTES:
             counts = [Result(result.counts) for result in outcome.results]
             outcome = msgspec.structs.replace(outcome, results=counts)
-        return batch.store_key(
-            key, digest, encode(outcome), int(time.time()), self._services.key_ttl_s
-        )
+        encoded = encode(outcome)
+        if len(encoded) > _DEFLATE_BYTES:  # the results of a batch are much alike
+            encoded = zlib.compress(encoded, 1)
+        return batch.store_key(key, digest, encoded, int(time.time()), self._services.key_ttl_s)
 
     async def commit(
         self,

@@ -16,11 +16,14 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import apsw
+import orjson
+from msgspec.structs import astuple
 
 from runtime.gateway.session import pragmas
+from runtime.gateway.session.alter_column import AlterColumn
 from runtime.gateway.session.errors import Aborted, Failed, NeedsLock, failed
 from runtime.gateway.session.recorder import Recorder, Use
-from runtime.gateway.session.results import Cursor, Description
+from runtime.gateway.session.results import Cursor, Description, hrana_columns
 from runtime.gateway.session.snapshot import Snapshot, SnapshotLost, connect
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.definitions import MODULES, why_not_storable
@@ -49,6 +52,7 @@ _CACHE_KIB: Final = 1000
 _PROGRESS: Final = 20_000
 """Instructions of SQLite between two checks of the deadline: about half a millisecond."""
 _REFRESHES: Final = 100
+_LEGACY_ALTER: Final = apsw.SQLITE_DBCONFIG_LEGACY_ALTER_TABLE
 _DESTRUCTIVE: Final = ("CASCADE", "SET NULL", "SET DEFAULT")
 
 
@@ -274,6 +278,11 @@ class Connection:
         may stay open. Raises :class:`Failed`, :class:`Aborted`, :class:`NeedsLock`,
         :class:`SnapshotLost` and MemoryError."""
         db, verb = self._db, statement.verb
+        if verb == lexer.DESCRIBE:
+            return None, None, self._describe(statement.sql)
+        if verb == "alter" and (alter := AlterColumn.read(statement.sql)):
+            self._alter_column(alter)
+            return (0, 0), None, b""
         sql = self._rewritten(statement)
         last_id, total = db.last_insert_rowid(), db.total_changes()
         self.snapshot.wants_lock = False
@@ -315,6 +324,72 @@ class Connection:
         if error is not None:
             raise error
         return counts, cursor, rows
+
+    def _describe(self, sql: str) -> bytes:
+        """The members of Hrana's ``DescribeResult``. Raises :class:`Failed`."""
+        names, verb = lexer.parameters(sql), lexer.verb(sql)
+        if verb in lexer.PRAGMAS:
+            name, value = lexer.pragma(sql)
+            # SQLite sets a pragma already when it prepares it.
+            sets = name in pragmas.ACTIONS or (value is not None and name not in pragmas.INSPECTING)
+            sql = pragmas.ANSWERED.get(name, "" if sets else sql)
+        elif verb == "alter" and AlterColumn.read(sql):
+            sql = ""
+        self._description = ()
+
+        def prepared(cursor: Any, *_: object) -> bool:
+            self._description = cursor.get_description()
+            return False
+
+        cursor = self._db.cursor()
+        cursor.exec_trace = prepared
+        self._client = self._preparing = True
+        try:
+            cursor.execute(sql, [None] * len(names) if sql else (), can_cache=False)
+        except apsw.ExecTraceAbort:
+            pass
+        except Exception as error:  # noqa: BLE001 (it is raised again)
+            raise self._translated(error) from None
+        finally:
+            self._client = self._preparing = False
+            cursor.close(True)
+        about = {
+            "params": [{"name": name} for name in names],
+            "is_explain": verb == "explain",
+            "is_readonly": verb not in lexer.WRITES,
+        }
+        return b"%b,%b" % (orjson.dumps(about)[1:-1], hrana_columns(self._description))
+
+    def _alter_column(self, alter: AlterColumn) -> None:
+        """Run its statements as one, with errors as in :meth:`run`."""
+        alter.check()
+        if not self.snapshot.writable:
+            raise NeedsLock
+
+        def run(*texts: str) -> None:
+            for sql in texts:
+                self.run(Statement(sql, lexer.verb(sql)), Form(), 0, 0)
+
+        db = self._db
+        last_id, legacy = db.last_insert_rowid(), db.config(_LEGACY_ALTER, -1)
+        run("SAVEPOINT alter_column")
+        try:
+            run(*alter.rename())
+            db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, 0)  # unlike the pragma, this works here
+            db.config(_LEGACY_ALTER, 1)
+            run(*alter.rebuild(self._query))
+        except Aborted:
+            raise
+        except Failed as error:
+            if not db.in_transaction or error.failure.type == "query-timeout":
+                raise Aborted(*astuple(error.failure)) from None
+            run("ROLLBACK TO alter_column", "RELEASE alter_column")
+            raise
+        finally:
+            self._apply_foreign_keys()
+            db.config(_LEGACY_ALTER, legacy)
+            db.set_last_insert_rowid(last_id)
+        run("RELEASE alter_column")
 
     def open(self, statement: Statement, form: Form, sql: str = "") -> Cursor | None:
         """Begin a statement. None: it has no columns, and is done. Raises :class:`Failed`."""

@@ -39,6 +39,7 @@ class Cursor:
     def __init__(self, cursor: Any, description: Description, form: Form) -> None:
         self._cursor, self._form = cursor, form
         self._rows: Iterator[Any] = cursor
+        self.description = description
         self._columns = [name for name, _ in description]
         self._types = [(declared or "").lower() for _, declared in description]
         self._rqlite = RqliteValues(self._types, form.blob_array) if form.rqlite else None
@@ -67,6 +68,8 @@ class Cursor:
         rows = b",".join(parts)
         if self._rqlite is not None:
             return self._rqlite.members(self._columns, self._names, rows)
+        if self._form.hrana:
+            return b'"rows":[%b]' % rows
         more = b"" if self.done else b',"more":true'
         if self._names is not None:
             return b'"items":[%b],"count":%d%b' % (rows, count, more)
@@ -101,6 +104,8 @@ class Cursor:
                 yield part
 
     def _json(self, rows: list[Any]) -> bytes:
+        if self._form.hrana:
+            return orjson.dumps([[*map(_typed, row)] for row in rows])
         if self._rqlite is not None:
             rows = [*map(self._rqlite.row, rows)]
         elif self._form.big_integers_as_text:
@@ -119,6 +124,25 @@ class Cursor:
 
 def _blob(value: bytes) -> dict[str, str]:
     return {"base64": b2a_base64(value, newline=False).decode()}
+
+
+def _typed(value: Any) -> dict[str, Any]:
+    """A value in Hrana. Some of its clients reject padding in base64."""
+    if type(value) is str:
+        return {"type": "text", "value": value}
+    if type(value) is int:
+        return {"type": "integer", "value": str(value)}
+    if type(value) is float:
+        return {"type": "float", "value": _spelled(value)}
+    if value is None:
+        return {"type": "null"}
+    return {"type": "blob", "base64": _blob(value)["base64"].rstrip("=")}
+
+
+def hrana_columns(description: Description) -> bytes:
+    """The member ``cols`` of a result in Hrana."""
+    columns = [{"name": name, "decltype": declared} for name, declared in description]
+    return b'"cols":%b' % orjson.dumps(columns)
 
 
 def _spelled(value: Any) -> Any:

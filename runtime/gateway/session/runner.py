@@ -11,6 +11,7 @@ conflict only if a result differs. So it is serialized at the point where it get
 from __future__ import annotations
 
 import math
+import sys
 import time
 import traceback
 from typing import Final
@@ -21,7 +22,7 @@ from attrs import frozen
 from runtime.gateway.session import pragmas
 from runtime.gateway.session.connection import Connection
 from runtime.gateway.session.errors import NO_MEMORY, Aborted, Failed, NeedsLock
-from runtime.gateway.session.results import Cursor
+from runtime.gateway.session.results import Cursor, hrana_columns
 from runtime.gateway.session.snapshot import FilesReplaced, SnapshotLost
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.messages import (
@@ -220,6 +221,8 @@ class Runner:
         connection.implicit, self._bytes_left = request.implicit, self._limits.result_bytes
         if request.key and connection.snapshot.writable:
             outcome.stored = connection.stored(request.key)
+            if request.serial and outcome.stored and int(outcome.stored[0]) < request.serial:
+                outcome.stored = None
         if outcome.stored is None:
             outcome.error = request.rejected
         return outcome.stored is None and outcome.error is None
@@ -229,7 +232,8 @@ class Runner:
     ) -> Result:
         connection, form = self._connection, request.form
         began = time.monotonic() if form.timings else 0.0
-        max_rows = min(fetch or self._limits.rows, self._limits.rows)
+        # libSQL's clients cannot fetch a result in pages, so only its size is limited.
+        max_rows = sys.maxsize if form.hrana else min(fetch or self._limits.rows, self._limits.rows)
         counts, cursor, rows = connection.run(
             statement, form, max_rows, self._bytes_left, page=page
         )
@@ -237,6 +241,15 @@ class Runner:
         if cursor is not None and not cursor.done:
             self._cursor = cursor
         self._note(_Seen(statement, form, counts, cursor))
+        if statement.verb == lexer.DESCRIBE:
+            return Result(rows=rows)
+        if form.hrana:
+            rowid = (
+                b'"%d"' % connection.last_insert_rowid() if statement.verb == "insert" else b"null"
+            )
+            columns = hrana_columns(() if cursor is None else cursor.description)
+            changed = b'"affected_row_count":%d' % (counts[0] if counts else 0)
+            return Result(b'%b,%b,"last_insert_rowid":%b' % (columns, changed, rowid), rows)
         members: list[bytes] = []
         if counts is not None and not (form.rqlite and rows):
             named = zip((b"rows_affected", b"last_insert_id"), counts, strict=True)
@@ -343,7 +356,7 @@ class Runner:
                 cursor = connection.open(seen.statement, seen.form)
                 return cursor is not None and connection.repeats(cursor, seen.cursor)
             counts, cursor, _ = connection.run(
-                seen.statement, seen.form, limits.rows, limits.result_bytes
+                seen.statement, seen.form, sys.maxsize, limits.result_bytes
             )
             same = cursor is None or (seen.cursor is not None and cursor.repeats(seen.cursor))
             return same and seen.failure is None and counts == seen.counts

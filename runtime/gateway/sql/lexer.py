@@ -23,6 +23,11 @@ _TOKEN: Final = re.compile(
 )
 _TO_SEMICOLON: Final = re.compile(rf"""(?:[^;'"`\[/-]++|{_QUOTED}|{_COMMENT}|[/-])*+""")
 _TO_PARENTHESIS: Final = re.compile(rf"""(?:[^()'"`\[/-]++|{_QUOTED}|{_COMMENT}|[/-])*+""")
+_PARAMETER: Final = re.compile(
+    rf"(\?[0-9]*+|[:@$][\w$\x80-\U0010ffff]++)|[\w$\x80-\U0010ffff]++|{_QUOTED}|{_COMMENT}"
+)
+_PARAMETERS: Final = 250_000
+"""No build of SQLite allows a higher number."""
 _CACHED: Final = 2048
 """Texts of up to this many characters are remembered with their statements."""
 
@@ -37,6 +42,8 @@ CONTROL: Final = BEGINS | ENDS | {"savepoint", "release", "rollback to"}
 PRAGMAS: Final = frozenset({"pragma", "pragma header", "pragma optimize"})
 EMPTY: Final = "empty"
 """The verb of a text that has only comments. An unknown first word gives the verb ``""``."""
+DESCRIBE: Final = "describe"
+"""No text has this verb. A statement that is given it is only prepared, and not run."""
 
 ROWIDS: Final = ("rowid", "_rowid_", "oid")
 """The names of a row's id, as far as no column has them."""
@@ -87,9 +94,25 @@ def words(sql: str, count: int, at: int = 0) -> list[str]:
     return found + [""] * (count - len(found))
 
 
+def parameters(sql: str) -> list[str | None]:
+    """The name of each parameter by its number, as ``sqlite3_bind_parameter_name`` gives it."""
+    names: list[str | None] = []
+    known: set[str] = set()
+    for name in filter(None, _PARAMETER.findall(sql)):
+        if name == "?":
+            names.append(None)
+        elif name[0] != "?":
+            names += [name] * (name not in known)
+            known.add(name)
+        elif 0 < (number := int(name[1:12])) <= _PARAMETERS:  # SQLite rejects the others
+            names += [None] * (number - len(names))
+            names[number - 1] = names[number - 1] or name
+    return names
+
+
 def split(sql: str, limit: int) -> tuple[tuple[str, str], ...]:
     """The text and the verb of each statement, without its semicolon. There is always at least one.
-    It stops after ``most + 1`` statements."""
+    It stops after ``limit + 1`` statements."""
     return _split_short(sql) if len(sql) <= _CACHED else tuple(islice(_split(sql), limit + 1))
 
 

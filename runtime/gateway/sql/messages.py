@@ -61,6 +61,8 @@ class Form(Struct, frozen=True, array_like=True):
     """As rqlite writes them. The remaining members are its options."""
     blob_array: bool = False
     timings: bool = False
+    hrana: bool = False
+    """As members of Hrana's ``StmtResult``. The columns are among the counts."""
 
 
 class State(Struct, frozen=True, forbid_unknown_fields=True):
@@ -100,6 +102,9 @@ class Request(Struct, array_like=True):
     """Otherwise it fails with this, and nothing runs."""
     seconds: float = 0.0
     """How long it may take."""
+    serial: int = 0
+    """If not 0, ``key`` is used for one request after another, and this numbers them. The request
+    also runs if the key is stored with a lower number."""
 
 
 class Position(Struct, frozen=True, array_like=True):

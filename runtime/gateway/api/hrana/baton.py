@@ -1,0 +1,49 @@
+"""The baton, which an HTTP client sends back with its next request on the same stream.
+
+It contains the whole state of the stream, so any gateway can serve the next request, and an idle
+stream costs nothing. It is signed with the client's own credential, and for one database. That
+rejects a baton that is damaged or somebody else's. Its holder could compute one, but gains nothing:
+it contains only what a client may choose anyway, and a session's token cannot be guessed.
+"""
+
+from __future__ import annotations
+
+import base64
+import hmac
+import zlib
+from typing import Final
+
+import msgspec
+
+from runtime.gateway.api.hrana.messages import violation
+from runtime.gateway.api.hrana.stream import TEXT_CHARACTERS, Saved, Texts
+from runtime.gateway.sql.messages import encode
+
+_SIGNATURE: Final = 16
+_LARGEST: Final = 5 * TEXT_CHARACTERS
+_decode: Final = msgspec.msgpack.Decoder(tuple[Saved, dict[int, str]]).decode
+
+
+def _signature(credential: str, database: str, content: bytes) -> bytes:
+    return hmac.digest(f"baton {database} {credential}".encode(), content, "sha256")[:_SIGNATURE]
+
+
+def write(credential: str, database: str, saved: Saved, texts: Texts) -> bytes:
+    """A baton, as ASCII that needs no escapes in JSON."""
+    content = zlib.compress(encode((saved, texts.by_id)), 1)
+    return base64.urlsafe_b64encode(_signature(credential, database, content) + content)
+
+
+def read(credential: str, database: str, baton: str | None) -> tuple[Saved, Texts]:
+    """The stream of a baton, or a new one. Raises :class:`ApiError`."""
+    if not baton:
+        return Saved(), Texts({})
+    try:
+        given = base64.urlsafe_b64decode(baton)
+        signature, content = given[:_SIGNATURE], given[_SIGNATURE:]
+        if hmac.compare_digest(signature, _signature(credential, database, content)):
+            saved, texts = _decode(zlib.decompressobj().decompress(content, _LARGEST))
+            return saved, Texts(texts)
+    except (ValueError, zlib.error, msgspec.MsgspecError):
+        pass
+    raise violation("Received an invalid baton: it is not one of this database and this token")

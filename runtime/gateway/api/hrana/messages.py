@@ -1,0 +1,278 @@
+"""Hrana's requests as types, their statements in the form of the SQL path, and Hrana's errors.
+
+Unknown members are ignored, as the specification requires. Error codes are those of sqld, libSQL's
+server, because ORMs test for them.
+"""
+
+from __future__ import annotations
+
+import binascii
+from collections.abc import Sequence
+from typing import Annotated, Any, Final, TypeVar
+
+import msgspec
+import orjson
+from msgspec import Meta, Struct
+
+from runtime.gateway.problems import ApiError, status_and_title
+from runtime.gateway.sql import lexer
+
+T = TypeVar("T")
+Id = Annotated[int, Meta(ge=-(2**31), lt=2**31)]
+
+_CONDITION_DEPTH: Final = 20
+
+
+class Null(Struct, tag="null", gc=False):
+    pass
+
+
+class Integer(Struct, tag="integer", gc=False):
+    value: str | int
+
+
+class Float(Struct, tag="float", gc=False):
+    value: float
+
+
+class Text(Struct, tag="text", gc=False):
+    value: str
+
+
+class Blob(Struct, tag="blob", gc=False):
+    base64: str
+
+
+Value = Null | Integer | Float | Text | Blob
+
+
+class NamedArg(Struct):
+    name: str
+    value: Value
+
+
+class Sql(Struct, kw_only=True):
+    """An SQL text, or the id of a stored one."""
+
+    sql: str | None = None
+    sql_id: Id | None = None
+
+
+class Stmt(Sql):
+    args: list[Value] | None = None
+    named_args: list[NamedArg] | None = None
+    want_rows: bool | None = None
+
+
+class Ok(Struct, tag="ok"):
+    step: Annotated[int, Meta(ge=0)]
+
+
+class Failed(Struct, tag="error"):
+    step: Annotated[int, Meta(ge=0)]
+
+
+class Not(Struct, tag="not"):
+    cond: Condition
+
+
+class And(Struct, tag="and"):
+    conds: list[Condition]
+
+
+class Or(Struct, tag="or"):
+    conds: list[Condition]
+
+
+class IsAutocommit(Struct, tag="is_autocommit"):
+    pass
+
+
+Condition = Ok | Failed | Not | And | Or | IsAutocommit
+
+
+class BatchStep(Struct):
+    stmt: Stmt
+    condition: Condition | None = None
+
+
+class Steps(Struct):
+    steps: list[BatchStep]
+
+
+# Requests. Only those on a WebSocket have a ``stream_id``.
+
+
+class Execute(Struct, tag="execute"):
+    stmt: Stmt
+    stream_id: Id | None = None
+
+
+class Batch(Struct, tag="batch"):
+    batch: Steps
+    stream_id: Id | None = None
+
+
+class Script(Sql, tag="sequence"):
+    stream_id: Id | None = None
+
+
+class Describe(Sql, tag="describe"):
+    stream_id: Id | None = None
+
+
+class GetAutocommit(Struct, tag="get_autocommit"):
+    stream_id: Id | None = None
+
+
+class StoreSql(Struct, tag="store_sql"):
+    sql_id: Id
+    sql: str
+
+
+class CloseSql(Struct, tag="close_sql"):
+    sql_id: Id
+
+
+class Close(Struct, tag="close"):
+    pass
+
+
+StreamRequest = Execute | Batch | Script | Describe | GetAutocommit
+
+
+class Error(Exception):
+    """The error of one request or step. Its stream can still be used.
+
+    ``extended``: SQLite's extended result code, by its name."""
+
+    def __init__(self, code: str, message: str, extended: str = "") -> None:
+        super().__init__(message)
+        self.code, self.message, self.extended = code, message, extended
+
+    def json(self) -> bytes:
+        more = {"extended_code": self.extended} if self.extended else {}
+        return orjson.dumps({"message": self.message, "code": self.code, **more})
+
+
+OUTCOME_UNKNOWN: Final = "OUTCOME_UNKNOWN"
+"""A write may have committed. No client knows this code, so none retries after it."""
+TRANSACTION_TIMEOUT: Final = "TRANSACTION_TIMEOUT"
+_CODES: Final = {
+    "conflict": "SQLITE_BUSY",
+    "busy": "SQLITE_BUSY",
+    "transaction-gone": TRANSACTION_TIMEOUT,
+    "too-many-rows": "RESPONSE_TOO_LARGE",
+    "result-too-large": "RESPONSE_TOO_LARGE",
+    "quota-reached": "SQLITE_FULL",
+    "storage-low": "SQLITE_FULL",
+    "forbidden": "BLOCKED",
+    "sql-refused": "SQL_PARSE_ERROR",
+    "bad-request": "PROTOCOL_ERROR",
+}
+"""By problem type. Any other type is its own code, in upper case."""
+_SYNTAX: Final = ("syntax error", "incomplete input", "unrecognized token")
+
+
+def error_of(problem: ApiError) -> Error:
+    """What a libSQL client gets for a problem."""
+    detail = problem.detail or status_and_title(problem.type)[1]
+    if problem.may_have_committed:
+        cause = detail.partition("; it may still happen")[0]
+        return Error(OUTCOME_UNKNOWN, f"the write may have been committed, so check it: {cause}")
+    if problem.type != "sql-error":
+        return Error(_CODES.get(problem.type, problem.type.upper().replace("-", "_")), detail)
+    if problem.code == "SQLITE_RANGE":
+        return _arguments(detail)
+    code = "_".join(problem.code.split("_")[:2])
+    if code in ("", "SQLITE_ERROR"):
+        syntax = any(words in detail for words in _SYNTAX)
+        code = "SQL_PARSE_ERROR" if syntax else "SQLITE_UNKNOWN"
+    return Error(code, f"SQLite error: {detail}", problem.code)
+
+
+def violation(detail: str) -> ApiError:
+    """The client has broken the protocol, which ends its stream or its socket."""
+    return ApiError("bad-request", detail)
+
+
+def decode(decoder: msgspec.json.Decoder[T], message: bytes) -> T:
+    """Raises :class:`ApiError`."""
+    try:
+        return decoder.decode(message)
+    except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
+        raise violation(f"this is not a Hrana message in JSON: {error}") from None
+
+
+def check_condition(condition: Condition | None, step: int, depth: int = 0) -> None:
+    """Raises :class:`ApiError` unless it refers only to steps before this one."""
+    if depth > _CONDITION_DEPTH:
+        raise violation("a condition is nested too deeply")
+    if isinstance(condition, Ok | Failed):
+        if condition.step >= step:
+            raise violation(f"the condition of step {step} refers to step {condition.step}")
+    elif isinstance(condition, Not):
+        check_condition(condition.cond, step, depth + 1)
+    elif isinstance(condition, And | Or):
+        for one in condition.conds:
+            check_condition(one, step, depth + 1)
+
+
+def holds(condition: Condition | None, earlier: Sequence[object], autocommit: bool) -> bool:
+    """``earlier``: for each step before, its result, its :class:`Error`, or None if skipped."""
+    match condition:
+        case None:
+            return True
+        case Ok():
+            answer = earlier[condition.step]
+            return answer is not None and not isinstance(answer, Error)
+        case Failed():
+            return isinstance(earlier[condition.step], Error)
+        case Not():
+            return not holds(condition.cond, earlier, autocommit)
+        case And():
+            return all(holds(one, earlier, autocommit) for one in condition.conds)
+        case Or():
+            return any(holds(one, earlier, autocommit) for one in condition.conds)
+        case IsAutocommit():
+            return autocommit
+
+
+def arguments(stmt: Stmt, sql: str, verb: str) -> list[Any]:
+    """The arguments of a statement by position. A name may lack its prefix, and EXPLAIN needs no
+    arguments. Raises :class:`Error`."""
+    args = [*map(_value, stmt.args or ())]
+    if not stmt.named_args and verb != "explain":
+        return args  # SQLite compares their number with that of the parameters
+    named = {one.name: _value(one.value) for one in stmt.named_args or ()}
+    unused = set(named)
+    for n, name in enumerate(lexer.parameters(sql)):
+        given = name and (name if name in named else name[1:])
+        if given in named:
+            args[n : n + 1] = [named[given]]
+            unused.discard(given)
+        elif n >= len(args):
+            if verb != "explain":
+                raise _arguments(f"value for parameter {name or n + 1} not found")
+            args.append(None)
+    if unused:
+        raise _arguments(f"the statement has no parameter {min(unused)[:80]}")
+    return args
+
+
+def _arguments(detail: str) -> Error:
+    return Error("ARGS_INVALID", f"Arguments do not match SQL parameters: {detail}")
+
+
+def _value(value: Value) -> Any:
+    try:
+        if isinstance(value, Integer):
+            if not -(2**63) <= (number := int(value.value)) < 2**63:
+                raise ValueError("an integer has more than 64 bits")
+            return number
+        if isinstance(value, Blob):
+            text = value.base64.rstrip("=")
+            return binascii.a2b_base64(text + "=" * (-len(text) % 4), strict_mode=True)
+    except ValueError as error:
+        raise Error("ARGS_INVALID", f"an argument is not valid: {str(error)[:80]}") from None
+    return None if isinstance(value, Null) else value.value

@@ -1,0 +1,404 @@
+"""Hrana over WebSocket: many streams on one connection.
+
+The requests of one stream run in order, and streams run concurrently. Each request takes the same
+way as an HTTP request: its token is checked again, and it counts towards the same limits. So a
+token that expires or is revoked closes the socket, which rolls back its transactions.
+
+An idle socket holds nothing but its connection.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import nullcontext
+from functools import partial
+from itertools import islice
+from typing import Annotated, Any, Final, Protocol
+
+import msgspec
+from attrs import define, evolve, field, frozen
+from msgspec import Meta, Struct
+from wsproto.frame_protocol import CloseReason
+
+from runtime.gateway.api.endpoint import Headers, Receive, Scope, Send
+from runtime.gateway.api.hrana import http, messages
+from runtime.gateway.api.hrana.messages import Error, Id, decode, violation
+from runtime.gateway.api.hrana.runs import Runs
+from runtime.gateway.api.hrana.stream import (
+    Saved,
+    Stream,
+    Texts,
+    cursor_entries,
+    error_entry,
+)
+from runtime.gateway.callers.authentication import Callers
+from runtime.gateway.calls import Call, Caller, by_name, checked
+from runtime.gateway.problems import ApiError
+from runtime.gateway.routing.sandboxes import Slots
+
+REQUESTS: Final = 128
+"""With this many requests of a socket in flight, no more are read."""
+STREAMS: Final = 1_024
+_VERSIONS: Final = {b"hrana3": 3, b"hrana2": 2, b"hrana1": 1}
+_ANONYMOUS_BYTES: Final = 16 << 10
+_FETCHED: Final = 2_000
+"""The most entries of a cursor in one response."""
+
+Serve = Callable[
+    [
+        Scope,
+        Callable[[Scope], Awaitable[tuple[Caller, http.Application]]],
+        Callable[[ApiError, str, Send], Awaitable[None]],
+    ],
+    Awaitable[None],
+]
+"""Answers a request as the gateway answers any: with what finds its caller, and what sends its
+error."""
+
+
+class _OpenStream(Struct, tag="open_stream"):
+    stream_id: Id
+
+
+class _CloseStream(Struct, tag="close_stream"):
+    stream_id: Id
+
+
+class _OpenCursor(Struct, tag="open_cursor"):
+    stream_id: Id
+    cursor_id: Id
+    batch: messages.Steps
+
+
+class _FetchCursor(Struct, tag="fetch_cursor"):
+    cursor_id: Id
+    max_count: Annotated[int, Meta(ge=0)]
+
+
+class _CloseCursor(Struct, tag="close_cursor"):
+    cursor_id: Id
+
+
+class _Hello(Struct, tag="hello"):
+    jwt: str | None = None
+
+
+class _Request(Struct, tag="request"):
+    request_id: Id
+    request: (
+        messages.StreamRequest
+        | messages.StoreSql
+        | messages.CloseSql
+        | _OpenStream
+        | _CloseStream
+        | _OpenCursor
+        | _FetchCursor
+        | _CloseCursor
+    )
+
+
+_MESSAGE: Final = msgspec.json.Decoder(_Hello | _Request)
+
+_Work = Callable[[], Awaitable[bytes]]
+"""Returns the response to a request. Raises :class:`Error`."""
+
+
+class Connection(Protocol):
+    """See :class:`runtime.gateway.edge.websocket.WebSocket`."""
+
+    tasks: set[asyncio.Task[None]]
+
+    async def send(self, message: bytes) -> None: ...
+
+    def close(self, code: int, reason: str) -> None: ...
+
+    def pause(self, paused: bool) -> None: ...
+
+    def done(self) -> None: ...
+
+
+@define(eq=False)
+class _Open:
+    """A stream of a socket."""
+
+    stream: Stream
+    order: asyncio.Lock = field(factory=asyncio.Lock)
+    cursor: int | None = None
+    entries: Iterator[bytes] = field(factory=lambda: iter(()))
+    held: int = 0
+    """The size of its cursor's results, in bytes."""
+
+
+@frozen
+class Sockets:
+    """What the sockets of one worker share. ``slots``: shares the connections among tenants, so
+    that the idle sockets of one do not displace the connections of others."""
+
+    runs: Runs
+    callers: Callers
+    serve: Serve
+    slots: Slots
+
+    def handler(self, path: str, headers: Headers) -> Socket | None:
+        """For a request that asks for a WebSocket. None: it is not one for Hrana."""
+        given = by_name(headers)
+        offered = given.get(b"sec-websocket-protocol", b"").replace(b" ", b"").split(b",")
+        version = next((_VERSIONS[name] for name in _VERSIONS if name in offered), 0)
+        name = path.removeprefix("/db/").removesuffix("/") if path != "/" else ""
+        if not version or "/" in name or not path.isprintable():
+            return None
+        try:
+            database = http.database_of(name, given, self.runs.config.domain)
+        except ApiError as problem:
+            database = problem
+        return Socket(self, database, version)
+
+
+class Socket:
+    """The streams of one connection. ``database``: its name, or why the handshake has named none.
+    Clients show that better as the response to their hello."""
+
+    def __init__(self, shared: Sockets, database: str | ApiError, version: int) -> None:
+        self.subprotocol = f"hrana{version}"
+        self.application = ""
+        """Empty until the client is authenticated."""
+        self._shared, self._database, self._version = shared, database, version
+        self._scheduler, self._limit = shared.runs.scheduler, shared.runs.config.body_bytes
+        self._token = ""
+        self._hello: asyncio.Task[None] | None = None
+        self._texts = Texts({})
+        self._streams: dict[int, _Open] = {}
+        self._cursors: dict[int, _Open] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._arriving = 0
+        """Bytes of the next message that count towards its application's memory."""
+        self._ended = False
+
+    @property
+    def working(self) -> bool:
+        """It has requests in flight."""
+        return bool(self._tasks)
+
+    @property
+    def holding(self) -> bool:
+        """It has something that closing the socket would undo."""
+        return bool(self._cursors) or any(
+            one.stream.saved.session is not None for one in self._streams.values()
+        )
+
+    def opened(self, socket: Connection) -> None:
+        self._socket = socket
+
+    def receiving(self, size: int) -> None:
+        """The next message has this many bytes so far. Raises :class:`ApiError` if too many."""
+        limit = self._limit if self.application else _ANONYMOUS_BYTES
+        if size > limit:
+            raise ApiError("body-too-large", f"a message may have {limit} bytes")
+        self._scheduler.hold(self.application, size - self._arriving)
+        self._arriving = size
+
+    def received(self, message: bytes) -> None:
+        self._scheduler.release(self.application, self._arriving)
+        self._arriving = 0
+        try:
+            given = decode(_MESSAGE, message)
+            if isinstance(given, _Hello):
+                # Nothing more is read until the client is known.
+                self._hello = self._start(self._greet(given.jwt or "", self._hello))
+            elif self._hello is None:
+                raise violation("the first message has to be hello")
+            else:
+                self._request(given, message)
+        except ApiError as problem:
+            self._end(CloseReason.PROTOCOL_ERROR, problem.detail)
+
+    def closed(self) -> None:
+        self._end(CloseReason.GOING_AWAY, "")
+        self._scheduler.release(self.application, self._arriving)
+        self._arriving = 0
+        if self.application:
+            assert isinstance(self._database, str)
+            self._shared.slots.release((self.application, self._database))
+
+    def _end(self, code: int, reason: str) -> None:
+        self._ended = True
+        self._socket.close(code, reason)
+        for opened in self._streams.values():
+            self._start(self._close_later(opened))
+        self._streams, self._cursors = {}, {}
+
+    async def _close_later(self, opened: _Open) -> None:
+        async with opened.order:
+            await self._close_cursor(opened)
+            await opened.stream.close()
+
+    def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        self._socket.tasks.add(task)
+        task.add_done_callback(self._done)
+        self._throttle()
+        return task
+
+    def _done(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        self._socket.tasks.discard(task)
+        self._throttle()
+        self._socket.done()
+
+    def _throttle(self) -> None:
+        self._socket.pause(len(self._tasks) >= (REQUESTS if self.application else 1))
+
+    async def _greet(self, token: str, earlier: asyncio.Task[None] | None) -> None:
+        if earlier is not None:
+            await earlier
+        try:
+            if not token:
+                raise ApiError("unauthorized", "send a key or a token as the client's authToken")
+            caller = await self._shared.callers.who(token)
+            if isinstance(self._database, ApiError):
+                raise self._database
+            tenant = caller.app, checked(Call(caller, "", "", b"", 0, 0), self._database)
+            if self.application not in ("", caller.app):
+                raise ApiError("forbidden", "this socket belongs to another application")
+            if not self.application and not self._ended:
+                if not self._shared.slots.try_take(tenant):
+                    raise ApiError("rate-limited", "this database has too many sockets open here")
+                self._scheduler.release(self.application, self._arriving)
+                self.application, self._arriving = caller.app, 0
+        except ApiError as problem:
+            error = messages.error_of(problem).json()
+            await self._socket.send(b'{"type":"hello_error","error":%b}' % error)
+            self._end(CloseReason.POLICY_VIOLATION, problem.detail)
+        else:
+            self._token = token
+            await self._socket.send(b'{"type":"hello_ok"}')
+
+    # Requests. What they refer to is looked up at once, since the client may reuse an id.
+
+    def _request(self, given: _Request, message: bytes) -> None:
+        request, size = given.request, len(message)
+        opened: _Open | None = None
+        work: _Work | Error | None = None
+        if isinstance(request, messages.StoreSql | messages.CloseSql):
+            try:
+                self._texts.apply(request)
+            except Error as error:
+                work = error
+        elif isinstance(request, _OpenStream):
+            if request.stream_id in self._streams or len(self._streams) >= STREAMS:
+                raise violation(f"this stream is open already, or {STREAMS} others are")
+            stream = Stream(self._shared.runs, str(self._database), self._version, Saved())
+            self._streams[request.stream_id] = _Open(stream)
+        elif isinstance(request, _FetchCursor | _CloseCursor):
+            if (opened := self._cursors.get(request.cursor_id)) is None:
+                raise violation(f"the cursor {request.cursor_id} is not open")
+            if isinstance(request, _FetchCursor):
+                work = partial(self._fetch, opened, min(request.max_count, _FETCHED))
+            else:
+                del self._cursors[request.cursor_id]
+                opened.cursor, work = None, partial(self._close_cursor, opened)
+        elif request.stream_id is None or (opened := self._streams.get(request.stream_id)) is None:
+            raise violation(f"the stream {request.stream_id} is not open")
+        elif isinstance(request, _CloseStream):
+            del self._streams[request.stream_id]
+            if opened.cursor is not None:
+                del self._cursors[opened.cursor]
+            self._start(self._close_later(opened))
+        elif opened.cursor is not None:
+            raise violation("the stream has a cursor open")
+        elif isinstance(request, _OpenCursor):
+            if request.cursor_id in self._cursors:
+                raise violation(f"the cursor {request.cursor_id} is open already")
+            batch = messages.Batch(request.batch)
+            size += self._texts.resolve(batch, self._limit)
+            opened.cursor, self._cursors[request.cursor_id] = request.cursor_id, opened
+            work = partial(
+                self._execute, opened, message, partial(self._open_cursor, opened, batch)
+            )
+        else:
+            size += self._texts.resolve(request, self._limit)
+            work = partial(self._execute, opened, message, partial(opened.stream.answer, request))
+        holder = self.application
+        self._scheduler.hold(holder, size)
+        task = self._start(self._respond(given, opened, work, self._hello))
+        task.add_done_callback(lambda _: self._scheduler.release(holder, size))
+
+    async def _respond(
+        self,
+        given: _Request,
+        opened: _Open | None,
+        work: _Work | Error | None,
+        hello: asyncio.Task[None] | None,
+    ) -> None:
+        """``work``: None if the request has taken effect already."""
+        async with nullcontext() if opened is None else opened.order:
+            if hello is not None:
+                await hello
+            if self._ended:
+                return
+            fatal = ""
+            try:
+                if isinstance(work, Error):
+                    raise work
+                kind = str(given.request.__struct_config__.tag).encode()
+                response = b'{"type":"%b"}' % kind if work is None else await work()
+                members = b'"type":"response_ok","response":%b' % response
+            except Error as error:
+                members = b'"type":"response_error","error":%b' % error.json()
+            except ApiError as problem:
+                error = messages.error_of(problem).json()
+                members, fatal = b'"type":"response_error","error":%b' % error, problem.detail
+            await self._socket.send(b'{"request_id":%d,%b}' % (given.request_id, members))
+            if fatal:
+                self._end(CloseReason.POLICY_VIOLATION, fatal)
+
+    async def _execute(self, opened: _Open, message: bytes, work: _Work) -> bytes:
+        """Do the work of a stream as a request to the gateway. Raises :class:`Error`, and
+        :class:`ApiError` if the socket has to end."""
+        shared, answers = self._shared, list[bytes | Error | ApiError]()
+
+        async def identify(_scope: Scope) -> tuple[Caller, http.Application]:
+            return await shared.callers.who(self._token), run
+
+        async def run(scope: Scope, _receive: Receive, _send: Send) -> None:
+            call = http.call_of(scope, message, shared.runs.config)
+            checked(call, str(self._database))
+            opened.stream.receive(call)
+            try:
+                with http.doubt_after_a_bug(call):
+                    answers.append(await work())
+            except Error as error:
+                answers.append(error)
+
+        async def send_error(problem: ApiError, _request_id: str, _send: Send) -> None:
+            passing = problem.type in ("rate-limited", "busy")
+            error = messages.error_of(problem)
+            answers.append(error if passing else problem)
+            opened.entries = iter([error_entry(error)])  # in case it was to open a cursor
+
+        scope = {"path": http.SOCKET, "method": "SOCKET", "headers": (), "query_string": b""}
+        await shared.serve(scope, identify, send_error)
+        if isinstance(answers[0], Exception):
+            raise answers[0]
+        return answers[0]
+
+    async def _open_cursor(self, opened: _Open, batch: messages.Batch) -> bytes:
+        entries = await cursor_entries(opened.stream, batch)
+        try:
+            self._scheduler.hold(self.application, opened.stream.result_bytes)
+        except ApiError as problem:
+            raise evolve(problem, type="result-too-large", may_have_committed=True) from None
+        opened.entries, opened.held = entries, opened.stream.result_bytes
+        return b'{"type":"open_cursor"}'
+
+    async def _fetch(self, opened: _Open, count: int) -> bytes:
+        entries = [*islice(opened.entries, count)]
+        done = b"true" if len(entries) < count else b"false"
+        return b'{"type":"fetch_cursor","entries":[%b],"done":%b}' % (b",".join(entries), done)
+
+    async def _close_cursor(self, opened: _Open) -> bytes:
+        self._scheduler.release(self.application, opened.held)
+        opened.entries, opened.held = iter(()), 0
+        return b'{"type":"close_cursor"}'

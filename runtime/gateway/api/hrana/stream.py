@@ -1,0 +1,499 @@
+"""A Hrana stream, which behaves as one SQLite connection.
+
+Every request is a batch of steps with conditions. The stream works out which steps would run if all
+of them succeeded, and sends those as one run. Only after a failure does it evaluate the remaining
+conditions again. So ``BEGIN … COMMIT`` in one batch takes one hop and one Raft entry.
+
+A transaction can be lost: its node dies, it idles for too long, or it has a conflict. The stream
+then stays in a transaction in which every statement fails, until the client ends it. Otherwise the
+remaining statements would commit one by one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+from collections.abc import Iterator
+from typing import Final
+
+import msgspec
+from attrs import define
+from msgspec import Raw, Struct
+from msgspec.structs import replace
+
+from runtime.gateway.api.hrana import messages
+from runtime.gateway.api.hrana.messages import Condition, Error, holds, violation
+from runtime.gateway.api.hrana.runs import NEW, Ran, Run, Runs
+from runtime.gateway.api.routes import ROWS, SQL
+from runtime.gateway.api.statements import PER_TEXT, error_of
+from runtime.gateway.calls import Call
+from runtime.gateway.problems import ApiError
+from runtime.gateway.routing.sessions import GONE
+from runtime.gateway.sql import lexer
+from runtime.gateway.sql.messages import Form, Request, Result, State, Statement
+
+TEXTS: Final = 150
+TEXT_CHARACTERS: Final = 1 << 20
+"""The most stored SQL texts, and their length together."""
+_CLOSE_S: Final = 2.0
+"""How long closing a stream waits for its session. One that is not reached ends by its timeout."""
+_FORM: Final = Form(rows=True, hrana=True)
+_NO_COLUMNS: Final = b'"cols":[]'
+_DONE: Final = Result(_NO_COLUMNS + b',"affected_row_count":0,"last_insert_rowid":null')
+_ONE: Final = Result(
+    b'"cols":[{"name":"1","decltype":null}],"affected_row_count":0,"last_insert_rowid":null',
+    b'"rows":[[{"type":"integer","value":"1"}]]',
+)
+_OF_STATEMENT: Final = (*SQL, *ROWS, "result-too-large")
+"""Problems that concern only their statement. After any other one, the rest of the client's message
+fails too: it was written for a database that works, and BEGIN may be what has failed."""
+
+Answer = Result | Error | None
+"""What became of a step. None: its condition was false."""
+
+
+class Step(Struct):
+    """A step of a batch. ``statement`` is an error if it cannot even be sent."""
+
+    statement: Statement | Error
+    condition: Condition | None = None
+    want_rows: bool = True
+    read_only: bool = False
+    """It is libSQL's ``BEGIN TRANSACTION READONLY``."""
+
+
+class Saved(Struct, array_like=True):
+    """All that a stream remembers between two messages."""
+
+    state: State = State()
+    session: str | None = None
+    """The token of its session on the leader, while it has one."""
+    number: int = 0
+    """That of the last run in this session."""
+    in_transaction: bool = False
+    read_only: bool = False
+    lost: str = ""
+    """Why its transaction was rolled back, until the client ends it."""
+
+
+@define
+class Texts:
+    """The stored SQL texts of a stream or a socket, by their ids."""
+
+    by_id: dict[int, str]
+
+    def apply(self, request: messages.StoreSql | messages.CloseSql) -> bytes:
+        """The response. Raises :class:`Error` and :class:`ApiError`."""
+        if isinstance(request, messages.CloseSql):
+            self.by_id.pop(request.sql_id, None)
+            return b'{"type":"close_sql"}'
+        if request.sql_id in self.by_id:
+            raise violation(f"the SQL text {request.sql_id} is stored already")
+        length = len(request.sql) + sum(map(len, self.by_id.values()))
+        if len(self.by_id) >= TEXTS or length > TEXT_CHARACTERS:
+            detail = f"at most {TEXTS} texts with {TEXT_CHARACTERS} characters can be stored"
+            raise Error("SQL_STORE_TOO_MANY", detail)
+        self.by_id[request.sql_id] = request.sql
+        return b'{"type":"store_sql"}'
+
+    def resolve(self, request: messages.StreamRequest, limit: int) -> int:
+        """Check a request, and put the stored texts into it. Returns the length of all its texts,
+        which may be ``limit`` at most. Raises :class:`ApiError`."""
+        each: list[messages.Sql] = []
+        if isinstance(request, messages.Execute):
+            each = [request.stmt]
+        elif isinstance(request, messages.Batch):
+            for n, step in enumerate(request.batch.steps):
+                messages.check_condition(step.condition, n)
+                each.append(step.stmt)
+        elif isinstance(request, messages.Sql):
+            each = [request]
+        length = 0
+        for one in each:
+            if (one.sql is None) == (one.sql_id is None):
+                raise violation("a statement needs either sql or sql_id")
+            if one.sql_id is not None:
+                one.sql = self.by_id.get(one.sql_id)
+            if one.sql is None:
+                raise violation(f"the SQL text {one.sql_id} is not stored")
+            length += len(one.sql)
+        if length > limit:
+            raise ApiError("body-too-large", "its SQL texts are too long: send fewer at a time")
+        return length
+
+
+class Stream:
+    """``version``: of the protocol. Call :meth:`receive` for each message of the client, before its
+    requests. Their texts have to be resolved."""
+
+    def __init__(self, runs: Runs, database: str, version: int, saved: Saved) -> None:
+        self.saved = saved
+        self._runs, self._config = runs, runs.config
+        self._database, self._version = database, version
+
+    def receive(self, call: Call) -> None:
+        self._call = call
+        self._broken: Error | None = None
+        """The rest of this message fails with it."""
+        self._statements_left = PER_TEXT * self._config.statements
+        self.result_bytes = 0
+        """Of the rows for this message so far."""
+
+    async def answer(self, request: messages.StreamRequest) -> bytes:
+        """The response to a request, as JSON. Raises :class:`Error`, and :class:`ApiError` if the
+        client has broken the protocol."""
+        match request:
+            case messages.Execute():
+                result = _json(await self._one(self._step(request.stmt)))
+                return b'{"type":"execute","result":%b}' % result
+            case messages.Batch():
+                return b'{"type":"batch","result":%b}' % batch_result(await self.batch(request))
+            case messages.Script():
+                await self._script(request.sql or "")
+                return b'{"type":"sequence"}'
+            case messages.Describe():
+                step = self._step(messages.Stmt(sql=request.sql), describe=True)
+                return b'{"type":"describe","result":%b}' % (await self._one(step)).json()
+            case messages.GetAutocommit():
+                answer = b"false" if self.saved.in_transaction else b"true"
+                return b'{"type":"get_autocommit","is_autocommit":%b}' % answer
+
+    async def batch(self, request: messages.Batch) -> list[Answer]:
+        """What became of each step. Raises as :meth:`answer` does."""
+        self._count(len(request.batch.steps))
+        steps: list[Step] = []
+        for n, given in enumerate(request.batch.steps):
+            steps.append(self._step(given.stmt))
+            steps[n].condition = given.condition
+        return await self._steps(steps)
+
+    async def close(self) -> None:
+        """Roll back what is open."""
+        saved, self.saved = self.saved, Saved(self.saved.state)
+        if saved.session is not None:
+            # With this scope, a session that is lost is not fenced. That would need a write.
+            caller = replace(self._call.caller, scope="read", charge=None)
+            call = replace(self._call, caller=caller, deadline=_now() + _CLOSE_S)
+            request = Request([], _FORM, saved.state)
+            run = Run(self._database, request, False, saved.session, saved.number + 1, close=True)
+            with contextlib.suppress(ApiError):
+                await self._runs.send(call, run)
+
+    # From requests to steps.
+
+    def _count(self, statements: int) -> None:
+        self._statements_left -= statements
+        if self._statements_left < 0:
+            limit = PER_TEXT * self._config.statements
+            detail = f"a message may have {limit} statements: send fewer at a time"
+            self._broken = messages.error_of(ApiError("too-many-statements", detail))
+            raise self._broken
+
+    def _step(self, stmt: messages.Stmt, *, describe: bool = False) -> Step:
+        try:
+            (sql, verb), *more = lexer.split(stmt.sql or "", 1)
+            if more:
+                raise Error("SQL_MANY_STATEMENTS", "SQL string contains more than one statement")
+            if verb == lexer.EMPTY:
+                raise Error("SQL_NO_STATEMENT", "SQL string does not contain any statement")
+            step = self._checked(sql, verb, stmt, describe)
+        except Error as error:
+            return Step(error)
+        step.want_rows = stmt.want_rows is not False
+        return step
+
+    def _checked(self, sql: str, verb: str, stmt: messages.Stmt, describe: bool = False) -> Step:
+        limit, may_write = self._config.sql_bytes, self._call.caller.may("write")
+        if 4 * len(sql) > limit and len(sql.encode()) > limit:
+            raise Error("SQL_TOO_LONG", f"a statement may have {limit} bytes (gateway.max_sql)")
+        read_only = verb == "begin" and "readonly" in lexer.words(sql, 3)
+        # Clients begin every transaction for writing, so a key's scope is judged by its statements.
+        if read_only or (verb == "begin immediate" and not may_write):
+            sql, verb = "BEGIN", "begin"
+        if describe:
+            return Step(Statement(sql, lexer.DESCRIBE, None, 0))
+        if verb in lexer.WRITES and not may_write:
+            raise Error("BLOCKED", "this statement writes, and this key or token may only read")
+        args = messages.arguments(stmt, sql, verb)
+        return Step(Statement(sql, verb, args, 0), read_only=read_only)
+
+    async def _one(self, step: Step) -> Result:
+        self._count(1)
+        (answer,) = await self._steps([step])
+        if isinstance(answer, Error):
+            raise answer
+        assert answer is not None
+        return answer
+
+    async def _script(self, text: str) -> None:
+        parts = lexer.split(text, self._statements_left)
+        self._count(len(parts))
+        steps, nothing = list[Step](), messages.Stmt()
+        for sql, verb in parts:
+            try:
+                step = self._checked(sql, verb, nothing)
+            except Error as error:
+                step = Step(error)
+            if verb != lexer.EMPTY:
+                step.condition = messages.Ok(len(steps) - 1) if steps else None
+                steps.append(step)
+        for answer in await self._steps(steps):
+            if isinstance(answer, Error):
+                raise answer
+
+    # From steps to runs.
+
+    async def _steps(self, steps: list[Step]) -> list[Answer]:
+        answers: list[Answer] = []
+        until = len(steps)
+        """Steps from here on are sent one at a time. Otherwise each failure would send the rest of
+        a batch again."""
+        while (n := len(answers)) < len(steps):
+            if not holds(steps[n].condition, answers, not self.saved.in_transaction):
+                answers.append(None)
+            elif (answer := await self._without_database(steps[n])) is not None:
+                answers.append(answer)
+            elif (failed := await self._run(steps, answers, max(until, n + 1))) is not None:
+                until = failed
+        return [
+            Result(one.counts, b'"rows":[]')
+            if isinstance(one, Result) and not step.want_rows
+            else one
+            for step, one in zip(steps, answers, strict=True)
+        ]
+
+    async def _without_database(self, step: Step) -> Result | Error | None:
+        """The answer to a step, if the stream itself knows it."""
+        saved, statement = self.saved, step.statement
+        if isinstance(statement, Error):
+            return self._broken or statement
+        if saved.lost:
+            detail = f"the transaction was rolled back, and has to be begun again: {saved.lost}"
+            if statement.verb in lexer.ENDS | lexer.BEGINS:
+                await self.close()
+            if statement.verb == "rollback":
+                return _DONE
+            if statement.verb not in lexer.BEGINS:
+                return self._broken or Error(messages.TRANSACTION_TIMEOUT, detail)
+        elif self._broken is not None and saved.in_transaction and statement.verb in lexer.ENDS:
+            await self.close()  # some of its statements have not run, so it must not commit
+            return _DONE if statement.verb == "rollback" else self._broken
+        if self._broken is not None:
+            return self._broken
+        if saved.read_only and statement.verb in lexer.WRITES:
+            return Error("SQLITE_READONLY", "SQLite error: attempt to write a readonly database")
+        # Connection pools ping with this, which must not keep a database awake.
+        pings = len(statement.sql) == 8 and statement.sql.upper() == "SELECT 1"
+        return _ONE if pings and not statement.args and saved.session is None else None
+
+    def _plan(self, steps: list[Step], answers: list[Answer], until: int) -> tuple[list[int], bool]:
+        """The next steps that would run if all of them succeeded, and whether they need a session.
+        The first of them is known to run."""
+        first, has_session = len(answers), self.saved.session is not None
+        is_open, read_only = self.saved.in_transaction, self.saved.read_only
+        run: list[int] = []
+        begin = 0  # where the open transaction begins in the run
+        for n in range(first, until):
+            step, statement = steps[n], steps[n].statement
+            if not holds(step.condition, answers, not is_open):
+                answers.append(None)
+                continue
+            if isinstance(statement, Error) or (read_only and statement.verb in lexer.WRITES):
+                break
+            verb = statement.verb
+            if not has_session and (verb == "create temp" or (verb == "savepoint" and not is_open)):
+                run, is_open = run or [n], is_open or not run
+                break
+            if verb in lexer.BEGINS and not is_open:
+                is_open, read_only, begin = True, step.read_only, len(run)
+            elif verb in lexer.ENDS:
+                is_open = read_only = False
+            run.append(n)
+            answers.append(_DONE)
+            # Only the session knows whether a savepoint has begun or ended its transaction.
+            if has_session and verb in ("savepoint", "release"):
+                break
+        del answers[first:]
+        if has_session or not is_open:
+            return run, has_session
+        return (run[:begin], False) if begin else (run, True)
+
+    async def _run(self, steps: list[Step], answers: list[Answer], until: int) -> int | None:
+        """Execute the next run, and append its answers. Returns the step that has failed."""
+        saved = self.saved
+        run, in_session = self._plan(steps, answers, until)
+        statements = [one for n in run if isinstance(one := steps[n].statement, Statement)]
+        ran = await self._send(statements, in_session)
+        results, error, kind = self._read(ran)
+
+        began = None  # the step that has begun the open transaction, if it is in this run
+        was_open = saved.in_transaction
+        for n, statement, result in zip(run, statements, results, strict=False):
+            answers += [*[None] * (n - len(answers)), result]
+            if statement.verb in lexer.BEGINS:
+                was_open, saved.read_only, began = True, steps[n].read_only, n
+            elif statement.verb in lexer.ENDS:
+                was_open, saved.read_only, began = False, False, None
+        if isinstance(ran, Ran):
+            saved.state = ran.outcome.state or saved.state
+            saved.session, saved.in_transaction = ran.session, ran.in_transaction
+        saved.read_only = saved.read_only and saved.in_transaction
+        if error is None:
+            return None
+
+        at = min(len(results), len(run) - 1)
+        failed = run[at]
+        answers[failed:] = [*[None] * (failed - len(answers)), error]
+        if not in_session:
+            if began is None:
+                pass
+            elif self._rolls_back(steps, answers):
+                saved.in_transaction, saved.lost = True, error.message
+            else:
+                # The transaction has to outlive this error, but ended with its request. Nothing of
+                # it has happened, so it runs again, in a session.
+                del answers[began:]
+        elif was_open and (isinstance(ran, ApiError) or not saved.in_transaction):
+            saved.in_transaction, saved.lost = True, error.message
+            # SQLite itself rolls back after some errors. Only clients of version 3 can notice that.
+            known = kind == "sql-error" and self._version >= 3
+            if known or statements[at].verb in lexer.ENDS:
+                await self._end_transaction(ran)
+            if statements[at].verb == "rollback" and error.code != messages.OUTCOME_UNKNOWN:
+                answers[failed], self._broken = _DONE, None
+        if error.code == messages.OUTCOME_UNKNOWN and len(run) > 1:
+            raise error  # it concerns more than one step
+        return failed
+
+    async def _end_transaction(self, ran: Ran | ApiError) -> None:
+        if isinstance(ran, ApiError):
+            await self.close()  # its session may still be there
+        self.saved.in_transaction, self.saved.lost = False, ""
+
+    @staticmethod
+    def _rolls_back(steps: list[Step], answers: list[Answer]) -> bool:
+        """Whether the next step that runs in the open transaction is ROLLBACK."""
+        assumed = [*answers]
+        for step in steps[len(answers) :]:
+            if holds(step.condition, assumed, False):
+                return isinstance(step.statement, Statement) and step.statement.verb == "rollback"
+            assumed.append(None)
+        return False
+
+    async def _send(self, statements: list[Statement], in_session: bool) -> Ran | ApiError:
+        saved, call = self.saved, self._call
+        request = Request(statements, _FORM, saved.state)
+        run = Run(self._database, request, _commits(statements, saved.in_transaction, in_session))
+        if in_session:
+            saved.number = 0 if saved.session is None else saved.number + 1
+            run.session, run.number = saved.session or NEW, saved.number
+            run.nonce = secrets.token_hex(4)
+        timeout_s = self._config.query_timeout_s
+        if len(statements) == 1 and _now() + timeout_s < call.deadline:
+            call = replace(call, timeout_s=timeout_s, deadline=_now() + timeout_s)
+        if self.result_bytes > self._config.result_bytes:
+            return ApiError("result-too-large", "the results of this message are too large")
+        if _now() >= call.deadline:
+            return ApiError("query-timeout", call.too_late)
+        await self._runs.scheduler.yield_if_large(call.app, call.body)
+        try:
+            ran = await self._runs.send(call, run)
+            if ran.nonce == run.nonce:
+                return ran
+        except ApiError as problem:
+            if problem.type != "bad-request":
+                return problem
+        raise violation("this baton was used before: send that of the last response")
+
+    def _read(self, ran: Ran | ApiError) -> tuple[list[Result], Error | None, str]:
+        """The results of a run, its error, and the problem type of that."""
+        if isinstance(ran, ApiError):
+            self._broken = messages.error_of(ran)
+            return [], self._broken, ran.type
+        outcome, failure = ran.outcome, ran.outcome.error
+        # Without a state, the run was discarded as a whole.
+        results = [] if outcome.state is None else outcome.results
+        self.result_bytes += sum(len(one.rows) for one in results)
+        if outcome.repeated and not all(map(_is_whole, results)):
+            self._broken = Error(
+                messages.OUTCOME_UNKNOWN,
+                "the statements have run, but their rows were lost in a change of leader",
+            )
+            return [], self._broken, GONE
+        if failure is None:
+            return results, None, ""
+        doubt = failure.type == "may-have-committed"
+        problem = ApiError(failure.type, failure.detail, True) if doubt else error_of(failure)
+        error = messages.error_of(problem)
+        if failure.type not in _OF_STATEMENT or outcome.state is None:
+            self._broken = error
+        return results, error, failure.type
+
+
+def _now() -> float:
+    return asyncio.get_running_loop().time()
+
+
+def _commits(statements: list[Statement], is_open: bool, in_session: bool) -> bool:
+    """Whether a run may commit something."""
+    for one in statements:
+        if in_session and one.verb in ("commit", "release"):
+            return True
+        if in_session and one.verb in lexer.BEGINS | lexer.ENDS:
+            is_open = one.verb in lexer.BEGINS
+        elif one.verb in lexer.WRITES and not is_open:
+            return True
+    return False
+
+
+def _is_whole(result: Result) -> bool:
+    """Large rows are not stored with an outcome."""
+    return bool(result.rows) or result.counts.startswith(_NO_COLUMNS)
+
+
+def _json(result: Result) -> bytes:
+    return b"{%b,%b}" % (result.counts, result.rows or b'"rows":[]')
+
+
+def batch_result(answers: list[Answer]) -> bytes:
+    """Hrana's ``BatchResult``."""
+    results = [_json(one) if isinstance(one, Result) else b"null" for one in answers]
+    errors = [one.json() if isinstance(one, Error) else b"null" for one in answers]
+    return b'{"step_results":[%b],"step_errors":[%b]}' % (b",".join(results), b",".join(errors))
+
+
+class _Parts(Struct):
+    cols: Raw
+    rows: list[Raw]
+    affected_row_count: int
+    last_insert_rowid: Raw
+
+
+_parts: Final = msgspec.json.Decoder(_Parts).decode
+
+
+async def cursor_entries(stream: Stream, request: messages.Batch) -> Iterator[bytes]:
+    """Run a batch, and return Hrana's ``CursorEntry`` objects. Raises :class:`ApiError`."""
+    try:
+        return _entries(await stream.batch(request))
+    except Error as error:
+        return iter([error_entry(error)])
+
+
+def error_entry(error: Error) -> bytes:
+    """The entry of a cursor whose batch has failed as a whole."""
+    return b'{"type":"error","error":%b}' % error.json()
+
+
+def _entries(answers: list[Answer]) -> Iterator[bytes]:
+    for n, answer in enumerate(answers):
+        if isinstance(answer, Error):
+            yield b'{"type":"step_error","step":%d,"error":%b}' % (n, answer.json())
+        elif answer is not None:
+            parts = _parts(_json(answer))
+            yield b'{"type":"step_begin","step":%d,"cols":%b}' % (n, parts.cols)
+            for row in parts.rows:
+                yield b'{"type":"row","row":%b}' % row
+            counts = parts.affected_row_count, parts.last_insert_rowid
+            yield b'{"type":"step_end","affected_row_count":%d,"last_insert_rowid":%b}' % counts

@@ -1,0 +1,239 @@
+"""A client connection after its upgrade to WebSocket (RFC 6455). wsproto does the framing.
+
+It stays one of its listener's connections, with the same limits: it is parsed within the listener's
+time budget, a message has to arrive and a response to be read at :data:`RATE`, and nothing is read
+while the client does not read. What the messages mean is up to a :class:`Socket`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from typing import Any, Final, Protocol
+
+import wsproto
+from wsproto import events
+from wsproto.connection import ConnectionState
+from wsproto.frame_protocol import CloseReason
+from wsproto.utilities import ProtocolError
+
+from runtime.gateway.api.endpoint import Headers
+from runtime.gateway.api.hrana.socket import Socket
+from runtime.gateway.edge.parse_budget import SLICE, InputBuffer, ParseBudget
+from runtime.gateway.problems import ApiError
+
+RATE: Final = 32 << 10
+"""The fewest bytes a second that a client must send or read, once its timeout has passed."""
+
+_REASON_BYTES: Final = 120
+_COSTLY: Final = 16
+"""A connection is costly once one slice has had this many frames."""
+_PIECE: Final = 256 << 10
+
+
+class Owner(Protocol):
+    """The listener that counts a connection."""
+
+    budget: ParseBudget
+
+    def began(self, connection: Any) -> None: ...
+
+    def ended(self, connection: Any) -> None: ...
+
+    def limit_unread(self) -> None: ...
+
+
+class WebSocket(asyncio.Protocol):
+    """Takes over a transport whose request, with these ``headers``, asks for the upgrade.
+
+    ``timeout``: seconds for the client to authenticate, and to send a short message. ``tasks``:
+    what a stopping server waits for. Raises :class:`ApiError` if the handshake is not valid."""
+
+    def __init__(
+        self,
+        transport: asyncio.Transport,
+        headers: Headers,
+        handler: Socket,
+        owner: Owner,
+        timeout: float,
+        tasks: set[asyncio.Task[None]],
+    ) -> None:
+        handshake = wsproto.WSConnection(wsproto.ConnectionType.SERVER)
+        try:
+            handshake.initiate_upgrade_connection(headers, "/")
+            next(handshake.events())
+            response = handshake.send(events.AcceptConnection(handler.subprotocol))
+        except (ProtocolError, UnicodeError) as error:
+            raise ApiError("bad-request", f"this is no WebSocket handshake: {error}") from None
+        assert handshake.connection is not None
+        self._frames = handshake.connection
+        self.transport, self.tasks = transport, tasks
+        self._handler, self._owner, self._timeout = handler, owner, timeout
+        self._clock = asyncio.get_running_loop().time
+        self.created_at = self.since = self._clock()
+        self.costly = self._leaving = self._paused = False
+        self.blocked_since = 0.0
+        self._blocked_bytes = self._unsent = 0
+        self._closed_at = math.inf
+        self._message = bytearray()
+        self._sending = asyncio.Lock()
+        self._input = InputBuffer(transport, self, owner.budget)
+        transport.set_protocol(self)
+        transport.write(response)
+        handler.opened(self)
+
+    # For the handler.
+
+    async def send(self, message: bytes) -> None:
+        """Send a text message, and wait while the client does not read."""
+        self._unsent += len(message)
+        text = message.decode()
+        try:
+            async with self._sending:
+                # In pieces, because TLS would hide a large write from the limits (F293).
+                for at in range(0, len(text), _PIECE):
+                    if self._input.write_paused:
+                        await self._input.drain()
+                    last = at + _PIECE >= len(text)
+                    self._write(events.TextMessage(text[at : at + _PIECE], message_finished=last))
+        finally:
+            self._unsent -= len(message)
+
+    def close(self, code: int, reason: str) -> None:
+        """Begin the closing handshake. The connection ends when the client has answered it."""
+        short = reason.encode()[:_REASON_BYTES].decode(errors="ignore")
+        self._write(events.CloseConnection(code, short))
+        self._closed_at = min(self._closed_at, self._clock())
+        self.pause(False)
+
+    def pause(self, paused: bool) -> None:
+        """Whether to stop reading messages."""
+        self._paused = paused and self._closed_at == math.inf
+        if self._paused or self._input.write_paused:
+            self._input.pause_reading()
+        else:
+            self._input.resume_reading()
+
+    def done(self) -> None:
+        """A request has ended."""
+        self.since = self._clock()
+        if self._leaving and self.unserved:
+            self.close(
+                CloseReason.GOING_AWAY, "this gateway is stopping, or has too many connections"
+            )
+
+    def _write(self, event: events.Event) -> None:
+        if self._frames.state is ConnectionState.OPEN and not self.transport.is_closing():
+            self.transport.write(self._frames.send(event))
+
+    # For the listener, as in :class:`runtime.gateway.edge.connection.Connection`.
+
+    @property
+    def application(self) -> str:
+        return self._handler.application
+
+    @property
+    def anonymous(self) -> bool:
+        return not self._handler.application
+
+    @property
+    def unserved(self) -> bool:
+        return not (self._handler.working or self._handler.holding or self.blocked_since)
+
+    @property
+    def idle(self) -> bool:
+        return self.unserved and not (self._message or self._input.unparsed)
+
+    @property
+    def unread_bytes(self) -> int:
+        return self.transport.get_write_buffer_size() + self._unsent if self.blocked_since else 0
+
+    def too_slow(self, until: float) -> bool:
+        taken = self._blocked_bytes - self.transport.get_write_buffer_size()
+        return bool(self.blocked_since) and taken <= RATE * (until - self.blocked_since)
+
+    def leave(self) -> None:
+        self._leaving = True
+        self.done()
+
+    make_room = leave
+
+    def check_timeouts(self, now: float) -> None:
+        blocked = self.blocked_since and now - self.blocked_since - self._blocked_bytes / RATE
+        if max(blocked, now - self._closed_at) > self._timeout:
+            self.transport.abort()
+        elif self._input.read_paused or self._input.unparsed:
+            pass  # the client waits for us
+        elif self.anonymous and now - self.created_at > self._timeout:
+            self.close(
+                CloseReason.POLICY_VIOLATION,
+                f"the client has not authenticated within {self._timeout:g} s",
+            )
+        elif self._message and now - self.since > self._timeout + len(self._message) / RATE:
+            self.close(
+                CloseReason.POLICY_VIOLATION,
+                f"a message arrives more slowly than {RATE} bytes a second",
+            )
+
+    # For the transport and the input buffer.
+
+    def data_received(self, data: bytes) -> None:
+        self._input.receive(data)
+
+    def parse_size(self) -> int:
+        return SLICE if self.costly or self.anonymous else 8 * SLICE
+
+    def parse(self, data: bytes) -> None:
+        if self._frames.state is ConnectionState.CLOSED:
+            return
+        self._frames.receive_data(data)
+        for count, event in enumerate(self._frames.events()):
+            self.costly |= count > _COSTLY * self.parse_size() // SLICE
+            if isinstance(event, events.CloseConnection):  # also for a frame that is not valid
+                if self._frames.state in (ConnectionState.OPEN, ConnectionState.REMOTE_CLOSING):
+                    self.transport.write(self._frames.send(event.response()))
+                self._closed_at = min(self._closed_at, self._clock())
+                self.transport.close()
+                return
+            if self._closed_at != math.inf:
+                continue
+            if isinstance(event, events.Ping):
+                self._write(event.response())
+            elif isinstance(event, events.BytesMessage):
+                self.close(CloseReason.UNSUPPORTED_DATA, "only text messages are supported")
+            elif isinstance(event, events.TextMessage):
+                self._text(event)
+
+    def _text(self, event: events.TextMessage) -> None:
+        if not self._message:
+            self.since = self._clock()
+        self._message += event.data.encode()
+        try:
+            self._handler.receiving(len(self._message))
+        except ApiError as problem:
+            self._message = bytearray()
+            self.close(CloseReason.MESSAGE_TOO_BIG, problem.detail)
+            return
+        if event.message_finished:
+            message, self._message = bytes(self._message), bytearray()
+            self._handler.received(message)
+
+    def pause_writing(self) -> None:
+        self._input.pause_writing()
+        self._input.pause_reading()
+        self.blocked_since = self._clock()
+        self._blocked_bytes = self.transport.get_write_buffer_size()
+        if self._unsent > 4 * _PIECE:
+            self._owner.limit_unread()
+
+    def resume_writing(self) -> None:
+        self._input.resume_writing()
+        self.blocked_since = 0.0
+        self.pause(self._paused)
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
+        self._closed_at = min(self._closed_at, self._clock())
+        self._input.discard()
+        self._input.resume_writing()
+        self._owner.ended(self)
+        self._handler.closed()
