@@ -132,7 +132,7 @@ async def test_F296_other_nodes_do_not_count_a_replica_that_is_not_there_yet(
         at = len(lost.lines)
         await lost.start()
         await lost.until(merged, since=at)
-        await _until_shown(asked, "status", "no complete copy yet of 1")
+        await _until_shown(asked, "status", "1 database has no complete replica")
         await _until_shown(asked, "databases", "2/3")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(keep_querying, asked)
@@ -172,7 +172,7 @@ async def test_F329_a_replica_is_not_begun_on_a_disk_without_room(tmp_path: Path
                 back.callback(os.truncate, log, log.stat().st_size + (1 << 20))
                 os.truncate(log, shutil.disk_usage(tmp_path).total)
             await small.start()
-            await _until_shown(small, "status", "for room on its disk: a copy of shop/users needs")
+            await _until_shown(small, "status", "disk. A replica of shop/users needs")
         assert not small.rqliteds("shop_users")
 
 

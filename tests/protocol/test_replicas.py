@@ -68,6 +68,7 @@ def test_R2_a_database_may_keep_the_even_number_that_it_has() -> None:
     assert want(world, 2, inherited=True) is None
     world.run(30 * SECOND)
     assert want(world, 2) is None
+    world.run(SECOND)
     has(world, 2)
 
 
