@@ -201,6 +201,13 @@ def on_proposal(turn: Turn, sender: Peer, message: SleepProposal) -> None:
         if replica.state == "hibernating" and replica.sleep_epoch < message.epoch:
             wake.follow(turn, replica, f"{sender} runs it in epoch {message.epoch}")
         return
+    if replica.following:
+        # The sleep that it follows is over. If it voted instead, and this round failed, it would
+        # serve on under a record that says "hibernating", and nobody would correct that (P33).
+        promises.fence(turn, replica, message.epoch)
+        stay(turn, replica, f"{sender} runs it in epoch {message.epoch}")
+        _refuse(turn, replica, sender, message.epoch, OVERTAKEN)
+        return
     machine.begin(turn, replica, "propose", message.epoch)
     turn.cancel("idle", replica.incarnation)
     turn.after("drain", replica.incarnation, limits.DRAIN_WINDOW)

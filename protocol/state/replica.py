@@ -360,9 +360,11 @@ class Replica:
     def needs_copy(self) -> bool:
         """It has no usable data, and others may have. It starts only when the leader admits it
         (P54). If there is only one other member, that one cannot lead once this one has a vote,
-        so this one continues the copy that it has begun."""
-        begun = self.membership.joining and not self.membership.copied
-        alone = len(self.record.members) == 1 or (begun and len(self.record.joined) == 2)
+        so this one continues the copy that it has begun. A candidate beside two members has no
+        vote, and cannot start without them (F185)."""
+        stamps, joining = [one.join for one in self.record.joined], self.membership.joining
+        begun = joining != 0 and joining in stamps and not self.membership.copied
+        alone = len(self.record.members) == 1 or (begun and len(stamps) == 2)
         return (
             self.membership.lost in ("missing", "damaged")
             and self.state != "creating"

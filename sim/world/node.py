@@ -111,8 +111,12 @@ class NodeProcess:
     def _scan_data(self) -> None:
         """Report to the engine which databases have data here, now and every hour."""
         if self.alive:
-            found = [one for one in self.machine.disk.directories.values() if one.marker]
-            if found or self.machine.lost_data:  # else there is nothing to find, or to miss
+            # Without Raft's log, what a member has is no replica (F300).
+            members, present = self.engine.state.replicas, self.machine.disk.directories.values()
+            found = [
+                it for it in present if it.marker and (it.raft or it.incarnation not in members)
+            ]
+            if present or self.machine.lost_data:  # else there is nothing to find, or to miss
                 self.feed(inputs.DataFound, tuple((one.internal, one.incarnation) for one in found))
             self._schedule.after(timings.HOUR, self._scan_data)
 

@@ -6,6 +6,7 @@ number."""
 from __future__ import annotations
 
 import pytest
+from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
@@ -72,7 +73,9 @@ def test_F153_of_whom_a_majority_has_to_serve_while_one_joins(
 )
 def test_P54_who_waits_to_be_taken_in(digits: str, begun: int, state: str, needs: bool) -> None:
     lost = database(lost="missing", joining=begun, state=state)
-    assert leader_of(digits, 3, lost)[1].replica.needs_copy == needs
+    own, *others = members(digits)
+    stamped = recorded(members=(evolve(own, join=begun), *others))
+    assert leader_of(digits, 3, stamped, lost)[1].replica.needs_copy == needs
 
 
 @pytest.mark.parametrize(

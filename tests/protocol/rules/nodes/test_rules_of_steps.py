@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
@@ -204,12 +205,16 @@ def test_F129_a_start_keeps_others_waiting_no_longer_than_it_lasts() -> None:
         ("12", {"copied": True}, True),
         ("12+3", {}, False),
         ("2+1", {}, True),
+        ("23+1", {}, True),
     ],
 )
 def test_P54_F185_a_member_asks_for_a_copy_only_if_one_helps_and_can_be_had(
     digits: str, fields: dict[str, Any], needs: bool
 ) -> None:
-    replica = Bench(*replica_rows(digits), rows.Joining(ID, 4)).having(database(**fields)).replica
+    record, *others = replica_rows(digits)
+    stamped = tuple(evolve(one, join=4 * (one.peer == "p1")) for one in record.members)
+    bench = Bench(evolve(record, members=stamped), *others, rows.Joining(ID, 4))
+    replica = bench.having(database(**fields)).replica
     assert replica.needs_copy == needs
     for process in ("none", "reserving", "starting"):
         replica.process.state = process
