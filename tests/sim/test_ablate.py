@@ -99,7 +99,7 @@ def test_a_filter_that_matches_nothing_is_an_error(capsys: pytest.CaptureFixture
     assert "no ablation has 'no such invariant' in its name" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("off", ["a snapshot that failed is", "a copy that differs is sealed"])
+@pytest.mark.parametrize("off", ["a snapshot that failed is", "a replica that differs is sealed"])
 def test_F100_F103_generated_scenarios_find_how_writes_were_lost(off: str) -> None:
     (ablation,) = (one for one in ABLATIONS if one.off.startswith(off))
     with ablation.switch():
