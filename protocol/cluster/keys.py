@@ -82,7 +82,11 @@ def on_revoke(turn: Turn, order: RevokeKey) -> None:
 def _unreachable(turn: Turn, will: str) -> str:
     """Names the nodes that are down. An operator who revokes a key needs to know them (R61)."""
     down = [peer for peer in turn.state.known if not liveness.is_live(turn, peer)]
-    return f"; not heard now, and to {will} it once they are: {', '.join(down)}" if down else ""
+    return (
+        f"; these nodes are down, and will {will} it when they are back: {', '.join(down)}"
+        if down
+        else ""
+    )
 
 
 # --- keys of other nodes --------------------------------------------------------------------------

@@ -6,7 +6,7 @@ with no query in flight (P30, F56)."""
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import keys, known_nodes
+from protocol.cluster import known_nodes
 from protocol.effects import Forget, Gate, TrustGateways
 from protocol.state.replica import Replica
 from protocol.turn import Turn
@@ -83,7 +83,7 @@ def busy(replica: Replica) -> bool:
 
 def on_worker_joined(turn: Turn, worker: int) -> None:
     turn.state.workers.add(worker)
-    keys.notify_worker(turn, worker)
+
     if fingerprints := known_nodes.trusted_gateways(turn):
         turn.act(TrustGateways(worker, fingerprints))
     for replica in turn.state.replicas.values():

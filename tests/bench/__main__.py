@@ -25,6 +25,7 @@ from tests.bench.cycles import cycles
 from tests.bench.failover import failover
 from tests.bench.figures import BenchFailed, Figure
 from tests.bench.heal import heal
+from tests.bench.hrana import hrana
 from tests.bench.idle import idle
 from tests.bench.large import large
 from tests.bench.lifecycle import lifecycle
@@ -159,6 +160,12 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     )
     command.set_defaults(run=_query, shown=("reads", "seconds"), beside="beside")
 
+    command = commands.add_parser("hrana", help="libSQL's protocol beside Torpor's own endpoints")
+    command.add_argument(
+        "--reads", type=_at_least(100), default=2_000, help="of each side (default: 2000)"
+    )
+    command.set_defaults(run=_hrana, shown=("reads",), beside="beside")
+
     command = commands.add_parser(
         "transactions", help="open transactions beside writes of the raw rqlited"
     )
@@ -232,6 +239,10 @@ async def _large(directory: Path, given: Any, console: Console) -> list[Figure]:
 
 async def _query(directory: Path, given: Any, console: Console) -> list[Figure]:
     return await query(directory, given.reads, given.seconds, console)
+
+
+async def _hrana(directory: Path, given: Any, console: Console) -> list[Figure]:
+    return await hrana(directory, given.reads, console)
 
 
 async def _transactions(directory: Path, given: Any, console: Console) -> list[Figure]:

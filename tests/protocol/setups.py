@@ -7,7 +7,8 @@ from collections.abc import Callable
 from typing import Any
 
 from protocol import inputs as ip
-from protocol.limits import SECOND
+from protocol.config import Config
+from protocol.limits import LATE, SECOND
 from protocol.report import views
 from protocol.state.replica import Replica
 from protocol.wire.messages import (
@@ -15,6 +16,7 @@ from protocol.wire.messages import (
 )
 from protocol.wire.records import Record
 from tests.protocol.several import Several
+from tests.protocol.solo import Solo
 
 
 def formed(count: int = 3, rf: int = 3) -> Several:
@@ -158,3 +160,26 @@ def drop(world: Several, peer: str) -> str:
         if request not in world.answers:
             world.run(SECOND // 5)
     return world.problem(request) or ""
+
+
+def with_databases(count: int, starts: int) -> Solo:
+    solo = Solo(
+        Config(
+            "p1",
+            replication_factor=1,
+            starts=starts,
+            hibernation_timeout=600 * SECOND,
+            wake_behind=SECOND,
+        )
+    )
+    for number in range(count):
+        solo.query(f"d{number}")
+    solo.wait(2 * SECOND)
+    return solo
+
+
+def lag(solo: Solo, deadlines: int) -> None:
+    for _ in range(deadlines):
+        assert solo.node.deadline is not None
+        solo.now = solo.node.deadline + LATE // 2
+        solo.step(ip.Tick)

@@ -8,9 +8,8 @@ from protocol.inputs import Decommission, PutToSleep
 from protocol.limits import SECOND
 from protocol.report import advice, views
 from tests.protocol.replaced import created, created_with, want
-from tests.protocol.setups import message_with, record, until
+from tests.protocol.setups import lag, message_with, record, until, with_databases
 from tests.protocol.several import Several
-from tests.protocol.test_overload import lag, with_databases
 
 
 def findings(world: Several) -> tuple[advice.Finding, ...]:

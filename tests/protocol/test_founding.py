@@ -395,7 +395,7 @@ def test_F81_P61_who_is_named_in_the_settings_counts_before_it_was_heard() -> No
         for one in node.step(ip.CreateKey(9, -1, "00c0ffee", *fields)).actions
         if isinstance(one, Answer)
     ]
-    assert "not heard now, and to learn of it once they are: p2" in answer.detail
+    assert "these nodes are down, and will learn of it when they are back: p2" in answer.detail
 
 
 def test_P61_a_node_that_joins_is_asked_by_nobody() -> None:

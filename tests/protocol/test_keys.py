@@ -78,7 +78,8 @@ def test_F87_the_operator_is_told_who_cannot_hear_it_now() -> None:
     world.run(5 * SECOND)
     detail = world.command("p1", ip.RevokeKey, id=ID).detail
     assert (
-        detail == f"key {ID} of myapp is revoked; not heard now, and to refuse it once they are: p3"
+        detail
+        == f"key {ID} of myapp is revoked; these nodes are down, and will refuse it when they are back: p3"
     )
     world.boot("p3")
     world.run(2 * SECOND)

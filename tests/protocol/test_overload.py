@@ -10,7 +10,7 @@ from protocol import limits
 from protocol.config import Config
 from protocol.limits import LATE, MILLISECOND, SECOND
 from protocol.wire.messages import SleepVote
-from tests.protocol.setups import all_asleep, lose, nothing, until
+from tests.protocol.setups import all_asleep, lag, lose, nothing, until, with_databases
 from tests.protocol.several import Several, only
 from tests.protocol.solo import Solo
 
@@ -62,29 +62,6 @@ def test_F179_nodes_agree_although_messages_take_longer_than_they_first_wait() -
     world.delays = lambda: (1200 * MILLISECOND,)
     world.run(3 * TIMEOUT)
     all_asleep(world)
-
-
-def with_databases(count: int, starts: int) -> Solo:
-    solo = Solo(
-        Config(
-            "p1",
-            replication_factor=1,
-            starts=starts,
-            hibernation_timeout=600 * SECOND,
-            wake_behind=SECOND,
-        )
-    )
-    for number in range(count):
-        solo.query(f"d{number}")
-    solo.wait(2 * SECOND)
-    return solo
-
-
-def lag(solo: Solo, deadlines: int) -> None:
-    for _ in range(deadlines):
-        assert solo.node.deadline is not None
-        solo.now = solo.node.deadline + LATE // 2
-        solo.step(ip.Tick)
 
 
 def asleep(solo: Solo) -> list[str]:

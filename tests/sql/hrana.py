@@ -13,7 +13,6 @@ import httpx
 import wsproto
 from wsproto import events
 
-from tests.node.node_world import World
 from tests.sql.database import Database
 
 Json = dict[str, Any]
@@ -99,8 +98,8 @@ class Stream:
 class Socket:
     """A WebSocket. With a ``key``, it has said hello and opened stream 1."""
 
-    def __init__(self, node: World, name: str, key: str = "") -> None:
-        url = httpx.URL(node.node.gateway)
+    def __init__(self, gateway: str, name: str, key: str = "") -> None:
+        url = httpx.URL(gateway)
         self.raw = socket.create_connection((url.host, url.port or 0), timeout=60)
         self._frames = wsproto.WSConnection(wsproto.ConnectionType.CLIENT)
         self._ids = itertools.count()

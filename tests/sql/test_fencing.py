@@ -17,6 +17,7 @@ import pytest
 from tests.cluster.cluster_world import SharedCluster, shared_cluster, until_heard, until_leader
 from tests.node.node_world import APP, World, event
 from tests.sql.database import Database, Problem, Session
+from tests.sql.hrana import Stream
 
 pytestmark = pytest.mark.real
 
@@ -179,3 +180,26 @@ def test_rule_11_a_leader_that_was_frozen_gives_no_old_rows(
             reading = thread.submit(old.run, COUNT)
             time.sleep(0.3)
         assert reading.result() == [(1,)]
+
+
+@pytest.mark.parametrize("name", ["serial", "without-serial"])
+def test_a_write_that_the_gateway_retries_for_a_libSQL_client_happens_once(
+    three: SharedCluster, counter: Counter, name: str
+) -> None:
+    """Decision 0055. The first attempt has committed, or arrives after the client's next write."""
+    _, _, others = counter(name)
+    follower = others.nodes[0]
+    with closing(Database([follower], name, follower.key)) as database:
+        stream, since = Stream(database), len(follower.lines)
+        first = stream.run(f"{INCREMENT} /* lose the response */ RETURNING n")
+        stream.run(f"{INCREMENT} /* delay the run */")
+        stream.run(INCREMENT)
+        three.run(follower.until, event("delayed run delivered"), since=since)
+        stream.run("BEGIN")
+        stream.run(INCREMENT)
+        if name == "serial":
+            stream.run("COMMIT /* lose the response */")
+            assert (first, others.run(COUNT)) == ([["1"]], [(4,)])
+        else:
+            stream.run("COMMIT")
+            assert (first, others.run(COUNT)) == ([["2"]], [(6,)])

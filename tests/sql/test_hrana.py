@@ -219,7 +219,7 @@ def test_cursors_over_HTTP_and_WebSocket_and_version_1(db: Database) -> None:
     kinds = ["step_begin", *["row"] * 2_500, "step_end", "step_error"]
     assert [one["type"] for one in entries] == kinds
     assert entries[2_500]["row"] == [value(2_500)]
-    with Socket(db.nodes[0], db.name, db.nodes[0].key) as socket:
+    with Socket(db.nodes[0].node.gateway, db.name, db.nodes[0].key) as socket:
         socket.request({"type": "open_cursor", "cursor_id": 5, "batch": batch})
         fetch = {"type": "fetch_cursor", "cursor_id": 5, "max_count": 1_000}
         pages = [socket.request(fetch) for _ in range(3)]
@@ -386,10 +386,10 @@ def test_a_new_name_reads_as_empty_and_its_first_transaction_creates_it(db: Data
 def test_a_closed_socket_and_a_revoked_key_roll_back(three: SharedCluster, db: Database) -> None:
     db.run(TABLE)
     node, made = db.nodes[0], new_key(three, "write")
-    with Socket(node, db.name, node.key) as socket:
+    with Socket(node.node.gateway, db.name, node.key) as socket:
         socket.run("BEGIN")
         socket.run("INSERT INTO t VALUES (1)")
-    with Socket(node, db.name, made["key"]) as socket:
+    with Socket(node.node.gateway, db.name, made["key"]) as socket:
         socket.run("BEGIN")
         socket.run("INSERT INTO t VALUES (2)")
         three.run(answer, node, "key", "revoke", made["id"])
@@ -397,13 +397,13 @@ def test_a_closed_socket_and_a_revoked_key_roll_back(three: SharedCluster, db: D
             while True:
                 socket.run("SELECT 1")
         assert socket.receive()["code"] == 1008
-    assert code_of(Socket, node, db.name, made["key"]) == "UNAUTHORIZED"
+    assert code_of(Socket, node.node.gateway, db.name, made["key"]) == "UNAUTHORIZED"
     db.run("INSERT INTO t VALUES (3)")
     assert db.run("SELECT * FROM t") == [(3,)]
 
 
 def test_requests_on_a_socket_keep_their_order_and_their_stored_texts(db: Database) -> None:
-    with Socket(db.nodes[0], db.name) as socket:
+    with Socket(db.nodes[0].node.gateway, db.name) as socket:
         socket.send({"type": "hello", "jwt": db.nodes[0].key})
         socket.post({"type": "open_stream"})
         socket.post(execute("CREATE TABLE log (n)"))
@@ -430,7 +430,10 @@ def test_requests_on_a_socket_keep_their_order_and_their_stored_texts(db: Databa
 )
 def test_a_bad_frame_closes_its_socket(three: SharedCluster, sent: Any, code: int) -> None:
     node = three.nodes[0]
-    with Socket(node, "none", node.key) as other, Socket(node, "none", node.key) as socket:
+    with (
+        Socket(node.node.gateway, "none", node.key) as other,
+        Socket(node.node.gateway, "none", node.key) as socket,
+    ):
         (socket.raw.sendall if isinstance(sent, bytes) else socket.write)(sent)
         assert socket.receive()["code"] == code
         assert other.run("SELECT 1") == [["1"]]
@@ -443,9 +446,9 @@ def test_idle_sockets_keep_nothing_awake_and_leave_room(three: SharedCluster, db
         opened = []
         with pytest.raises(Failed, match="too many sockets"):  # noqa: PT012
             while True:
-                opened.append(sockets.enter_context(Socket(node, db.name, node.key)))
+                opened.append(sockets.enter_context(Socket(node.node.gateway, db.name, node.key)))
                 opened[-1].run("SELECT * FROM t")
-        assert sockets.enter_context(Socket(node, "other", node.key)).run("SELECT 1")
+        assert sockets.enter_context(Socket(node.node.gateway, "other", node.key)).run("SELECT 1")
         three.run(until_asleep, three.nodes, db.name, sealed=True)
         opened[0].run("INSERT INTO t VALUES (1)")
     assert stream.run("SELECT * FROM t") == [["1"]]

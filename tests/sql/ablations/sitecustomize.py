@@ -54,21 +54,55 @@ def in_worker() -> None:
     )
 
 
+def between_gateways() -> None:
+    from runtime.gateway.problems import ApiError
+    from runtime.gateway.routing.forwarding import Forwarding, NotEntered
+
+    send, lost, late = Forwarding.send, set(), set()
+
+    async def faulty_send(self, hops, call):
+        loses, delays = (fault in call.body for fault in (b"lose the response", b"delay the run"))
+        if not (loses or delays) or call.request_id in lost:
+            return await send(self, hops, call)
+
+        async def deliver():
+            await asyncio.sleep(1)
+            await send(self, hops, call)
+            print('{"event": "delayed run delivered"}', file=sys.stderr, flush=True)
+
+        if loses:
+            await send(self, hops, call)
+        else:
+            late.add(asyncio.create_task(deliver()))
+        lost.add(call.request_id)
+        call.doubt.exists = True
+        raise NotEntered(ApiError("unavailable", "the test has cut the connection"))
+
+    Forwarding.send = faulty_send
+
+
 def in_sandbox() -> None:
+    from runtime.gateway.session.connection import Connection
     from runtime.gateway.session.runner import Runner
 
     position = Runner._position
 
     def any_position(self, run):
+        self._connection.forgets = "without-serial" in run.source
         if "without-position" in run.source and run.lock is not None:
             self._connection.refresh()
             self._connection.snapshot.writable = True
         position(self, run)
 
+    def maybe_stored(self, key):
+        return None if self.forgets else stored(self, key)
+
+    stored, Connection.stored = Connection.stored, maybe_stored
     Runner._position = any_position
 
 
 if "runtime.gateway.worker" in sys.orig_argv:
     in_worker()
+    between_gateways()
 if "runtime.gateway.session.process" in sys.orig_argv:
     in_sandbox()
