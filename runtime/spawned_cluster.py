@@ -97,7 +97,7 @@ async def _in_step(node: SpawnedNode, size: int) -> bool:
     return not status["syncing"] and sum(peer["eligible"] for peer in status["peers"]) == size
 
 
-async def node_rpc(node: SpawnedNode, do: str, **arguments: str) -> Any:
+async def node_rpc(node: SpawnedNode, do: str, **arguments: object) -> Any:
     """Send an operator's request to a node's control socket, as the CLI does, and return the
     response."""
     return await trio.to_thread.run_sync(lambda: request(node.data, do, **arguments))

@@ -15,6 +15,7 @@ import pytest
 from protocol.wire import messages
 from runtime import __version__
 from runtime.gateway.problems import TYPES, status_and_title
+from runtime.operations import OPERATIONS
 from runtime.settings.load import fields_of
 from runtime.settings.sections import GatewaySettings
 from specs import commands, shown
@@ -286,3 +287,10 @@ def test_each_limit_of_the_gateway_is_in_the_page_for_clients() -> None:
         if name.startswith("max_") or name.endswith("_timeout")
     }
     assert bounds - {"wake_timeout"} <= set(re.findall(r"`(\w+)`", page))
+
+
+def test_each_management_operation_is_in_the_page_for_clients() -> None:
+    page = (ROOT / "specs/reference/http.md").read_text("utf-8")
+    assert set(re.findall(r"^\| `(\w+) /v1/admin/(\S+)` \| (\w+)", page, re.MULTILINE)) == {
+        (one.method, one.path, one.access) for one in OPERATIONS.values() if one.path
+    }

@@ -40,6 +40,7 @@ nav:
       - guide/three-machines.md
       - guide/connecting.md
       - guide/keys.md
+      - guide/remote.md
       - guide/quotas.md
       - guide/migrations.md
       - guide/backup.md

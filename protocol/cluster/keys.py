@@ -5,7 +5,7 @@ one cannot come back (P23, R36, F87). Such values merge in any order (F20), so e
 node can create and revoke keys, without a coordinator. Changes are broadcast, and anti-entropy
 repairs a lost broadcast (:mod:`protocol.cluster.directory_sync`).
 
-The engine knows only a key's digest; the CLI generates its text. Gateways check expiry (F21).
+The engine knows only a key's digest; the runtime generates its text. Gateways check expiry (F21).
 Expired keys are kept too: to delete one safely, all nodes would have to agree on the time.
 """
 
@@ -32,7 +32,7 @@ T = TypeVar("T")
 
 
 def on_create(turn: Turn, order: CreateKey) -> None:
-    """Create a key. Rejected if it is invalid, there are too many, or its id is taken (the CLI then
+    """Create a key. Rejected if it is invalid, there are too many, or its id is taken (a retry
     generates another)."""
     state = turn.state
     try:
@@ -59,7 +59,7 @@ def on_create(turn: Turn, order: CreateKey) -> None:
         )
     else:
         turn.broadcast(KeyUpdate(key))
-        detail = f"key {key.id} of {key.app} is created, scope {key.scope}"
+        detail = f"key {key.id} of {_owner(key)} is created, scope {key.scope}"
         turn.answer(order.request, None, detail + _unreachable(turn, "learn of"))
 
 
@@ -76,7 +76,11 @@ def on_revoke(turn: Turn, order: RevokeKey) -> None:
     for key in left:
         turn.broadcast(KeyUpdate(evolve(key, revoked=True)))
     result = f"is revoked{_unreachable(turn, 'refuse')}" if left else "was revoked before"
-    turn.answer(order.request, None, f"key {order.id} of {found[0].app} {result}")
+    turn.answer(order.request, None, f"key {order.id} of {_owner(found[0])} {result}")
+
+
+def _owner(key: ApiKey) -> str:
+    return key.app or "the cluster"
 
 
 def _unreachable(turn: Turn, will: str) -> str:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from operator import attrgetter
-from typing import Final, Literal, NamedTuple, get_args
+from typing import Final, Literal, NamedTuple
 
 from attrs import evolve, frozen
 
@@ -20,10 +20,10 @@ Phase = Literal["creating", "active", "hibernating", "quarantined"]
 """The phase on which all nodes agree. Finer states (idle, waking, …) are each member's own view:
 ``protocol.charts.lifecycle``."""
 
-Scope = Literal["read", "write", "admin"]
-"""What a key may do."""
-SCOPES: Final[tuple[Scope, ...]] = get_args(Scope)
-"""Each scope includes those before it."""
+Scope = Literal["read", "write", "admin", "operator"]
+"""What a key may do. An operator key belongs to no application, and manages the cluster (R70)."""
+SCOPES: Final[tuple[Scope, ...]] = ("read", "write", "admin")
+"""The scopes within an application. Each includes those before it."""
 _KEY_ID: Final = re.compile(r"[0-9a-f]{8}")
 
 
@@ -283,7 +283,10 @@ class ApiKey:
             raise ValueError("a key expires at a time after 1970, or never (0)")
         if len(self.name) > limits.KEY_NAME or not self.name.isprintable():
             raise ValueError(f"a key's name has at most {limits.KEY_NAME} printable characters")
-        DatabaseName.internal_of(self.app, "any")
+        if self.scope != "operator":
+            DatabaseName.internal_of(self.app, "any")
+        elif self.app or self.databases != "*":
+            raise ValueError("an operator key has no application, and no pattern of databases")
         check_pattern(self.databases)
 
     @property

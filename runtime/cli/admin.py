@@ -1,4 +1,7 @@
-"""Sends the requests of ``torpor`` to the local node, and prints its responses.
+"""Sends the requests of ``torpor`` to a node, and prints its responses.
+
+A request goes through the control socket of a node on this machine, or else to the management API
+of a gateway.
 
 Every command loads this file. So it loads other code only where that is used.
 """
@@ -8,11 +11,14 @@ from __future__ import annotations
 import json
 import os
 import sys
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from runtime.cli import profiles
+from runtime.cli.profiles import Profile
 from runtime.node import rpc
 
 if TYPE_CHECKING:
@@ -21,6 +27,9 @@ if TYPE_CHECKING:
 HOME: Final = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local" / "share") / "torpor"
 """Where ``torpor up`` keeps its data, by default."""
 FIRST_NODE: Final = HOME / "node1" / "data"
+
+STORE: Final = "torpor.db"
+"""Each node has this file in its data directory."""
 
 Answered = Any
 """The node's answer, decoded from JSON."""
@@ -35,19 +44,69 @@ class NodeRejected(click.ClickException):
 
 
 class Admin:
-    """The local node, and the output format. A failed request ends the command."""
+    """The cluster that a command is for, and the output format. A failed request ends the command.
 
-    def __init__(self, data_dir: Path, *, as_json: bool) -> None:
+    The first of these decides:
+
+    1. ``profile``, or the ``data_dir`` if it was ``named``.
+    2. A node in ``data_dir``. So commands for a local cluster never reach a remote one by mistake.
+    3. ``TORPOR_URL`` with ``TORPOR_KEY``.
+    4. The profile of the last ``torpor login``.
+    """
+
+    def __init__(
+        self, data_dir: Path, *, as_json: bool, named: bool = True, profile: str | None = None
+    ) -> None:
         self.data_dir = data_dir
         self.as_json = as_json
+        self.profile = profile
+        self._named = named
 
-    def request(self, do: str, **arguments: str | None) -> Answered:
+    @cached_property
+    def remote(self) -> Profile | None:
+        """The gateway to use, or None for the local node."""
+        if self.profile:
+            saved = profiles.load().profiles
+            if self.profile not in saved:
+                raise Unreachable(f"there is no profile {self.profile}: see torpor profiles")
+            return saved[self.profile]
+        if self._named:
+            return None
+        if _has_node(self.data_dir):
+            if profiles.path().exists():
+                click.echo(f"using the node in {self.data_dir}; --profile names another", err=True)
+            return None
+        if url := os.environ.get("TORPOR_URL"):
+            return profiles.at(url, os.environ.get("TORPOR_KEY"))
+        saved = profiles.load()
+        return saved.profiles.get(saved.current)
+
+    @property
+    def place(self) -> str:
+        """For a prompt: where a change will happen, unless that is this machine."""
+        return f" at {self.remote.url}" if self.remote else ""
+
+    def on_node(self, command: str) -> None:
+        """End a command that needs the node's own disk or socket, unless it is for this machine."""
+        if self.remote:
+            raise Unreachable(
+                f"torpor {command} does not work through {self.remote.url}: run it on a node, "
+                "with --data-dir"
+            )
+
+    def request(self, do: str, **arguments: object) -> Answered:
+        """Run one of :data:`runtime.operations.OPERATIONS`, as :func:`runtime.node.rpc.request`."""
+        if self.remote:
+            from runtime.cli import remote
+
+            return remote.request(self.remote, do, arguments)
         try:
             return rpc.request(self.data_dir, do, **arguments)
         except rpc.Rejected as refused:
             raise NodeRejected(str(refused)) from None
         except rpc.Unreachable as unreachable:
-            raise Unreachable(str(unreachable)) from None
+            advice = "" if self._named else ", or use torpor login URL"
+            raise Unreachable(f"{unreachable}{advice}") from None
 
     def show(self, answer: Answered, *tables: Table | str) -> None:
         """Print the answer as JSON if that is wanted, otherwise the tables."""
@@ -56,9 +115,17 @@ class Admin:
             return
         from rich.console import Console
 
-        console = Console(highlight=False, width=None if sys.stdout.isatty() else 160)
+        console = Console(highlight=False, width=None if sys.stdout.isatty() else 160, markup=False)
         for table in tables:
-            console.print(table, soft_wrap=isinstance(table, str), markup=False)
+            console.print(table, soft_wrap=isinstance(table, str))
+
+
+def _has_node(directory: Path) -> bool:
+    """A node of ``torpor up`` counts only while it runs, since its data stays for good."""
+    try:
+        return (directory / (rpc.SOCKET if directory == FIRST_NODE else STORE)).exists()
+    except PermissionError:  # as with the node of another user
+        return True
 
 
 pass_admin = click.make_pass_decorator(Admin)

@@ -66,7 +66,7 @@ def app() -> None:
 def set_(admin: Admin, name: str, **wanted: int | None) -> None:
     """Change the limits of one application. Those that are not named stay. Its databases keep all
     their rows. After an hour, a lower size may delete its dropped ones early."""
-    chosen = {limit: str(value) for limit, value in wanted.items() if value is not None}
+    chosen = {limit: value for limit, value in wanted.items() if value is not None}
     if not chosen:
         raise click.UsageError("nothing to change: name --max-size, --max-databases or --max-rate")
     answer = admin.request("app set", app=name, **chosen)

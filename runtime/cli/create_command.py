@@ -20,7 +20,7 @@ def create(
 ) -> None:
     """Create an empty database, unless it exists. With `database.create: explicit` this needs a key
     of scope admin."""
-    where = target(database, admin.data_dir, url, key, key_file)
+    where = target(database, admin, url, key, key_file)
     try:
         with where.client() as client:
             client.database(where.database).create()

@@ -11,6 +11,7 @@ import tempfile
 import time
 from collections.abc import Iterable
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -27,15 +28,10 @@ from runtime.cli.target import Failed, Target, failed, options, target
 from runtime.cli.transfers import export
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.rqlited.binary import RqlitedMissing, find_binary
-from torpor import TorporError, dbapi
+from torpor import Client, TorporError, dbapi
 
 _TRASHED_WITHIN_S: Final = 2.0
 """A database that was dropped just now comes to the trash once its rqlited has ended."""
-
-
-def _data_dir(context: click.Context) -> Path:
-    admin: Admin = context.obj
-    return admin.data_dir
 
 
 @click.command("sql")
@@ -62,7 +58,7 @@ def sql(
 ) -> None:
     """Open a shell for one database. Without a terminal, run the statements from the input,
     and stop at the first one that fails."""
-    where = target(database, _data_dir(context), url, key, key_file)
+    where = target(database, context.obj, url, key, key_file)
     typed = not command and sys.stdin.isatty()
     console = Console(highlight=False, soft_wrap=not sys.stdout.isatty())
     mode = mode or ("table" if console.is_terminal else "csv")
@@ -74,6 +70,7 @@ def sql(
         key=where.key,
         peers=[where.url],
         create=False,
+        client_factory=partial(Client, tls=where.tls),
     )
     with closing(connection):
         try:
@@ -195,7 +192,9 @@ def undrop(
 ) -> None:
     """Bring a dropped database back, from the copy in the trash of the local node. Run it on a
     machine that had a replica. The key needs the scope admin."""
-    data_dir = _data_dir(context)
+    admin: Admin = context.obj
+    admin.on_node("undrop")
+    data_dir = admin.data_dir
     internal = _internal(database)
     directories, until = Directories(data_dir), time.monotonic() + _TRASHED_WITHIN_S
     while not (copies := directories.in_trash(internal)) and time.monotonic() < until:
@@ -296,4 +295,4 @@ def _internal(database: str) -> str:
 def _target(
     context: click.Context, database: str, url: str | None, key: str | None, key_file: Path | None
 ) -> Target:
-    return target(database, _data_dir(context), url, key, key_file)
+    return target(database, context.obj, url, key, key_file)

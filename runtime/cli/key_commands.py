@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import time
 from datetime import UTC, datetime
+from typing import get_args
 
 import click
 
-from protocol.wire.records import SCOPES
 from runtime.cli.admin import Admin, json_too, new_table, pass_admin, seconds_of
-from runtime.gateway.callers.key_ring import id_of, new_key
+from runtime.operations import KeyScope
 
 
 def _ends(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int:
@@ -25,7 +25,7 @@ def key() -> None:
 
 
 @key.command()
-@click.option("--app", required=True, help="The application whose databases it opens.")
+@click.option("--app", help="The application whose databases it opens. An operator key has none.")
 @click.option(
     "--database",
     "databases",
@@ -33,37 +33,23 @@ def key() -> None:
     metavar="NAME",
     help="It opens only this database, or those of a pattern such as 't-*'.",
 )
-@click.option("--scope", type=click.Choice(SCOPES), default="write", show_default=True)
+@click.option("--scope", type=click.Choice(get_args(KeyScope)), default="write", show_default=True)
 @click.option("--expires", metavar="30d", callback=_ends, help="Else it does not.")
 @click.option("--name", default="", help="What it is called in torpor key list.")
 @json_too
 @pass_admin
-def create(admin: Admin, app: str, databases: str, scope: str, expires: int, name: str) -> None:
+def create(
+    admin: Admin, app: str | None, databases: str, scope: str, expires: int, name: str
+) -> None:
     """Create a key and show it. It is shown only once, since the nodes store only its SHA-256."""
-    text, digest = new_key()
-    key_id = id_of(text)
-    reply = admin.request(
-        "key create",
-        id=key_id,
-        sha256=digest,
-        app=app,
-        databases=databases,
-        scope=scope,
-        expires=str(expires),
-        name=name,
+    if app is None and scope != "operator" and not admin.request("whoami")["app"]:
+        raise click.UsageError("Missing option '--app'.")
+    answer = admin.request(
+        "key create", app=app, databases=databases, scope=scope, expires=expires, name=name
     )
-    answer = {
-        "key": text,
-        "id": key_id,
-        "app": app,
-        "databases": databases,
-        "scope": scope,
-        "expires": expires,
-        "name": name,
-    } | reply
-    admin.show(answer, text)
+    admin.show(answer, answer["key"])
     if not admin.as_json:
-        click.echo(f"{reply['detail']}; it is not shown again", err=True)
+        click.echo(f"{answer['detail']}; it is not shown again", err=True)
 
 
 @key.command("list")
@@ -84,7 +70,13 @@ def list_keys(admin: Admin, app: str | None) -> None:
             else "never"
         )
         table.add_row(
-            one["id"], one["app"], one["databases"], one["scope"], one["name"] or "-", state, ends
+            one["id"],
+            one["app"] or "-",
+            one["databases"],
+            one["scope"],
+            one["name"] or "-",
+            state,
+            ends,
         )
     admin.show(answer, table)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
-from typing import Final
+from typing import Any
 
 import click
 from rich.table import Table
@@ -13,8 +13,7 @@ from rich.table import Table
 from runtime.cli.admin import Admin, json_too, name_of, new_table, pass_admin, seconds_of
 from runtime.cli.simulator_commands import timeline
 from runtime.node_names import with_names
-
-_COUNTED: Final = ("size", "queries", "wakes", "last_used", "replicas")
+from runtime.operations import Idle
 
 
 @click.command()
@@ -33,22 +32,19 @@ _COUNTED: Final = ("size", "queries", "wakes", "last_used", "replicas")
 @pass_admin
 def databases(admin: Admin, sort: str | None, limit: int | None, **which: str | None) -> None:
     """List all databases, with their use and with their replicas on nodes that are up."""
-    if limit is not None and sort is None:
-        which["limit"] = str(limit + 1)  # one more shows whether there is a next page
-    known, names = admin.request("databases", **which), admin.request("names")
-    counts = {row["incarnation"]: row for row in admin.request("uses", **which)}
-    answer = [
-        one | {key: row[key] for key in _COUNTED} | {"cluster_state": row["state"]}
-        for one in known
-        if (row := counts.get(one["incarnation"]))  # else it was dropped just now
-    ]
+    fetched = None if limit is None or sort else limit + 1  # one more shows if there is a next page
+    answer: list[dict[str, Any]] = admin.request("database list", limit=fetched, **which)
     if sort is not None:
         answer.sort(key=lambda one: -(one[sort.replace("-", "_")] or 0))
     shown, more = answer[:limit], list[str]()
     if sort is None and len(shown) < len(answer):
         # After a split a name has several rows. They share a page, since the cursor is a name.
         last = shown[-1]
-        shown += [one for one in answer[limit:] if one["internal"] == last["internal"]]
+        shown += [
+            one
+            for one in answer[limit:]
+            if (one["app"], one["name"]) == (last["app"], last["name"])
+        ]
         more.append(f"next page: --cursor {last['app']}/{last['name']}")
     table = new_table(
         "database", "state", "size", "queries", "wakes", "last used", "replicas", "members"
@@ -62,7 +58,7 @@ def databases(admin: Admin, sort: str | None, limit: int | None, **which: str | 
             f"{one['wakes']:,}",
             _when(one["last_used"]),
             f"{one['replicas']}/{one['replication_factor']}",
-            " ".join(sorted(names.get(member["peer"], "(retired)") for member in one["members"])),
+            " ".join(one.get("nodes", "-")),
         )
     admin.show(shown, table, *more)
 
@@ -91,7 +87,7 @@ def inspect(admin: Admin, database: str, html: Path | None, recordings: tuple[Pa
             "--recording needs --html FILE" if recordings else "give APP/NAME, or --html FILE"
         )
     answer = admin.request("inspect", **name_of(database))
-    names = admin.request("names")
+    names = {node["peer"]: node["name"] for node in admin.request("nodes")}
     shown: list[Table | str] = []
     for one in answer:
         lines = new_table("", "")
@@ -153,7 +149,7 @@ def sleep(admin: Admin, database: str | None, *, every: bool) -> None:
     if every == (database is not None):
         raise click.UsageError("give either APP/NAME or --all")
     answer = (
-        admin.request("sleep", all="all")
+        admin.request("sleep", all=True)
         if database is None
         else admin.request("sleep", **name_of(database))
     )
@@ -170,16 +166,10 @@ def wake(admin: Admin, database: str) -> None:
     admin.show(answer, answer["detail"])
 
 
-def _rest(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
-    """Microseconds; 0 for never, and -1 for what the settings of the nodes say."""
-    if text is None:
-        return None
-    if text == "default":
-        return -1
-    if text == "never":
-        return 0
-    otherwise = ", or never, or default"
-    return round(seconds_of("--sleep-after", text, 0.1, 30 * 86400.0, otherwise) * 1e6)
+def _rest(_context: click.Context, _parameter: click.Parameter, text: str | None) -> Idle | None:
+    if text is None or text == "never" or text == "default":  # noqa: PLR1714 (narrows the type)
+        return text
+    return seconds_of("--sleep-after", text, 0.1, 30 * 86400.0, ", or never, or default")
 
 
 @click.command("set")
@@ -198,10 +188,10 @@ def _rest(_context: click.Context, _parameter: click.Parameter, text: str | None
 )
 @json_too
 @pass_admin
-def set_(admin: Admin, database: str, sleep_after: int | None, replicas: int | None) -> None:
+def set_(admin: Admin, database: str, sleep_after: Idle | None, replicas: int | None) -> None:
     """Change when a database falls asleep, or how many replicas it has."""
     wanted = {"sleep_after": sleep_after, "replicas": replicas}
-    chosen = {name: str(value) for name, value in wanted.items() if value is not None}
+    chosen = {name: value for name, value in wanted.items() if value is not None}
     if not chosen:
         raise click.UsageError("nothing to change: name --sleep-after or --replicas")
     answer = admin.request("set", **chosen, **name_of(database))
@@ -211,24 +201,22 @@ def set_(admin: Admin, database: str, sleep_after: int | None, replicas: int | N
 @click.command("drop")
 @click.argument("database", metavar="APP/NAME")
 @click.option("--incarnation", default="", help="Which one, where a name has two of them.")
-@click.confirmation_option(
-    "--yes",
-    prompt="Its clients lose it at once. Its data stays in the trash of its nodes for 7 days. "
-    "Drop it?",
-    help="Do not prompt.",
-)
+@click.option("--yes", is_flag=True, help="Do not prompt.")
 @json_too
 @pass_admin
-def drop(admin: Admin, database: str, incarnation: str) -> None:
+def drop(admin: Admin, database: str, incarnation: str, *, yes: bool) -> None:
     """Drop a database on all its nodes. Its name is free at once."""
+    if not yes:
+        lost = "Its clients lose it at once. Its data stays in the trash of its nodes for 7 days."
+        click.confirm(f"{lost} Drop it{admin.place}?", abort=True)
     answer = admin.request("drop", incarnation=incarnation, **name_of(database))
     admin.show(answer, f"{database}: {answer['detail']}")
 
 
-def _rests(after: int) -> str:
-    if after <= 0:
-        return "never" if after == 0 else "database.hibernation_timeout"
-    return f"{after / 1e6:g} s without a query"
+def _rests(after: float | str) -> str:
+    if isinstance(after, str):
+        return "never" if after == "never" else "database.hibernation_timeout"
+    return f"{after:g} s without a query"
 
 
 def _size(count: int | None) -> str:

@@ -12,7 +12,7 @@ from runtime.cli.admin import Admin, json_too, new_table, pass_admin
 @pass_admin
 def status(admin: Admin) -> None:
     """Show what is wrong in the cluster, worst first, and then the state of this node."""
-    answer = admin.request("status") | {"problems": admin.request("problems")}
+    answer = admin.request("cluster status")
     live = sum(peer["live"] for peer in answer["peers"])
     lines = new_table("", "")
     for name, text in (
@@ -76,6 +76,7 @@ def nodes(admin: Admin) -> None:
 def console(admin: Admin) -> None:
     """Print the link to this node's console. Whoever has it may press its buttons, until the node
     is started again."""
+    admin.on_node("console")
     answer = admin.request("console")
     admin.show(answer, answer["link"])
 
@@ -98,7 +99,7 @@ def retire(admin: Admin, peer: str, *, yes: bool, force: bool, lose_writes: bool
     PEER is its name, as `torpor nodes` shows it, or its peer id."""
     if not yes:
         question = f"{peer} can never rejoin under its id, and its replicas are given up."
-        click.confirm(f"{question} Retire it?", abort=True)
+        click.confirm(f"{question} Retire it{admin.place}?", abort=True)
     override = "lose-writes" if lose_writes else "running" if force else None
     answer = admin.request("retire", peer=peer, force=override)
     admin.show(answer, answer["detail"])
@@ -113,7 +114,7 @@ def decommission(admin: Admin, peer: str | None, *, undo: bool) -> None:
     """Move all databases of a node to others, while it serves on. Without PEER: of this node.
 
     When it has none left, it can be stopped and retired."""
-    answer = admin.request("decommission", peer=peer, keep="yes" if undo else None)
+    answer = admin.request("decommission", peer=peer, undo=undo)
     admin.show(answer, answer["detail"])
 
 

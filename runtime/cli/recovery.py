@@ -49,11 +49,12 @@ def recover(
 ) -> None:
     """Bring a database back after most of its machines were lost for good, from the replica of the
     local node. Retire those machines first. The key needs the scope admin."""
+    admin.on_node("recover")
     if abandon:
         admin.request("recovery end", database=database)
         click.echo(f"{database} is open; what is in the trash, `torpor undrop` brings back")
         return
-    where = target(database, admin.data_dir, url, key, key_file)
+    where = target(database, admin, url, key, key_file)
     _check_key(where)
     named = {"app": where.app, "name": where.database}
     begun = admin.request("recovery", database=database)
@@ -72,8 +73,8 @@ def recover(
 
     def importing() -> None:
         admin.request("recovery imports", database=database)
-        settings = {key: str(recovery[key]) for key in ("sleep_after", "replicas")}
-        admin.request("set", inherited="yes", **settings, **named)
+        settings = {key: recovery[key] for key in ("sleep_after", "replicas")}
+        admin.request("recovery settings", **settings, **named)
 
     try:
         copy = _in_trash(admin, where, recovery["incarnation"])

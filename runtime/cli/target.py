@@ -1,19 +1,24 @@
 """Finds out which database, gateway and key a command uses.
 
 A key is read from a place that other users cannot see: the environment, or a file that only its
-owner can read. It is never shown, and is only sent to the gateway that was named.
+owner can read. It is never shown, and is only sent to the gateway that was named. The key of
+a profile or of the local node goes only to its own gateway.
 """
 
 from __future__ import annotations
 
-import stat
+import os
+import ssl
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import click
-from attrs import frozen
+from attrs import field, frozen
 
 from protocol.ids import DatabaseName, InvalidName
+from runtime.cli import profiles
+from runtime.cli.admin import Admin
+from runtime.cli.remote import trusting
 from runtime.node import rpc
 from torpor import Client, Forbidden, TorporError, Unauthorized, Unreachable
 
@@ -42,7 +47,9 @@ class Target:
     app: str
     database: str
     url: str
-    key: str
+    key: str = field(repr=False)
+    tls: ssl.SSLContext | None = None
+    """For an https address; None trusts the system's certificates."""
 
     @property
     def internal(self) -> str:
@@ -51,7 +58,7 @@ class Target:
     def client(self, timeout: float = 40.0) -> Client:
         """Raises :class:`Failed`."""
         try:
-            return Client(self.app, [self.url], self.key, timeout=timeout)
+            return Client(self.app, [self.url], self.key, timeout=timeout, tls=self.tls)
         except ValueError as error:
             raise GatewayUnreachable(str(error)) from None
 
@@ -61,10 +68,12 @@ def options(command: Any) -> Any:
     url = click.option(
         "--url",
         envvar="TORPOR_URL",
-        help="A gateway, http://host:port; else the one of the local node.",
+        help="A gateway, http://host:port; else that of the local node or the profile.",
     )
     key = click.option(
-        "--key", envvar="TORPOR_KEY", help="The API key. Better in the environment: TORPOR_KEY."
+        "--key",
+        envvar="TORPOR_KEY",
+        help="The API key. Better in the environment: TORPOR_KEY. A node or profile needs none.",
     )
     path = click.option(
         "--key-file",
@@ -75,7 +84,7 @@ def options(command: Any) -> Any:
 
 
 def target(
-    database: str, data_dir: Path, url: str | None, key: str | None, key_file: Path | None
+    database: str, admin: Admin, url: str | None, key: str | None, key_file: Path | None
 ) -> Target:
     """Put the options together. Raises :class:`Failed` and UsageError."""
     app, slash, name = database.partition("/")
@@ -85,27 +94,33 @@ def target(
         DatabaseName(app, name)
     except InvalidName as error:
         raise Failed(str(error)) from None
+    return Target(app, name, *gateway(admin, url, key, key_file))
+
+
+def gateway(
+    admin: Admin, url: str | None, key: str | None, key_file: Path | None
+) -> tuple[str, str, ssl.SSLContext | None]:
+    """The URL, key and TLS context for these options. Raises ClickException."""
+    if admin.profile:  # the environment may describe another cluster
+        url = None if url == os.environ.get("TORPOR_URL") else url
+        key = None if key == os.environ.get("TORPOR_KEY") else key
     if key_file is not None:
-        key = _read(key_file)
-    if not key:
-        raise GatewayUnreachable("no key: set TORPOR_KEY, or give --key-file")
-    return Target(app, name, url or _local(data_dir), key)
-
-
-def _read(path: Path) -> str:
+        key = profiles.read_private(key_file)
+    if remote := profiles.at(url, key) if url else admin.remote:
+        if not (key := key or remote.key):
+            raise GatewayUnreachable("no key: set TORPOR_KEY, give --key-file, or use torpor login")
+        return remote.url, key, trusting(remote.ca)
     try:
-        if path.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO):
-            raise GatewayUnreachable(f"{path} may be read by others: chmod 600 {path}")
-        return path.read_text("utf-8").strip()
-    except OSError as error:
-        raise GatewayUnreachable(f"{path}: {error.strerror}") from None
-
-
-def _local(data_dir: Path) -> str:
-    try:
-        return rpc.request(data_dir, "status")["gateway"]
+        local = rpc.request(admin.data_dir, "gateway")
     except (rpc.Rejected, rpc.Unreachable) as error:
         raise GatewayUnreachable(f"{error}; or name a gateway: --url http://host:port") from None
+    tls = trusting(local["certificate"])
+    if tls is not None:
+        # The certificate is for the gateway's public name, not for its address on this machine. So
+        # exactly the one that the node has reported is trusted, under any name.
+        tls.check_hostname = False
+        tls.verify_flags = ssl.VERIFY_X509_PARTIAL_CHAIN
+    return local["url"], key or local["key"], tls
 
 
 def failed(error: TorporError) -> Failed:

@@ -36,7 +36,7 @@ def create(
     key_file: Path | None,
 ) -> None:
     """Print a new token that opens only this database. It is not stored."""
-    where = target(database, admin.data_dir, url, key, key_file)
+    where = target(database, admin, url, key, key_file)
     try:
         with where.client() as client:
             issued = client.database(where.database).create_token(scope=scope, expires_in=expires)
@@ -54,7 +54,7 @@ def revoke(
     admin: Admin, database: str, url: str | None, key: str | None, key_file: Path | None
 ) -> None:
     """Revoke all tokens that were issued for this database so far."""
-    where = target(database, admin.data_dir, url, key, key_file)
+    where = target(database, admin, url, key, key_file)
     try:
         with where.client() as client:
             client.database(where.database).revoke_tokens()

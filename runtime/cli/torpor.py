@@ -16,13 +16,18 @@ from typing import Final
 import click
 
 from runtime import __version__
-from runtime.cli.admin import FIRST_NODE, Admin, Unreachable
+from runtime.cli.admin import FIRST_NODE, STORE, Admin, Unreachable
 
 SECTIONS: Final = {
     "Run": {
         "up": ("start_commands:up", "Run Torpor on this machine, with data that stays."),
         "init": ("start_commands:init", "Found a cluster, once, on its first machine."),
         "start": ("start_commands:start", "Run a node of a cluster."),
+    },
+    "Remote clusters": {
+        "login": ("login_commands:login", "Manage a cluster from this machine."),
+        "logout": ("login_commands:logout", "Forget a cluster and its key."),
+        "profiles": ("login_commands:list_profiles", "List saved clusters, or choose one."),
     },
     "Data": {
         "sql": ("database_commands:sql", "Open a shell for a database."),
@@ -46,6 +51,7 @@ SECTIONS: Final = {
     },
     "Machines": {
         "status": ("node_commands:status", "Show the state of this node, and what is wrong."),
+        "audit": ("audit_command:audit", "Show who has changed what."),
         "console": ("node_commands:console", "Print the link to the console."),
         "nodes": ("node_commands:nodes", "List all nodes."),
         "node": ("node_commands:node", "Decommission or retire a node."),
@@ -57,8 +63,6 @@ SECTIONS: Final = {
 _PLACES: Final = {name: place for part in SECTIONS.values() for name, (place, _) in part.items()}
 DATA_DIR: Final = Path("data")
 """The default of ``node.data_dir``. To load the settings takes longer than most commands."""
-STORE: Final = "torpor.db"
-"""Each node has this file in its data directory."""
 
 
 class _Commands(click.Group):
@@ -92,15 +96,32 @@ class _Commands(click.Group):
     type=click.Path(path_type=Path),
     help="The node's settings, which name its data directory.",
 )
+@click.option("--profile", envvar="TORPOR_PROFILE", help="A cluster that torpor login has saved.")
 @click.option("--json", "as_json", is_flag=True, help="One JSON document instead of tables.")
 @click.version_option(__version__, prog_name="torpor")
 @click.pass_context
 def main(
-    context: click.Context, data_dir: Path | None, config: Path | None, *, as_json: bool
+    context: click.Context,
+    data_dir: Path | None,
+    config: Path | None,
+    profile: str | None,
+    *,
+    as_json: bool,
 ) -> None:
-    """Manage the node of this machine. Without --data-dir or --config, this is the node in ./data,
-    or else the first one of `torpor up`."""
-    context.obj = Admin((data_dir or _data_dir(config)).absolute(), as_json=as_json)
+    """Manage a cluster. Without --data-dir, --config or --profile, commands go to the node in
+    ./data, or to that of a running `torpor up`, or to TORPOR_URL, or to the current profile."""
+    typed = {
+        name
+        for name in ("data_dir", "config", "profile")
+        if context.get_parameter_source(name) is click.core.ParameterSource.COMMANDLINE
+    }
+    named = bool(data_dir or config)
+    if profile and named:  # an option overrides the environment
+        if not typed or ("profile" in typed and len(typed) > 1):
+            raise click.UsageError("name either a node of this machine or a profile")
+        profile = profile if "profile" in typed else None
+    directory = (data_dir or _data_dir(config)).absolute()
+    context.obj = Admin(directory, as_json=as_json, named=named, profile=profile)
 
 
 def _data_dir(config: Path | None) -> Path:

@@ -44,7 +44,7 @@ def _fetch(target: Target, into: BinaryIO) -> int:
     """Write the answer piece by piece, because a database may be larger than the memory. This makes
     only one try."""
     call = calls.backup(target.database)
-    spoken = wire(target.app, [target.url], target.key, None, 1)
+    spoken = wire(target.app, [target.url], target.key, target.tls, 1)
     size = 0
     try:
         with (

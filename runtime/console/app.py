@@ -52,15 +52,15 @@ _TYPES: Final = {
 _HEADERS: Final = {"Content-Security-Policy": "default-src 'self'; frame-ancestors 'none'"}
 
 
-class Order(msgspec.Struct, forbid_unknown_fields=True):
-    """A button was pressed. The fields are those of :mod:`runtime.node.control`."""
+class Order(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
+    """A button was pressed. The fields are those of :mod:`runtime.operations`."""
 
     do: Literal["sleep", "wake", "drop", "decommission"]
     app: str = ""
     name: str = ""
     incarnation: str = ""
     peer: str = ""
-    keep: str = ""
+    undo: bool = False
 
 
 class Console:
@@ -156,7 +156,7 @@ class Console:
             order = msgspec.json.decode(await request.body(), type=Order)
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             raise HTTPException(400, f"the order is not understood: {error}") from None
-        return _json(await request_node(self._data_dir, **msgspec.structs.asdict(order)))
+        return _json(await request_node(self._data_dir, **msgspec.to_builtins(order)))
 
     def _check_host(self, request: Request) -> None:
         """Starlette's own ``url`` takes our address in place of a name that it cannot read."""

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from functools import lru_cache
-from typing import Final
+from typing import Any, Final
 from urllib.parse import quote, unquote
 
 import msgspec
@@ -33,6 +33,8 @@ INCARNATION: Final = b"x-torpor-incarnation"
 REQUEST_ID: Final = b"x-request-id"
 IDEMPOTENCY_KEY: Final = b"idempotency-key"
 JSON: Final = "application/json"
+NO_APP: Final = "(operator)"
+"""No application can have this name."""
 
 ByName = Mapping[bytes, bytes]
 
@@ -51,12 +53,13 @@ def by_name(headers: Sequence[tuple[bytes, bytes]]) -> ByName:
 CLIENTS: Final = "/v1/database/"
 MEMBERS: Final = "/v1/member/"
 """The paths of the endpoints: for clients, and for the gateways of other nodes."""
-_OPEN: Final = "transaction/"
+_BESIDE: Final = ("transaction/", "admin/")
 
 
 def public_path(path: str) -> str:
-    """Where clients find an endpoint. Those of open transactions name no database."""
-    return f"/v1/{path}" if path.startswith(_OPEN) else CLIENTS + path
+    """Where clients find an endpoint. Those of open transactions and of management have their own
+    prefix."""
+    return f"/v1/{path}" if path.startswith(_BESIDE) else CLIENTS + path
 
 
 class Caller(msgspec.Struct, frozen=True):
@@ -76,6 +79,16 @@ class Caller(msgspec.Struct, frozen=True):
 
     incarnation: str = ""
     """For a token of the cluster: the only incarnation that it opens. It creates none (R90)."""
+    operator: bool = False
+    """The key is an operator's. It acts as an admin key of the application that the request names,
+    and ``app`` is :data:`NO_APP` if there is none."""
+
+    @property
+    def who(self) -> tuple[str, str, str, str]:
+        """The fields of its :class:`runtime.operations.Identity`."""
+        if self.operator:
+            return self.key_id, "", "operator", "*"
+        return self.key_id, self.app, self.scope, self.databases
 
     def reaches(self, incarnation: str) -> bool:
         """Check this wherever a name has led to data. The first gateway may not know yet that the
@@ -139,6 +152,14 @@ class Call(msgspec.Struct, frozen=True):
     """Its session is unreachable, so it only resolves the outcome of its step."""
     first_key_id: str = ""
     """If it was forwarded: the id of the key that the first gateway has checked."""
+
+    changes: list[tuple[str, dict[str, Any]]] = msgspec.field(default_factory=list)  # pyright: ignore[reportUnknownVariableType]
+    """See :meth:`audit`."""
+
+    def audit(self, operation: str, **arguments: str | float | None) -> None:
+        """Note a change that this call is about to make. When the call ends, the gateway that has
+        checked its key writes it to the audit log, with the outcome (R70). Pass no secret."""
+        self.changes.append((operation, arguments))
 
     def failure(self, problem: ApiError) -> ApiError:
         """The error for the client: ``problem``, marked as in doubt if an earlier attempt is."""

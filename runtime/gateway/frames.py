@@ -248,7 +248,49 @@ class Described:
     token_generation: int = 0
 
 
+@frozen
+class Operated:
+    """The response to an :class:`Operate` that has succeeded. One that has failed gets an
+    :class:`Answer`."""
+
+    request: Request
+    body: bytes = field(repr=False)
+    """JSON, which may hold a new key."""
+
+
 # From a worker to the node.
+
+Who = tuple[str, str, str, str]
+"""The fields of a :class:`runtime.operations.Identity`."""
+
+
+@frozen
+class Operate:
+    """A client calls one of :data:`runtime.operations.OPERATIONS`. It is only for the host."""
+
+    worker: int
+    request: Request
+    operation: str
+    arguments: bytes
+    """JSON."""
+    caller: Who
+    request_id: str
+    sent_at: float
+    """By the machine's monotonic clock."""
+
+
+@frozen
+class Audited:
+    """The worker has made or tried a change that belongs in the audit log. It is only for the
+    host."""
+
+    worker: int
+    operation: str
+    arguments: bytes
+    """JSON."""
+    caller: Who
+    request_id: str
+    outcome: str
 
 
 @frozen
@@ -450,6 +492,7 @@ ToWorker = (
     | ExtendWake
     | Names
     | Described
+    | Operated
     | Keys
     | Writes
     | Full
@@ -473,7 +516,7 @@ FromWorker = (
     | LeaderSuspected
 )
 
-ToHost = Alive | Unpinned | Served
+ToHost = Alive | Unpinned | Served | Operate | Audited
 
 Frame = ToWorker | FromWorker | ToHost
 

@@ -59,6 +59,7 @@ from runtime.gateway.frames import (
     Names,
     NewCertificate,
     NewLeader,
+    Operated,
     Routed,
     SealedReplica,
     SnapshotPending,
@@ -161,7 +162,7 @@ def assemble(
     sessions = Sessions(config, services, router, siblings)
     of_sessions = SessionEndpoints(config, sql, sessions)
     metrics = RequestMetrics(config.worker, send)
-    gateway = Gateway(config, gates, sql, of_sessions, callers, rate_limits, log, metrics)
+    gateway = Gateway(config, gates, sql, of_sessions, callers, rate_limits, log, metrics, send)
     member_port = MemberPort(gateway.internal, config.client_timeout_s)
     return Components(
         gates,
@@ -389,7 +390,7 @@ class Worker:
                 parts.member_port.trust(frame.fingerprints)
             case Keys():
                 parts.callers.learn(frame)
-            case Names():
+            case Names() | Operated():
                 parts.queues.responded(frame)
             case Described():
                 parts.callers.described(frame)

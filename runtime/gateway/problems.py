@@ -67,6 +67,7 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "instance-failed": (503, "rqlited did not start"),
     "create-timeout": (504, "The database was not created in time"),
     # From the node: an operator's command.
+    "rejected": (409, "The node has rejected the operation"),
     "not-retired": (409, "The node is not retired"),
     "not-drained": (409, "The node is not being decommissioned"),
     "key-refused": (409, "The API key is neither created nor revoked"),

@@ -126,6 +126,8 @@ class WorkerConfig:
     drain_s: float = 2.0
     """How long requests in flight may still take after SIGTERM."""
     log_level: str = "info"
+    local_key: str = field(default="", repr=False)
+    """SHA-256, in hex, of the operator key for commands on the node's own machine."""
 
     @property
     def of_one_application(self) -> int:

@@ -43,6 +43,7 @@ from runtime.monitoring import status
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.monitor import Monitor
 from runtime.node import legacy_limits
+from runtime.node.audit import AuditLog
 from runtime.node.console import ConsoleHost
 from runtime.node.control import Control
 from runtime.node.driver import Driver, monotonic
@@ -322,11 +323,13 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         feed,
         monotonic,
         about,
-        restart=gateway.restart,
+        gateway=gateway,
         monitor=monitor,
         recoveries=recoveries,
         console=console,
+        audit=AuditLog(data_dir, network, config.peer, monitor.names.shown, monitor.live),
     )
+    gateway.managed = control.from_gateway
     executor = Executor(
         feed=feed,
         processes=processes,

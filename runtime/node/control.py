@@ -1,33 +1,36 @@
-"""How an operator's commands reach a running node, over a Unix socket.
+"""Runs the operations of :mod:`runtime.operations`, for the control socket and for the gateway.
 
 The socket is in the node's data directory. Only the node's own user may open it (mode 0600, in a
-directory that the node owns). Each connection has one request and one answer, both bounded. A wrong
-request gets an answer that names the error, and never harms the node.
+directory that the node owns), and is an operator. Each connection has one request and one answer,
+both bounded. A wrong request gets an answer that names the error, and never harms the node.
 
 A request is one line of JSON, ``{"do": "status"}``; the answer is one line, ``{"ok": …}`` or
 ``{"error": "…"}``. A page of a listing also has ``"cursor"``, with which the next page is
-requested. The command ``torpor`` (:mod:`runtime.cli.torpor`) uses it. A request that changes
-something goes to the engine as an input like any other, so the flight recorder has it."""
+requested. A gateway worker sends the same requests as frames, with the identity of their caller.
+
+A request that changes something goes to the engine as an input like any other, so the flight
+recorder has it."""
 
 from __future__ import annotations
 
 import contextlib
 import inspect
 import json
+import math
 import os
-import re
 import socket
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
 from pathlib import Path
-from typing import Any, Final, get_args
+from typing import Any, Final, Generic, TypeVar, get_args
 
 import attrs
 import msgspec
 import structlog
 import trio
 
+from protocol import limits
 from protocol.cluster import quotas
 from protocol.cluster.known_nodes import quorum_lost
 from protocol.drop.newest import newest
@@ -48,23 +51,39 @@ from protocol.inputs import (
 from protocol.node import Node
 from protocol.report import views
 from protocol.report.advice import Finding
-from protocol.wire.records import SCOPES, UNSET, LimitKind, Record, Scope
-from runtime.gateway.node_side.workers import NotRestarted
+from protocol.wire.records import UNSET, LimitKind, Record
+from runtime import operations
+from runtime.gateway import frames
+from runtime.gateway.callers.key_ring import id_of, new_key
+from runtime.gateway.node_side.workers import GatewayHost, NotRestarted
 from runtime.monitoring import status
 from runtime.monitoring.monitor import Monitor
+from runtime.node.audit import AuditLog
 from runtime.node.console import ConsoleHost
 from runtime.node.recoveries import Recoveries, Recovery
-from runtime.node.rpc import SOCKET, TIMEOUT_S, Rejected, short, timeout_of
+from runtime.node.rpc import SOCKET, short
 from runtime.node_names import with_names
+from runtime.operations import OPERATIONS, OPERATOR, PAGE, Identity, Operation, Rejected, timeout_of
 
 LINE: Final = 64 * 1024
 """The most bytes that a request may have."""
 CONNECTIONS: Final = 32
-PAGE: Final = 250
-"""The most names in one answer of a listing."""
+READ_S: Final = 30.0
+"""Seconds for a request to arrive."""
+KEYS_OF_APP: Final = limits.KEYS // 10
+"""Keys are never deleted, and a cluster has room for only so many. An application's own keys may
+create this many, and must leave as many for operators."""
+
+A = TypeVar("A", bound=operations.Arguments)
+_Named = operations.OneDatabase | operations.Sleep
 
 log = structlog.stdlib.get_logger("control")
 _LIMITS: Final[tuple[LimitKind, ...]] = get_args(LimitKind)
+_AUDITED_S: Final = 2.0
+"""How long a response waits for its entry of the audit log to reach the disk."""
+_COUNTED: Final = ("size", "queries", "wakes", "last_used", "replicas")
+_IDLE: Final = {"never": 0, "default": -1}
+"""As in :class:`protocol.wire.records.Preference`, whose other values are microseconds."""
 _POLLS: Final = 20
 _POLL_S: Final = 0.1
 """How often, and how far apart, a recovery compares the replicas."""
@@ -77,11 +96,18 @@ class _Page:
     """Empty: this is the last page."""
 
 
+@attrs.frozen
+class _Request(Generic[A]):
+    given: A
+    caller: Identity
+    sent_at: float
+    """By the machine's monotonic clock; 0 if unknown."""
+
+
 class Control:
     """``engine`` is only read, never changed. ``feed`` is :meth:`runtime.node.driver.Driver.feed`,
     and ``clock`` the driver's clock. ``about`` returns what the process adds to the status
-    (version, pid, addresses). ``restart`` is
-    :meth:`runtime.gateway.node_side.workers.GatewayHost.restart`."""
+    (version, pid, addresses)."""
 
     def __init__(
         self,
@@ -89,56 +115,66 @@ class Control:
         feed: Callable[[Input], None],
         clock: Callable[[], int],
         about: Callable[[], Mapping[str, Any]],
-        restart: Callable[[], Awaitable[int]],
+        gateway: GatewayHost,
         monitor: Monitor,
         recoveries: Recoveries,
         console: ConsoleHost | None,
+        audit: AuditLog,
     ) -> None:
         self._engine = engine
         self._feed = feed
         self._clock = clock
         self._about = about
-        self._restart = restart
+
         self._monitor = monitor
         self._recoveries = recoveries
         self._names = monitor.names.shown
         self._console = console
         self._requests = 0
         self._waiting: dict[int, tuple[trio.Event, list[Answer]]] = {}
-        self._do: dict[str, Callable[[Mapping[str, Any]], Any]] = {
+        self._gateway = gateway
+        self._audit = audit
+        self._frames = trio.open_memory_channel[frames.Operate](math.inf)
+        """Bounded by the workers, each of which limits its requests to the node."""
+        self._do: dict[str, Callable[[_Request[Any]], Any]] = {
+            "whoami": lambda request: request.caller,
             "status": self._status,
+            "cluster status": self._cluster_status,
             "nodes": lambda _: self._node(views.node(engine.state, clock()))["peers"],
             "names": lambda _: self._names(),
             "figures": self._figures,
             "overview": lambda _: monitor.overview(),
             "problems": self._problems,
-            "replicas": lambda request: monitor.replicas(self._record(request)),
+            "replicas": lambda request: monitor.replicas(self._record(request.given)),
             "console": self._console_link,
+            "gateway": lambda _: gateway.local_access(),
             "wake": self._wake,
             "databases": self._databases,
             "uses": self._uses,
-            "inspect": self._inspect,
+            "database list": self._database_list,
+            "inspect": lambda request: [self._shown(one) for one in self._named(request.given)],
             "retire": self._retire,
             "decommission": self._decommission,
             "sleep": self._sleep,
             "set": self._set,
             "drop": self._drop,
-            "recovery": lambda request: msgspec.to_builtins(
-                recoveries.of(str(request.get("database")))
-            ),
+            "recovery": lambda request: recoveries.of(request.given.database),
             "log ends": lambda request: monitor.log_ends(
-                str(request.get("internal")), str(request.get("incarnation"))
+                request.given.internal, request.given.incarnation
             ),
             "recovery begin": self._begin_recovery,
-            "recovery imports": lambda request: recoveries.importing(str(request.get("database"))),
-            "recovery end": lambda request: recoveries.end(str(request.get("database"))),
+            "recovery imports": lambda request: recoveries.importing(request.given.database),
+            "recovery settings": self._inherit,
+            "recovery end": lambda request: recoveries.end(request.given.database),
             "restart-gateway": self._restart_gateway,
             "apps": self._apps,
             "app set": self._app_set,
             "keys": self._keys,
             "key create": self._key_create,
             "key revoke": self._key_revoke,
+            "audit": lambda request: audit.read(request.given),
         }
+        assert self._do.keys() == OPERATIONS.keys()
 
     async def run(
         self, data_dir: Path, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
@@ -163,38 +199,100 @@ class Control:
             async def one(stream: trio.SocketStream) -> None:
                 async with slots, stream:
                     with (
-                        trio.move_on_after(TIMEOUT_S) as scope,
+                        trio.move_on_after(READ_S) as scope,
                         contextlib.suppress(trio.BrokenResourceError),
                     ):
                         await stream.send_all(await self._reply(stream, scope) + b"\n")
 
             listener = trio.SocketListener(trio.socket.from_stdlib_socket(server))
-            task_status.started()
-            await trio.serve_listeners(one, [listener])
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._audit.run)
+                nursery.start_soon(trio.serve_listeners, one, [listener])
+                task_status.started()
+                async for frame in self._frames[1]:
+                    nursery.start_soon(self._respond, frame)
         finally:
             server.close()
             path.unlink(missing_ok=True)
 
     async def _reply(self, stream: trio.SocketStream, scope: trio.CancelScope) -> bytes:
         try:
-            request = await _line(stream)
-            do = self._do.get(str(request.get("do")))
-            if do is None:
-                raise Rejected(
-                    f"{request.get('do')!r} is not known; there are {', '.join(sorted(self._do))}"
-                )
-            scope.deadline += timeout_of(request["do"]) - TIMEOUT_S
-            answer = do(request)
-            if inspect.isawaitable(answer):
-                answer = await answer
+            given = await _line(stream)
+            do, sent_at = given.pop("do", None), given.pop("sent_at", None)
+            operation = OPERATIONS.get(str(do))
+            if operation is None:
+                raise Rejected(f"{do!r} is not known; there are {', '.join(sorted(OPERATIONS))}")
+            scope.deadline = trio.current_time() + timeout_of(operation.name)
+            sent_at = sent_at if isinstance(sent_at, float) else 0.0
+            answer = await self._perform(operation, OPERATOR, given, sent_at)
             if isinstance(answer, _Page):
                 return json.dumps({"ok": answer.rows, "cursor": answer.cursor}).encode()
-            return json.dumps({"ok": answer}).encode()
-        except Rejected as refused:
-            return json.dumps({"error": with_names(str(refused), self._names())}).encode()
-        except Exception:  # a bug in a view must not end the node; the operator sees it in the log
-            log.exception("control request failed")
-            return b'{"error": "the node could not answer; see its log"}'
+            return json.dumps({"ok": answer}, default=_plain).encode()
+        except Exception as error:  # noqa: BLE001 (logged there)
+            return json.dumps({"error": str(self._rejection(error))}).encode()
+
+    def from_gateway(self, frame: frames.Operate | frames.Audited) -> None:
+        """Take a worker's request, or its report of a change that it has made itself."""
+        if isinstance(frame, frames.Operate):
+            self._frames[0].send_nowait(frame)
+        else:
+            caller, given = Identity(*frame.caller), msgspec.json.decode(frame.arguments)  # pyright: ignore[reportArgumentType]
+            self._audit.record(caller, frame.operation, given, frame.outcome, frame.request_id)
+
+    async def _respond(self, frame: frames.Operate) -> None:
+        operation, caller = OPERATIONS[frame.operation], Identity(*frame.caller)  # pyright: ignore[reportArgumentType]
+        with trio.move_on_after(timeout_of(operation.name)):  # the worker has its own deadline
+            try:
+                given = msgspec.json.decode(frame.arguments)
+                answer = await self._perform(
+                    operation, caller, given, frame.sent_at, frame.request_id
+                )
+                response = frames.Operated(frame.request, _body(operation, caller, answer))
+            except Exception as error:  # noqa: BLE001 (logged there)
+                rejected = self._rejection(error)
+                response = frames.Answer(frame.request, rejected.problem, str(rejected))
+            self._gateway.send(frame.worker, response)
+
+    def _rejection(self, error: Exception) -> Rejected:
+        """A bug in a view must not end the node. The operator sees it in the log."""
+        if isinstance(error, Rejected):
+            return Rejected(with_names(str(error), self._names()), error.problem)
+        log.error("control request failed", exc_info=error)
+        return Rejected("the node could not answer; see its log", "internal-error")
+
+    async def _perform(
+        self,
+        operation: Operation,
+        caller: Identity,
+        given: Mapping[str, Any],
+        sent_at: float,
+        request_id: str = "",
+    ) -> Any:
+        """Validate, authorize, run and audit one request. Raises :class:`Rejected`."""
+        try:
+            arguments = msgspec.convert(given, operation.takes, strict=False)
+        except msgspec.ValidationError as error:
+            raise Rejected(f"the request is not understood: {error}", "bad-request") from None
+        outcome, logged = "unknown", msgspec.to_builtins(arguments)
+        try:
+            arguments = operations.authorized(operation, caller, arguments)
+            if isinstance(arguments, operations.RevokeKey) and caller.scope == "operator":
+                logged.setdefault("app", min(self._owners(arguments.id), default=""))
+            answer = self._do[operation.name](_Request(arguments, caller, sent_at))
+            if inspect.isawaitable(answer):
+                answer = await answer
+            if isinstance(answer, operations.NewKey):
+                logged |= {"id": answer.id, "scope": answer.scope}
+            outcome = "ok"
+            return answer
+        except Rejected as rejected:
+            outcome = "unknown" if rejected.problem == "members-unheard" else rejected.problem
+            raise
+        finally:
+            if operation.changes:
+                self._audit.record(caller, operation.name, logged, outcome, request_id)
+                with trio.move_on_after(_AUDITED_S):
+                    await self._audit.stored()
 
     async def _operate(self, make: Callable[[int], Input]) -> Answer:
         """Feed an operator's input to the engine and return its answer. ``make`` gets the request's
@@ -219,7 +317,7 @@ class Control:
 
     # The requests.
 
-    def _status(self, _request: Mapping[str, Any]) -> Any:
+    def _status(self, _request: object) -> Any:
         """Its ``problems`` are those that this node knows without querying another one."""
         view = views.node(self._engine.state, self._clock())
         return {
@@ -229,7 +327,11 @@ class Control:
             "console": "" if self._console is None else self._console.url,
         }
 
-    async def _problems(self, _request: Mapping[str, Any]) -> Any:
+    async def _cluster_status(self, request: object) -> Any:
+        problems = await self._problems(request)
+        return self._status(request) | {"problems": problems}
+
+    async def _problems(self, _request: object) -> Any:
         """The problems of the whole cluster."""
         elsewhere = await self._monitor.problems_elsewhere()
         return self._shown_problems(
@@ -247,7 +349,7 @@ class Control:
             one["name"] = names[one["peer"]]
         return node
 
-    def _figures(self, _request: Mapping[str, Any]) -> Any:
+    def _figures(self, _request: object) -> Any:
         about = self._about()
         ends = about["tls"] and datetime.fromisoformat(about["tls"]["ends"]).timestamp()
         return self._monitor.figures() | {
@@ -256,47 +358,51 @@ class Control:
             "certificate_expiry_timestamp_seconds": ends,
         }
 
-    def _console_link(self, _request: Mapping[str, Any]) -> Any:
+    def _console_link(self, _request: object) -> Any:
         if self._console is None:
             raise Rejected("this node has no console: set console.listen, and start it again")
         url, key = self._console.url, self._console.key
         return {"url": url, "key": key, "link": f"{url}/#key={key}"}
 
-    def _page(self, request: Mapping[str, Any]) -> tuple[list[Record], str]:
-        """``prefix`` is of APP/NAME, or of NAME if ``app`` is given. ``cursor`` is an APP/NAME, or
-        then also a NAME."""
-        prefix, cursor = str(request.get("prefix") or ""), str(request.get("cursor") or "")
-        if request.get("app") is not None:
-            prefix = f"{request['app']}/{prefix}"
-            cursor = cursor if "/" in cursor else f"{request['app']}/{cursor}"
+    def _page(self, given: operations.Paged) -> tuple[list[Record], str]:
+        prefix, cursor = given.prefix, given.cursor
+        if given.app:
+            prefix = f"{given.app}/{prefix}"
+            cursor = cursor if "/" in cursor else f"{given.app}/{cursor}"
         if cursor and "/" not in cursor:
-            raise Rejected(f"the cursor {cursor!r} names no application: write it as APP/NAME")
-        limit = str(request.get("limit") or PAGE)
-        if not re.fullmatch(r"[1-9][0-9]{0,17}", limit):
-            raise Rejected("a limit is a whole number, at least 1")
-        return views.page(self._engine.state, prefix, cursor, min(int(limit), PAGE))
+            detail = f"the cursor {cursor!r} names no application: write it as APP/NAME"
+            raise Rejected(detail, "bad-request")
+        return views.page(self._engine.state, prefix, cursor, min(given.limit, PAGE))
 
-    def _databases(self, request: Mapping[str, Any]) -> _Page:
-        """Without the decisions about each, which are most of a view."""
-        records, cursor = self._page(request)
+    def _databases(self, request: _Request[operations.Paged]) -> _Page:
+        """Without the decisions about each, which are most of a view. No other node is queried."""
+        records, cursor = self._page(request.given)
         found = views.directory(self._engine.state, records)
         return _Page([self._shown(attrs.evolve(view, decisions=())) for view in found], cursor)
 
-    async def _uses(self, request: Mapping[str, Any]) -> _Page:
-        records, cursor = self._page(request)
-        return _Page(await self._monitor.uses(records, first=not request.get("cursor")), cursor)
+    async def _uses(self, request: _Request[operations.Paged]) -> _Page:
+        records, cursor = self._page(request.given)
+        return _Page(await self._monitor.uses(records, first=not request.given.cursor), cursor)
 
-    def _inspect(self, request: Mapping[str, Any]) -> Any:
-        return [self._shown(view) for view in self._named(request)]
+    async def _database_list(self, request: _Request[operations.Paged]) -> _Page:
+        known, names = self._databases(request), self._names()
+        uses = {row["incarnation"]: row for row in (await self._uses(request)).rows}
+        for one in known.rows:
+            use = uses[one["incarnation"]]
+            one.update({key: use[key] for key in _COUNTED}, cluster_state=use["state"])
+            one["nodes"] = sorted(names.get(each["peer"], "(retired)") for each in one["members"])
+        return known
 
     def _shown(self, view: views.DatabaseView) -> dict[str, Any]:
         """A database, and the size of its replica here, or None."""
         size = self._monitor.sizes.get(view.incarnation)
-        return status.database(view, self._clock()) | {"size": size}
+        word = next((word for word, value in _IDLE.items() if value == view.sleep_after), None)
+        idle = word or view.sleep_after / 1e6
+        return status.database(view, self._clock()) | {"size": size, "sleep_after": idle}
 
-    def _named(self, request: Mapping[str, Any]) -> tuple[views.DatabaseView, ...]:
+    def _named(self, given: _Named) -> tuple[views.DatabaseView, ...]:
         """The databases of this name: more than one after a split. Raises :class:`Rejected`."""
-        app, name = str(request.get("app")), str(request.get("name"))
+        app, name = given.app, given.name
         try:
             state = self._engine.state
             found = views.directory(state, state.living(DatabaseName(app, name).internal))
@@ -304,57 +410,66 @@ class Control:
             found = ()
         if not found:
             raise Rejected(
-                f"no database {app}/{name} is known here; torpor databases lists those that are"
+                f"no database {app}/{name} is known here; torpor databases lists those that are",
+                "no-such-database",
             )
         return found
 
-    async def _sleep(self, request: Mapping[str, Any]) -> Any:
-        if request.get("all"):
+    async def _sleep(self, request: _Request[operations.Sleep]) -> Any:
+        if request.given.all and (request.given.app or request.given.name):
+            raise Rejected("all is for the whole cluster: leave out app and name", "bad-request")
+        if request.given.all:
             return await self._done(lambda number: PutToSleep(0, number))
-        chosen = self._chosen(request)
+        chosen = self._chosen(request.given)
         return await self._done(lambda number: PutToSleep(0, number, chosen))
 
-    async def _wake(self, request: Mapping[str, Any]) -> Any:
+    async def _wake(self, request: _Request[operations.OneDatabase]) -> Any:
         """Request a database as a gateway does for its client."""
-        creation = self._record(request).creation
+        creation = self._record(request.given).creation
         await self._done(
             lambda number: DatabaseRequest(0, number, creation.app, creation.name, creates=False)
         )
         return {"detail": f"{creation.app}/{creation.name} is awake"}
 
-    async def _set(self, request: Mapping[str, Any]) -> Any:
-        """Change what an operator wants for one database. What the request does not name stays."""
-        chosen = self._chosen(request)
-        before = self._engine.state.records[chosen].preference
-        after = str(request.get("sleep_after", before.sleep_after))
-        replicas = str(request.get("replicas", before.replicas))
-        if not re.fullmatch(r"-1|\d{1,18}", after):
-            raise Rejected("a time is a whole number of microseconds, 0 for never, or -1")
-        if not re.fullmatch(r"\d{1,18}", replicas):
-            raise Rejected("replicas is a whole number, or 0 for as many as at the creation")
-        inherited = bool(request.get("inherited"))
+    async def _set(self, request: _Request[operations.SetDatabase]) -> Any:
+        given, record = request.given, self._record(request.given)
+        after, replicas = record.preference.sleep_after, record.preference.replicas
+        if isinstance(given.sleep_after, str):
+            after = _IDLE[given.sleep_after]
+        elif given.sleep_after is not msgspec.UNSET:
+            after = round(given.sleep_after * 1e6)
+        if given.replicas is not msgspec.UNSET:
+            replicas = given.replicas
         return await self._done(
-            lambda number: SetPreference(0, number, chosen, int(after), int(replicas), inherited)
+            lambda number: SetPreference(0, number, record.incarnation, after, replicas)
         )
 
-    async def _drop(self, request: Mapping[str, Any]) -> Any:
-        """Data that belongs to no database can be dropped too, by its incarnation (F80)."""
-        named, state = str(request.get("incarnation")), self._engine.state
-        chosen = named if named in state.orphans else self._chosen(request)
-        sent_at, record = request.get("sent_at"), state.records.get(chosen)
-        sent = round(sent_at * 1e6) if isinstance(sent_at, float) else 0
+    async def _inherit(self, request: _Request[operations.Inherit]) -> Any:
+        given, chosen = request.given, self._chosen(request.given)
+        return await self._done(
+            lambda number: SetPreference(
+                0, number, chosen, given.sleep_after, given.replicas, inherited=True
+            )
+        )
+
+    async def _drop(self, request: _Request[operations.OneDatabase]) -> Any:
+        """An operator can also drop data that belongs to no database, by its incarnation (F80)."""
+        named, state = request.given.incarnation, self._engine.state
+        is_orphan = named in state.orphans and request.caller.scope == "operator"
+        chosen = named if is_orphan else self._chosen(request.given)
+        sent, record = round(request.sent_at * 1e6), state.records.get(chosen)
         lacking: tuple[str, ...] = ()
         if record is not None and record.phase == "quarantined":
             lacking = await self._monitor.lacking(record)
         return await self._done(lambda number: DropDatabase(0, number, chosen, lacking, sent))
 
-    async def _begin_recovery(self, request: Mapping[str, Any]) -> Any:
+    async def _begin_recovery(self, request: _Request[operations.OneDatabase]) -> Any:
         """Close the name, and drop the database. This may be repeated."""
-        app, name, state = str(request.get("app")), str(request.get("name")), self._engine.state
+        app, name, state = request.given.app, request.given.name, self._engine.state
         database = f"{app}/{name}"
         recovery = self._recoveries.of(database)
         if recovery is None:
-            record = self._record(request)
+            record = self._record(request.given)
             recovery = Recovery(record.incarnation, record.preference.sleep_after, record.wanted)
             needed = max(record.wanted, state.config.replication_factor)
             if len(self._monitor.live()) < needed:
@@ -374,7 +489,7 @@ class Control:
             await self._done(
                 lambda number: DropDatabase(0, number, recovery.incarnation, recovery=True)
             )
-        return msgspec.to_builtins(recovery)
+        return recovery
 
     async def _check_newest(self, database: str, record: Record) -> None:
         """The database may have served until its name was closed. Then the last writes reach this
@@ -399,16 +514,17 @@ class Control:
             lambda number: DropDatabase(0, number, record.incarnation, lacking, recovery=True)
         )
 
-    def _record(self, request: Mapping[str, Any]) -> Record:
-        return self._engine.state.records[self._chosen(request)]
+    def _record(self, given: _Named) -> Record:
+        return self._engine.state.records[self._chosen(given)]
 
-    def _chosen(self, request: Mapping[str, Any]) -> str:
+    def _chosen(self, given: _Named) -> str:
         """The incarnation for which the name stands, or the one that the request names: after a
         split there may be several. Raises :class:`Rejected`."""
-        found = self._named(request)
-        wanted = str(request.get("incarnation") or "")
+        found, wanted = self._named(given), given.incarnation
         if wanted and wanted not in {one.incarnation for one in found}:
-            raise Rejected(f"no incarnation {wanted} of this name is known here")
+            raise Rejected(
+                f"no incarnation {wanted} of this name is known here", "no-such-database"
+            )
         view = next((one for one in found if one.phase != "quarantined"), found[0])
         return wanted or view.incarnation
 
@@ -424,22 +540,23 @@ class Control:
             raise Rejected(f"{len(meant)} nodes are called {text}: write {each}")
         return meant[0]
 
-    async def _retire(self, request: Mapping[str, Any]) -> Any:
+    async def _retire(self, request: _Request[operations.Retire]) -> Any:
         """Collect what only other nodes know. The engine decides (:mod:`protocol.drop.guards`)."""
-        peer, force = self._peer(str(request.get("peer"))), request.get("force") or ""
-        if force not in ("", "running", "lose-writes"):
-            raise Rejected("force is running or lose-writes")
+        peer, force = self._peer(request.given.peer), request.given.force
         sole = await self._monitor.sole_writes(peer) if force == "running" else ()
         responds = sole is not None and await self._monitor.answers(peer)
         return await self._done(lambda number: Retire(0, number, peer, force, responds, sole or ()))
 
-    async def _decommission(self, request: Mapping[str, Any]) -> Any:
-        peer = self._peer(str(request.get("peer") or self._engine.state.config.peer))
+    async def _decommission(self, request: _Request[operations.Decommission]) -> Any:
+        if not request.given.peer and request.caller.key != operations.LOCAL:
+            # Behind a load balancer, the responding node is any of them.
+            raise Rejected("name the node; torpor nodes lists them", "bad-request")
+        peer = self._peer(request.given.peer or self._engine.state.config.peer)
         return await self._done(
-            lambda number: Decommission(0, number, peer, not request.get("keep"))
+            lambda number: Decommission(0, number, peer, not request.given.undo)
         )
 
-    def _apps(self, _request: Mapping[str, Any]) -> Any:
+    def _apps(self, request: _Request[operations.OfApp]) -> Any:
         """Each application that has databases or limits. A limit that is not set is None."""
         state = self._engine.state
         limited = {one.app for one in state.quotas.values() if one.value != UNSET}
@@ -450,64 +567,104 @@ class Control:
                 for kind in _LIMITS
             }
             for app in sorted(limited.union(state.catalog.per_app))
+            if request.given.app in ("", app)
         ]
 
-    async def _app_set(self, request: Mapping[str, Any]) -> Any:
-        given: dict[LimitKind, str] = {one: str(request[one]) for one in _LIMITS if one in request}
-        if not given or not all(re.fullmatch(r"-1|[0-9]{1,18}", one) for one in given.values()):
-            raise Rejected("a limit is a whole number, 0 for none, or -1 for that of the settings")
-        values: tuple[tuple[LimitKind, int], ...] = tuple((k, int(v)) for k, v in given.items())
-        return await self._done(
-            lambda number: SetLimits(0, number, str(request.get("app")), values)
+    async def _app_set(self, request: _Request[operations.SetLimits]) -> Any:
+        given = msgspec.to_builtins(request.given)
+        values: tuple[tuple[LimitKind, int], ...] = tuple(
+            (kind, given[kind]) for kind in _LIMITS if kind in given
         )
+        if not values:
+            raise Rejected("nothing to change: give size, databases or rate", "bad-request")
+        return await self._done(lambda number: SetLimits(0, number, request.given.app, values))
 
-    def _keys(self, request: Mapping[str, Any]) -> Any:
-        app = request.get("app")
-        return [
-            status.of(view) for view in views.keys(self._engine.state) if app in (None, view.app)
-        ]
+    def _keys(self, request: _Request[operations.OfApp]) -> Any:
+        found = views.keys(self._engine.state)
+        return [status.of(view) for view in found if request.given.app in ("", view.app)]
 
-    async def _key_create(self, request: Mapping[str, Any]) -> Any:
-        """The key's text stays with the program that made it. Only its digest arrives here and is
-        recorded (F87)."""
-        scope: Scope | None = next((one for one in SCOPES if one == request.get("scope")), None)
-        if scope is None:
-            raise Rejected(f"a key's scope is one of {', '.join(SCOPES)}")
-        try:
-            digest, expires = (
-                bytes.fromhex(str(request.get("sha256"))),
-                int(str(request.get("expires", 0))),
-            )
-        except ValueError:
+    async def _key_create(self, request: _Request[operations.CreateKey]) -> Any:
+        """The engine gets only the key's digest, so no recording has its text (F87). A caller never
+        chooses the digest: with that of another key, it could change what that one may do."""
+        given = request.given
+        if request.caller.scope != "operator":
+            self._check_own_key(request.caller, given.expires)
+        text, digest = new_key()
+        key_id = id_of(text) or ""
+        facts = (given.app, given.scope, given.expires, given.name, given.databases)
+        done = await self._done(
+            lambda number: CreateKey(0, number, key_id, bytes.fromhex(digest), *facts)
+        )
+        shown: dict[str, Any] = msgspec.structs.asdict(given) | done
+        return operations.NewKey(id=key_id, revoked=False, key=text, **shown)
+
+    def _check_own_key(self, caller: Identity, expires: int) -> None:
+        """The limits for a key that an application creates itself. Raises :class:`Rejected`."""
+        keys = self._engine.state.keys
+        own = [key for key in keys.values() if key.app == caller.app]
+        if len(own) >= KEYS_OF_APP or len(keys) >= limits.KEYS - KEYS_OF_APP:
             raise Rejected(
-                "a key is created by its SHA-256 in hex, and expires at a whole number "
-                "of Unix seconds"
-            ) from None
-        who = (str(request.get("id")), digest, str(request.get("app")))
-        name, databases = str(request.get("name", "")), str(request.get("databases", "*"))
-        return await self._done(
-            lambda number: CreateKey(0, number, *who, scope, expires, name, databases)
-        )
+                f"{caller.app} has {len(own)} keys, counting revoked ones, and only an operator "
+                "can create more: give tokens to tenants instead",
+                "key-refused",
+            )
+        for key in own:
+            if key.id == caller.key and key.expires and not 0 < expires <= key.expires:
+                raise Rejected(
+                    f"a key cannot create one that outlives it: set expires to {key.expires} "
+                    "(Unix seconds) or earlier",
+                    "forbidden",
+                )
 
-    async def _key_revoke(self, request: Mapping[str, Any]) -> Any:
-        return await self._done(lambda number: RevokeKey(0, number, str(request.get("id"))))
+    def _owners(self, key_id: str) -> set[str]:
+        return {key.app for key in self._engine.state.keys.values() if key.id == key_id}
+
+    async def _key_revoke(self, request: _Request[operations.RevokeKey]) -> Any:
+        """The key of another application gets the same error as one that does not exist."""
+        given = request.given
+        if given.app and self._owners(given.id) != {given.app}:
+            raise Rejected(f"no key {given.id[:64]!r} of {given.app} is known here", "key-refused")
+        return await self._done(lambda number: RevokeKey(0, number, given.id))
 
     async def _done(self, make: Callable[[int], Input]) -> dict[str, str]:
         names = self._names()  # before a node is retired
         answer = await self._operate(make)
         detail = with_names(answer.detail, names)
         if answer.problem is not None:
-            raise Rejected(detail)
+            raise Rejected(detail, answer.problem)
         return {"detail": detail}
 
-    async def _restart_gateway(self, _request: Mapping[str, Any]) -> Any:
+    async def _restart_gateway(self, _request: object) -> Any:
         try:
-            return {"workers": await self._restart()}
+            return {"workers": await self._gateway.restart()}
         except NotRestarted as failed:
             raise Rejected(str(failed)) from None
 
 
-async def _line(stream: trio.SocketStream) -> Mapping[str, Any]:
+def _body(operation: Operation, caller: Identity, answer: Any) -> bytes:
+    """The body of an HTTP response. Only an operator sees more than the documented members, since
+    the others name nodes, addresses and ports. Raises :class:`Rejected`."""
+    cursor = None
+    if isinstance(answer, _Page):
+        answer, cursor = answer.rows, answer.cursor or None
+    if caller.scope != "operator":
+        kind: Any = operation.gives
+        answer = msgspec.convert(answer, list[kind] if operation.many else kind)
+    body = msgspec.json.encode(
+        {"items": answer, "next_cursor": cursor} if operation.many else answer
+    )
+    if len(body) > frames.FRAME_BYTES - 1024:
+        raise Rejected("the result is too large: name an application", "result-too-large")
+    return body
+
+
+def _plain(value: object) -> Any:
+    if not isinstance(value, msgspec.Struct):
+        raise TypeError(f"a {type(value).__name__} has no JSON")
+    return msgspec.to_builtins(value)
+
+
+async def _line(stream: trio.SocketStream) -> dict[str, Any]:
     data = b""
     while not data.endswith(b"\n"):
         more = await stream.receive_some(LINE)
@@ -515,9 +672,6 @@ async def _line(stream: trio.SocketStream) -> Mapping[str, Any]:
         if not more or len(data) > LINE:
             raise Rejected("a request is one line of JSON")
     try:
-        request = json.loads(data)
-    except ValueError:
-        request = None
-    if not isinstance(request, dict):
-        raise Rejected("a request is one JSON object on one line")
-    return request  # pyright: ignore[reportUnknownVariableType] (its values are looked at one by one)
+        return msgspec.json.decode(data, type=dict[str, Any])
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        raise Rejected("a request is one JSON object on one line") from None

@@ -9,30 +9,30 @@ import json
 import os
 import socket
 import time
-from collections.abc import Generator
+from collections.abc import Callable, Generator
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from runtime.operations import Rejected, timeout_of
+
+__all__ = ["SOCKET", "Rejected", "Unreachable", "all_pages", "request", "short"]
+
 SOCKET: Final = "control.sock"
-TIMEOUT_S: Final = 30.0
-"""Seconds for a request to arrive and to be answered."""
-
-
-class Rejected(Exception):
-    """The request cannot be done. The text is one line that names the cause."""
 
 
 class Unreachable(Exception):
     """No node answers at that data directory. The text is one line: the cause and what to do."""
 
 
-def request(data_dir: Path, do: str, **arguments: str | None) -> Any:
+def request(data_dir: Path, do: str, **arguments: object) -> Any:
     """Send a request to the node of ``data_dir``, and wait for the response.
 
     Args:
         data_dir: The node's ``node.data_dir``.
-        do: The command, such as ``status``; :class:`runtime.node.control.Control` lists them.
-        arguments: Its arguments. A listing is fetched page by page, up to ``limit`` rows.
+        do: The name of one of :data:`runtime.operations.OPERATIONS`.
+        arguments: Its arguments; None is left out. A listing is fetched page by page, up to
+            ``limit`` rows.
 
     Returns:
         The result, decoded from JSON.
@@ -41,16 +41,21 @@ def request(data_dir: Path, do: str, **arguments: str | None) -> Any:
         Rejected: The node has rejected the request.
         Unreachable: No node has responded. A command may have been run all the same.
     """
-    answer = _exchange(data_dir, do, arguments)
-    result, limit = answer["ok"], arguments.get("limit")
-    while answer.get("cursor") and (limit is None or len(result) < int(limit)):
-        left = None if limit is None else str(int(limit) - len(result))
-        answer = _exchange(data_dir, do, arguments | {"cursor": answer["cursor"], "limit": left})
-        result += answer["ok"]
+    return all_pages(partial(_exchange, data_dir, do), arguments)
+
+
+def all_pages(send: Callable[[dict[str, Any]], tuple[Any, str]], given: dict[str, Any]) -> Any:
+    """Call ``send``, which returns a result and a cursor, until a listing is complete."""
+    arguments = {name: value for name, value in given.items() if value is not None}
+    (result, cursor), limit = send(arguments), arguments.get("limit")
+    while cursor and (limit is None or len(result) < int(limit)):
+        left = {} if limit is None else {"limit": int(limit) - len(result)}
+        more, cursor = send(arguments | left | {"cursor": cursor})
+        result += more
     return result
 
 
-def _exchange(data_dir: Path, do: str, arguments: dict[str, str | None]) -> Any:
+def _exchange(data_dir: Path, do: str, arguments: dict[str, object]) -> tuple[Any, str]:
     received = b""
     try:
         with socket.socket(socket.AF_UNIX) as connection, short(data_dir) as directory:
@@ -75,7 +80,7 @@ def _exchange(data_dir: Path, do: str, arguments: dict[str, str | None]) -> Any:
     answer = json.loads(received) if received else {"error": "the node ended before it answered"}
     if "error" in answer:
         raise Rejected(answer["error"])
-    return answer
+    return answer["ok"], answer.get("cursor", "")
 
 
 @contextlib.contextmanager
@@ -87,8 +92,3 @@ def short(directory: Path) -> Generator[str]:
         yield f"/proc/self/fd/{fd}"
     finally:
         os.close(fd)
-
-
-def timeout_of(do: str) -> float:
-    """Seconds for one command. A forced retirement compares the logs of all the node's replicas."""
-    return 20 * TIMEOUT_S if do == "retire" else TIMEOUT_S

@@ -186,7 +186,8 @@ def _scripts(node: World, tmp_path: Path) -> None:
     two = ("-c", "SELECT a FROM t", "-c", ".tables", "--mode", "json")
     assert torpor(node, "sql", f"{APP}/scripts", *two) == (0, '[{"a": 1}]\nt\n', "")
     for wrong, text in {"": "no key", "torpor_nonsense": "unauthorized"}.items():
-        code, out, err = torpor(node, "sql", f"{APP}/scripts", "-c", "SELECT 1", key=wrong)
+        select = ("--url", node.node.gateway, "-c", "SELECT 1")
+        code, out, err = torpor(node, "sql", f"{APP}/scripts", *select, key=wrong)
         assert (code, out) == (2, "")
         assert text in err
     assert torpor(node, "sql", "scripts", "-c", "SELECT 1")[0] == 2

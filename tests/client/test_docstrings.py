@@ -14,9 +14,16 @@ from torpor import dbapi
 CLASSES = [
     getattr(torpor, prefix + name)
     for prefix in ("", "Async")
-    for name in ("Client", "Database", "Transaction", "Stream")
+    for name in ("Admin", "Client", "Database", "Transaction", "Stream")
 ]
-PUBLIC = [torpor.Client, torpor.AsyncClient, dbapi.connect, dbapi.Cursor.execute] + [
+PUBLIC = [
+    torpor.Admin,
+    torpor.AsyncAdmin,
+    torpor.Client,
+    torpor.AsyncClient,
+    dbapi.connect,
+    dbapi.Cursor.execute,
+] + [
     method
     for owner in CLASSES
     for name, method in vars(owner).items()

@@ -226,7 +226,7 @@ def starts_held(*nodes: World) -> Generator[None]:
 
 async def two_replicas(nodes: list[World]) -> None:
     """Give the database ``users`` a replica on both nodes, as earlier versions allowed."""
-    await node_rpc(nodes[0].node, "set", app=APP, name="users", replicas="2", inherited="yes")
+    await node_rpc(nodes[0].node, "recovery settings", app=APP, name="users", replicas=2)
     for node in nodes:
         await until_one(node, lambda one: sum(bool(it["raft"]) for it in one["members"]) == 2)
 

@@ -99,7 +99,7 @@ async def test_F67_F297_F299_a_database_comes_back_from_one_replica_while_its_cl
         assert (code, "back again" in text) == (0, True), text
         assert await rows_of(others[0]) == [7, 8]
         await features.check(others[0], "users")
-        assert (await answer(one, "inspect", NAME))[0]["sleep_after"] == 0
+        assert (await answer(one, "inspect", NAME))[0]["sleep_after"] == "never"
         with pytest.raises(Rejected, match="no incarnation"):  # another command had waited
             await node_rpc(
                 one.node, "recovery begin", app=APP, name="users", incarnation=view["incarnation"]

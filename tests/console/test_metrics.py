@@ -72,7 +72,7 @@ async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
         ):
             assert after(name, **labels) - before(name, **labels) == expected > 0, name
 
-        await node_rpc(member.node, "sleep", all="all")
+        await node_rpc(member.node, "sleep", all=True)
         await until_asleep(nodes)
         assert await torpor(outsider, "wake", f"{APP}/users") == (0, f"{APP}/users is awake\n")
         its = await until_metrics(member, lambda m: m("wake_duration_seconds_count") == 1)

@@ -118,7 +118,8 @@ async def test_F85_R36_every_endpoint_is_tried(served: tuple[World, dict[str, Rq
     world, _running = served
     async with world.client("") as client:
         document = (await client.get("/openapi.json")).json()
-    assert {path for path in document["paths"] if "/v1/" in path} == {
+    # The management API needs a real node: tests/cluster/test_management.py tries all of it.
+    assert {path for path in document["paths"] if "/v1/" in path and "/admin/" not in path} == {
         path_of(endpoint) for endpoint in (*REQUESTS, *ENDS)
     }
 

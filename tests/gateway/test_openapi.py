@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from runtime.gateway import problems
+from runtime.operations import OPERATIONS
 from tests.gateway.gateway_world import gateway, kind_of
 
 pytestmark = pytest.mark.real
@@ -49,6 +50,7 @@ async def test_every_endpoint_is_described_with_its_problems() -> None:
             )
         ),
         *(f"get {below}{name}" for name in ("schema", "settings", "list", "export", "info")),
+        *(f"{o.method.lower()} /v1/admin/{o.path}" for o in OPERATIONS.values() if o.path),
         "get /healthz",
         "get /readyz",
     }
@@ -68,9 +70,6 @@ async def test_every_endpoint_is_described_with_its_problems() -> None:
     assert problems.TYPES - documented == {
         "not-found",
         "method-not-allowed",
-        "not-retired",
-        "not-drained",
-        "key-refused",
         "not-leading",
     }, "beside these, each is said somewhere"
     names = {

@@ -91,6 +91,10 @@ async def test_R31_F85_the_gateway_answers_as_its_document_says(tmp_path: Path) 
             async with world.client() as client:
                 await post(client, "create-table", schema="CREATE TABLE t(a, b BLOB)")
                 document = (await client.get("/openapi.json")).json()
+                # The management API needs a real node: tests/cluster/test_management.py.
+                document["paths"] = {
+                    p: v for p, v in document["paths"].items() if "/admin/" not in p
+                }
                 transaction = Tx(client)
                 await transaction.do("INSERT INTO t(a) VALUES (1)")
                 await transaction.commit()  # it may be committed again, and its outcome be asked

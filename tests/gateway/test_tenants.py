@@ -32,6 +32,8 @@ async def tour(
     """Send the examples in their order; for an ``other`` database, if one is named."""
     answers: dict[str, httpx.Response] = {}
     for path, item in (await client.get("/openapi.json")).json()["paths"].items():
+        if "/admin/" in path:  # see tests/cluster/test_management.py
+            continue
         for method, operation in item.items():
             parameters = [one for one in operation.get("parameters", ()) if "example" in one]
             sent: Any = {"params": {one["name"]: other or one["example"] for one in parameters}}

@@ -44,16 +44,19 @@ class Authority:
 
     def trusting(self) -> ssl.SSLContext:
         """What a client of the test has."""
+        return ssl.create_default_context(cadata=self.certificate())
+
+    def certificate(self) -> str:
+        """Its own, in PEM."""
         builder = self._builder(self._name, self.key.public_key(), 3650)
         builder = builder.add_extension(
             x509.BasicConstraints(ca=True, path_length=None), critical=True
         )
-        pem = (
+        return (
             builder.sign(self.key, hashes.SHA256())
             .public_bytes(serialization.Encoding.PEM)
             .decode()
         )
-        return ssl.create_default_context(cadata=pem)
 
     def pair(
         self,
@@ -62,8 +65,9 @@ class Authority:
         rsa_key: bool = False,
         passphrase: bytes = b"",
         key_of: Pem | None = None,
+        host: str = "",
     ) -> Pem:
-        """A new one. ``key_of``: with the key of another."""
+        """A new one. ``key_of``: with the key of another. ``host``: for this name only."""
         key = (
             rsa.generate_private_key(65537, 2048)
             if rsa_key
@@ -71,7 +75,8 @@ class Authority:
         )
         name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "gateway")])
         builder = self._builder(name, key.public_key(), days)
-        names = x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address("127.0.0.1"))])
+        address = x509.IPAddress(ipaddress.ip_address("127.0.0.1"))
+        names = x509.SubjectAlternativeName([x509.DNSName(host) if host else address])
         signed = builder.add_extension(names, critical=False).sign(self.key, hashes.SHA256())
         locked = (
             serialization.BestAvailableEncryption(passphrase)

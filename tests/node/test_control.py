@@ -7,8 +7,11 @@ from pathlib import Path
 import pytest
 import trio
 
+from runtime.gateway.node_side.workers import GatewayHost
+from runtime.gateway.worker_config import WorkerConfig
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.monitor import Monitor
+from runtime.node.audit import AuditLog
 from runtime.node.control import Control
 from runtime.node.recoveries import Recoveries
 from runtime.node.rpc import Rejected, request
@@ -17,8 +20,6 @@ from tests.protocol.solo import Solo
 
 
 async def test_R61_a_view_that_cannot_be_written_down_is_one_error(tmp_path: Path) -> None:
-    async def restart() -> int:
-        return 0
 
     node = Solo().node
     about = {"stuck": [], "stalled": [], "full": [], "shortage": "", "tls": None, "odd": {1, 2}}
@@ -29,10 +30,11 @@ async def test_R61_a_view_that_cannot_be_written_down_is_one_error(tmp_path: Pat
         lambda _: None,
         lambda: 0,
         lambda: about,
-        restart,
+        GatewayHost("", 0, WorkerConfig({}), lambda _: None),
         monitor,
         recoveries,
         None,
+        AuditLog(tmp_path, Rpc(), "one", monitor.names.shown, monitor.live),
     )
     async with trio.open_nursery() as nursery:
         await nursery.start(control.run, tmp_path)

@@ -132,7 +132,8 @@ async def machines(directory: Path) -> AsyncGenerator[Machines]:
     await trio.run_process(["bash", "-ec", CERTIFICATE], cwd=directory, capture_stderr=True)
     for name in ("SSL_CERT_FILE", "CURL_CA_BUNDLE"):
         environment[name] = str(directory / "fullchain.pem")
-    for name in ("TORPOR_URL", "TORPOR_KEY", "TORPOR_DATA_DIR"):
+    environment["XDG_CONFIG_HOME"] = str(directory)
+    for name in ("TORPOR_URL", "TORPOR_KEY", "TORPOR_DATA_DIR", "TORPOR_PROFILE"):
         environment.pop(name, None)
     async with AsyncExitStack() as stack:
         yield Machines(directory, {"10.0.0.": "127.0.0."} | ports, environment, stack)

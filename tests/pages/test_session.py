@@ -30,6 +30,8 @@ NOT_HERE = {
 FOUNDS = "torpor init"
 JOINS = "bootstrap_peers"
 CREATES_KEY = "torpor key create --app myapp --scope"
+LOGS_IN = "torpor login"
+AUDITS = "torpor audit"
 RETIRES = "node retire"
 """A machine has to be down for it, so this comes last."""
 
@@ -76,6 +78,8 @@ async def test_F143_what_the_pages_show_runs_as_it_stands(tmp_path: Path) -> Non
                 TORPOR_KEY=key,
                 URL=one.gateway,
                 KEY=key,
+                # The "laptop" is the first machine, whose node would come before the profile.
+                TORPOR_PROFILE="prod" if block in (only(LOGS_IN), only(AUDITS)) else "",
             )
         readme = "".join(text for name, text in printed.items() if name.startswith("README.md"))
         for expected in ('{"id":1,"text":"Hello"}', "{'id': 2, 'text': 'Written by Python'}"):

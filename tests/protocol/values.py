@@ -9,14 +9,14 @@ import attrs
 from hypothesis import strategies as st
 
 from protocol.wire import codec
-from protocol.wire.records import ApiKey, Scope
+from protocol.wire.records import SCOPES, ApiKey
 
 API_KEYS = st.builds(
     ApiKey,
     st.from_regex(r"[0-9a-f]{8}", fullmatch=True),
     st.binary(min_size=32, max_size=32),
     st.from_regex(r"[a-z0-9]{1,9}", fullmatch=True),
-    st.sampled_from(get_args(Scope)),
+    st.sampled_from(SCOPES),
     st.integers(0, 2**63 - 1),
     st.text(st.characters(categories=["L", "N"]), max_size=20),
     st.text(max_size=20),

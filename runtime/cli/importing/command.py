@@ -62,7 +62,7 @@ def import_(
     rqlite 8 that was stopped. It is never changed."""
     if len(sources) != (0 if abandon else 1) or (abandon and dry_run):
         raise click.UsageError("give SOURCE and APP/NAME, or only --abandon and APP/NAME")
-    where = target(database, admin.data_dir, url, key, key_file)
+    where = target(database, admin, url, key, key_file)
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # it tidies up as after Ctrl-C
     try:
         with where.client(LATE_S) as client:  # a wrong key is found before a large file is read

@@ -10,10 +10,12 @@ the server.
 ...     users.execute("INSERT INTO people (name) VALUES (?)", ["Ada"], idempotency_key=True)
 ...     users.query("SELECT * FROM people").dicts()
 
-:mod:`torpor.dbapi` is the DB-API 2.0 driver, :mod:`torpor.sqlalchemy` the SQLAlchemy dialect, and
-:mod:`torpor.django` the Django backend. All other modules are internal.
+:class:`Admin` and :class:`AsyncAdmin` manage keys, limits and nodes; :mod:`torpor.managed` has
+their results. :mod:`torpor.dbapi` is the DB-API 2.0 driver, :mod:`torpor.sqlalchemy` the SQLAlchemy
+dialect, and :mod:`torpor.django` the Django backend. All other modules are internal.
 """
 
+from torpor.admin import Admin, AsyncAdmin
 from torpor.awaiting import AsyncClient, AsyncDatabase, AsyncStream, AsyncTransaction
 from torpor.blocking import Client, Database, Stream, Transaction
 from torpor.errors import (
@@ -38,7 +40,9 @@ from torpor.errors import (
 from torpor.values import Info, Rows, Schema, Settings, Table, Token, Value, Written
 
 __all__ = [
+    "Admin",
     "AlreadyCommitted",
+    "AsyncAdmin",
     "AsyncClient",
     "AsyncDatabase",
     "AsyncStream",

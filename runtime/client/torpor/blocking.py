@@ -535,7 +535,7 @@ class Client:
 
     Args:
         app: The application's name. A key of another application is rejected, so that a program
-            never works on the wrong databases (F142).
+            never works on the wrong databases (F142). None accepts the key of any application.
         peers: The addresses of one or more gateways, as ``http://host:port`` or
             ``https://host:port``. Any gateway can serve any database.
         key: An API key of the application.
@@ -551,7 +551,7 @@ class Client:
 
     def __init__(
         self,
-        app: str,
+        app: str | None,
         peers: Sequence[str],
         key: str,
         *,

@@ -49,6 +49,7 @@ CLOSE_S: Final = 2.0
 
 _KEY: Final = re.compile(r"[!-~]{1,128}")
 _BASE: Final = "/v1/database/"
+_ADMIN: Final = "/v1/admin/"
 _OPEN: Final = "/v1/transaction/"
 
 
@@ -293,6 +294,20 @@ def import_step(database: str, do: str, **members: object) -> Call[bool]:
 def backup(database: str) -> Call[bytes]:
     """A whole database as a SQLite file. If its size matters, read the answer piece by piece."""
     return Call("GET", f"{_BASE}export?database={quote(database, safe='')}", bytes)
+
+
+def manage(
+    method: Literal["GET", "POST"],
+    path: str,
+    arguments: Mapping[str, object],
+    read: Callable[[bytes], T],
+) -> Call[T]:
+    """A call of the management API. Arguments that are None are left out. A change is never sent
+    again if its outcome is unknown."""
+    given = {name: value for name, value in arguments.items() if value is not None}
+    if method == "POST":
+        return Call(method, f"{_ADMIN}{path}", read, orjson.dumps(given), writes=True)
+    return Call(method, f"{_ADMIN}{path}{'?' * bool(given)}{urlencode(given)}", read)
 
 
 def _queries(statements: Iterable[Statement]) -> list[Any]:

@@ -34,8 +34,8 @@ _KEY: Final = re.compile(r"[!-~]+")
 class Wire:
     """The connection settings of a client."""
 
-    app: str
-    """The gateway rejects the key of another application."""
+    app: str | None
+    """The gateway rejects the key of another application. None accepts any."""
     key: str
     tls: ssl.SSLContext | None
     """For gateways at https addresses."""
@@ -43,12 +43,14 @@ class Wire:
 
     def options(self) -> dict[str, Any]:
         """The options for ``httpx.Client`` and ``httpx.AsyncClient``."""
+        headers = {
+            "authorization": f"Bearer {self.key}",
+            "user-agent": f"torpor-python/{__version__}",
+        }
+        if self.app is not None:
+            headers["x-torpor-application"] = quote(self.app, safe="", errors="replace")
         return {
-            "headers": {
-                "authorization": f"Bearer {self.key}",
-                "x-torpor-application": quote(self.app, safe="", errors="replace"),
-                "user-agent": f"torpor-python/{__version__}",
-            },
+            "headers": headers,
             "verify": self.tls or False,
             "limits": httpx.Limits(
                 max_connections=self.connections,
@@ -61,7 +63,7 @@ class Wire:
 
 
 def wire(
-    app: str, peers: Sequence[str], key: str, tls: ssl.SSLContext | None, connections: int
+    app: str | None, peers: Sequence[str], key: str, tls: ssl.SSLContext | None, connections: int
 ) -> Wire:
     """Raises ValueError for a key in the wrong format. Loading the system's certificates takes 50
     ms, so it is only done when TLS is used."""

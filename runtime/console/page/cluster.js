@@ -50,7 +50,7 @@ function showFigures({ totals, requests, step_s, awake }) {
 function machine(one) {
   const meter = (what, text, share) =>
     h("div", {}, line(faint(what), text), h("div", { class: "meter" }, h("i", { share })));
-  const decommission = { do: "decommission", peer: one.peer, keep: one.decommissioning ? "yes" : "" };
+  const decommission = { do: "decommission", peer: one.peer, undo: one.decommissioning };
   const free = one.disk_free_bytes;
   return h(
     "article",

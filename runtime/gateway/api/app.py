@@ -20,9 +20,11 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Any, Final
 
+import msgspec
 from starlette.exceptions import HTTPException
 from starlette.routing import Route, Router
 
+from runtime import operations
 from runtime.gateway.api import bodies, rqlite_interface
 from runtime.gateway.api.endpoint import (
     CALL,
@@ -46,6 +48,7 @@ from runtime.gateway.api.hrana import http as hrana
 from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.hrana.socket import Sockets
 from runtime.gateway.api.import_steps import ImportSteps
+from runtime.gateway.api.management import Management
 from runtime.gateway.api.metrics import RequestMetrics
 from runtime.gateway.api.openapi import Description
 from runtime.gateway.api.routes import endpoints_of
@@ -60,6 +63,7 @@ from runtime.gateway.calls import (
     INCARNATION,
     MEMBERS,
     MILLISECONDS,
+    NO_APP,
     REQUEST_ID,
     ByName,
     Call,
@@ -68,6 +72,7 @@ from runtime.gateway.calls import (
     forwarded_with,
     public_path,
 )
+from runtime.gateway.frames import Audited
 from runtime.gateway.log import Log
 from runtime.gateway.problems import RETRY_AFTER, ApiError
 from runtime.gateway.routing import divergence
@@ -98,7 +103,10 @@ class Gateway:
         rate_limits: RateLimits,
         log: Log,
         metrics: RequestMetrics,
+        send: Callable[[Audited], None],
     ) -> None:
+        self._worker = config.worker
+        self._send = send
         self._callers = callers
         self._rate_limits = rate_limits
         self._scheduler = sql.scheduler
@@ -127,11 +135,13 @@ class Gateway:
         readyz = Endpoint(
             "/readyz", ("GET",), "", self._readyz, bounds, gives=bodies.Health, problems=unready
         )
-        described = Description((*endpoints, healthz, readyz))
+        # Other gateways cannot reach these: the caller of a forwarded request is not known there.
+        public = (*endpoints, *Management(sql.queues).table())
+        described = Description((*public, healthz, readyz))
         pages = [healthz, readyz, *described.pages(bounds)]
         self._open = {page.path: _router([page], str) for page in pages}
-        self._keyed = _router(endpoints, public_path)
-        self._at = {(method, public_path(e.path)): e for e in endpoints for method in e.methods}
+        self._keyed = _router(public, public_path)
+        self._at = {(method, public_path(e.path)): e for e in public for method in e.methods}
         """Endpoints that are found without a search through the routes."""
         hello = Route(HELLO, Endpoint(HELLO, ("GET",), "", self._hello, bounds), methods=["GET"])
         position = Endpoint(divergence.ENDPOINT, ("POST",), "read", sql.position, bounds)
@@ -145,7 +155,7 @@ class Gateway:
         self._paths = {
             *self._open,
             *hrana.PATHS,
-            *(at(each.path) for each in endpoints for at in (public_path, _member_path)),
+            *(at(each.path) for each in public for at in (public_path, _member_path)),
         }
         self._paths |= {route.path for route in (*rqlite.public(), *rqlite.internal())}
 
@@ -242,6 +252,8 @@ class Gateway:
                 "internal-error", f"a bug: report request {request_id}", may_have_committed=writes
             )
             self._log.failed(request_id, error)
+        if CALL in scope and scope[CALL].changes and not caller.forwarded:
+            self._audit(scope[CALL], problem)
         # When a response has already begun, nothing is added: uvicorn ends the connection, so that
         # the client does not take the response for complete.
         if problem is not None and not tracked_send.begun:
@@ -257,12 +269,23 @@ class Gateway:
             if CALL in scope:
                 self._metrics.count_call(scope[CALL])
 
+    def _audit(self, call: Call, problem: ApiError | None) -> None:
+        outcome = "ok"
+        if problem is not None:
+            outcome = "unknown" if call.failure(problem).may_have_committed else problem.type
+        for operation, arguments in call.changes:
+            given = msgspec.json.encode({"app": call.app} | arguments)
+            self._send(
+                Audited(self._worker, operation, given, call.caller.who, call.request_id, outcome)
+            )
+
     async def _of_client(self, scope: Scope) -> tuple[Caller, Application]:
         if (router := self._open.get(scope["path"])) is not None:
             return _ANONYMOUS_CALLER, router
         # Check the key before the path, so that nobody without a key can find out which paths
         # exist.
-        caller = await self._callers.of(scope[GIVEN])
+        manages = scope["path"].startswith(operations.PREFIX)
+        caller = await self._callers.of(scope[GIVEN], NO_APP if manages else "")
         check_application(scope[GIVEN], caller)
         return caller, self._at.get((scope["method"], scope["path"]), self._keyed)
 

@@ -1,12 +1,14 @@
 """The summary and a working example of each endpoint, for ``/docs`` (R25).
 
-The page lists them in this order. Sent from top to bottom, they leave only the imported database
-behind, and only the rollback fails, if its transaction was committed.
+The page lists them in this order. Sent from top to bottom, those before the management API leave
+only the imported database behind, and only the rollback fails, if its transaction was committed.
 """
 
 from __future__ import annotations
 
 from typing import Any, Final
+
+from runtime.operations import OPERATIONS
 
 PASTED: Final = "paste here the transaction that step has answered"
 
@@ -54,6 +56,7 @@ EXAMPLES: Final[dict[str, tuple[str, dict[str, Any]]]] = {
     ),
     "drop-table": ("Drop a table", _DATABASE | {"table_name": "notes"}),
     "drop": ("Drop a database, with its data", _DATABASE),
+    **{f"admin/{o.path}": (o.summary, o.example) for o in OPERATIONS.values() if o.path},
     "/healthz": ("Whether this worker serves", {}),
     "/readyz": ("Whether requests should be sent to it", {}),
 }

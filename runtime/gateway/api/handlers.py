@@ -290,6 +290,7 @@ class Handlers:
             raise ApiError(
                 "forbidden", f"this key is for scope {call.caller.scope}; this needs admin"
             )
+        call.audit("settings", name=name, foreign_keys=body.foreign_keys)
         return await self.router.run(call, name, "writer", work)
 
     async def databases(self, call: Call) -> bytes:
@@ -313,6 +314,7 @@ class Handlers:
     async def create(self, call: Call) -> bytes:
         """Succeeds once the database answers, also if it was there before."""
         name = checked(call, bodies.decode(call.body, bodies.Named).database)
+        call.audit("create", name=name)
 
         async def work(call: Call, local: Local, permit: Permit) -> bytes:
             await local.replica.position(permit, "weak", call.deadline)
@@ -337,7 +339,9 @@ class Handlers:
     async def drop_database(self, call: Call, name: str, incarnation: str = "") -> None:
         """Drop the database ``name``. With ``incarnation``, only that one, and nothing if it is
         already dropped (F399). The caller must be an admin. Raises :class:`ApiError`."""
-        self.storage.admit(call, checked(call, name))
+        checked(call, name)
+        call.audit("drop", name=name, **({"incarnation": incarnation} if incarnation else {}))
+        self.storage.admit(call, name)
         if incarnation:
             found = await self.queues.describe(call.app, name, call.deadline, incarnation)
             if found.phase is None:

@@ -119,6 +119,8 @@ class ImportSteps:
         name = checked(call, step.database)
         if (step.id or step.do != "abandon") and not _ID.fullmatch(step.id):
             raise ApiError("bad-request", "id must be 16 hexadecimal digits, in lower case")
+        if step.do != "rows":
+            call.audit("import", name=name, step=step.do, replace=step.replace)
         self.storage.admit(call, name)
         plan = None
         if step.do == "rows":

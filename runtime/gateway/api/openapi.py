@@ -6,6 +6,7 @@ problems. So they always match what the gateway does. The page loads nothing fro
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Iterable, Sequence
 from functools import cached_property
 from typing import Any, Final
@@ -17,6 +18,7 @@ from runtime.gateway.api.endpoint import Bounds, Endpoint, File, Page
 from runtime.gateway.api.examples import EXAMPLES
 from runtime.gateway.calls import Call, public_path
 from runtime.gateway.problems import PREFIX, status_and_title
+from runtime.operations import OPERATIONS
 
 _REF: Final = "#/components/schemas/{name}"
 _SQLITE: Final = "application/vnd.sqlite3"
@@ -24,6 +26,13 @@ OF_CONNECTIONS: Final = ("head-too-large", "request-timeout")
 """Problems that any request can end with."""
 KEYED: Final = ("unauthorized", "forbidden", "rate-limited", "unavailable", "internal-error")
 """Problem types of every endpoint that needs a key."""
+
+_MANAGED: Final = {f"admin/{one.path}": one for one in OPERATIONS.values() if one.path}
+_ACCESS: Final = {
+    "any": "any key or token",
+    "admin": "an operator key, or the application's API key of scope admin for all its databases",
+    "operator": "an operator key",
+}
 
 _UI: Final = {"swagger-ui-bundle.js": "text/javascript", "swagger-ui.css": "text/css"}
 _POLICY: Final = (
@@ -127,7 +136,8 @@ def describe(endpoints: Sequence[Endpoint]) -> dict[str, Any]:
     types = {
         kind for each in endpoints for kind in (each.takes, each.gives) if kind is not None
     } | {Problem}
-    types.discard(Listing)  # its members are described as parameters
+    types -= {each.takes for each in endpoints if _has_parameters(each)}
+    types |= {each.takes for each in endpoints if each.takes and "POST" in each.methods}
     ordered = sorted(types, key=lambda kind: kind.__name__)
     in_order = sorted(endpoints, key=lambda each: list(EXAMPLES).index(each.path))
     _refs, components = schema_components(ordered, ref_template=_REF)
@@ -141,7 +151,7 @@ def describe(endpoints: Sequence[Endpoint]) -> dict[str, Any]:
             "description": "Press Authorize and paste your key. Then execute the examples from the "
             "top to the bottom: the first two make the database and the table for the others.\n\n"
             "The key decides the application. A request that names another one in "
-            "the header X-Torpor-Application is refused.",
+            "the header X-Torpor-Application is refused. An operator key names it there.",
             "license": {"name": "MIT", "identifier": "MIT"},
         },
         "paths": {_path(each): _operations(each) for each in in_order},
@@ -170,6 +180,11 @@ def _operation(endpoint: Endpoint, method: str) -> dict[str, Any]:
     }
     if endpoint.scope:
         operation["description"] = f"Needs a key of scope {endpoint.scope}."
+        operation["tags"] = ["Databases"]
+        if managed := _MANAGED.get(endpoint.path):
+            about = inspect.getdoc(managed.takes) if _has_parameters(endpoint) else ""
+            operation["description"] = f"Needs {_ACCESS[managed.access]}. {about}".strip()
+            operation["tags"] = ["Management"]
         operation["security"] = [{"bearer": []}, {"key": []}]
     if parameters := _parameters(endpoint, method):
         operation["parameters"] = parameters
@@ -179,13 +194,22 @@ def _operation(endpoint: Endpoint, method: str) -> dict[str, Any]:
     return operation
 
 
+def _has_parameters(endpoint: Endpoint) -> bool:
+    """Whether the members of its type are described as query parameters."""
+    return endpoint.takes is Listing or (endpoint.path in _MANAGED and "GET" in endpoint.methods)
+
+
 def _parameters(endpoint: Endpoint, method: str) -> list[dict[str, Any]]:
     parameters: list[dict[str, Any]] = []
-    if endpoint.takes is Listing:
+    if _has_parameters(endpoint):
         from msgspec.json import schema
 
-        for name, described in schema(Listing)["$defs"]["Listing"]["properties"].items():
-            parameters.append({"name": name, "in": "query", "schema": described})
+        (whole,) = schema(endpoint.takes)["$defs"].values()
+        for name, described in whole["properties"].items():
+            parameter = {"name": name, "in": "query", "schema": described}
+            if name in whole["required"]:
+                parameter |= {"required": True, "example": EXAMPLES[endpoint.path][1][name]}
+            parameters.append(parameter)
     elif (method == "GET" and endpoint.takes is not None) or endpoint.file is File.IN:
         described = {
             "schema": {"type": "string"},

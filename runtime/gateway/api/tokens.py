@@ -57,13 +57,14 @@ class TokenEndpoints:
         Raises:
             ApiError: One of :data:`runtime.gateway.api.routes.DIRECTORY`, or ``forbidden``.
         """
+        call.audit("token create", name=checked(call, name), scope=scope, expires_in=lifetime_s)
         if call.caller.key_id == BY_TOKEN:  # it would outlive its own expiry
             raise ApiError(
                 "forbidden", "a token cannot issue tokens: use an API key of scope admin"
             )
         if lifetime_s is not None and not 1 <= lifetime_s <= LONGEST_S:
             raise ApiError("bad-request", "a token expires after 1 s to 100 years, or never")
-        database = await self.queues.describe(call.app, checked(call, name), call.deadline)
+        database = await self.queues.describe(call.app, name, call.deadline)
         return bodies.CreatedToken(
             *self.callers.tokens.issue(call.app, name, database, scope, lifetime_s)
         )
@@ -71,7 +72,8 @@ class TokenEndpoints:
     async def revoke(self, call: Call, name: str) -> None:
         """Revoke all tokens of the database ``name``. The caller must be an admin. Raises as
         :meth:`issue`."""
-        database = await self.queues.describe(call.app, checked(call, name), call.deadline)
+        call.audit("token revoke", name=checked(call, name))
+        database = await self.queues.describe(call.app, name, call.deadline)
         await self.queues.revoke_tokens(database.incarnation, call.deadline)
 
     async def _create(self, call: Call) -> bytes:

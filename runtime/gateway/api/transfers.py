@@ -194,6 +194,7 @@ class Imports:
 
     async def run(self, call: Call) -> bytes:
         name = checked(call, call.database)
+        call.audit("import", name=name)
         # Before its database is created, so that a bad file leaves nothing behind.
         body = await self.checks.body_of(call, _TEXT * self.file_bytes)
 

@@ -3,6 +3,7 @@
 - A request has exactly one credential, which alone decides the application. If the client names
   another application, the request is rejected, so that databases are never mixed up (F142).
 - Each cause of rejection has its own message, which never repeats the credential.
+- Only an operator key lets the request choose the application. It could create a key for any (R70).
 - A key or a token is rejected as soon as its revocation arrives (F87). A worker requests the token
   generation of a database once, and the node reports every later change (P24).
 - In a worker that has just started, a request with an unknown key waits until the node has sent all
@@ -17,12 +18,14 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
+from protocol.ids import DatabaseName, InvalidName
 from runtime.gateway.callers.key_ring import KeyRing, id_of
 from runtime.gateway.callers.tokens import DROPPED, Tokens, Verified, is_token, unauthorized
-from runtime.gateway.calls import APPLICATION, ByName, Caller
-from runtime.gateway.frames import Described, Keys
+from runtime.gateway.calls import APPLICATION, NO_APP, ByName, Caller
+from runtime.gateway.frames import Described, Key, Keys
 from runtime.gateway.problems import ApiError
 from runtime.gateway.worker_config import WorkerConfig
+from runtime.operations import LOCAL
 
 KEYS_WITHIN_S: Final = 5.0
 """How long a new worker waits for its keys, on an unknown key or a readiness check."""
@@ -42,6 +45,8 @@ class Callers:
 
     def __init__(self, config: WorkerConfig, wall: Callable[[], float], describe: Describe) -> None:
         self._ring = KeyRing(config.keys, config.scopes)
+        self._local = bytes.fromhex(config.local_key)
+        self._ring.put([Key(self._local, "", "operator", 0, False)])
         self.tokens = Tokens(config.issuers, wall, config.token_key)
         self._describe = describe
         self._generations = OrderedDict[str, int | None]()
@@ -76,12 +81,14 @@ class Callers:
             return False
         return self._complete
 
-    def of(self, headers: ByName) -> Awaitable[Caller]:
-        """The caller with these headers. Raises :class:`ApiError`."""
-        return self.who(presented(headers))
+    def of(self, headers: ByName, app: str = "") -> Awaitable[Caller]:
+        """The caller with these headers. An operator key acts for ``app``, or else for the
+        application that they name. Raises :class:`ApiError`."""
+        return self.who(presented(headers), app or headers.get(APPLICATION, b"").decode("latin-1"))
 
-    async def who(self, text: str) -> Caller:
-        """The caller with this key or token. Raises :class:`ApiError`."""
+    async def who(self, text: str, app: str = "") -> Caller:
+        """The caller with this key or token. An operator key acts for ``app``. Raises
+        :class:`ApiError`."""
         if is_token(text):
             token = self.tokens.verified(text)
             if token.caller.incarnation:
@@ -107,6 +114,9 @@ class Callers:
             raise unauthorized(f"the API key {key_id} was revoked")
         if key.expires and key.expires <= self._wall():
             raise unauthorized(f"the API key {key_id} has expired")
+        if key.scope == "operator":
+            key_id = LOCAL if key.sha256 == self._local else key_id
+            return Caller(_acted_for(app), "admin", key_id, operator=True)
         return Caller(key.app, key.scope, key_id, databases=key.databases)
 
     async def _check_generation(self, token: Verified) -> None:
@@ -137,10 +147,18 @@ class Callers:
             raise ApiError("unavailable", detail) from None
 
 
+def _acted_for(app: str) -> str:
+    try:
+        return app if app is NO_APP else DatabaseName(app, "any").app
+    except InvalidName:
+        detail = "an operator key has no application: name one in X-Torpor-Application"
+        raise ApiError("forbidden", detail) from None
+
+
 def check_application(headers: ByName, caller: Caller) -> None:
     """Raises :class:`ApiError` when the request is meant for another application than the key's."""
     value = headers.get(APPLICATION)
-    if value is not None and value != caller.app.encode():
+    if value is not None and value != caller.app.encode() and not caller.operator:
         meant = value.decode("latin-1")[:LONGEST_SHOWN]
         raise ApiError(
             "forbidden",

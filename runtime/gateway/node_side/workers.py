@@ -12,6 +12,7 @@ The host stores no gates. After WorkerJoined, the engine sends the open ones to 
 
 from __future__ import annotations
 
+import re
 import socket
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -23,14 +24,17 @@ import structlog
 import trio
 from attrs import define, field
 
+from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.frames import (
     SNAPSHOT_WAIT_S,
     Alive,
+    Audited,
     ChannelBroken,
     Closed,
     FromWorker,
     Leave,
     NewCertificate,
+    Operate,
     SealedAck,
     SealedReplica,
     Served,
@@ -110,6 +114,7 @@ class PendingSnapshots:
 
 IDLE_S: Final = 5.0
 """How long a worker that is being replaced keeps its idle connections."""
+_CERTIFICATE: Final = re.compile(rb"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")
 _FIRST_BACKOFF_S: Final = 0.1
 _LONGEST_BACKOFF_S: Final = 5.0
 
@@ -145,6 +150,8 @@ class GatewayHost:
     """A descriptor to which workers write their log; None means our standard error."""
     served: Callable[[Served], None] = lambda _: None
     """Is called with what each worker has counted."""
+    managed: Callable[[Operate | Audited], None] = lambda _: None
+    """Is called with each management request, and each change for the audit log."""
     url: str = field(default="", init=False)
     """Where it serves, as soon as it does."""
     rqlite_url: str = field(default="", init=False)
@@ -152,6 +159,7 @@ class GatewayHost:
     snapshots: PendingSnapshots = field(init=False)
     _running: dict[int, WorkerProcess] = field(factory=dict[int, WorkerProcess], init=False)
     _started: int = field(default=0, init=False)
+    _local_key: str = field(init=False, repr=False)
     _slots: list[Slot] = field(factory=list[Slot], init=False)
     _nursery: trio.Nursery | None = field(default=None, init=False)
     _restart: Restart | None = field(default=None, init=False)
@@ -161,6 +169,20 @@ class GatewayHost:
 
     def __attrs_post_init__(self) -> None:
         self.snapshots = PendingSnapshots(lambda frame: self.send(None, frame))
+        self._local_key, digest = new_key()
+        self.config = attrs.evolve(self.config, local_key=digest)
+
+    def local_access(self) -> dict[str, str]:
+        """How a command on this machine reaches the gateway: its ``url``, the ``certificate`` that
+        it presents (PEM, or empty), and an operator's ``key``. That key is stored nowhere, and only
+        this gateway accepts it, until the node ends."""
+        url = self.url.replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//[::1]:")
+        found = _CERTIFICATE.search(self.config.certificate)  # its file may hold the key too
+        return {
+            "url": url,
+            "certificate": found[0].decode() if found else "",
+            "key": self._local_key,
+        }
 
     async def run(
         self, task_status: trio.TaskStatus[tuple[str, int]] = trio.TASK_STATUS_IGNORED
@@ -383,6 +405,9 @@ class GatewayHost:
             return
         if isinstance(frame, Unpinned):
             self.snapshots.on_frame(frame)
+            return
+        if isinstance(frame, Operate | Audited):
+            self.managed(frame)
             return
         if isinstance(frame, Served):
             self.served(frame)

@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from attrs import define, field
 
+from runtime.gateway.calls import Call
 from runtime.gateway.frames import (
     Answer,
     DatabaseRequest,
@@ -25,6 +26,8 @@ from runtime.gateway.frames import (
     Hop,
     ListNames,
     Names,
+    Operate,
+    Operated,
     Request,
     RevokeTokens,
     Routed,
@@ -34,14 +37,17 @@ from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.gates import Gates, Permit
 from runtime.gateway.routing.hops import Routes
 from runtime.gateway.worker_config import WorkerConfig
+from runtime.operations import Operation
 
+_UNKNOWN: Final = ("stopping", "query-timeout", "members-unheard")
+"""After these problems, a change that was sent to the node may have happened."""
 _FIRST_PAUSE_S: Final = 0.02
 _LONGEST_PAUSE_S: Final = 0.25
 """The longest backoff. After an rqlited has died, the node may report its gate as open until it
 notices the exit."""
 
 
-_ToNode = DatabaseRequest | ListNames | DropDatabase | Describe | RevokeTokens
+_ToNode = DatabaseRequest | ListNames | DropDatabase | Describe | RevokeTokens | Operate
 _Key = tuple[str, str, bool, bool]
 """Application, name, whether the query came from another gateway, and whether it may create."""
 
@@ -208,7 +214,18 @@ class Queues:
         try:
             await self._answer(order, deadline)
         except ApiError as problem:
-            unknown = problem.type in ("stopping", "query-timeout", "members-unheard")
+            unknown = problem.type in _UNKNOWN
+            raise ApiError(problem.type, problem.detail, may_have_committed=unknown) from None
+
+    async def operate(self, operation: Operation, call: Call, arguments: bytes) -> bytes:
+        """Have the node run a management operation. Returns the body of the response. Raises
+        :class:`ApiError`."""
+        what = (operation.name, arguments, call.caller.who, call.request_id)
+        order = Operate(self._config.worker, self._next(), *what, time.monotonic())
+        try:
+            return (await self._answer(order, call.deadline)).body
+        except ApiError as problem:
+            unknown = operation.changes and problem.type in (*_UNKNOWN, "internal-error")
             raise ApiError(problem.type, problem.detail, may_have_committed=unknown) from None
 
     async def others(self, app: str, name: str, deadline: float) -> tuple[Hop, ...]:
@@ -281,8 +298,8 @@ class Queues:
                 waiter.set_result(None)
         self._drop_if_over(key, queue)
 
-    def responded(self, frame: Names | Described) -> None:
-        """Apply the node's response to a :class:`ListNames` or a :class:`Describe`."""
+    def responded(self, frame: Names | Described | Operated) -> None:
+        """Apply the response to a :class:`ListNames`, :class:`Describe` or :class:`Operate`."""
         answer = None if frame.request is None else self._direct.get(Request(frame.request))
         if answer is not None and not answer.done():
             answer.set_result(frame)

@@ -1,0 +1,41 @@
+"""``torpor audit``: who has changed what (R70)."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+from typing import Any
+
+import click
+
+from runtime.cli.admin import Admin, json_too, new_table, pass_admin
+
+
+@click.command()
+@click.option("--app", help="Only changes to this application.")
+@click.option("--key", metavar="ID", help="Only changes by this key, or by `local`.")
+@click.option("--limit", type=click.IntRange(1), default=50, show_default=True, help="So many.")
+@json_too
+@pass_admin
+def audit(admin: Admin, app: str | None, key: str | None, limit: int) -> None:
+    """Show the audit log of all nodes, newest first: each change, its key and its outcome."""
+    entries, missing, cursor = list[Any](), set[str](), ""
+    while cursor is not None and len(entries) < limit:
+        page = admin.request("audit", app=app, key=key, limit=limit - len(entries), cursor=cursor)
+        entries += page["entries"]
+        missing.update(page["missing"])
+        cursor = page["next_cursor"]
+    table = new_table("time (UTC)", "node", "key", "application", "operation", "outcome")
+    for one in entries:
+        # As JSON, because a caller chooses these texts, and they must not control the terminal.
+        given = (f"{name}={json.dumps(value)}" for name, value in one["arguments"].items())
+        table.add_row(
+            f"{datetime.fromtimestamp(one['time'], UTC):%Y-%m-%d %H:%M:%S}",
+            one["node"],
+            one["key"],
+            json.dumps(one["app"])[1:-1] or "-",
+            " ".join([one["operation"], *given]),
+            one["outcome"],
+        )
+    gaps = [f"! the entries of {name} are missing: it did not respond" for name in sorted(missing)]
+    admin.show({"entries": entries, "missing": sorted(missing)}, table, *gaps)

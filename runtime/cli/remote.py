@@ -1,0 +1,48 @@
+"""Sends the requests of ``torpor`` to the management API of a gateway."""
+
+from __future__ import annotations
+
+import json
+import ssl
+from typing import Any
+
+import click
+
+from runtime.cli.profiles import Profile, Unusable
+from runtime.node.rpc import all_pages
+from runtime.operations import OPERATIONS, timeout_of
+from torpor import Client, Forbidden, TorporError, Unauthorized, Unreachable, calls
+
+
+def trusting(ca: str) -> ssl.SSLContext | None:
+    """A context that trusts only these certificates (PEM), or None for the system's."""
+    try:
+        return ssl.create_default_context(cadata=ca) if ca else None
+    except (ssl.SSLError, TypeError):
+        raise Unusable("the CA's file holds no certificate in PEM") from None
+
+
+def request(profile: Profile, do: str, arguments: dict[str, object]) -> Any:
+    """As :func:`runtime.node.rpc.request`. Raises ClickException."""
+    operation = OPERATIONS[do]
+    if not profile.key:
+        raise Unusable(f"no key for {profile.url}: set TORPOR_KEY, or use torpor login URL")
+    try:
+        client = Client(None, [profile.url], profile.key, tls=trusting(profile.ca))
+    except ValueError as error:
+        raise Unusable(str(error)) from None
+
+    def send(given: dict[str, Any]) -> tuple[Any, str]:
+        call = calls.manage(operation.method, operation.path, given, json.loads)
+        answer = client.request(call, timeout_of(do) + 5)
+        return (answer["items"], answer["next_cursor"] or "") if operation.many else (answer, "")
+
+    try:
+        return all_pages(send, arguments)
+    except (Unreachable, Unauthorized, Forbidden) as error:
+        raise Unusable(error.detail) from None
+    except TorporError as error:
+        unknown = "; it may have happened all the same" * error.may_have_committed
+        raise click.ClickException(error.detail + unknown) from None
+    finally:
+        client.disconnect()

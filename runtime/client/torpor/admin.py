@@ -1,0 +1,588 @@
+"""The clients of the management API, synchronous and asynchronous (R70)."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Sequence
+from typing import Final, Self
+
+from torpor import managed
+from torpor.awaiting import AsyncClient
+from torpor.blocking import Client
+from torpor.managed import (
+    AppInfo,
+    AuditPage,
+    DatabaseInfo,
+    Force,
+    Identity,
+    Idle,
+    Inspected,
+    KeyInfo,
+    Limit,
+    NewKey,
+    NodeInfo,
+    Page,
+    Scope,
+    Status,
+)
+
+RETIRE_S: Final = 605.0
+"""A forced retirement compares the logs of all of the node's replicas, for up to ten minutes."""
+
+
+class Admin:
+    """The management API: databases, keys, limits, nodes and the audit log.
+
+    An application's admin key manages that application, and an operator key the whole cluster.
+    Every method raises ``Forbidden`` if the key may not do this, and ``Refused`` if the node
+    rejects the request. A change whose outcome is unknown raises ``MayHaveCommitted``.
+
+    Args:
+        peers: The addresses of one or more gateways, as ``https://host:port``.
+        key: An operator key, or an API key of scope ``admin`` for all databases of its application.
+        timeout: Seconds for a whole call, retries included.
+        tls: The certificates to trust for https addresses. Defaults to the system's.
+
+    Raises:
+        ValueError: An address or the key is malformed.
+    """
+
+    def __init__(
+        self,
+        peers: Sequence[str],
+        key: str,
+        *,
+        timeout: float = 40.0,
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
+        self._client = Client(None, peers, key, timeout=timeout, tls=tls)
+
+    def disconnect(self) -> None:
+        """Close all connections, as the end of a ``with`` block does."""
+        self._client.disconnect()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_exception: object) -> None:
+        self.disconnect()
+
+    def whoami(self) -> Identity:
+        """Return the application and scope of the key. Any key or token may call this."""
+        return self._client.request(managed.get("whoami", Identity))
+
+    def list_databases(
+        self,
+        *,
+        app: str | None = None,
+        prefix: str | None = None,
+        cursor: str | None = None,
+        limit: int | None = None,
+    ) -> Page[DatabaseInfo]:
+        """List databases with their state, size and use. This wakes none of them.
+
+        Args:
+            app: Only this application's. An application's key sees only its own.
+            prefix: Only names that begin with this. Without an application, names are APP/NAME.
+            cursor: The ``next_cursor`` of the previous page.
+            limit: The maximum number of names. A page never has more than 250.
+        """
+        return self._client.request(
+            managed.page(
+                "database/list", DatabaseInfo, app=app, prefix=prefix, cursor=cursor, limit=limit
+            )
+        )
+
+    def inspect(self, name: str, *, app: str) -> tuple[Inspected, ...]:
+        """Show the members of a database, and the reasons for its state. For operators.
+
+        Args:
+            name: The database's name.
+            app: Its application.
+
+        Returns:
+            One item, or several if a network split has left several databases of this name.
+        """
+        return self._client.request(
+            managed.page("database/inspect", Inspected, app=app, name=name)
+        ).items
+
+    def set_database(
+        self,
+        name: str,
+        *,
+        app: str | None = None,
+        sleep_after: Idle | None = None,
+        replicas: int | None = None,
+    ) -> str:
+        """Change when a database hibernates, or its number of replicas. None changes nothing.
+
+        Args:
+            name: The database's name.
+            app: The application. Defaults to the key's; an operator has to name one.
+            sleep_after: Seconds without a query, ``"never"``, or ``"default"`` for the setting.
+            replicas: 1, 3 or 5.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        return self._client.request(
+            managed.change(
+                "database/set", app=app, name=name, sleep_after=sleep_after, replicas=replicas
+            )
+        )
+
+    def sleep(self, name: str, *, app: str | None = None) -> str:
+        """Let a database hibernate now.
+
+        Args:
+            name: The database's name.
+            app: The application. Defaults to the key's; an operator has to name one.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        return self._client.request(managed.change("database/sleep", app=app, name=name))
+
+    def sleep_all(self) -> str:
+        """Let all databases of the cluster hibernate now. For operators."""
+        return self._client.request(managed.change("database/sleep", all=True))
+
+    def wake(self, name: str, *, app: str | None = None) -> str:
+        """Wake a database, so that its next client does not wait.
+
+        Args:
+            name: The database's name.
+            app: The application. Defaults to the key's; an operator has to name one.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        return self._client.request(managed.change("database/wake", app=app, name=name))
+
+    def drop(self, name: str, *, app: str | None = None, incarnation: str | None = None) -> str:
+        """Drop a database. Its data stays in the trash of its nodes for 7 days.
+
+        Args:
+            name: The database's name.
+            app: The application. Defaults to the key's; an operator has to name one.
+            incarnation: Drop only this database, and no newer one of the same name.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        return self._client.request(
+            managed.change("database/drop", app=app, name=name, incarnation=incarnation)
+        )
+
+    def create_key(
+        self,
+        *,
+        app: str | None = None,
+        scope: Scope = "write",
+        databases: str = "*",
+        expires: int = 0,
+        name: str = "",
+    ) -> NewKey:
+        """Create an API key. An application's key cannot create one that outlives it.
+
+        Args:
+            app: The application. Defaults to the key's. An operator key has none.
+            scope: Only an operator may choose ``"operator"``.
+            databases: The one database that it opens, or a pattern such as ``"t-*"``.
+            expires: Unix seconds, or 0 for never.
+            name: A label for listings.
+
+        Returns:
+            The key, whose text is shown only this once.
+        """
+        return self._client.request(
+            managed.create_key(
+                app=app, scope=scope, databases=databases, expires=expires, name=name
+            )
+        )
+
+    def list_keys(self, *, app: str | None = None) -> tuple[KeyInfo, ...]:
+        """List API keys, including revoked and expired ones.
+
+        Args:
+            app: Only this application's. An application's key sees only its own.
+        """
+        return self._client.request(managed.page("key/list", KeyInfo, app=app)).items
+
+    def revoke_key(self, key_id: str) -> str:
+        """Revoke an API key, on all nodes and for good.
+
+        Args:
+            key_id: The eight hex digits in the middle of the key.
+
+        Returns:
+            A sentence that names any nodes that are down, and have yet to learn of it.
+        """
+        return self._client.request(managed.change("key/revoke", id=key_id))
+
+    def list_apps(self) -> tuple[AppInfo, ...]:
+        """List the applications that have databases or limits, as far as the key may see them."""
+        return self._client.request(managed.page("app/list", AppInfo)).items
+
+    def set_limits(
+        self,
+        app: str,
+        *,
+        max_size: Limit = None,
+        max_databases: Limit = None,
+        max_rate: Limit = None,
+    ) -> str:
+        """Change the limits of an application. For operators.
+
+        Each is a number, ``"none"``, or ``"default"`` for the nodes' settings. None leaves it.
+
+        Args:
+            app: The application.
+            max_size: Bytes of all its databases together.
+            max_databases: How many databases it may have.
+            max_rate: Requests a second, in each gateway worker.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        return self._client.request(
+            managed.set_limits(app, size=max_size, databases=max_databases, rate=max_rate)
+        )
+
+    def status(self) -> Status:
+        """Return what is wrong in the cluster, and which nodes are up. For operators."""
+        return self._client.request(managed.get("status", Status))
+
+    def list_nodes(self) -> tuple[NodeInfo, ...]:
+        """List the nodes. For operators."""
+        return self._client.request(managed.page("node/list", NodeInfo)).items
+
+    def decommission(self, peer: str, *, undo: bool = False) -> str:
+        """Begin to move all replicas of a node to others. For operators.
+
+        Args:
+            peer: The node's name or peer id.
+            undo: Cancel this instead.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        return self._client.request(managed.change("node/decommission", peer=peer, undo=undo))
+
+    def retire(self, peer: str, *, force: Force | None = None) -> str:
+        """Remove a node from the cluster for good. For operators.
+
+        Args:
+            peer: The node's name or peer id.
+            force: ``"running"``: even if it runs and has replicas. ``"lose-writes"``: even if no
+                other node has its last writes.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        return self._client.request(managed.change("node/retire", peer=peer, force=force), RETIRE_S)
+
+    def restart_gateway(self) -> int:
+        """Replace the workers of the responding gateway, and return their number. For operators."""
+        return self._client.request(managed.restart_gateway())
+
+    def audit(
+        self,
+        *,
+        app: str | None = None,
+        key: str | None = None,
+        cursor: str | None = None,
+        limit: int | None = None,
+    ) -> AuditPage:
+        """Read the audit log of all nodes, newest first. For operators.
+
+        Args:
+            app: Only changes to this application.
+            key: Only changes by the key with this id.
+            cursor: The ``next_cursor`` of the previous page.
+            limit: The maximum number of entries. A page never has more than 250.
+        """
+        return self._client.request(
+            managed.get("audit", AuditPage, app=app, key=key, cursor=cursor, limit=limit)
+        )
+
+
+class AsyncAdmin:
+    """The management API for asyncio and trio. It has the methods of :class:`Admin`.
+
+    Args:
+        peers: The addresses of one or more gateways, as ``https://host:port``.
+        key: An operator key, or an API key of scope ``admin`` for all databases of its application.
+        timeout: Seconds for a whole call, retries included.
+        tls: The certificates to trust for https addresses. Defaults to the system's.
+
+    Raises:
+        ValueError: An address or the key is malformed.
+    """
+
+    def __init__(
+        self,
+        peers: Sequence[str],
+        key: str,
+        *,
+        timeout: float = 40.0,
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
+        self._client = AsyncClient(None, peers, key, timeout=timeout, tls=tls)
+
+    async def disconnect(self) -> None:
+        """Close all connections, as the end of a ``with`` block does."""
+        await self._client.disconnect()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_exception: object) -> None:
+        await self.disconnect()
+
+    async def whoami(self) -> Identity:
+        """Return the application and scope of the key. Any key or token may call this."""
+        return await self._client.request(managed.get("whoami", Identity))
+
+    async def list_databases(
+        self,
+        *,
+        app: str | None = None,
+        prefix: str | None = None,
+        cursor: str | None = None,
+        limit: int | None = None,
+    ) -> Page[DatabaseInfo]:
+        """List databases with their state, size and use. This wakes none of them.
+
+        Args:
+            app: Only this application's. An application's key sees only its own.
+            prefix: Only names that begin with this. Without an application, names are APP/NAME.
+            cursor: The ``next_cursor`` of the previous page.
+            limit: The maximum number of names. A page never has more than 250.
+        """
+        return await self._client.request(
+            managed.page(
+                "database/list", DatabaseInfo, app=app, prefix=prefix, cursor=cursor, limit=limit
+            )
+        )
+
+    async def inspect(self, name: str, *, app: str) -> tuple[Inspected, ...]:
+        """Show the members of a database, and the reasons for its state. For operators.
+
+        Args:
+            name: The database's name.
+            app: Its application.
+
+        Returns:
+            One item, or several if a network split has left several databases of this name.
+        """
+        return (
+            await self._client.request(
+                managed.page("database/inspect", Inspected, app=app, name=name)
+            )
+        ).items
+
+    async def set_database(
+        self,
+        name: str,
+        *,
+        app: str | None = None,
+        sleep_after: Idle | None = None,
+        replicas: int | None = None,
+    ) -> str:
+        """Change when a database hibernates, or its number of replicas. None changes nothing.
+
+        Args:
+            name: The database's name.
+            app: The application. Defaults to the key's; an operator has to name one.
+            sleep_after: Seconds without a query, ``"never"``, or ``"default"`` for the setting.
+            replicas: 1, 3 or 5.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        return await self._client.request(
+            managed.change(
+                "database/set", app=app, name=name, sleep_after=sleep_after, replicas=replicas
+            )
+        )
+
+    async def sleep(self, name: str, *, app: str | None = None) -> str:
+        """Let a database hibernate now.
+
+        Args:
+            name: The database's name.
+            app: The application. Defaults to the key's; an operator has to name one.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        return await self._client.request(managed.change("database/sleep", app=app, name=name))
+
+    async def sleep_all(self) -> str:
+        """Let all databases of the cluster hibernate now. For operators."""
+        return await self._client.request(managed.change("database/sleep", all=True))
+
+    async def wake(self, name: str, *, app: str | None = None) -> str:
+        """Wake a database, so that its next client does not wait.
+
+        Args:
+            name: The database's name.
+            app: The application. Defaults to the key's; an operator has to name one.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        return await self._client.request(managed.change("database/wake", app=app, name=name))
+
+    async def drop(
+        self, name: str, *, app: str | None = None, incarnation: str | None = None
+    ) -> str:
+        """Drop a database. Its data stays in the trash of its nodes for 7 days.
+
+        Args:
+            name: The database's name.
+            app: The application. Defaults to the key's; an operator has to name one.
+            incarnation: Drop only this database, and no newer one of the same name.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        return await self._client.request(
+            managed.change("database/drop", app=app, name=name, incarnation=incarnation)
+        )
+
+    async def create_key(
+        self,
+        *,
+        app: str | None = None,
+        scope: Scope = "write",
+        databases: str = "*",
+        expires: int = 0,
+        name: str = "",
+    ) -> NewKey:
+        """Create an API key. An application's key cannot create one that outlives it.
+
+        Args:
+            app: The application. Defaults to the key's. An operator key has none.
+            scope: Only an operator may choose ``"operator"``.
+            databases: The one database that it opens, or a pattern such as ``"t-*"``.
+            expires: Unix seconds, or 0 for never.
+            name: A label for listings.
+
+        Returns:
+            The key, whose text is shown only this once.
+        """
+        return await self._client.request(
+            managed.create_key(
+                app=app, scope=scope, databases=databases, expires=expires, name=name
+            )
+        )
+
+    async def list_keys(self, *, app: str | None = None) -> tuple[KeyInfo, ...]:
+        """List API keys, including revoked and expired ones.
+
+        Args:
+            app: Only this application's. An application's key sees only its own.
+        """
+        return (await self._client.request(managed.page("key/list", KeyInfo, app=app))).items
+
+    async def revoke_key(self, key_id: str) -> str:
+        """Revoke an API key, on all nodes and for good.
+
+        Args:
+            key_id: The eight hex digits in the middle of the key.
+
+        Returns:
+            A sentence that names any nodes that are down, and have yet to learn of it.
+        """
+        return await self._client.request(managed.change("key/revoke", id=key_id))
+
+    async def list_apps(self) -> tuple[AppInfo, ...]:
+        """List the applications that have databases or limits, as far as the key may see them."""
+        return (await self._client.request(managed.page("app/list", AppInfo))).items
+
+    async def set_limits(
+        self,
+        app: str,
+        *,
+        max_size: Limit = None,
+        max_databases: Limit = None,
+        max_rate: Limit = None,
+    ) -> str:
+        """Change the limits of an application. For operators.
+
+        Each is a number, ``"none"``, or ``"default"`` for the nodes' settings. None leaves it.
+
+        Args:
+            app: The application.
+            max_size: Bytes of all its databases together.
+            max_databases: How many databases it may have.
+            max_rate: Requests a second, in each gateway worker.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        return await self._client.request(
+            managed.set_limits(app, size=max_size, databases=max_databases, rate=max_rate)
+        )
+
+    async def status(self) -> Status:
+        """Return what is wrong in the cluster, and which nodes are up. For operators."""
+        return await self._client.request(managed.get("status", Status))
+
+    async def list_nodes(self) -> tuple[NodeInfo, ...]:
+        """List the nodes. For operators."""
+        return (await self._client.request(managed.page("node/list", NodeInfo))).items
+
+    async def decommission(self, peer: str, *, undo: bool = False) -> str:
+        """Begin to move all replicas of a node to others. For operators.
+
+        Args:
+            peer: The node's name or peer id.
+            undo: Cancel this instead.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        return await self._client.request(managed.change("node/decommission", peer=peer, undo=undo))
+
+    async def retire(self, peer: str, *, force: Force | None = None) -> str:
+        """Remove a node from the cluster for good. For operators.
+
+        Args:
+            peer: The node's name or peer id.
+            force: ``"running"``: even if it runs and has replicas. ``"lose-writes"``: even if no
+                other node has its last writes.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        return await self._client.request(
+            managed.change("node/retire", peer=peer, force=force), RETIRE_S
+        )
+
+    async def restart_gateway(self) -> int:
+        """Replace the workers of the responding gateway, and return their number. For operators."""
+        return await self._client.request(managed.restart_gateway())
+
+    async def audit(
+        self,
+        *,
+        app: str | None = None,
+        key: str | None = None,
+        cursor: str | None = None,
+        limit: int | None = None,
+    ) -> AuditPage:
+        """Read the audit log of all nodes, newest first. For operators.
+
+        Args:
+            app: Only changes to this application.
+            key: Only changes by the key with this id.
+            cursor: The ``next_cursor`` of the previous page.
+            limit: The maximum number of entries. A page never has more than 250.
+        """
+        return await self._client.request(
+            managed.get("audit", AuditPage, app=app, key=key, cursor=cursor, limit=limit)
+        )

@@ -1,0 +1,207 @@
+"""The results of :class:`torpor.Admin` and :class:`torpor.AsyncAdmin`, and the requests that return
+them. Times are Unix seconds, and sizes are bytes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, Generic, Literal, TypeAlias, TypeVar
+
+import orjson
+from attrs import field, fields, frozen
+
+from torpor import calls
+from torpor.calls import Call
+
+T = TypeVar("T")
+
+Scope: TypeAlias = Literal["read", "write", "admin", "operator"]
+Idle: TypeAlias = "float | Literal['never', 'default']"
+Limit: TypeAlias = "int | Literal['none', 'default'] | None"
+Force: TypeAlias = Literal["running", "lose-writes"]
+
+
+def _made(kind: type[T], members: Mapping[str, Any]) -> T:
+    """A gateway may send more members than this client knows."""
+    return kind(**{one.name: members[one.name] for one in fields(kind)})
+
+
+def _each(kind: type[T]) -> Callable[[list[Any]], tuple[T, ...]]:
+    return lambda items: tuple(one if isinstance(one, kind) else _made(kind, one) for one in items)
+
+
+@frozen
+class Identity:
+    """The caller. ``key`` is its id, and ``app`` is empty for an operator."""
+
+    key: str
+    app: str
+    scope: Scope
+    databases: str
+
+
+@frozen
+class DatabaseInfo:
+    """A database. ``replicas`` counts those on nodes that are up, of ``replication_factor``."""
+
+    app: str
+    name: str
+    incarnation: str
+    cluster_state: str
+    size: int | None
+    queries: int
+    wakes: int
+    last_used: int | None
+    replicas: int
+    replication_factor: int
+    sleep_after: Idle
+
+
+@frozen
+class Inspected:
+    """A database as one node sees it, with that node's last ``decisions`` about it."""
+
+    app: str
+    name: str
+    incarnation: str
+    phase: str
+    epoch: int
+    members: list[dict[str, Any]]
+    decisions: list[dict[str, Any]]
+
+
+@frozen
+class KeyInfo:
+    """An API key, without its secret. ``expires`` is 0 for never."""
+
+    id: str
+    name: str
+    app: str
+    scope: Scope
+    databases: str
+    expires: int
+    revoked: bool
+
+
+@frozen
+class NewKey(KeyInfo):
+    """A key that was just created. Its text, ``key``, cannot be read again."""
+
+    key: str = field(repr=False)
+    detail: str
+
+
+@frozen
+class AppInfo:
+    """An application. A limit is 0 for none, and None if the nodes' settings apply."""
+
+    app: str
+    databases: int
+    max_size: int | None
+    max_databases: int | None
+    max_rate: int | None
+
+
+@frozen
+class NodeInfo:
+    """A node. ``me``: it is the one that responded. ``databases``: of how many it is a member."""
+
+    name: str
+    peer: str
+    zone: str
+    me: bool
+    live: bool
+    databases: int
+    decommissioning: bool
+
+
+@frozen
+class Finding:
+    """Something that is wrong. ``databases``: how many it affects."""
+
+    severity: str
+    kind: str
+    node: str
+    databases: int
+    since: int | None
+    text: str
+
+
+@frozen
+class Status:
+    """The cluster's ``problems``, worst first. ``name``, ``version`` and ``syncing`` are those of
+    the node that responded."""
+
+    cluster: str
+    name: str
+    version: str
+    syncing: bool
+    databases: int
+    peers: tuple[NodeInfo, ...] = field(converter=_each(NodeInfo))
+    problems: tuple[Finding, ...] = field(converter=_each(Finding))
+
+
+@frozen
+class AuditEntry:
+    """One change, or an attempt. ``key`` is the caller's key id, or ``"local"``. ``outcome`` is
+    ``"ok"``, ``"unknown"`` or a problem type."""
+
+    time: float
+    node: str
+    key: str
+    scope: str
+    app: str
+    operation: str
+    arguments: dict[str, Any]
+    outcome: str
+    request_id: str
+
+
+@frozen
+class AuditPage:
+    """Entries, newest first. ``missing`` names the nodes whose entries could not be read."""
+
+    entries: tuple[AuditEntry, ...] = field(converter=_each(AuditEntry))
+    missing: list[str]
+    next_cursor: str | None
+
+
+@frozen
+class Page(Generic[T]):
+    """Part of a listing. ``next_cursor`` is None on the last page."""
+
+    items: tuple[T, ...]
+    next_cursor: str | None
+
+
+def get(path: str, kind: type[T], **arguments: object) -> Call[T]:
+    return calls.manage("GET", path, arguments, lambda body: _made(kind, orjson.loads(body)))
+
+
+def page(path: str, kind: type[T], **arguments: object) -> Call[Page[T]]:
+    def read(body: bytes) -> Page[T]:
+        members = orjson.loads(body)
+        return Page(_each(kind)(members["items"]), members["next_cursor"])
+
+    return calls.manage("GET", path, arguments, read)
+
+
+def change(path: str, **arguments: object) -> Call[str]:
+    return calls.manage("POST", path, arguments, lambda body: orjson.loads(body)["detail"])
+
+
+def create_key(**arguments: object) -> Call[NewKey]:
+    return calls.manage(
+        "POST", "key/create", arguments, lambda body: _made(NewKey, orjson.loads(body))
+    )
+
+
+def set_limits(app: str, **limits: Limit) -> Call[str]:
+    """Raises ValueError for 0, by which some would mean no limit and others nothing allowed."""
+    if any(isinstance(one, int) and one < 1 for one in limits.values()):
+        raise ValueError("a limit is at least 1, or 'none', or 'default'")
+    words: dict[Limit, int] = {"none": 0, "default": -1}
+    return change("app/set", app=app, **{k: words.get(v, v) for k, v in limits.items()})
+
+
+def restart_gateway() -> Call[int]:
+    return calls.manage("POST", "gateway/restart", {}, lambda body: orjson.loads(body)["workers"])

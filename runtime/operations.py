@@ -1,0 +1,422 @@
+"""The management operations: the name, arguments and result of each, and who may call it (R70).
+
+This table serves the control socket (:mod:`runtime.node.control`), the endpoints below
+``/v1/admin/`` with their OpenAPI description, and the ``torpor`` command. Whichever way a request
+comes, the node checks it with :func:`authorized`, and writes each change to the audit log.
+
+The docstrings of arguments and results appear in the OpenAPI document.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final, Literal
+
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+PREFIX: Final = "/v1/admin/"
+LOCAL: Final = "local"
+"""The key id of whoever can open a node's control socket."""
+PAGE: Final = 250
+"""The most names or entries in one response of a listing."""
+
+Text = Annotated[str, Meta(max_length=128)]
+Count = Annotated[int, Meta(ge=1, lt=2**62)]
+Limit = Annotated[int, Meta(ge=-1, lt=2**62)]
+KeyScope = Literal["read", "write", "admin", "operator"]
+Idle = Annotated[float, Meta(ge=0.1, le=30 * 86400)] | Literal["never", "default"]
+
+
+class Rejected(Exception):
+    """The request cannot be done. The text is one line that names the cause. ``problem`` is its
+    type in :mod:`runtime.gateway.problems`."""
+
+    def __init__(self, detail: str, problem: str = "rejected") -> None:
+        super().__init__(detail)
+        self.problem = problem
+
+
+# Arguments.
+
+
+class Arguments(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
+    """No arguments."""
+
+
+class OfApp(Arguments, frozen=True, kw_only=True):
+    """`app` defaults to the key's application. For an operator it defaults to all."""
+
+    app: Text = ""
+
+
+class Paged(OfApp, frozen=True, kw_only=True):
+    """`prefix` is of APP/NAME, or of NAME if there is an `app`. `cursor`: the last `next_cursor`.
+    A page has at most 250 names."""
+
+    prefix: Text = ""
+    cursor: Text = ""
+    limit: Count = PAGE
+
+
+class OneDatabase(OfApp, frozen=True, kw_only=True):
+    """A database. `app` defaults to the key's application. `incarnation` chooses one of two
+    databases that have the same name after a split."""
+
+    name: Text
+    incarnation: Text = ""
+
+
+class SetDatabase(OneDatabase, frozen=True, kw_only=True):
+    """What is left out stays. `sleep_after`: seconds without a query. `replicas`: 1, 3 or 5."""
+
+    sleep_after: Idle | UnsetType = UNSET
+    replicas: Annotated[int, Meta(ge=1, le=99)] | UnsetType = UNSET
+
+
+class Sleep(OfApp, frozen=True, kw_only=True):
+    """Either one database, or `all` of the cluster, which needs an operator key."""
+
+    name: Text = ""
+    incarnation: Text = ""
+    all: bool = False
+
+
+class CreateKey(OfApp, frozen=True, kw_only=True):
+    """`databases`: a name, or a pattern such as `t-*`. `expires`: Unix seconds, or 0 for never.
+    `name`: a label. A key of scope `operator` has no `app`, and only an operator creates one."""
+
+    scope: KeyScope = "write"
+    databases: Text = "*"
+    expires: Annotated[int, Meta(ge=0, lt=2**37)] = 0
+    name: Text = ""
+
+
+class RevokeKey(OfApp, frozen=True, kw_only=True):
+    """`id`: the eight hex digits in the middle of the key."""
+
+    id: Text
+
+
+class SetLimits(Arguments, frozen=True, kw_only=True):
+    """`size`: bytes of all its databases. `rate`: requests a second in each gateway worker. 0 means
+    no limit, and -1 that of the nodes' settings. What is left out stays."""
+
+    app: Text
+    size: Limit | UnsetType = UNSET
+    databases: Limit | UnsetType = UNSET
+    rate: Limit | UnsetType = UNSET
+
+
+class Decommission(Arguments, frozen=True, kw_only=True):
+    """`peer`: a node's name or peer id. `undo` cancels its decommissioning."""
+
+    peer: Text = ""
+    undo: bool = False
+
+
+class Retire(Arguments, frozen=True, kw_only=True):
+    """`peer`: a node's name or peer id. `force`: even if it is `running` and has replicas, or even
+    if it is the only one with some writes (`lose-writes`)."""
+
+    peer: Text
+    force: Literal["", "running", "lose-writes"] = ""
+
+
+class ReadAudit(Arguments, frozen=True, kw_only=True):
+    """Only entries about this `app`, or by the `key` with this id. `cursor`: the last
+    `next_cursor`. A page has at most 250 entries."""
+
+    app: Text = ""
+    key: Text = ""
+    cursor: Annotated[str, Meta(pattern=r"^([0-9]{1,18}-[0-9A-Za-z]{1,64})?$")] = ""
+    limit: Count = PAGE
+
+
+class LogEnds(Arguments, frozen=True, kw_only=True):
+    internal: str
+    incarnation: str
+
+
+class OfRecovery(Arguments, frozen=True, kw_only=True):
+    database: str
+    """APP/NAME."""
+
+
+class Inherit(OneDatabase, frozen=True, kw_only=True):
+    """What a recovered database had, as in :class:`protocol.wire.records.Preference`."""
+
+    sleep_after: int = -1
+    replicas: int
+
+
+# Results. An operator gets further members, which may change between releases. An application's
+# key gets only these.
+
+
+class Identity(Struct, frozen=True):
+    """The caller. `key`: its id. `app` is empty for an operator."""
+
+    key: str
+    app: str
+    scope: KeyScope
+    databases: str = "*"
+
+
+class Changed(Struct, frozen=True):
+    """It is done, or has begun. `detail` says which, for people."""
+
+    detail: str
+
+
+class DatabaseInfo(Struct, frozen=True):
+    """A database. `size`: bytes. `last_used`: Unix seconds. `replicas`: those on nodes that are up,
+    of `replication_factor`."""
+
+    app: str
+    name: str
+    incarnation: str
+    cluster_state: str
+    size: int | None
+    queries: int
+    wakes: int
+    last_used: int | None
+    replicas: int
+    replication_factor: int
+    sleep_after: float | str
+
+
+class Inspected(Struct, frozen=True):
+    """A database as the responding node sees it, with that node's last `decisions` about it."""
+
+    app: str
+    name: str
+    incarnation: str
+    phase: str
+    epoch: int
+    members: list[dict[str, Any]]
+    decisions: list[dict[str, Any]]
+
+
+class KeyInfo(Struct, frozen=True):
+    """An API key, without its secret. `expires`: Unix seconds, or 0 for never."""
+
+    id: str
+    name: str
+    app: str
+    scope: KeyScope
+    databases: str
+    expires: int
+    revoked: bool
+
+
+class NewKey(KeyInfo, frozen=True):
+    """`key` is shown only this once. The nodes store its SHA-256."""
+
+    key: str
+    detail: str
+
+
+class AppInfo(Struct, frozen=True):
+    """An application. A limit is 0 for none, and null if the nodes' settings apply."""
+
+    app: str
+    databases: int
+    max_size: int | None
+    max_databases: int | None
+    max_rate: int | None
+
+
+class NodeInfo(Struct, frozen=True):
+    """A node. `me`: it is the responding one. `databases`: of how many it is a member."""
+
+    name: str
+    peer: str
+    zone: str
+    me: bool
+    live: bool
+    databases: int
+    decommissioning: bool
+
+
+class Finding(Struct, frozen=True):
+    """Something that is wrong. `databases`: how many it affects. `since`: Unix seconds."""
+
+    severity: str
+    kind: str
+    node: str
+    databases: int
+    since: int | None
+    text: str
+
+
+class Status(Struct, frozen=True):
+    """The cluster's `problems`, worst first. `name`, `version` and `syncing` are those of the
+    responding node."""
+
+    cluster: str
+    name: str
+    version: str
+    syncing: bool
+    databases: int
+    peers: list[NodeInfo]
+    problems: list[Finding]
+
+
+class Restarted(Struct, frozen=True):
+    """So many `workers` are new."""
+
+    workers: int
+
+
+class AuditEntry(Struct, frozen=True):
+    """One change, or an attempt. `time`: Unix seconds, by the clock of the `node` that received it.
+    `key`: the caller's key id, or `local`. `app`: the application that it concerns. `outcome`:
+    `ok`, `unknown`, or a problem type."""
+
+    time: float
+    node: str
+    key: str
+    scope: str
+    app: str
+    operation: str
+    arguments: dict[str, Any]
+    outcome: str
+    request_id: str
+
+
+class AuditPage(Struct, frozen=True):
+    """Entries, newest first. `missing`: the nodes that did not respond, whose entries are not
+    here."""
+
+    entries: list[AuditEntry]
+    missing: list[str]
+    next_cursor: str | None
+
+
+OPERATOR: Final = Identity(LOCAL, "", "operator")
+"""The caller on the control socket."""
+
+
+class Operation(Struct, frozen=True):
+    name: str
+    """On the control socket, and in the audit log."""
+    takes: type[Arguments] = Arguments
+    changes: bool = False
+    """It is audited, and is a POST. The others are GETs."""
+    access: Literal["node", "operator", "admin", "any"] = "node"
+    """``node``: only through the control socket. ``admin``: also the admin key of the application
+    that it concerns. ``any``: every valid key or token."""
+    path: str = ""
+    """Below :data:`PREFIX`."""
+    gives: type | None = None
+    many: bool = False
+    """The result is a list of ``gives``. Over HTTP it is ``items``, beside ``next_cursor``."""
+    summary: str = ""
+    example: dict[str, Any] = {}
+
+    @property
+    def method(self) -> Literal["GET", "POST"]:
+        return "POST" if self.changes else "GET"
+
+
+_DATABASE: Final = {"name": "docs-example-copy"}
+_NODE: Final = {"peer": "name-of-a-node"}
+
+# fmt: off
+OPERATIONS: Final = {one.name: one for one in (
+    Operation("whoami", Arguments, False, "any", "whoami", Identity,
+              summary="The application and scope of this key"),
+    Operation("database list", Paged, False, "admin", "database/list", DatabaseInfo, many=True,
+              summary="Databases, with their state, size and use"),
+    Operation("inspect", OneDatabase, False, "operator", "database/inspect", Inspected, many=True,
+              summary="The members of a database, and the reasons for its state",
+              example=_DATABASE),
+    Operation("set", SetDatabase, True, "admin", "database/set", Changed,
+              summary="Change when a database hibernates, or its number of replicas",
+              example=_DATABASE | {"sleep_after": 3600}),
+    Operation("sleep", Sleep, True, "admin", "database/sleep", Changed,
+              summary="Let a database hibernate now", example=_DATABASE),
+    Operation("wake", OneDatabase, True, "admin", "database/wake", Changed,
+              summary="Wake a database before its clients come", example=_DATABASE),
+    Operation("drop", OneDatabase, True, "admin", "database/drop", Changed,
+              summary="Drop a database, or one incarnation of its name", example=_DATABASE),
+    Operation("key create", CreateKey, True, "admin", "key/create", NewKey,
+              summary="Create an API key",
+              example={"scope": "read", "databases": "docs-example", "name": "example"}),
+    Operation("keys", OfApp, False, "admin", "key/list", KeyInfo, many=True,
+              summary="API keys, including revoked and expired ones"),
+    Operation("key revoke", RevokeKey, True, "admin", "key/revoke", Changed,
+              summary="Revoke an API key", example={"id": "0123abcd"}),
+    Operation("apps", OfApp, False, "admin", "app/list", AppInfo, many=True,
+              summary="Applications that have databases or limits"),
+    Operation("app set", SetLimits, True, "operator", "app/set", Changed,
+              summary="Change the limits of an application",
+              example={"app": "docs-example", "databases": 100}),
+    Operation("cluster status", Arguments, False, "operator", "status", Status,
+              summary="What is wrong in the cluster, and the state of the responding node"),
+    Operation("nodes", Arguments, False, "operator", "node/list", NodeInfo, many=True,
+              summary="The nodes, and which are up"),
+    Operation("decommission", Decommission, True, "operator", "node/decommission", Changed,
+              summary="Move all replicas of a node to others", example=_NODE),
+    Operation("retire", Retire, True, "operator", "node/retire", Changed,
+              summary="Remove a node from the cluster for good", example=_NODE),
+    Operation("restart-gateway", Arguments, True, "operator", "gateway/restart", Restarted,
+              summary="Replace the gateway workers of the responding node"),
+    Operation("audit", ReadAudit, False, "operator", "audit", AuditPage,
+              summary="The audit log of all nodes"),
+    # For the console, and for commands that read the node's disk.
+    *map(Operation, ("status", "problems", "names", "figures", "overview", "console", "gateway")),
+    Operation("databases", Paged),
+    Operation("uses", Paged),
+    Operation("replicas", OneDatabase),
+    Operation("log ends", LogEnds),
+    Operation("recovery", OfRecovery),
+    Operation("recovery begin", OneDatabase, True),
+    Operation("recovery imports", OfRecovery, True),
+    Operation("recovery settings", Inherit, True),
+    Operation("recovery end", OfRecovery, True),
+)}
+# fmt: on
+
+
+def timeout_of(name: str) -> float:
+    """Seconds for one operation. A forced retirement compares the logs of all of a node's
+    replicas."""
+    return 600.0 if name == "retire" else 30.0
+
+
+def authorized(operation: Operation, caller: Identity, arguments: Arguments) -> Arguments:
+    """The arguments, confined to the caller's application unless it is an operator.
+
+    Raises:
+        Rejected: ``forbidden``.
+    """
+    if operation.access == "node" and caller.key != LOCAL:
+        raise Rejected(f"{operation.name} works only on a node", "forbidden")
+    if caller.scope == "operator" or operation.access == "any":
+        return arguments
+    of_cluster = (isinstance(arguments, Sleep) and arguments.all) or (
+        isinstance(arguments, CreateKey) and arguments.scope == "operator"
+    )
+    if operation.access != "admin" or of_cluster or not isinstance(arguments, OfApp):
+        raise Rejected(
+            "this needs an operator key: on a node, run `torpor key create --scope operator`",
+            "forbidden",
+        )
+    # A token would otherwise turn itself into a key that neither expires nor is revoked with it.
+    if caller.scope != "admin" or caller.databases != "*" or not _is_api_key(caller):
+        raise Rejected(
+            "this needs an API key of scope admin that opens all databases of its application",
+            "forbidden",
+        )
+    if arguments.app not in ("", caller.app):
+        raise Rejected(
+            f"this key is of the application {caller.app}, and the request is for "
+            f"{arguments.app!r}",
+            "forbidden",
+        )
+    return msgspec.structs.replace(arguments, app=caller.app)
+
+
+def _is_api_key(caller: Identity) -> bool:
+    return len(caller.key) == 8 and set(caller.key) <= set("0123456789abcdef")

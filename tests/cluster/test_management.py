@@ -1,0 +1,414 @@
+"""The management API on three real nodes with TLS, through HTTP, ``torpor`` and the Python clients.
+
+As in the guide, the certificate is for a name, and not for the address at which a gateway listens.
+All tests share one cluster; the last one takes a node away."""
+
+from __future__ import annotations
+
+import inspect
+import json
+import stat
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import attrs
+import httpx
+import jwt
+import pytest
+import schemathesis
+import trio
+from click.testing import CliRunner, Result
+from hypothesis import HealthCheck, given, seed, settings
+from schemathesis.specs.openapi import checks
+
+from runtime import operations
+from runtime.cli.torpor import main
+from runtime.operations import OPERATIONS
+from runtime.spawned_cluster import node_rpc
+from tests.cluster.cluster_world import SharedCluster, die, shared_cluster, until_named
+from tests.gateway.tls_world import Authority
+from torpor import (
+    Admin,
+    AsyncAdmin,
+    Client,
+    Forbidden,
+    NoSuchDatabase,
+    Refused,
+    Unauthorized,
+    managed,
+)
+
+pytestmark = pytest.mark.real
+
+PUBLIC = [one for one in OPERATIONS.values() if one.path]
+SECRET = "s" * 32
+AUTHORITY = Authority()
+TLS = AUTHORITY.trusting()
+
+
+@attrs.frozen
+class Cluster:
+    shared: SharedCluster
+    urls: list[str]
+    operator: str
+
+    def admin(self, key: str = "", node: int = 0) -> Admin:
+        return Admin([self.urls[node]], key or self.operator, tls=TLS)
+
+    def key(self, app: str, scope: Any = "admin", **more: Any) -> str:
+        """A new key, once every node knows it."""
+        with self.admin() as operator:
+            return self.known(operator.create_key(app=app, scope=scope, **more).key)
+
+    def known(self, key: str) -> str:
+        for node in range(3):
+            until(lambda node=node: self.send(key, "whoami", node).is_success)
+        return key
+
+    def create(self, app: str, *names: str) -> None:
+        with Client(app, self.urls[:1], self.operator, tls=TLS) as client:
+            for name in names:
+                client.database(name).create()
+
+    def send(self, key: str, do: str, node: int = 0, /, **arguments: Any) -> httpx.Response:
+        operation = OPERATIONS[do]
+        return httpx.request(
+            operation.method,
+            f"{self.urls[node]}/v1/admin/{operation.path}",
+            headers={"Authorization": f"Bearer {key}"},
+            verify=TLS,
+            timeout=40,
+            **{"json" if operation.changes else "params": arguments},
+        )
+
+
+def until(holds: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 30
+    while not holds():
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
+
+
+def id_of(key: str) -> str:
+    return key.split("_")[1]
+
+
+@pytest.fixture(scope="module")
+def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[Cluster]:
+    directory = tmp_path_factory.mktemp("management")
+    certificate, key = AUTHORITY.pair(host="localhost").write(directory)
+    secret = directory / "jwt.secret"
+    secret.touch(0o600)
+    secret.write_text(SECRET)
+    each = {
+        "gateway": {"tls_certificate": str(certificate), "tls_key": str(key)},
+        "security": {"jwt": [{"algorithm": "HS256", "key_file": str(secret), "audience": "t"}]},
+    }
+    with shared_cluster(directory, each=[each] * 3) as shared:
+        for node in shared.nodes:
+            shared.run(until_named, node, "node0", "node1", "node2")
+        made = shared.run(node_rpc, shared.nodes[0].node, "key create", scope="operator")
+        urls = [one.node.gateway.replace("127.0.0.1", "localhost") for one in shared.nodes]
+        cluster = Cluster(shared, urls, made["key"])
+        cluster.known(cluster.operator)
+        yield cluster
+
+
+@pytest.fixture
+def torpor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Result]:
+    """The command, on a machine without a node, a profile or any variable."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.setattr("runtime.cli.torpor.FIRST_NODE", tmp_path / "none")
+    for name in ("URL", "KEY", "DATA_DIR", "PROFILE"):
+        monkeypatch.delenv(f"TORPOR_{name}", raising=False)
+
+    def run(*arguments: str, code: int = 0, **options: Any) -> Result:
+        result = CliRunner().invoke(main, arguments, catch_exceptions=False, **options)
+        assert result.exit_code == code, result.output
+        return result
+
+    return run
+
+
+def test_R70_a_cluster_is_managed_from_a_machine_that_is_no_node(
+    three: Cluster, torpor: Callable[..., Result], tmp_path: Path
+) -> None:
+    ca, saved = tmp_path / "ca.pem", tmp_path / "torpor" / "profiles.json"
+    ca.write_text(AUTHORITY.certificate())
+    login = ("login", three.urls[1], "--ca", str(ca))
+    assert "torpor login" in torpor("status", code=2).output
+    assert "CERTIFICATE" in torpor(*login[:2], input=three.operator, code=2).output
+    assert "not known" in torpor(*login, input=three.operator + "x", code=2).output
+    assert "unencrypted" in torpor("login", "http://db.example", input="k", code=2).output
+    assert not saved.exists()
+    assert "as operator" in torpor(*login, input=three.operator).output
+    assert stat.S_IMODE(saved.stat().st_mode) == 0o600
+    assert three.operator not in torpor("profiles", "--json").output
+
+    assert "3 of 3 are up" in torpor("status").output
+    assert "node2" in torpor("nodes").output
+    torpor("create", "laptop/acme")
+    torpor("sql", "laptop/acme", "-c", "CREATE TABLE t (a)", "-c", "INSERT INTO t VALUES (7)")
+    torpor("export", "laptop/acme", "acme.db")
+    torpor("import", "acme.db", "laptop/copy")
+    torpor("settings", "laptop/acme", "--foreign-keys", "on")
+    token = torpor("token", "create", "laptop/acme", "--scope", "read").stdout.strip()
+    assert torpor("sql", "laptop/acme", "-c", ".tables", "--key", token).stdout == "t\n"
+    torpor("token", "revoke", "laptop/acme")
+    torpor("set", "laptop/acme", "--sleep-after", "1h")
+    assert "3600 s without" in torpor("inspect", "laptop/acme").output
+    torpor("app", "set", "laptop", "--max-databases", "5")
+    assert "laptop" in torpor("app", "list").output
+    key = three.known(torpor("key", "create", "--app", "laptop", "--scope", "admin").stdout.strip())
+    assert "on a node" in torpor("undrop", "laptop/acme", code=2).output
+    assert three.urls[1] in torpor("drop", "laptop/copy", input="y\n").output
+
+    torpor(*login, "--name", "app", input=key)
+    assert "operator key" in torpor("status", code=2).output
+    assert "laptop/acme" in torpor("databases").output
+    assert torpor("sql", "laptop/acme", "-c", "SELECT a FROM t").stdout.split() == ["a", "7"]
+    torpor("key", "create", "--database", "acme")
+    elsewhere = {"TORPOR_URL": "https://127.0.0.1:1", "TORPOR_KEY": "other"}
+    torpor("--profile", "localhost", "sql", "laptop/acme", "-c", "SELECT 1", env=elsewhere)
+    assert "no key" in torpor("create", "laptop/x", "--url", three.urls[0], code=2).output
+    torpor("--profile", "localhost", "key", "revoke", id_of(key))
+    assert "revoked" in torpor("databases", code=2).output
+    torpor("logout")
+    assert "torpor login" in torpor("status", code=2).output, "no other profile takes its place"
+    torpor("profiles", "--use", "localhost")
+
+    entries = json.loads(torpor("audit", "--app", "laptop", "--json").stdout)["entries"]
+    assert [(one["operation"], one["key"], one["outcome"]) for one in reversed(entries)] == [
+        *((do, id_of(three.operator), "ok") for do in ("create", "import", "import", "settings")),
+        *((do, id_of(three.operator), "ok") for do in ("token create", "token revoke")),
+        *((do, id_of(three.operator), "ok") for do in ("set", "app set", "key create", "drop")),
+        ("key create", id_of(key), "ok"),
+        ("key revoke", id_of(three.operator), "ok"),
+    ]
+    assert 'drop name="copy"' in torpor("audit").output
+    saved.chmod(0o644)
+    assert "chmod 600" in torpor("status", code=2).output
+
+
+def test_R70_on_a_node_with_tls_commands_need_no_url_no_ca_and_no_key(
+    three: Cluster, torpor: Callable[..., Result]
+) -> None:
+    local = partial(torpor, "--data-dir", str(three.shared.nodes[2].data))
+    local("create", "onnode/a")
+    local("sql", "onnode/a", "-c", "CREATE TABLE t (a)")
+    local("export", "onnode/a", "a.db")
+    local("import", "a.db", "onnode/b")
+    local("drop", "onnode/b", "--yes")
+    reader = {"TORPOR_KEY": three.key("onnode", "read")}
+    assert local("sql", "onnode/a", "-c", ".tables", env=reader).stdout == "t\n"
+    local("create", "onnode/c", env=reader, code=2)
+    with three.admin() as operator:
+        entries = operator.audit(app="onnode", key="local").entries
+    assert [one.operation for one in entries] == ["drop", "import", "import", "create"]
+    assert {one.node for one in entries} == {"node2"}
+    own = three.shared.run(node_rpc, three.shared.nodes[2].node, "gateway")["key"]
+    assert [three.send(own, "nodes", node).status_code for node in range(3)] == [401, 401, 200]
+
+
+def test_R70_only_an_operator_or_the_applications_own_admin_key_gets_through(
+    three: Cluster,
+) -> None:
+    three.create("victim", "docs-example-copy")
+    victim, own = three.key("victim"), three.key("thief")
+    claims = {"app": "victim", "scope": "admin operator", "aud": "t", "exp": time.time() + 3600}
+    with Client("victim", three.urls[:1], victim, tls=TLS) as client:
+        token = client.database("docs-example-copy").create_token().text
+    narrow = [
+        token,
+        three.key("victim", "write"),
+        three.key("victim", databases="docs-*"),
+        jwt.encode(claims, SECRET),
+    ]
+    for operation in PUBLIC:
+        if operation.access == "any":
+            continue
+        aimed = dict(operation.example)
+        if "app" in operation.takes.__struct_fields__:
+            aimed["app"] = "victim"
+        for key in (own, *narrow, *[victim] * (operation.access == "operator")):
+            assert three.send(key, operation.name, **aimed).status_code == 403, operation.name
+        assert three.send("nonsense", operation.name, **aimed).status_code == 401
+
+    with three.admin(own) as thief, three.admin() as operator:
+        (target,) = operator.list_databases(app="victim").items
+        for attempt in (partial(thief.create_key, scope="operator"), thief.sleep_all):
+            with pytest.raises(Forbidden):
+                attempt()
+        with pytest.raises(NoSuchDatabase):
+            thief.drop(target.name, incarnation=target.incarnation)
+        for key in (victim, three.operator):
+            with pytest.raises(Refused, match=r"no key .* of thief"):
+                thief.revoke_key(id_of(key))
+        assert [one.id for one in thief.list_keys()] == [id_of(own)]
+        assert thief.list_apps() == thief.list_databases(prefix="../", cursor="thief/").items == ()
+        assert operator.list_databases(app="victim").items[0].incarnation == target.incarnation
+        assert not any(one.revoked for one in operator.list_keys(app="victim"))
+        assert "forbidden" in {one.outcome for one in operator.audit(key=id_of(own)).entries}
+        with pytest.raises(Refused, match="has no application"):
+            operator.create_key(app="victim", scope="operator")
+    (row,) = three.send(victim, "database list").json()["items"]
+    assert row.keys() == set(operations.DatabaseInfo.__struct_fields__), "no addresses of nodes"
+
+
+def test_R70_a_key_creates_none_that_outlives_it(three: Cluster) -> None:
+    end = round(time.time()) + 3600
+    with three.admin(three.key("brief", expires=end)) as admin:
+        for expires in (0, end + 1):
+            with pytest.raises(Forbidden, match="outlives"):
+                admin.create_key(expires=expires)
+        assert admin.create_key(expires=end).app == "brief"
+
+
+def test_R70_malformed_requests_change_nothing(three: Cluster) -> None:
+    key = three.key("hostile")
+    with httpx.Client(
+        base_url=three.urls[0], headers={"Authorization": f"Bearer {key}"}, verify=TLS
+    ) as http:
+        for body, status in (
+            (b"[" * 10_000, 400),
+            (b'{"sha256": "00"}', 400),
+            (b'{"name": "\\ud800"}', 400),
+            (b'{"expires": 1e30}', 400),
+            (b'{"name": "\\u001b[2J"}', 409),
+            (b'{"databases": "../*"}', 409),
+            (b" " * 100_000, 413),
+        ):
+            assert http.post("/v1/admin/key/create", content=body).status_code == status, body[:30]
+        for path in ("admin/gateway", "admin/console", "admin/", "member/admin/key/list"):
+            assert http.get(f"/v1/{path}").status_code == 404
+        assert len(http.get("/v1/admin/key/list").json()["items"]) == 1
+        unnamed = http.get(
+            "/v1/database/list", headers={"Authorization": f"Bearer {three.operator}"}
+        )
+        assert (unnamed.status_code, "X-Torpor-Application" in unnamed.text) == (403, True)
+
+
+def test_R70_the_audit_log_has_all_nodes_in_order_and_no_secret(three: Cluster) -> None:
+    key, made = three.key("audited"), list[managed.NewKey]()
+    for number in range(7):
+        with three.admin(key, number % 3) as admin:
+            made.append(admin.create_key(name=str(number)))
+    with three.admin(key) as admin, pytest.raises(Refused):
+        admin.revoke_key(made[0].key)  # the whole key, by mistake
+    with three.admin(node=1) as operator:
+        pages = [operator.audit(key=id_of(key), limit=3)]
+        while pages[-1].next_cursor:
+            pages.append(operator.audit(key=id_of(key), limit=3, cursor=pages[-1].next_cursor))
+    failed, *entries = (one for page in pages for one in page.entries)
+    assert [(len(page.entries), page.missing) for page in pages] == [(3, []), (3, []), (2, [])]
+    assert (failed.outcome, failed.arguments) == ("key-refused", {"id": f"torpor_{made[0].id}_…"})
+    assert [(one.node, one.arguments["id"]) for one in reversed(entries)] == [
+        (f"node{number % 3}", one.id) for number, one in enumerate(made)
+    ]
+    for node in three.shared.nodes:
+        files = [node.data / "audit.db", *(node.data / "recorder").iterdir()]
+        stored = b"".join(file.read_bytes() for file in files) + repr(node.lines).encode()
+        for text in (key, three.operator, *(one.key for one in made)):
+            assert text[16:].encode() not in stored
+
+
+def test_R70_both_python_clients_have_every_operation(three: Cluster) -> None:
+    three.create("python", "a", "b")
+
+    async def story(admin: Any) -> None:
+        async def call(method: str, *arguments: Any, **named: Any) -> Any:
+            called.add(method)
+            result = getattr(admin, method)(*arguments, **named)
+            return await result if inspect.isawaitable(result) else result
+
+        called: set[str] = set()
+        a = {"name": "a", "app": "python"}
+        assert (await call("whoami")).scope == "operator"
+        await call("set_database", **a, sleep_after="never", replicas=3)
+        first = await call("list_databases", app="python", limit=1)
+        assert [(one.name, one.sleep_after) for one in first.items] == [("a", "never")]
+        rest = await call("list_databases", app="python", cursor=first.next_cursor)
+        assert ([one.name for one in rest.items], rest.next_cursor) == (["b"], None)
+        assert len((await call("inspect", **a))[0].members) == 3
+        assert "is awake" in await call("wake", **a)
+        await call("sleep", **a)
+        await call("sleep_all")
+        with pytest.raises(NoSuchDatabase):
+            await call("drop", "none", app="python")
+        await call("set_limits", "python", max_databases=9, max_size="none")
+        assert managed.AppInfo("python", 2, 0, 9, None) in await call("list_apps")
+        key = await call("create_key", app="python")
+        assert key.key not in repr(key)
+        await call("revoke_key", key.id)
+        assert all(one.revoked for one in await call("list_keys", app="python"))
+        with three.admin(key.key) as revoked, pytest.raises(Unauthorized):
+            revoked.whoami()
+        assert [one.live for one in (await call("status")).peers] == [True] * 3
+        await call("decommission", "node2")
+        leaving: list[str] = []
+        with trio.fail_after(30):
+            while leaving != ["node2"]:
+                await trio.sleep(0.05)
+                leaving = [one.name for one in await call("list_nodes") if one.decommissioning]
+        await call("decommission", "node2", undo=True)
+        with pytest.raises(Refused, match="not retired"):
+            await call("retire", "node2")
+        assert await call("restart_gateway") >= 1
+        assert (await call("audit", limit=1)).entries[0].operation == "restart-gateway"
+        await call("disconnect")
+        assert called == {name for name in vars(type(admin)) if not name.startswith("_")}
+
+    trio.run(story, three.admin())
+    trio.run(story, AsyncAdmin(three.urls[:1], three.operator, tls=TLS))
+    source = inspect.getsource(Admin) + inspect.getsource(managed)
+    for operation in PUBLIC:
+        assert f'"{operation.path}"' in source
+        if (ours := getattr(managed, operation.gives.__name__, None)) is not None:
+            assert tuple(attrs.fields_dict(ours)) == operation.gives.__struct_fields__
+
+
+def test_R70_the_api_answers_as_its_document_says(three: Cluster, tmp_path: Path) -> None:
+    """Reads with an operator key, and changes with an application's, which spares the cluster."""
+    three.create("fuzzed", "docs-example-copy")
+    key = three.key("fuzzed")
+    document = httpx.get(f"{three.urls[0]}/openapi.json", verify=TLS).json()
+    (ca := tmp_path / "ca.pem").write_text(AUTHORITY.certificate())
+    schema = schemathesis.openapi.from_dict(document)
+    wanted = [checks.status_code_conformance, checks.response_schema_conformance]
+    for one in PUBLIC:
+        headers = {"Authorization": f"Bearer {key if one.changes else three.operator}"}
+        described = schema[f"/v1/admin/{one.path}"][one.method]
+        example = one.example | ({"app": "fuzzed"} if one.name == "inspect" else {})
+        reply = three.send(key if one.changes else three.operator, one.name, **example)
+        rejected = one.name == "key revoke" or (one.changes and one.access == "operator")
+        assert reply.is_success != rejected, reply.text
+        described.validate_response(reply)
+
+        @seed(1)
+        @settings(
+            max_examples=5, deadline=None, database=None, suppress_health_check=list(HealthCheck)
+        )
+        @given(case=described.as_strategy())
+        def run(case: schemathesis.Case, headers: Any) -> None:
+            case.headers.clear()
+            reply = case.call(base_url=three.urls[0], headers=headers, verify=str(ca))
+            assert reply.status_code < 500
+            case.validate_response(reply, checks=wanted)
+
+        run(headers=headers)
+
+
+def test_R70_a_reader_of_the_audit_log_learns_whose_entries_are_missing(three: Cluster) -> None:
+    last = three.shared.nodes[2]
+    with three.admin(node=2) as there:
+        key = there.create_key(app="durable")
+    three.shared.run(die, last)
+    with three.admin() as operator:
+        assert operator.audit(app="durable") == managed.AuditPage([], ["node2"], None)
+        three.shared.run(last.start)
+        until(lambda: not operator.audit(limit=1).missing)
+        assert [one.arguments["id"] for one in operator.audit(app="durable").entries] == [key.id]
