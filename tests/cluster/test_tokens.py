@@ -1,4 +1,5 @@
-"""The cluster's own tokens on three real nodes, through HTTP, the clients and ``torpor`` (R90).
+"""The cluster's own tokens on three real nodes, through HTTP, the clients and ``torpor`` (R90),
+and Turso's Platform API (R91).
 
 All tests share one cluster, and each uses databases of its own."""
 
@@ -7,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -168,6 +170,69 @@ def test_R90_the_command_and_the_asynchronous_client(three: SharedCluster) -> No
             assert "cli" not in await admin.list()
 
     trio.run(story)
+
+
+def platform(node: World, method: str, path: str, key: str = "", **options: Any) -> httpx.Response:
+    return send(node, key or node.key, method, f"organizations/{APP}/{path}", **options)
+
+
+def test_R91_of_concurrent_creations_of_one_name_exactly_one_succeeds(three: SharedCluster) -> None:
+    def create(node: World) -> int:
+        return platform(node, "POST", "databases", json={"name": "raced"}).status_code
+
+    with ThreadPoolExecutor(6) as threads:
+        assert sorted(threads.map(create, three.nodes * 2)) == [200] + [409] * 5
+    assert create(three.nodes[0]) == 409
+
+
+def test_R91_the_platform_api_rejects_what_it_cannot_honour(three: SharedCluster) -> None:
+    first = three.nodes[0]
+    with client(first) as admin:
+        admin.database("strict").create()
+        token, before = admin.database("strict").create_token().text, admin.list()
+        copy = {"type": "database", "name": "strict"}
+        for status, options in (
+            (400, {"name": "No Name"}),
+            (400, {"group": "europe"}),
+            (400, {"size_limit": "1gb"}),
+            (400, {"is_schema": True}),
+            (400, {"remote_encryption": {"encryption_key": "k"}}),
+            (400, {"seed": copy | {"timestamp": "2024-01-01T00:00:00Z"}}),
+            (400, {"seed": {"type": "dump", "url": "http://127.0.0.1/"}}),
+            (404, {"seed": copy | {"name": "none"}}),
+        ):
+            reply = platform(first, "POST", "databases", json={"name": "refused"} | options)
+            assert (reply.status_code, [*reply.json()]) == (status, ["error"]), options
+        tokens = "databases/strict/auth/tokens"
+        for status, method, path, key in (
+            (400, "POST", f"{tokens}?authorization=readonly", ""),
+            (400, "POST", f"{tokens}?expiration=soon", ""),
+            (401, "GET", "databases", "torpor_00000000_" + "a" * 22),
+            (403, "POST", tokens, token),
+            (403, "DELETE", "databases/strict", token),
+            (404, "DELETE", "databases/none", ""),
+            (404, "GET", "members", ""),
+            (405, "PUT", "databases", ""),
+        ):
+            reply = platform(first, method, path, key)
+            assert (reply.status_code, [*reply.json()]) == (status, ["error"]), path
+        assert send(first, first.key, "GET", "organizations/other/databases").status_code == 403
+        assert admin.list() == before
+
+
+def test_R90_R91_changes_are_audited_without_the_token(three: SharedCluster) -> None:
+    first = three.nodes[0]
+    platform(first, "POST", "databases", json={"name": "audited"}).raise_for_status()
+    issued = platform(first, "POST", "databases/audited/auth/tokens?expiration=1w1d").json()["jwt"]
+    claims = jwt.decode(issued, options={"verify_signature": False})
+    assert claims["exp"] - claims["iat"] - 8 * 86400 in (0, 1)
+    platform(first, "POST", "databases/audited/auth/rotate").raise_for_status()
+    platform(first, "DELETE", "databases/audited").raise_for_status()
+    entries = three.run(node_rpc, first.node, "audit")["entries"]
+    own = [one for one in reversed(entries) if one["arguments"].get("name") == "audited"]
+    assert [one["operation"] for one in own] == ["create", "token create", "token revoke", "drop"]
+    assert {(one["key"], one["outcome"]) for one in own} == {(first.key.split("_")[1], "ok")}
+    assert issued not in json.dumps(entries)
 
 
 @pytest.mark.long

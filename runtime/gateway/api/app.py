@@ -25,7 +25,7 @@ from starlette.exceptions import HTTPException
 from starlette.routing import Route, Router
 
 from runtime import operations
-from runtime.gateway.api import bodies, rqlite_interface
+from runtime.gateway.api import bodies, platform, rqlite_interface
 from runtime.gateway.api.endpoint import (
     CALL,
     CALLER,
@@ -140,6 +140,7 @@ class Gateway:
         described = Description((*public, healthz, readyz))
         pages = [healthz, readyz, *described.pages(bounds)]
         self._open = {page.path: _router([page], str) for page in pages}
+        self._platform = platform.Platform(config, callers, {one.path: one for one in public})
         self._keyed = _router(public, public_path)
         self._at = {(method, public_path(e.path)): e for e in public for method in e.methods}
         """Endpoints that are found without a search through the routes."""
@@ -164,6 +165,9 @@ class Gateway:
         if hrana.serves(scope["path"]):
             identify = self._hrana.identify
             return self._answer(scope, receive, send, _new_id(), identify, hrana.send_error)
+        if scope["path"].startswith(platform.PREFIX):
+            identify = self._platform.identify
+            return self._answer(scope, receive, send, _new_id(), identify, platform.send_error)
         return self._answer(scope, receive, send, _new_id(), self._of_client, _send_error)
 
     def rqlite(self, scope: Scope, receive: Receive, send: Send) -> Awaitable[None]:

@@ -181,7 +181,7 @@ class Endpoint:
         endpoint, database, content_type = self.path, "", JSON
         if self.file is File.IN:
             database, content_type = (
-                decode(_query_as_json(scope["query_string"]), Named).database,
+                decode(query_as_json(scope["query_string"]), Named).database,
                 "application/octet-stream",
             )
             endpoint = f"{endpoint}?{urlencode({'database': database})}"
@@ -201,7 +201,7 @@ class Endpoint:
             counted = scope if self.bounds.slots is None else None
             body = await body_of_request(receive, self.bounds.body_bytes, too_large, counted)
         else:
-            body = _query_as_json(scope["query_string"])
+            body = query_as_json(scope["query_string"])
         return Call(
             caller,
             scope[REQUEST],
@@ -234,7 +234,7 @@ def _idempotency_key(headers: ByName) -> str:
     return given.decode("ascii")
 
 
-def _query_as_json(query_string: bytes) -> bytes:
+def query_as_json(query_string: bytes) -> bytes:
     """The parameters of a GET, as the JSON body that the same endpoint takes with POST."""
     if query_string.count(b"&") >= _PARAMETERS:
         raise ApiError("bad-request", f"more than {_PARAMETERS} query parameters")

@@ -1,0 +1,386 @@
+"""Turso's Platform API for databases and tokens, below ``/v1/organizations/APP/`` (R91).
+
+Each request becomes calls of our own endpoints, which authorize, route and audit them as usual. The
+shapes are those of https://docs.turso.tech/api-reference, as ``@tursodatabase/api`` reads them. An
+option that we cannot honour, such as encryption, is rejected and never ignored.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Awaitable, Callable, Generator, Mapping
+from contextlib import contextmanager, suppress
+from typing import Any, Final, Literal, cast
+
+import msgspec
+import orjson
+from attrs import frozen
+from msgspec import Struct
+from starlette.routing import Route, Router
+
+from runtime import durations
+from runtime.gateway.api import bodies
+from runtime.gateway.api.endpoint import (
+    CALL,
+    CALLER,
+    CLOCK,
+    GIVEN,
+    REQUEST,
+    Endpoint,
+    Receive,
+    Run,
+    Scope,
+    Send,
+    Stream,
+    body_of_request,
+    query_as_json,
+    respond,
+)
+from runtime.gateway.api.transfers import OCTETS
+from runtime.gateway.callers.authentication import Callers, presented
+from runtime.gateway.calls import JSON, Call, Caller, checked
+from runtime.gateway.problems import RETRY_AFTER, ApiError
+from runtime.gateway.worker_config import WorkerConfig
+
+PREFIX: Final = "/v1/organizations/"
+GROUP: Final = "default"
+_BODY_BYTES: Final = 16 << 10
+_HOST: Final = re.compile(rb"(?:[\w.-]+|\[[0-9a-fA-F:.]+\])(:[0-9]{1,5})?")
+_WEEKS: Final = re.compile(r"([0-9]{1,5})w(.*)")
+_GROUP: Final = {"name": GROUP, "locations": [], "primary": "", "archived": False}
+
+
+class _Strict(Struct, frozen=True, forbid_unknown_fields=True):
+    pass
+
+
+class _Seed(_Strict, frozen=True):
+    type: str
+    name: str = ""
+    url: str = ""
+    timestamp: str = ""
+
+
+class _Create(_Strict, frozen=True):
+    name: str
+    group: str = GROUP
+    seed: _Seed | None = None
+    is_schema: bool = False
+
+
+class _Filter(_Strict, frozen=True):
+    group: str = GROUP
+
+
+class _TokenOptions(_Strict, frozen=True):
+    expiration: str = "never"
+    authorization: Literal["full-access", "read-only"] = "full-access"
+
+
+class _Attach(_Strict, frozen=True):
+    databases: list[str] | None = None
+
+
+class _Permissions(_Strict, frozen=True):
+    read_attach: _Attach = _Attach()
+
+
+class _TokenBody(_Strict, frozen=True):
+    permissions: _Permissions = _Permissions()
+
+
+@frozen
+class _Request:
+    call: Call
+    """Has the body. The calls made from it share its audit entries and its charge to the rate."""
+    name: str
+    """The database or group in the path."""
+    query: bytes
+    """The query parameters, as JSON."""
+    host: bytes
+
+
+_Handler = Callable[[_Request], Awaitable[object]]
+
+
+class Platform:
+    """``endpoints``: our own, by path."""
+
+    def __init__(
+        self, config: WorkerConfig, callers: Callers, endpoints: Mapping[str, Endpoint]
+    ) -> None:
+        self._config, self._callers, self._endpoints = config, callers, endpoints
+        table: dict[str, dict[str, _Handler]] = {
+            "databases": {"GET": self._list, "POST": self._create},
+            "databases/{name}": {"GET": self._get, "DELETE": self._delete},
+            "databases/{name}/usage": {"GET": self._usage},
+            "databases/{name}/auth/tokens": {"POST": self._create_token},
+            "databases/{name}/auth/rotate": {"POST": self._rotate},
+            "groups": {"GET": _groups},
+            "groups/{name}": {"GET": _group},
+        }
+        routes = [
+            Route(f"{PREFIX}{{app}}/{path}", _Resource(handlers, config), methods=[*handlers])
+            for path, handlers in table.items()
+        ]
+        self._router = Router(routes, redirect_slashes=False, default=_unsupported)
+
+    async def identify(self, scope: Scope) -> tuple[Caller, Router]:
+        """The organization in the path must be the key's application. Raises :class:`ApiError`."""
+        app = scope["path"].removeprefix(PREFIX).partition("/")[0]
+        caller = await self._callers.who(presented(scope[GIVEN]), app)
+        if caller.app != app:
+            detail = f"this key is of the application {caller.app}: use that as the organization"
+            raise ApiError("forbidden", detail)
+        if not caller.may("admin"):
+            raise ApiError("forbidden", f"this key is for scope {caller.scope}; this needs admin")
+        return caller, self._router
+
+    # Our own endpoints.
+
+    def _call(self, request: _Request, path: str, body: bytes, **fields: Any) -> Call:
+        endpoint = self._endpoints[path.partition("?")[0]]
+        timeout_s = endpoint.bounds.timeout_s
+        return msgspec.structs.replace(
+            request.call,
+            endpoint=path,
+            body=body,
+            timeout_s=timeout_s,
+            deadline=asyncio.get_running_loop().time() + timeout_s,
+            writes=endpoint.writes,
+            creates=endpoint.creates,
+            **fields,
+        )
+
+    async def _run(self, request: _Request, path: str, key: str = "", **members: object) -> Any:
+        call = self._call(request, path, orjson.dumps(members), idempotency_key=key)
+        return orjson.loads(cast("bytes", await cast("Run", self._endpoints[path].run)(call)))
+
+    @contextmanager
+    def _transfer(self, request: _Request) -> Generator[None]:
+        """A copy is held in memory, so it counts as an import from its first byte."""
+        slots = self._endpoints["import"].bounds.slots
+        assert slots is not None
+        if not slots.take(request.call.app):
+            raise ApiError("busy", "too many imports are running: retry later")
+        try:
+            yield
+        finally:
+            slots.release(request.call.app)
+
+    # Databases.
+
+    async def _list(self, request: _Request) -> object:
+        _check_group(bodies.parameters(request.query, _Filter).group)
+        found: list[dict[str, Any]] = []
+        cursor: str | None = ""
+        while cursor is not None:
+            page = await self._run(
+                request, "admin/database/list", app=request.call.app, cursor=cursor
+            )
+            found += [
+                self._shown(
+                    request, one["name"], one["incarnation"], one["cluster_state"] == "hibernating"
+                )
+                for one in page["items"]
+            ]
+            cursor = page["next_cursor"]
+        return {"databases": found}
+
+    async def _get(self, request: _Request) -> object:
+        info = await self._run(request, "info", database=request.name)
+        return {"database": self._shown(request, request.name, info["id"], info["hibernating"])}
+
+    async def _usage(self, request: _Request) -> object:
+        """Rows that were read or written are not counted, so the response has no such members."""
+        info = await self._run(request, "info", database=request.name)
+        page = await self._run(
+            request, "admin/database/list", app=request.call.app, prefix=request.name, limit=1
+        )
+        sizes = [one["size"] for one in page["items"] if one["incarnation"] == info["id"]]
+        if not sizes or sizes[0] is None:
+            raise ApiError("unavailable", "no member has reported the size yet: retry")
+        usage = {"storage_bytes": sizes[0]}
+        return {"database": {"uuid": info["id"], "instances": [], "usage": usage, "total": usage}}
+
+    async def _create(self, request: _Request) -> object:
+        body = bodies.decode(request.call.body, _Create)
+        name, seed = checked(request.call, body.name), body.seed
+        _check_group(body.group)
+        _host_of(request)  # before anything has changed
+        if body.is_schema:
+            raise ApiError("bad-request", "schema databases are not supported: leave is_schema out")
+        if seed is not None and (seed.type != "database" or seed.timestamp or seed.url):
+            detail = "only a seed of type database, without a timestamp, is supported"
+            raise ApiError("bad-request", f"{detail}: for a file, use `torpor import`")
+        try:
+            await self._run(request, "info", database=name)
+        except ApiError as problem:
+            if problem.type != "no-such-database":
+                raise
+        else:
+            raise _exists(name)
+        if seed is None:
+            incarnation = await self._create_new(request, name)
+        else:
+            with self._transfer(request):
+                incarnation = await self._copy(request, seed.name, name)
+        return {"database": self._shown(request, name, incarnation, False)}
+
+    async def _create_new(self, request: _Request, name: str) -> str:
+        """Create the database and return its id. Of concurrent requests for a name only one may
+        succeed, or two tenants would share a database. So each sends a different write without
+        effect under one idempotency key, which the database accepts only once."""
+        await self._run(request, "create", database=name)
+        incarnation: str = (await self._run(request, "info", database=name))["id"]
+        claim = f"DROP VIEW IF EXISTS claim_{request.call.request_id}"
+        try:
+            await self._run(request, "exec", f"create-{incarnation}", database=name, sql=claim)
+        except ApiError as problem:
+            raise (_exists(name) if problem.type == "idempotency-key-reused" else problem) from None
+        return incarnation
+
+    async def _copy(self, request: _Request, source: str, name: str) -> str:
+        """The source is read first, so that a wrong one leaves nothing behind."""
+        file, limit = bytearray(), self._config.import_bytes
+
+        async def append(chunk: bytes) -> None:
+            file.extend(chunk)
+            if len(file) > limit:
+                detail = (
+                    f"a seed has at most {limit} bytes: use `torpor export` and `torpor import`"
+                )
+                raise ApiError("file-too-large", detail)
+
+        export = self._call(request, "export", orjson.dumps({"database": source}))
+        await cast("Stream", self._endpoints["export"].run)(export, append)
+        incarnation = await self._create_new(request, name)
+        path = f"import?database={name}"
+        fill = self._call(request, path, bytes(file), content_type=OCTETS, database=name)
+        file.clear()
+        try:
+            await cast("Run", self._endpoints["import"].run)(fill)
+        except ApiError as problem:
+            if problem.type != "not-empty":  # otherwise it has the rows of another client
+                with suppress(ApiError):
+                    await self._run(request, "drop", database=name, id=incarnation)
+            raise
+        return incarnation
+
+    async def _delete(self, request: _Request) -> object:
+        """By its id, so that a delayed request drops nothing newer than what it found (F399)."""
+        info = await self._run(request, "info", database=request.name)
+        await self._run(request, "drop", database=request.name, id=info["id"])
+        return {"database": request.name}
+
+    def _shown(self, request: _Request, name: str, id_: str, sleeping: bool) -> dict[str, Any]:
+        """``Hostname`` is what a client puts after ``libsql://``."""
+        host, domain = _host_of(request), self._config.domain
+        hostname = f"{host[0].decode()}/db/{name}/"
+        if domain and "_" not in name:  # certificates do not cover such a label
+            hostname = f"{name}.{domain}{(host[1] or b'').decode()}"
+        return {
+            "Name": name,
+            "DbId": id_,
+            "Hostname": hostname,
+            "group": GROUP,
+            "regions": [],
+            "type": "logical",
+            "sleeping": sleeping,
+        } | dict.fromkeys(
+            ("archived", "allow_attach", "block_reads", "block_writes", "is_schema"), False
+        )
+
+    # Tokens.
+
+    async def _create_token(self, request: _Request) -> object:
+        options = bodies.parameters(request.query, _TokenOptions)
+        if bodies.decode(request.call.body or b"{}", _TokenBody).permissions.read_attach.databases:
+            raise ApiError("bad-request", "ATTACH is not supported: leave read_attach out")
+        issued = await self._run(
+            request,
+            "create-token",
+            database=request.name,
+            scope="read" if options.authorization == "read-only" else "write",
+            expires_in=_seconds(options.expiration),
+        )
+        return {"jwt": issued["token"]}
+
+    async def _rotate(self, request: _Request) -> object:
+        await self._run(request, "revoke-tokens", database=request.name)
+        return {}
+
+
+@frozen
+class _Resource:
+    """The ASGI application of one path."""
+
+    handlers: Mapping[str, _Handler]
+    config: WorkerConfig
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        body = await body_of_request(receive, _BODY_BYTES)
+        timeout_s = self.config.query_timeout_s
+        call = scope[CALL] = Call(
+            scope[CALLER], scope[REQUEST], "", body, timeout_s, scope[CLOCK]() + timeout_s
+        )
+        name, host = scope["path_params"].get("name", ""), scope[GIVEN].get(b"host", b"")
+        request = _Request(call, name, query_as_json(scope["query_string"]), host)
+        answer = await self.handlers["GET" if scope["method"] == "HEAD" else scope["method"]](
+            request
+        )
+        headers = [(b"x-request-id", call.request_id.encode())]
+        await respond(send, 200, JSON, orjson.dumps(answer), headers)
+
+
+async def _groups(_request: _Request) -> object:
+    return {"groups": [_GROUP]}
+
+
+async def _group(request: _Request) -> object:
+    _check_group(request.name, "not-found")
+    return {"group": _GROUP}
+
+
+def _check_group(name: str, problem: str = "bad-request") -> None:
+    if name != GROUP:
+        raise ApiError(problem, f"group {name[:64]!r} not found: the only group is {GROUP!r}")
+
+
+def _exists(name: str) -> ApiError:
+    return ApiError("conflict", f"database with name {name} already exists")
+
+
+def _host_of(request: _Request) -> re.Match[bytes]:
+    if (host := _HOST.fullmatch(request.host)) is None:
+        raise ApiError("bad-request", "the header Host must name this gateway")
+    return host
+
+
+def _seconds(expiration: str) -> float | None:
+    """Turso's durations are ours, and may begin with weeks."""
+    if expiration == "never":
+        return None
+    weeks = _WEEKS.fullmatch(expiration)
+    seconds = durations.seconds(f"{7 * int(weeks[1])}d{weeks[2]}" if weeks else expiration)
+    if seconds is None:
+        raise ApiError("bad-request", "expiration must be never, or a duration such as 2w1d30m")
+    return seconds
+
+
+async def _unsupported(_scope: Scope, _receive: Receive, _send: Send) -> None:
+    raise ApiError(
+        "not-found", "of Turso's Platform API, only databases and their tokens are served"
+    )
+
+
+async def send_error(problem: ApiError, request_id: str, send: Send) -> None:
+    """Send an error as Turso does: a status, and ``{"error": …}``."""
+    headers = [(name.encode(), value.encode()) for name, value in problem.headers]
+    headers.append((b"x-request-id", request_id.encode()))
+    if problem.type in RETRY_AFTER:
+        headers.append((b"retry-after", b"1"))
+    doubt = "; the change may have happened" if problem.may_have_committed else ""
+    body = orjson.dumps({"error": f"{problem.detail or problem.type}{doubt}"})
+    await respond(send, problem.status, JSON, body, headers)
