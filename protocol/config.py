@@ -48,6 +48,8 @@ class Config:
     fingerprint: bytes = b""
     zone: str = ""
     """The failure domain of this node, or empty (``protocol.cluster.placement``)."""
+    room_deadline: int = limits.ROOM_DEADLINE
+    """How long a request waits for a slot of ``max_databases`` (F49)."""
 
     def sleeps_after(self, record: Record) -> int:
         """The idle time of this database before it hibernates (µs); 0 means never."""

@@ -131,10 +131,12 @@ class CheckRestore:
 
 @frozen
 class ExtendWake:
-    """Notify all workers that a start is making progress, so that queries keep waiting (F391)."""
+    """Notify all workers that a start is making progress, so that queries keep waiting (F391). With
+    ``full`` it waits for a slot of ``max_databases`` instead, for that reason (F49)."""
 
     app: str
     name: str
+    full: str = ""
 
 
 @frozen

@@ -27,9 +27,13 @@ def violations(state: NodeState) -> Iterator[str]:
             )
     if back := state.retired & {*state.nodes, *state.peers, *state.exchanges}:
         yield f"{', '.join(sorted(back))} was retired, and is known again (P64)"
-    if state.forwarded:
+    if state.forwarded or state.room_waits:
         waiting = [one.waiters for one in state.replicas.values()]
         waiting += [one.waiters for one in (*state.pending.values(), *state.seeking.values())]
+        waiting.append([request for request, one in state.room_waits.items() if one.queued])
+        waiting.append([one.request for one in state.inquiries.values()])
+        if answered := set(state.room_waits).difference(*waiting):
+            yield f"requests {sorted(answered)} are answered, and still wait for a slot (F49)"
         if answered := state.forwarded.difference(*waiting):
             yield f"requests {sorted(answered)} are answered, and still marked as forwarded (F93)"
     if not state.awake <= state.replicas.keys():

@@ -198,6 +198,11 @@ KEPT_PART: Final = 10
 """One in this many slots for awake databases is reserved for other applications."""
 ROOM_POLL: Final = 250 * MILLISECOND
 """The interval at which queued starts are reconsidered."""
+ROOM_DEADLINE: Final = 30 * SECOND - WAKE_DEADLINE
+"""How long a request waits for a slot of ``max_databases``: its timeout, less the time for a wake.
+Otherwise a long queue would only wake databases whose clients have just left."""
+ROOM_WAITING: Final = 64
+"""Requests that may wait for such a slot. More are rejected at once."""
 LEAST_AWAKE: Final = 1 * SECOND
 """A database is not put to sleep for another one if it was used in this time."""
 WISH: Final = 3 * SECOND

@@ -102,6 +102,7 @@ class Turn:
     def answer(self, request: int, problem: Problem | None = None, detail: str = "") -> None:
         self.state.forwarded.discard(request)
         self.state.lookups.discard(request)
+        self.state.room_waits.pop(request, None)
         self.actions.append(Answer(request, problem, detail[:DETAIL]))
 
     def send(self, to: str, message: Message) -> None:

@@ -16,7 +16,7 @@ workload:
 expect:
   - {answered: 110}
   - {error: busy}
-  - {max_wait: 12s}
+  - {max_wait: 20s}  # for a slot, and then for the start
   - {processes: 0, at: 90s}
   - {answered: all, database: storm/calm}
   - {slowest: 1s, database: storm/calm}

@@ -22,7 +22,7 @@ faults:
 expect:
   - {answered: 400}
   - {error: busy}
-  - {max_wait: 12s}
+  - {max_wait: 20s}  # for a slot, and then for the start
   - {processes: 0, at: 110s}
   - {processes: 0, at: 230s}
   - {answered: all, database: old/calm}

@@ -148,6 +148,7 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
         decommissioning=beat.decommissioning,
         zone=beat.zone,
         stored=beat.stored,
+        full=not beat.room,
     )
     if before is not None and (
         turn.state.retired & (before.reachable - set(beat.reachable))

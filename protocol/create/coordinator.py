@@ -251,14 +251,15 @@ def _close(turn: Turn, work: CreationRound) -> None:
             for peer, one in sorted(work.answers.items())
             if one.error or (one.offer is not None and not one.room)
         }
-        detail = f"insufficient nodes responded: got {len(members)}, need {work.replication_factor}"
-        if errors:
-            detail += " (" + "; ".join(f"{peer}: {error}" for error, peer in errors.items()) + ")"
         kind: Problem = "insufficient-nodes"
         if known >= work.replication_factor:
             short = {one.shortage for one in work.answers.values() if one.error}
             for one in ("no-ports", "max-databases", "busy"):  # the one that ends soonest wins
                 kind = one if one in short else kind
+        what = "responded" if kind == "insufficient-nodes" else "have room"
+        detail = f"insufficient nodes {what}: got {len(members)}, need {work.replication_factor}"
+        if errors:
+            detail += " (" + "; ".join(f"{peer}: {error}" for error, peer in errors.items()) + ")"
         _wait_or_fail(turn, work, kind, detail)
         return
     else:

@@ -84,13 +84,13 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
     if held is None or held.attempt != message.attempt:
         state.names[internal] = NamePromise(internal, message.attempt, creation, stored)
         turn.write(f"name/{internal}", state.names[internal])
-    if error := admission.placement_error(turn, message.app):
+    if error := admission.placement_error(turn, message.app, remote=True):
         shortage, detail = error
         turn.send(to, evolve(answer, shortage=shortage, error=detail))
         return
-    room = max(1, state.config.max_databases - state.load())
+    free = max(1, state.config.max_databases - state.load())
     ticket = next_ticket(turn)
-    state.leases[ticket] = Lease(ticket, message.attempt, internal, to, evolve(answer, room=room))
+    state.leases[ticket] = Lease(ticket, message.attempt, internal, to, evolve(answer, room=free))
     turn.after("lease", str(ticket), limits.OFFER_LEASE)
     turn.act(ReservePorts(ticket))
 
@@ -102,9 +102,9 @@ def next_ticket(turn: Turn) -> int:
 
 def on_ports(turn: Turn, lease: Lease, http: int, raft: int) -> None:
     lease.http, lease.raft = http, raft
-    room = 0 if admission.disk_short(turn) else lease.answer.room
+    free = 0 if admission.disk_short(turn) else lease.answer.room
     lease.answer = evolve(
-        lease.answer, room=room, offer=Member(turn.me, turn.state.config.host, raft)
+        lease.answer, room=free, offer=Member(turn.me, turn.state.config.host, raft)
     )
     turn.send(lease.answer_to, lease.answer)
 
@@ -258,7 +258,7 @@ def adopt_waiters(turn: Turn, replica: Replica) -> None:
 
 
 def on_failed(turn: Turn, _sender: Peer, message: CreateFailed) -> None:
-    """End the offers for this creation, and answer the clients that wait (F1, F2)."""
+    """End the offers for this creation, and answer the clients that wait  (F1, F2)."""
     internal = DatabaseName.internal_of(message.app, message.name)
     for lease in [one for one in turn.state.leases.values() if one.internal == internal]:
         if lease.attempt <= message.attempt:
@@ -268,8 +268,7 @@ def on_failed(turn: Turn, _sender: Peer, message: CreateFailed) -> None:
         message.attempt.n, pending.attempt.coordinator
     ):
         requester.end_wait(turn, internal)
-        for request in pending.waiters:
-            turn.answer(request, message.problem, message.detail)  # type: ignore[arg-type]
+        requester.fail(turn, pending, message.problem, message.detail)  # type: ignore[arg-type]
 
 
 def on_dropped(turn: Turn, _sender: Peer, message: Dropped) -> None:

@@ -14,7 +14,8 @@ from protocol.create import orphaned
 from protocol.effects import Problem
 from protocol.ids import DatabaseName, Peer
 from protocol.replica import admission
-from protocol.state.node import Pending
+from protocol.serve import room
+from protocol.state.node import NodeState, Pending
 from protocol.turn import Turn
 from protocol.wire.messages import CreateRequest, CreateSuperseded
 from protocol.wire.records import Attempt, Record
@@ -27,12 +28,17 @@ def create(turn: Turn, app: str, name: str, request: int) -> None:
     internal = DatabaseName.internal_of(app, name)
     pending = turn.state.pending.get(internal)
     if pending is None:
-        if because := _no_room(turn, app, internal):
-            turn.answer(request, "max-databases", because)
+        error = (
+            admission.request_error(turn, app, [request])
+            if needs_slot(turn.state, internal)
+            else None
+        )
+        if error is not None and error[0] == "max-databases":
+            room.wait(turn, app, name, [request], error[1])
             return
         queue = [one.app for one in turn.state.pending.values() if one.waits]
         most = _concurrency(turn) * limits.CREATIONS_WAITING
-        if admission.full(queue, app, most) and not turn.state.syncing:
+        if room.full(queue, app, most) and not turn.state.syncing:
             turn.answer(
                 request, "busy", f"{len(queue)} new databases wait for their creation already"
             )
@@ -79,18 +85,16 @@ def _expire_queued(turn: Turn) -> None:
                 turn.answer(request, "busy", f"{internal} {_BEHIND}")
 
 
-def _no_room(turn: Turn, app: str, internal: str) -> str:
-    """Why this node cannot take part in a creation that needs every node, or "". It then sends no
-    request, because each node would have to keep its promise of the name for good (F128)."""
-    state = turn.state
-    if (
+def needs_slot(state: NodeState, internal: str) -> bool:
+    """Whether a creation needs every node, and this one has made no offer for it yet. Without a
+    slot it sends no request, because each node would have to keep its promise of the name for good
+    (F128)."""
+    return not (
         len(state.known) > state.config.replication_factor
-        or internal in state.names
+        or any(lease.internal == internal for lease in state.leases.values())
         or state.syncing
-    ):
-        return ""
-    shortage, detail = admission.start_error(turn, app) or ("", "")
-    return detail if shortage == "max-databases" and not state.decommissioning else ""
+        or state.decommissioning
+    )
 
 
 def wait(turn: Turn, record: Record, request: int) -> None:
@@ -186,6 +190,19 @@ def on_request_deadline(turn: Turn, internal: str) -> None:
     elif pending.waits:
         problem = "busy"
         detail = f"{internal} {_BEHIND}"
+    fail(turn, pending, problem, detail)
+
+
+def fail(turn: Turn, pending: Pending, problem: Problem, detail: str) -> None:
+    """Reject the clients of a failed creation. If it only lacked a slot, they wait on (F49)."""
+    state = turn.state
+    for record in state.living(DatabaseName.internal_of(pending.app, pending.name)):
+        replica = state.replicas.get(record.incarnation)
+        if problem == "create-timeout" and replica and admission.lacks_slot(state, replica):
+            problem, detail = "max-databases", admission.all_in_use(state)
+    if problem == "max-databases":
+        room.wait(turn, pending.app, pending.name, pending.waiters, detail, back_off=True)
+        return
     for request in pending.waiters:
         turn.answer(request, problem, detail)
 

@@ -13,30 +13,34 @@ from protocol.hibernate import machine
 from protocol.ids import Peer
 from protocol.replica import admission, process
 from protocol.replica.transitions import fire, reject_waiters, set_error
-from protocol.serve import sealed
+from protocol.serve import room, sealed
 from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn
-from protocol.wire.messages import Dropped, RecordUpdate, ReplicaStatusRequest, WakeIntent
+from protocol.wire.messages import Dropped, RecordUpdate, ReplicaStatusRequest, Shortage, WakeIntent
 from protocol.wire.records import enough
 
 
 def request(turn: Turn, replica: Replica) -> None:
-    """Send a wake intent for a local client, unless this node has no room. It would then reject the
-    client, and the others would have woken for nobody (F158)."""
-    if not _refused(turn, replica):
+    """Send a wake intent for a local client, unless this node has no room. The others would then
+    have woken for nobody (F158)."""
+    if not _refused(
+        turn, replica, admission.request_error(turn, replica.record.creation.app, replica.waiters)
+    ):
         turn.broadcast(WakeIntent(replica.incarnation, replica.sleep_epoch))
 
 
-def _refused(turn: Turn, replica: Replica) -> bool:
-    """Whether this node cannot start the database now. If so, its waiting clients are rejected."""
-    app = replica.record.creation.app
-    error = admission.start_error(turn, app) if replica.process.state == "none" else None
-    if error is None:
+def _refused(turn: Turn, replica: Replica, error: tuple[Shortage, str] | None) -> bool:
+    """Whether ``error`` keeps this node from starting the database now. If so, its clients wait for
+    a slot, or are rejected."""
+    if error is None or replica.process.state != "none":
         return False
-    set_error(turn, replica, *error)
-    turn.decide("wake refused", replica, replica.error, "F49")
-    reject_waiters(turn, replica)
+    turn.decide("wake refused", replica, error[1], "F49")
+    if error[0] == "max-databases":
+        room.take_waiters(turn, replica, error[1])
+    else:
+        set_error(turn, replica, *error)
+        reject_waiters(turn, replica)
     return True
 
 
@@ -59,7 +63,10 @@ def on_intent(turn: Turn, sender: Peer, message: WakeIntent) -> None:
     # A member has checked for room before it sent this. If each of the others decided again, they
     # would start different databases, and few of these would get a quorum (F158).
     if replica.sleep.wake_pending or (
-        replica.record.member(sender) is None and _refused(turn, replica)
+        replica.record.member(sender) is None
+        and _refused(
+            turn, replica, admission.start_error(turn, replica.record.creation.app, remote=True)
+        )
     ):
         return
     turn.decide(

@@ -23,7 +23,7 @@ from protocol.hibernate import machine as hibernation
 from protocol.ids import Peer
 from protocol.inputs import DiskChanged, PutToSleep, SetPreference
 from protocol.replica import process
-from protocol.serve import gates, sealed
+from protocol.serve import gates, room, sealed
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.turn import Turn
@@ -67,12 +67,6 @@ def has_slack(turn: Turn) -> bool:
     return 2 * under_way < state.config.starts and not strained(state)
 
 
-def full(waiting: Sequence[str], app: str, most: int) -> bool:
-    """Whether a queue has no place for ``app``. ``waiting`` has the application of each entry.
-    Another ``most`` places are reserved for applications that have none (F277)."""
-    return len(waiting) >= most * (1 if app in waiting or not app else 2)
-
-
 def idle_timeout(turn: Turn, replica: Replica) -> int:
     """How long a database must be unused before it may sleep (µs). A wake copies the whole
     database, so a large one waits longer, unless an operator has set its timeout (F394)."""
@@ -83,8 +77,14 @@ def idle_timeout(turn: Turn, replica: Replica) -> int:
     return gates.idle_interval(timeout) if late else timeout
 
 
-def start_error(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
-    """Why no further database (of ``app``, if given) can be woken or created here now, or None."""
+def start_error(
+    turn: Turn, app: str = "", *, remote: bool = False, claimed: int = 0
+) -> tuple[Shortage, str] | None:
+    """Why no further database (of ``app``, if given) can be woken or created here now, or None.
+
+    ``remote``: the request is another node's. It cannot watch for a slot, so the local queue would
+    take them all. It may therefore count on that of a database that has only just started.
+    ``claimed``: so many further slots count as taken."""
     state = turn.state
     if overloaded(state, app):
         return "busy", f"the CPU is too slow for more than {running(state)} awake databases"
@@ -93,16 +93,38 @@ def start_error(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
         one.record.creation.app for one in _awake(turn) if one.process.requested and _waits(one)
     ]
     free = state.config.starts - len(state.starting)
-    if full(waiting, app, free + state.config.starts * limits.STARTS_WAITING):
+    if room.full(waiting, app, free + state.config.starts * limits.STARTS_WAITING):
         return "busy", f"{len(waiting)} {CROWDED}"
-    over = state.load() - limit
-    if over >= 0 and over >= len(_leaving(turn)) + len(_idle(turn)):
-        return "max-databases", f"max_databases ({limit}) reached: all are in use or being created"
-    over = len(_of(app, _awake(turn))) - _share(state, app)
-    if app and over >= 0 and over >= len(_of(app, _leaving(turn) + _idle(turn))):
+    over = state.load() + claimed - limit
+    if over >= 0 and over >= len(_yielding(turn, remote)):
+        return "max-databases", all_in_use(state)
+    over = len(_of(app, _awake(turn))) + claimed - _share(state, app)
+    if app and over >= 0 and over >= len(_of(app, _yielding(turn, remote))):
         detail = f"the rest of max_databases ({limit}) is kept for other applications"
         return "max-databases", detail
     return None
+
+
+def request_error(turn: Turn, app: str, requests: Sequence[int]) -> tuple[Shortage, str] | None:
+    """Why these requests get no slot now, or None. New ones do not overtake the queue of their
+    application, or they would take every slot between two polls."""
+    if shortage := start_error(turn, app):
+        return shortage
+    waits = turn.state.room_waits
+    if waits.keys().isdisjoint(requests) and any(w.queued and w.app == app for w in waits.values()):
+        limit = turn.state.config.max_databases
+        return "max-databases", f"max_databases ({limit}) reached: earlier requests wait for a slot"
+    return None
+
+
+def all_in_use(state: NodeState) -> str:
+    return f"max_databases ({state.config.max_databases}) reached: all are in use or being created"
+
+
+def lacks_slot(state: NodeState, replica: Replica) -> bool:
+    """Whether its start was admitted, and found no slot after all: the databases that seemed idle
+    here are in use on other nodes."""
+    return replica.process.queued is not None and running(state) >= state.config.max_databases
 
 
 def _share(state: NodeState, app: str) -> int:
@@ -131,11 +153,13 @@ def _waits(replica: Replica) -> bool:
     ) or replica.process.queued is not None
 
 
-def placement_error(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
+def placement_error(
+    turn: Turn, app: str = "", *, remote: bool = False
+) -> tuple[Shortage, str] | None:
     """Why this node does not become a member of one more database, or None."""
     if turn.state.decommissioning:
         return "max-databases", "an operator takes this node out of service"
-    return start_error(turn, app)
+    return start_error(turn, app, remote=remote)
 
 
 def on_disk(turn: Turn, changed: DiskChanged) -> None:
@@ -188,6 +212,7 @@ def _begin(turn: Turn, evict: bool) -> None:
         if running(state) >= state.config.max_databases:
             if evict:
                 _make_room(turn, sum(_urgent(turn, one) for one in ready[place:]))
+                _preempt(turn, ready[place:])
             return
         app = replica.record.creation.app
         if has_its_share(state, app):
@@ -248,6 +273,16 @@ def _idle(turn: Turn) -> list[Replica]:
     )
 
 
+def _yielding(turn: Turn, young_too: bool) -> list[Replica]:
+    """The databases whose slots a new one can count on."""
+    found = {one.incarnation: one for one in (*_leaving(turn), *_idle(turn))}
+    for one in _awake(turn) if young_too else ():
+        young = turn.now < one.process.woken_at + limits.YOUNG and one.process.queued is None
+        if young and one.state != "creating" and one.sleeps_after(turn.state.config):
+            found[one.incarnation] = one
+    return list(found.values())
+
+
 def _may_sleep(turn: Turn, replica: Replica) -> bool:
     return (
         replica.serving
@@ -265,6 +300,28 @@ def _make_room(turn: Turn, needed: int, app: str = "") -> None:
         hibernation.request(turn, replica)
         for peer in replica.record.peers:
             turn.send(peer, SleepRequest(replica.incarnation, limits.LEAST_AWAKE))
+
+
+def _preempt(turn: Turn, queued: list[Replica]) -> None:
+    """Break a deadlock between full nodes (F364). Two wakes at once can get the last slots in
+    different orders. Then one database serves without this node, and cannot hibernate until it has
+    run here. The other has this node's slot, and gets no quorum until the first has hibernated. So
+    the second one yields, and is queued again. A start that has timed out before may be replaying a
+    long log, and is left alone (F114)."""
+    if strained(turn.state) or not any(one.record.phase == "active" for one in queued):
+        return
+    waking = [one for one in _awake(turn) if one.state == "waking" and not one.needs_copy]
+    stalled = [
+        one
+        for one in waking
+        if (one.record.phase, one.process.state) == ("hibernating", "starting")
+        if one.process.queued is None and not one.process.hung
+        if turn.now >= one.process.progressed_at + limits.START_SHARE
+    ]
+    if stalled and not any(one.process.state == "stopping" for one in waking):
+        last = max(stalled, key=lambda one: one.process.run)
+        turn.decide("start preempted", last, "one that other members serve needs its slot", "F364")
+        process.stop(turn, last)
 
 
 def on_order(turn: Turn, order: PutToSleep) -> None:

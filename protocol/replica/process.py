@@ -70,10 +70,15 @@ def note_start(turn: Turn, replica: Replica) -> None:
     replica.process.woken_at = turn.now
 
 
+def note_progress(turn: Turn, replica: Replica) -> None:
+    replica.process.progressed_at = turn.now
+
+
 def spawn(turn: Turn, replica: Replica) -> None:
     """The queued start is admitted."""
     assert replica.process.queued is not None
     turn.act(replica.process.queued)
+    note_progress(turn, replica)
     replica.process.queued = None
     turn.state.queued_starts.discard(replica.incarnation)
     turn.state.starting.add(replica.incarnation)

@@ -14,7 +14,7 @@ from protocol.inputs import ProcessExited, StartProgressed
 from protocol.membership import join
 from protocol.replica import admission, process
 from protocol.replica.transitions import fire, reject_waiters, set_error
-from protocol.serve import sealed
+from protocol.serve import room, sealed
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import (
@@ -44,7 +44,14 @@ def on_deadline(turn: Turn, replica: Replica) -> None:
         _keep_requesting(turn, replica)
         return
     if replica.process.queued is not None and sealed.revoked(replica):
+        if admission.lacks_slot(turn.state, replica):
+            room.take_waiters(turn, replica, admission.all_in_use(turn.state))
         set_error(turn, replica, "busy", f"{len(turn.state.queued_starts)} {admission.CROWDED}")
+        if replica.record.phase == "active":
+            # It keeps its place in the queue: the others cannot hibernate it until it runs (F363).
+            reject_waiters(turn, replica)
+            turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
+            return
     elif _still_due(turn, replica):
         return
     seconds = turn.state.config.wake_deadline / limits.SECOND
@@ -146,7 +153,8 @@ def on_progress(turn: Turn, sender: Peer, message: WakeProgress) -> None:
         return
     replica, seeking = state.replicas.get(incarnation), state.seeking.get(incarnation)
     waking = replica is not None and replica.state == "waking"
-    if waking:
+    if replica is not None and waking:
+        process.note_progress(turn, replica)
         turn.after("wake", incarnation, state.config.wake_deadline)
     if seeking is not None:
         seeking.deadline = turn.now + state.config.wake_deadline

@@ -12,8 +12,9 @@ from protocol.hibernate import stopping, voting, wake
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import DatabaseRequest, GateAck, Used
 from protocol.membership import join
-from protocol.replica import orphans
-from protocol.serve import lookup, routing
+from protocol.replica import admission, orphans
+from protocol.serve import lookup, room, routing
+from protocol.state.node import RoomWait
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.records import Record
@@ -94,6 +95,53 @@ def _retry(turn: Turn, app: str, name: str, waiters: list[int]) -> None:
     for request in waiters:
         forwarded = request in turn.state.forwarded
         on_request(turn, DatabaseRequest(turn.now, request, app, name, forwarded=forwarded))
+
+
+def on_slot_poll(turn: Turn, _key: str) -> None:
+    """Retry the first queued request that can proceed, and reject those that are overdue. The next
+    one follows in the same step, once this one's messages have taken its slot."""
+    full: dict[str, bool] = {}
+    for request, one in room.queue(turn.state):
+        if not _blocked(turn, one, full):
+            one.queued = False
+            turn.after("slot", "", 0)
+            _retry(turn, one.app, one.name, [request])
+            return
+        if room.expired(turn, one):
+            turn.answer(request, "max-databases", one.detail)
+        else:
+            turn.after("slot", "", limits.ROOM_POLL)
+
+
+def _blocked(turn: Turn, one: RoomWait, full: dict[str, bool]) -> bool:
+    """Whether a queued request still needs a slot, and would get none. Another client may have
+    woken or created its database. If the CPU is the limit, it is not held back: admission control
+    rejects it (F129). ``full`` caches the answer for each application."""
+    state, internal = turn.state, DatabaseName.internal_of(one.app, one.name)
+    if orphaned.living(state, internal):
+        record = directory.chosen(state, internal)
+        replica = record and state.replicas.get(record.incarnation)
+        if not replica or replica.awake:
+            return False
+    elif internal in state.pending:
+        return False
+    elif not requester.needs_slot(state, internal):
+        # Only an attempt shows whether the others have room, so one request tries for all.
+        return any(
+            turn.now < other.not_before
+            or (
+                not other.queued
+                and DatabaseName.internal_of(other.app, other.name) in state.pending
+            )
+            for other in state.room_waits.values()
+        )
+    elif turn.now < one.not_before:
+        return True
+    if one.app not in full:
+        queued = sum(other.waits for other in state.pending.values())  # these have no slot yet
+        error = admission.start_error(turn, one.app, claimed=queued)
+        full[one.app] = error is not None and error[0] == "max-databases"
+    return full[one.app]
 
 
 def _lost(replica: Replica) -> bool:

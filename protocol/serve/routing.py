@@ -10,6 +10,7 @@ from protocol import limits
 from protocol.cluster.liveness import is_live
 from protocol.effects import Hop, Problem, Route
 from protocol.ids import Peer, derived
+from protocol.serve import room
 from protocol.state.node import Seeking
 from protocol.turn import Turn
 from protocol.wire.messages import WakeIntent
@@ -30,6 +31,7 @@ def route(turn: Turn, record: Record, request: int) -> None:
     elif serves(turn, record):
         hops = gateways(turn, record)
         turn.state.lookups.discard(request)
+        turn.state.room_waits.pop(request, None)
         turn.act(
             Route(request, record.incarnation, record.creation.app, record.creation.name, hops)
         )
@@ -108,13 +110,21 @@ def _seek_on(turn: Turn, record: Record, seeking: Seeking) -> None:
 
 
 def on_seek(turn: Turn, incarnation: str) -> None:
-    """The intent or its result may be lost: repeat it. At the deadline, reject the clients."""
+    """The intent or its result may be lost: repeat it. At the deadline, reject the clients, unless
+    the members are full: then they wait on (F49)."""
     seeking, record = turn.state.seeking[incarnation], turn.state.records[incarnation]
     if turn.now < seeking.deadline:
         _seek_on(turn, record, seeking)
         return
     seconds = turn.state.config.wake_deadline / limits.SECOND
     asleep = record.phase == "hibernating" and bool(gateways(turn, record))
+    live = [hop.peer for hop in gateways(turn, record)]
+    if asleep and all(turn.state.peers[peer].full for peer in live):
+        detail = f"its members have reached max_databases, and none has woken it: {', '.join(live)}"
+        room.wait(
+            turn, record.creation.app, record.creation.name, end_wait(turn, incarnation), detail
+        )
+        return
     problem: Problem = "wake-timeout" if asleep else "members-unheard"
     what = "reported that it is awake" if asleep else "been reachable"
     detail = f"no member has {what} within {seconds:g} s; members: {_members(turn, record)}"

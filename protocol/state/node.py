@@ -61,6 +61,19 @@ class Seeking:
 
 
 @define
+class RoomWait:
+    """A request that found no slot of ``max_databases``. Volatile."""
+
+    app: str
+    name: str
+    deadline: int
+    detail: str = ""
+    queued: bool = True
+    """False while it is tried again."""
+    not_before: int = 0
+
+
+@define
 class Inquiry:
     """The lookup of an unknown name at the other nodes, for one client."""
 
@@ -140,6 +153,8 @@ class PeerView:
     zone: str = ""
     stored: int = 0
     """Bytes of all its replicas."""
+    full: bool = False
+    """It is at ``max_databases``."""
 
 
 @define
@@ -170,6 +185,8 @@ class NodeState:
     pending: dict[str, Pending] = Factory(dict[str, Pending])
     seeking: dict[str, Seeking] = Factory(dict[str, Seeking])
     """By incarnation: the databases of other nodes for which clients of this node wait."""
+    room_waits: dict[int, RoomWait] = Factory(dict[int, RoomWait])
+    """By request, until it is answered (F49)."""
     dropping: dict[str, Dropping] = Factory(dict[str, Dropping])
     """By incarnation."""
     orphans: dict[str, OrphanedData] = Factory(dict[str, OrphanedData])

@@ -60,6 +60,8 @@ class ProcessState:
     """A client has requested the start, so it has priority."""
     runs_as: int = 0
     """The join stamp under which it was started."""
+    progressed_at: int = 0
+    """When its rqlited was spawned, or a member last reported progress (F391)."""
     woken_at: int = 0
     """When the last start began."""
     ready_at: int = 0

@@ -206,10 +206,12 @@ class SealedReplica:
 
 @frozen
 class ExtendWake:
-    """The start of this database makes progress, so its queries go on waiting (F391)."""
+    """The start of this database makes progress, so its queries go on waiting (F391). With ``full``
+    it waits for a slot of ``max_databases`` instead, for that reason (F49)."""
 
     app: str
     name: str
+    full: str = ""
 
 
 @frozen

@@ -384,7 +384,7 @@ class Worker:
             case SealedReplica():
                 parts.sealed_reader.learn(frame)
             case ExtendWake():
-                parts.queues.progressed(frame.app, frame.name)
+                parts.queues.progressed(frame.app, frame.name, frame.full)
             case Trusted():
                 parts.hops.keep(frame.fingerprints)
                 parts.member_port.trust(frame.fingerprints)

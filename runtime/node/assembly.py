@@ -156,6 +156,7 @@ def engine_config(means: Prerequisites) -> Config:
     never counts in a majority."""
     settings, peer = means.settings, means.identity.peer
     database, advertise = settings.database, settings.node.advertise_host
+    query, wake = settings.gateway.query_timeout, settings.gateway.wake_timeout
     return Config(
         peer=peer,
         host=advertised_host(means.listen, advertise),
@@ -173,7 +174,8 @@ def engine_config(means: Prerequisites) -> Config:
         starts=STARTS_PER_CORE * (os.cpu_count() or 1),
         stop_timeout=round(settings.rqlite.stop_timeout * 1e6),
         leader_lease=round(Timers(settings.rqlite.heartbeat_timeout).lease * 1e6),
-        wake_deadline=round(settings.gateway.wake_timeout * 1e6),
+        wake_deadline=round(wake * 1e6),
+        room_deadline=round(max(query - wake, query / 2) * 1e6),
     )
 
 

@@ -327,7 +327,7 @@ class Executor:
         )
 
     def _waking(self, action: effects.ExtendWake) -> None:
-        self._gateway.send(None, frames.ExtendWake(action.app, action.name))
+        self._gateway.send(None, frames.ExtendWake(action.app, action.name, action.full))
 
     def _probe(self, action: effects.Probe) -> None:
         self._processes.start_soon(self._probe_rqlited, action)

@@ -35,4 +35,10 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
         replaced(admission, "_urgent", requested),
         ("restart_of_a_full_node",),
     ),
+    Ablation(
+        "F364",
+        "a start without a quorum keeps its slot",
+        replaced(admission, "_preempt", nothing),
+        ("crossed_starts",),
+    ),
 )

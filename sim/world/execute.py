@@ -118,7 +118,7 @@ class Executor:
 
     def waking(self, action: effects.ExtendWake) -> None:
         for worker in self.workers.values():
-            worker.deliver(worker.on_waking, self._arrival(worker), (action.app, action.name))
+            worker.deliver(worker.on_waking, self._arrival(worker), action)
 
     def _leader_changed(self, member: Member) -> None:
         start = member.start

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from protocol.effects import Gate, Problem, Route, SealedCopy
+from protocol.effects import ExtendWake, Gate, Problem, Route, SealedCopy
 from protocol.inputs import DatabaseRequest, GateAck, LeaderSuspected, Used, WorkerJoined
 from protocol.wire.records import ApiKey
 from sim import timings
@@ -78,8 +78,9 @@ class Worker(Gateway):
         self.sealed = SealedReads(self, machine, self.hops)
         self._after = machine.schedule.after
         self._random = self._rng.random
-        self._extended: dict[Database, int] = {}
-        """Until then queries wait for a database whose start makes progress (F391)."""
+        self._extended: dict[Database, tuple[int, str]] = {}
+        """Until then queries wait for a database whose start makes progress (F391), or which
+        waits for a slot, with the reason (F49)."""
         self._gates: dict[str, WorkerGate] = {}
         self._named: dict[Database, WorkerGate] = {}
         self._waiting: dict[Key, list[Query]] = {}
@@ -161,8 +162,9 @@ class Worker(Gateway):
     def on_sealed(self, copy: SealedCopy) -> None:
         self.sealed.learn(copy)
 
-    def on_waking(self, database: Database) -> None:
-        self._extended[database] = self._schedule.now + timings.GATE_TIMEOUT
+    def on_waking(self, order: ExtendWake) -> None:
+        wait = timings.QUERY_TIMEOUT if order.full else timings.GATE_TIMEOUT
+        self._extended[order.app, order.name] = self._schedule.now + wait, order.full
 
     # Queries.
 
@@ -215,12 +217,16 @@ class Worker(Gateway):
 
     def _waited(self, query: Query) -> None:
         waiting = self._waiting.get((query.database, query.forwarded), [])
-        until = min(query.begun + timings.QUERY_TIMEOUT, self._extended.get(query.database, 0))
+        extended, full = self._extended.get(query.database, (0, ""))
+        until = min(query.begun + timings.QUERY_TIMEOUT, extended)
         if query in waiting and until > self._schedule.now:
             self._schedule.at(until, self.do, self._waited, query)
         elif query in waiting:
             waiting.remove(query)
-            self.reject(query, "timeout", "no gate opened in time")
+            if full and extended > query.begun:
+                self.reject(query, "problem", f"max-databases: {full}")
+            else:
+                self.reject(query, "timeout", "no gate opened in time")
 
     def _let_in(self, database: Database) -> None:
         gate = self._named.get(database)

@@ -59,15 +59,11 @@ async def test_R1_F360_databases_that_share_a_port_wake_together_while_a_machine
 
 
 async def _request(ours: Measured, number: int, sql: str) -> list[dict[str, int]]:
-    """As a client does it: again, as long as the node says that it has no room yet."""
+    """Without a retry: a full node lets the request wait for a slot (F49)."""
     what = "query" if sql.startswith("SELECT") else "exec"
-    for _ in range(100):
-        reply = await ours.send(number % 3, what, name_of(number), sql)
-        if reply.status_code == 200:
-            return reply.json().get("items", [])
-        assert reply.json()["type"].endswith(("busy", "max-databases")), reply.text
-        await trio.sleep(0.3)
-    raise AssertionError(f"no room for {name_of(number)}")
+    reply = await ours.send(number % 3, what, name_of(number), sql)
+    assert reply.status_code == 200, reply.text
+    return reply.json().get("items", [])
 
 
 async def _create_and_wake(ours: Measured, count: int, woken: Sequence[int]) -> None:
@@ -86,6 +82,23 @@ async def _create_and_wake(ours: Measured, count: int, woken: Sequence[int]) -> 
             for number in numbers:
                 nursery.start_soon(step, number)
         await ours.asleep(120)
+
+
+@pytest.mark.long
+async def test_F49_writers_to_more_databases_than_slots_wait_and_get_no_error(
+    tmp_path: Path,
+) -> None:
+    async def write(ours: Measured, rng: random.Random) -> None:
+        for number in rng.sample(range(16), 5):
+            await _request(ours, number, "CREATE TABLE IF NOT EXISTS t (n)")
+
+    settings = {"hibernation_timeout": "60s", "database": {"max_databases": 6}}
+    async with (
+        measured(tmp_path, 3, replicas=3, **settings) as ours,
+        trio.open_nursery() as nursery,
+    ):
+        for seed in range(4):
+            nursery.start_soon(write, ours, random.Random(seed))
 
 
 @pytest.mark.long

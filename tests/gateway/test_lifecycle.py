@@ -17,7 +17,14 @@ import pytest
 import trio
 
 from runtime.gateway.callers.key_ring import new_key
-from runtime.gateway.frames import DatabaseRequest, ExtendWake, GateAck, WorkerJoined, WorkerLeft
+from runtime.gateway.frames import (
+    Answer,
+    DatabaseRequest,
+    ExtendWake,
+    GateAck,
+    WorkerJoined,
+    WorkerLeft,
+)
 from runtime.gateway.node_side import bind as bind_module
 from runtime.gateway.node_side import process
 from runtime.gateway.node_side.bind import GatewayFailed
@@ -142,6 +149,32 @@ async def test_F391_progress_of_a_start_keeps_a_query_waiting_until_its_own_time
             nursery.cancel_scope.cancel()
         assert late.status_code == 504
         assert trio.current_time() - began > 1
+
+
+async def test_F49_a_query_waits_for_a_slot_until_its_own_timeout(rqlited: Rqlited) -> None:
+    """The node gives up early here, as it does for a query that has joined an older request."""
+    timeouts = {"wait_timeout_s": 1.0, "query_timeout_s": 2.0}
+    async with gateway({("one", "users"): rqlited.url}, **timeouts) as world:
+        world.engine.silent = True
+
+        async def full() -> None:
+            for count in (1, 2):
+                while True:
+                    await trio.sleep(0.01)
+                    if len(requests := world.engine.of(DatabaseRequest)) == count:
+                        break
+                world.host.send(None, ExtendWake("one", "users", f"full {count}"))
+                if count == 1:
+                    world.host.send(None, Answer(requests[0].request, "max-databases", "early"))
+
+        async with world.client() as client, trio.open_nursery() as nursery:
+            nursery.start_soon(full)
+            began = trio.current_time()
+            late = await post(client, "query", sql="SELECT 1")
+            nursery.cancel_scope.cancel()
+        assert (kind_of(late), late.json()["detail"]) == ("max-databases", "full 2")
+        assert "retry-after" in late.headers
+        assert trio.current_time() - began > 1.5
 
 
 async def test_F89_the_read_of_a_client_that_hangs_up_ends_by_its_timeout(rqlited: Rqlited) -> None:

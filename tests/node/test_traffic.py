@@ -133,7 +133,6 @@ async def test_F49_F61_as_many_databases_as_may_be_awake_and_no_more(tmp_path: P
     async with world(tmp_path, database={"max_databases": 2}) as w:
         await w.execute("a", "CREATE TABLE t (n INT)")
         await w.execute("b", "CREATE TABLE t (n INT)")
-        reply = await w.post("exec", "c", "CREATE TABLE t (n INT)")
-        assert reply.status_code == 503
-        assert "max_databases (2) reached" in reply.json()["detail"]
+        for name in "cab":  # each waits until another one can be evicted
+            await w.execute(name, "CREATE TABLE u (n INT)")
         assert len(w.rqliteds()) == 2

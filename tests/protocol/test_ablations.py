@@ -426,6 +426,7 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F129 everything that clients request starts at once": (
         test_admission.test_F129_only_a_few_databases_start_at_one_time
     ),
+    "F364 a start without a quorum keeps its slot": story("crossed_starts"),
     "F363 a start that no client has requested waits behind all others": story(
         "restart_of_a_full_node"
     ),

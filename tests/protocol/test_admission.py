@@ -86,8 +86,10 @@ def one_asleep_and_one_in_use(max_databases: int = 100) -> Several:
 def test_F158_a_node_without_room_does_not_let_the_others_wake_a_database_for_nobody() -> None:
     world = one_asleep_and_one_in_use(max_databases=1)
     request = world.query("p2", "sleeper")
-    assert world.problem(request) == "max-databases"
+    assert request not in world.answers
     assert "WakeIntent" not in [kind for kind, _size in world.sent]
+    world.run(3 * SECOND)
+    assert world.problem(request) is None
 
 
 def test_F158_a_member_without_room_wakes_as_soon_as_it_can_what_another_one_wakes() -> None:
@@ -120,15 +122,44 @@ def test_F49_the_database_that_was_idle_for_longest_makes_room() -> None:
     assert states == {"a": "hibernating", "b": "active", "c": "active"}
 
 
-def test_F49_no_room_is_made_where_all_are_in_use() -> None:
+def test_F49_a_request_waits_for_a_slot_until_its_deadline() -> None:
     solo = Solo(evolve(FEW, max_databases=1)).awake()
-    solo.wait(2 * SECOND)
     solo.used(in_flight=1)
-    assert solo.answers[solo.query("other")].problem == "max-databases"
+    first = solo.query("other")
+    solo.wait(limits.ROOM_DEADLINE - SECOND)
+    second = solo.query("other")
+    assert first not in solo.answers
+    solo.wait(SECOND + limits.ROOM_POLL)
+    assert solo.answers[first].problem == "max-databases"
+    assert "max_databases (1) reached: all are in use" in solo.answers[first].detail
     solo.used(in_flight=0)
-    assert solo.answers[solo.query("other")].problem == "max-databases", "it was used just now"
-    solo.wait(2 * SECOND)
-    assert solo.answers[solo.query("other")].problem is None
+    solo.wait(limits.LEAST_AWAKE // 2)
+    assert second not in solo.answers, "it was used just now"
+    solo.wait(limits.LEAST_AWAKE)
+    assert solo.answers[second].problem is None
+
+
+def test_F49_wakes_and_creations_get_slots_in_order_of_arrival() -> None:
+    solo = Solo(evolve(FEW, max_databases=1, hibernation_timeout=2 * SECOND)).asleep()
+    requests = [solo.query(name) for name in ("a", "b", "users", "c")]
+    for name in ("d", "e"):  # these arrive when a slot is free, and the next poll is not due yet
+        (awake,) = solo.node.state.awake
+        solo.wait(solo.node.state.replicas[awake].sleep.last_used + limits.LEAST_AWAKE - solo.now)
+        requests.append(solo.query(name))
+        solo.wait(limits.ROOM_POLL)
+    solo.wait(10 * SECOND)
+    assert [one for one in solo.answers if one in requests] == requests
+    assert {solo.answers[one].problem for one in requests} == {None}
+
+
+def test_F49_F277_the_queue_for_slots_is_bounded_and_other_applications_go_first() -> None:
+    solo = Solo(evolve(FEW, max_databases=1)).awake()
+    requests = [solo.query(f"d{number}") for number in range(limits.ROOM_WAITING + 1)]
+    assert solo.answers[requests.pop()].problem == "busy"
+    other = solo.query("users", "other")
+    solo.wait(limits.LEAST_AWAKE + limits.ROOM_POLL)
+    assert solo.answers[other].problem is None
+    assert solo.answers.keys().isdisjoint(requests)
 
 
 def test_R4_a_database_that_never_sleeps_makes_no_room() -> None:

@@ -150,8 +150,8 @@ def test_F6_offers_in_flight_count_against_max_databases() -> None:
     config = Config("p1", replication_factor=1, max_databases=2, starts=8)
     solo = Solo(config, hold={fx.ReservePorts})
     requests = [solo.query(name) for name in ("one", "two", "three")]
-    assert solo.answers[requests[2]].problem == "max-databases"
-    assert "max_databases (2) reached" in solo.answers[requests[2]].detail
+    assert list(solo.node.state.room_waits) == [requests[2]]
+    assert "max_databases (2) reached" in solo.actions(fx.ExtendWake)[0].full
 
 
 def test_R61_exhausted_port_ranges_are_named() -> None:
@@ -415,8 +415,11 @@ def test_F49_waking_respects_max_databases() -> None:
         Config("p1", replication_factor=1, max_databases=1, hibernation_timeout=2 * SECOND)
     ).asleep()
     assert solo.answers[solo.query("other")].problem is None
-    answer = solo.answers[solo.query("users")]
-    assert answer.problem == "max-databases"
+    request = solo.query("users")
+    assert request not in solo.answers
+    solo.wait(1500 * limits.MILLISECOND)
+    assert solo.answers[request].problem is None
+    assert [view.state for view in solo.node.view()] == ["hibernating", "active"]
 
 
 def test_F44_P40_a_repeated_shutdown_does_nothing_to_a_woken_database() -> None:

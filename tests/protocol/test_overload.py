@@ -136,11 +136,11 @@ def test_F277_one_application_never_has_all_places_for_awake_databases() -> None
     solo = Solo(Config("p1", replication_factor=1, max_databases=10, hibernation_timeout=TIMEOUT))
     solo.query("users", "other")
     solo.wait(2 * TIMEOUT)
-    notified = [solo.answers[solo.query(f"d{number}")].problem for number in range(10)]
-    assert notified == [None] * 9 + ["max-databases"]
-    assert "myapp_d9" not in solo.node.state.names, "nothing remains of a name that was refused"
+    requests = [solo.query(f"d{number}") for number in range(10)]
+    assert [one in solo.answers for one in requests] == [True] * 9 + [False]
+    assert "myapp_d9" not in solo.node.state.names, "nothing is stored for a name that waits"
     solo.wait(2 * SECOND)
-    assert solo.answers[solo.query("d9")].problem is None
+    assert {solo.answers[one].problem for one in requests} == {None}
     assert asleep(solo) == ["d0", "users"], "it makes room among its own"
     assert solo.answers[solo.query("users", "other")].problem is None
     assert asleep(solo) == ["d0"]

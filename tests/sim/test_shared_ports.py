@@ -108,7 +108,7 @@ def test_F360_twenty_raft_ports_and_five_places_serve_any_number_of_databases(co
             machines=machines,
             workload=(*creations, *wakes, *reads),
             faults=tuple(faults),
-            # A node that has just restarted may be full, so some wakes under faults are rejected.
+            # Some wakes under faults fail.
             expect=(Expect("answered", times=2 * count + count * 3 // 4),),
             final_clients=(NOBODY,),
         )

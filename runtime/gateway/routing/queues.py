@@ -60,6 +60,8 @@ class _Queue:
     """The request to the node that is outstanding for all of them."""
     extended: float = 0.0
     """Loop time until which they wait at least, because the start has made progress."""
+    full: str = ""
+    """Why the request waits for a slot of ``max_databases``, if it does or did."""
     waiters: set[asyncio.Future[None]] = field(factory=set[asyncio.Future[None]])
 
 
@@ -160,16 +162,25 @@ class Queues:
                     config.worker, queue.pending, app, name, forwarded, elsewhere, creates
                 )
             )
-        waiter = asyncio.get_running_loop().create_future()
+        loop = asyncio.get_running_loop()
+        waiter, began = loop.create_future(), loop.time()
         queue.waiters.add(waiter)
         self._waiting += 1
         try:
             while True:
-                await asyncio.wait((waiter,), timeout=until - waiter.get_loop().time())
-                before, until = until, max(until, min(deadline, queue.extended))
+                await asyncio.wait((waiter,), timeout=until - loop.time())
+                extended = deadline if queue.full else queue.extended
+                before, until = until, max(until, min(deadline, extended))
                 if waiter.done():
-                    waiter.result()
+                    # The node counts the wait for a slot from the first query of this queue. One
+                    # that came later, and has most of its time left, requests a slot again.
+                    problem, early = waiter.exception(), 2 * loop.time() < began + deadline
+                    full = isinstance(problem, ApiError) and problem.type == "max-databases"
+                    if not (full and queue.full and early):
+                        waiter.result()
                     return until
+                if until == before and queue.full:
+                    raise ApiError("max-databases", queue.full)
                 if until == before:
                     raise ApiError(
                         "wake-timeout",
@@ -181,12 +192,13 @@ class Queues:
             queue.waiters.discard(waiter)
             self._drop_if_over(key, queue)
 
-    def progressed(self, app: str, name: str) -> None:
-        """The start of this database has advanced: its queries wait anew (F391)."""
+    def progressed(self, app: str, name: str, full: str) -> None:
+        """The start of this database has advanced: its queries wait anew (F391). With ``full`` it
+        waits for a slot, and they wait until their deadlines (F49)."""
         until = asyncio.get_running_loop().time() + self._config.wait_timeout_s
         for flags in product((False, True), repeat=2):
             if queue := self._queues.get((app, name, flags[0], flags[1])):
-                queue.extended = until
+                queue.extended, queue.full = until, full
 
     async def names(self, app: str, prefix: str, cursor: str, deadline: float) -> Names:
         """Fetch a page of the application's databases from the node. Raises :class:`ApiError`."""

@@ -183,7 +183,7 @@ def test_R44_absent_nodes_fill_up_a_creation_whose_majority_is_present() -> None
 def test_R61_a_failure_names_the_shortage_that_ends_soonest() -> None:
     def problem(*offers: dict[str, Any]) -> str:
         steps = [denies(f"p{number}", **one) for number, one in enumerate(offers, 2)]
-        return gathered(*steps, why=creation(replication_factor=5)).first(fx.Answer).problem
+        return gathered(*steps, why=creation(replication_factor=5)).first(ms.CreateFailed).problem
 
     busy, full = ({"offer": None, "shortage": it, "error": it} for it in ("busy", "max-databases"))
     short = {"room": 0}

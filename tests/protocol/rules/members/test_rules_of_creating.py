@@ -110,7 +110,8 @@ def test_R61_a_creation_that_fails_says_why_to_all_that_took_part() -> None:
     full = message_with(offer=None, shortage="max-databases", error="full")
     for replicas, problem in ((5, "max-databases"), (6, "insufficient-nodes")):
         failed = moment("p1", "StoreCreation").when(full, creation(replication_factor=replicas))
-        assert failed.first(fx.Answer).problem == problem
+        assert failed.first(ms.CreateFailed).problem == problem
+        assert ("Answer" in failed.emitted) == (problem != "max-databases"), "it waits for room"
 
 
 def test_P11_a_creation_is_confirmed_when_a_majority_has_stored_it() -> None:

@@ -215,7 +215,8 @@ def test_F46_at_the_deadline_clients_learn_the_cause() -> None:
         (starting(), "wake-timeout", "strong read"),
         (starting(exits("port_taken"), database(hung=3)), "instance-failed", "port_taken"),
         (reserving(ports(7999), without("p3")), "instance-failed", "is taken"),
-        (reserving(ports(), FULL), "busy", "wait for their start"),
+        (reserving(ports(), FULL), "max-databases", "all are in use"),
+        (reserving(ports(), settings(starts=0)), "busy", "wait for their start"),
         (reserving(ports(), database(readers=but(workers={1}))), "wake-timeout", "not awake"),
         (starting(ready(), database(error="past")).take(exits()), "wake-timeout", "strong read"),
     ):

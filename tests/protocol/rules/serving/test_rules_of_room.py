@@ -114,12 +114,12 @@ def test_F49_a_full_node_wakes_one_database_for_each_that_can_leave(
 ) -> None:
     trial = crowd(queries(), NO_PLACE, other("more1", in_flight={1: 1}), other("more2", **fields))
     assert ("WakeIntent" in trial.emitted) == leaves
-    assert trial.take(queries(8, "more0")).first(fx.Answer).problem == "max-databases"
+    assert trial.take(queries(8, "more0")).first(fx.ExtendWake).full.startswith("max_databases")
 
 
 def test_F49_a_start_that_waits_for_a_place_counts_against_the_next() -> None:
     trial = crowd(queries(), NO_PLACE, other("more1", in_flight={1: 1})).take(ports())
-    assert trial.take(queries(8, "more0")).first(fx.Answer).problem == "max-databases"
+    assert trial.take(queries(8, "more0")).first(fx.ExtendWake).full.startswith("max_databases")
 
 
 def test_F49_R68_a_database_wakes_if_it_still_has_its_place_or_its_node_only_drains() -> None:
@@ -223,4 +223,4 @@ def test_F6_R68_an_offer_needs_a_place_and_takes_it() -> None:
     for why in (DECOMMISSIONING, FULL):
         assert asleep(REQUEST, why).first(ms.CreateResponse).offer is None
     trial = asleep(REQUEST, settings(max_databases=1)).take(queries())
-    assert trial.first(fx.Answer).problem == "max-databases"
+    assert trial.first(fx.ExtendWake).full.startswith("max_databases")
