@@ -61,3 +61,16 @@ async def test_R90_a_token_of_scope_admin_issues_none_that_outlives_it() -> None
     async with gateway({USERS: ""}, issuers=(issuer,)) as w, w.client(headers=headers) as client:
         assert kind_of(await post(client, "create-token")) == "forbidden"
         assert (await post(client, "revoke-tokens")).status_code == 200
+
+
+async def test_R91_with_a_domain_a_database_has_a_host_name_of_its_own() -> None:
+    databases = {USERS: "", ("one", "a_b"): ""}
+    async with gateway(databases, domain="db.example.org") as world, world.client() as client:
+        for name, host, expected in (
+            ("users", "api.example.org", "users.db.example.org"),
+            ("users", "api.example.org:9443", "users.db.example.org:9443"),
+            ("a_b", "[::1]:9443", "[::1]:9443/db/a_b/"),
+        ):
+            path = f"/v1/organizations/one/databases/{name}"
+            found = await client.get(path, headers={"Host": host})
+            assert found.json()["database"]["Hostname"] == expected

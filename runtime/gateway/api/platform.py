@@ -48,7 +48,12 @@ GROUP: Final = "default"
 _BODY_BYTES: Final = 16 << 10
 _HOST: Final = re.compile(rb"(?:[\w.-]+|\[[0-9a-fA-F:.]+\])(:[0-9]{1,5})?")
 _WEEKS: Final = re.compile(r"([0-9]{1,5})w(.*)")
-_GROUP: Final = {"name": GROUP, "locations": [], "primary": "", "archived": False}
+_GROUP: Final[dict[str, object]] = {
+    "name": GROUP,
+    "locations": [],
+    "primary": "",
+    "archived": False,
+}
 
 
 class _Strict(Struct, frozen=True, forbid_unknown_fields=True):
