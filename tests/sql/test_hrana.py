@@ -231,7 +231,24 @@ def test_cursors_over_HTTP_and_WebSocket_and_version_1(db: Database) -> None:
     assert old.json()["result"]["rows"] == [[value("old")]]
 
 
-# ALTER COLUMN.
+# libSQL's extensions of SQL.
+
+
+def test_REGEXP(db: Database) -> None:
+    stream = Stream(db)
+    matches = r"SELECT 'Ada' REGEXP '(?i)^a\w+$', 17 REGEXP '^\d$', NULL REGEXP 'a'"
+    assert stream.run(matches) == [["1", "0", None]]
+    stream.run("CREATE TABLE t (a, regexp)")
+    for sql in (
+        "SELECT 'a' REGEXP '('",
+        "SELECT 'a' REGEXP '[[:alpha:]]'",
+        "CREATE INDEX i ON t (a) WHERE a REGEXP 'a'",
+        "ALTER TABLE t ADD b AS (a REGEXP 'a')",
+        "ALTER TABLE t ADD b CHECK (b REGEXP 'a')",
+        "CREATE TABLE u (b CHECK (regexp('a', b)))",
+    ):
+        with pytest.raises(Failed, match=r"REGEXP|non-deterministic"):
+            stream.run(sql)
 
 
 def test_ALTER_COLUMN_keeps_rows_children_indexes_triggers_and_the_sequence(db: Database) -> None:
@@ -365,6 +382,10 @@ def test_the_path_the_host_or_a_header_names_the_database(db: Database) -> None:
     for headers in ({"Host": f"{db.name}.db.example.org:443"}, {"x-namespace": db.name}):
         assert stream.post("/v2/pipeline", body, **headers).json()["results"][0]["type"] == "ok"
         assert stream.post("/db/other/v2/pipeline", body, **headers).status_code == 400
+    assert stream.post(f"/db/{db.name}//v3/pipeline", body).status_code == 200  # as Rust joins it
+    grpc = {"content-type": "application/grpc-web"}
+    embedded = stream.post(f"/db/{db.name}//wal_log.ReplicationLog/Hello", b"", **grpc)
+    assert "not supported" in embedded.headers["grpc-message"]
     for path in ("/v2/pipeline", "/db/v2/pipeline"):
         assert "with the last slash" in stream.post(path, body).json()["message"]
 

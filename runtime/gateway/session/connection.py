@@ -47,6 +47,7 @@ _OUTSIDE: Final = ("load_extension", "fts3_tokenizer")
 _WRITING: Final = (apsw.SQLITE_INSERT, apsw.SQLITE_UPDATE, apsw.SQLITE_DELETE)
 _VECTOR_CHUNKS: Final = re.compile(r"_vector_chunks\d\d\Z")
 """Shadow tables that sqlite-vec does not declare as such, so SQLite would not protect them."""
+_POSIX_CLASS: Final = re.compile(r"\[:\^?[a-z]{4,6}:\]")
 _CACHED: Final = lexer.DML | {"select"}
 _CACHE_KIB: Final = 1000
 _PROGRESS: Final = 20_000
@@ -61,6 +62,22 @@ def load_vector_search(db: Any) -> None:
     db.enable_load_extension(True)
     db.load_extension(_VECTOR_LIBRARY, "sqlite3_vec_init")
     db.enable_load_extension(False)
+
+
+def _regexp(pattern: Any, value: Any) -> bool | None:
+    """``value REGEXP pattern``. SQLite leaves this to the application. Turso has PCRE, and Django
+    and SQLAlchemy have Python's expressions, which lack only some of its features."""
+    if pattern is None or value is None:
+        return None
+    pattern, value = (
+        one.decode() if isinstance(one, bytes) else str(one) for one in (pattern, value)
+    )
+    if _POSIX_CLASS.search(pattern):  # Python would read it as a set of characters
+        raise Failed("sql-error", "REGEXP has no classes such as [:alpha:]", "SQLITE_ERROR")
+    try:
+        return re.search(pattern, value) is not None
+    except (re.error, RecursionError) as error:
+        raise Failed("sql-error", f"REGEXP: {error}", "SQLITE_ERROR") from None
 
 
 def _only_prepare(*_: object) -> bool:
@@ -93,6 +110,7 @@ class Connection:
         db.limit(apsw.SQLITE_LIMIT_WORKER_THREADS, 0)
         for counter in (self.last_insert_rowid, self.changes, self.total_changes):
             db.create_scalar_function(counter.__name__, counter, 0, flags=apsw.SQLITE_INNOCUOUS)
+        db.create_scalar_function("regexp", _regexp, 2, flags=apsw.SQLITE_INNOCUOUS)
         db.set_progress_handler(lambda: time.monotonic() > self.deadline, _PROGRESS)
         self.recorder = Recorder(db, self.snapshot, self._uses, limits.change_bytes)
         self.deadline = math.inf

@@ -70,6 +70,8 @@ def why_not_storable(sql: str) -> str | None:
                 return f"{calls[-1]}() {_WHERE}"
         elif word == ")":
             del calls[-1:]
+        elif word == "regexp" and "check" in calls:  # SQLite rejects it in the other places
+            return f"REGEXP {_WHERE}"
         elif evaluated and calls and calls[-1] in _DATES and _NEWER_DATES.fullmatch(token):
             return f"{calls[-1]}() with {token[:40]} {_WHERE}"
         begun = begun or word in ("(", "add")

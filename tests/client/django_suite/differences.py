@@ -17,7 +17,6 @@ FUNCTIONS: Final = [
     "sha384",
     "sha512",
     "reverse",
-    "regexp",
 ]
 """Django gives them to SQLite as functions in Python, and no pattern of SQL can stand for them."""
 _MISSING: Final = re.compile(r"no such function: (\w+)")
@@ -46,6 +45,6 @@ def explained(test: str, trace: str) -> bool:
         if missing[1].lower() in FUNCTIONS:
             return True
     named = (name for names in TESTS.values() for name in names)
-    return "knows no regular expressions" in trace or any(
+    return any(
         test.endswith(name) or (name.endswith(".") and test.startswith(name)) for name in named
     )

@@ -12,7 +12,6 @@ from sqlalchemy.testing.requirements import SuiteRequirements
 
 WITHOUT: Final = {
     "schemas": "ATTACH leaves the database's own file: a database has the schema main alone",
-    "regexp_match": "SQLAlchemy gives SQLite a function in Python for it",
 }
 
 REFUSED: Final = {

@@ -14,7 +14,7 @@ import re
 from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from itertools import tee
-from typing import Any, ClassVar, Final
+from typing import Any, Final
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db.backends.sqlite3 import base as sqlite
@@ -102,10 +102,6 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
     introspection_class = DatabaseIntrospection
     ops_class = DatabaseOperations
     creation_class = DatabaseCreation
-
-    operators: ClassVar[dict[str, str]] = {
-        kind: sql for kind, sql in sqlite.DatabaseWrapper.operators.items() if "REGEXP" not in sql
-    }
 
     def get_connection_params(self) -> dict[str, Any]:
         if not self.settings_dict["NAME"]:

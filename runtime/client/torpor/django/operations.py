@@ -83,9 +83,6 @@ class DatabaseOperations(SQLiteOperations):
     def subtract_temporals(self, internal_type: str, lhs: Any, rhs: Any) -> Expression:
         return made("({0} - {1})", *(made(patterns.MICROSECONDS, side) for side in (lhs, rhs)))
 
-    def regex_lookup(self, lookup_type: str) -> str:
-        raise NotSupportedError("this database knows no regular expressions")
-
     def _quote_params_for_last_executed_query(self, params: Iterable[Any]) -> tuple[str, ...]:
         """For the log. Django's own backend asks the database to quote each value."""
         return tuple(map(self._quoted, params))

@@ -47,7 +47,7 @@ PATHS: Final = frozenset(SOCKET + one for one in ("", *_OPERATIONS))
 _VERSIONS: Final = ("v2", "v3")
 _REPLICATION: Final = r"info|pull-updates|(?:sync|export|wal_log\.ReplicationLog|proxy\.Proxy)/.*"
 _KNOWN: Final = "|".join((*_OPERATIONS, *_VERSIONS, "v3-protobuf(?:/.*)?", _REPLICATION))
-_PATH: Final = re.compile(rf"/(?:(db/)?({_KNOWN})|db/([^/]+)(?:/(.*))?)", re.ASCII)
+_PATH: Final = re.compile(rf"/(?:(db/)?({_KNOWN})|db/([^/]+)(?:/+(.*))?)", re.ASCII)
 _NO_REPLICAS: Final = (
     "embedded replicas (syncUrl) are not supported by Torpor: use its URL as the url"
 )
