@@ -18,6 +18,7 @@ from runtime.settings.load import SettingsError, load
 from runtime.settings.tls_pair import InvalidPair
 from tests.gateway.gateway_world import World, gateway
 from tests.gateway.tls_world import Authority, Pem
+from tests.sql.hrana import Socket
 
 pytestmark = pytest.mark.slow
 
@@ -178,3 +179,18 @@ def test_R13_one_without_the_other_is_refused(given: str, other: str) -> None:
         SettingsError, match=f"gateway.tls_{given}: needs gateway.tls_{other} beside it"
     ):
         load(None, [f"gateway.tls_{given}=x.pem"])
+
+
+async def test_a_WebSocket_works_over_TLS_and_is_closed_when_its_gateway_stops(
+    tmp_path: Path,
+) -> None:
+    def connect(world: World) -> Socket:
+        opened = Socket(world.address, "none", world.keys["one"], AUTHORITY.trusting())
+        opened.request({"type": "store_sql", "sql_id": 1, "sql": "SELECT 1" + " " * 500_000})
+        assert opened.run("SELECT 1") == [["1"]]
+        return opened
+
+    async with gateway(public=PublicTls(*AUTHORITY.pair().write(tmp_path))) as world:
+        with await trio.to_thread.run_sync(connect, world) as opened:
+            world.workers()[0].terminate()
+            assert (await trio.to_thread.run_sync(opened.receive))["code"] == 1001

@@ -6,6 +6,7 @@ import base64
 import itertools
 import json
 import socket
+import ssl
 from typing import Any
 
 import apsw
@@ -98,9 +99,13 @@ class Stream:
 class Socket:
     """A WebSocket. With a ``key``, it has said hello and opened stream 1."""
 
-    def __init__(self, gateway: str, name: str, key: str = "") -> None:
+    def __init__(
+        self, gateway: str, name: str, key: str = "", tls: ssl.SSLContext | None = None
+    ) -> None:
         url = httpx.URL(gateway)
         self.raw = socket.create_connection((url.host, url.port or 0), timeout=60)
+        if tls is not None:
+            self.raw = tls.wrap_socket(self.raw, server_hostname=url.host)
         self._frames = wsproto.WSConnection(wsproto.ConnectionType.CLIENT)
         self._ids = itertools.count()
         self.write(events.Request(url.host, f"/db/{name}/", subprotocols=["hrana3", "hrana2"]))

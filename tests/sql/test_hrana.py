@@ -8,7 +8,9 @@ import json
 import math
 import random
 import secrets
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
@@ -17,7 +19,13 @@ import pytest
 from wsproto import events
 
 from tests.cli.command import answer
-from tests.cluster.cluster_world import SharedCluster, shared_cluster
+from tests.cluster.cluster_world import (
+    SharedCluster,
+    die,
+    shared_cluster,
+    until_heard,
+    until_leader,
+)
 from tests.node.node_world import APP, until_asleep
 from tests.sql.database import Database, assert_replicas_equal, plain
 from tests.sql.hrana import (
@@ -473,3 +481,41 @@ def test_idle_sockets_keep_nothing_awake_and_leave_room(three: SharedCluster, db
         three.run(until_asleep, three.nodes, db.name, sealed=True)
         opened[0].run("INSERT INTO t VALUES (1)")
     assert stream.run("SELECT * FROM t") == [["1"]]
+
+
+# Failover.
+
+
+def test_the_death_of_the_leaders_machine_is_invisible(three: SharedCluster, db: Database) -> None:
+    db.run("CREATE TABLE counter AS SELECT 0 AS n")
+    leader = three.run(until_leader, three.nodes, db.name)
+    survivor = next(node for node in three.nodes if node is not leader)
+    increment, seen = "UPDATE counter SET n = n + 1 RETURNING n", list[int]()
+    begun, dead = threading.Event(), threading.Event()
+
+    def client(number: int) -> None:
+        with closing(Database([survivor], db.name, db.key)) as database:
+            stream, left = Stream(database), 5
+            while left:
+                left -= dead.is_set()
+                if number % 2:
+                    seen.append(int(stream.run(increment)[0][0]))
+                else:
+                    result = stream.request(transaction(increment))["result"]["step_results"][1]
+                    seen.append(int(result["rows"][0][0]["value"]))
+                if len(seen) > 40:
+                    begun.set()
+
+    try:
+        with ThreadPoolExecutor(6) as threads:
+            clients = [threads.submit(client, number) for number in range(6)]
+            begun.wait(60)
+            three.run(die, leader)
+            dead.set()
+            for one in clients:
+                one.result()
+    finally:
+        three.run(leader.start)
+        three.run(until_heard, three.nodes)
+    assert sorted(seen) == [*range(1, len(seen) + 1)]
+    assert db.run("SELECT n FROM counter") == [(len(seen),)]
