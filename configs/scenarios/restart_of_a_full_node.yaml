@@ -32,3 +32,4 @@ faults:
   - {crash: machine, node: n2, at: 25900ms, back: 500ms}
 expect:
   - answered: all
+  - {seen: woken, node: n2, database: myapp/d3, after: 27s, at: 32500ms}
