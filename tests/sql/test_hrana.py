@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 from wsproto import events
 
+from runtime.gateway.routing.sandboxes import SESSIONS
 from tests.cli.command import answer
 from tests.cluster.cluster_world import (
     SharedCluster,
@@ -337,6 +338,19 @@ def test_a_transaction_for_reading_and_a_key_for_reading(
     reader.run("BEGIN IMMEDIATE")
     assert code_of(reader.run, "DELETE FROM t") == "BLOCKED"
     reader.run("COMMIT")
+
+
+def test_a_transaction_waits_when_its_database_has_too_many(db: Database) -> None:
+    db.run(TABLE)
+    with Socket(db.nodes[0].node.gateway, db.name, db.key) as socket:
+        for stream in range(2, 2 + math.ceil(SESSIONS / 3)):  # the share of one database
+            socket.request({"type": "open_stream", "stream_id": stream})
+            socket.request(execute("BEGIN") | {"stream_id": stream})
+        socket.post(execute("BEGIN"))
+        for sql in ("SELECT * FROM t", "SELECT * FROM t"):  # the next responses are to these
+            assert socket.request(execute(sql) | {"stream_id": 2})["result"]["cols"]
+        socket.post(execute("COMMIT") | {"stream_id": 2})
+        assert [socket.receive()["type"] for _ in range(2)] == ["response_ok"] * 2
 
 
 # Bad input.

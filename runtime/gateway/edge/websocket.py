@@ -8,7 +8,9 @@ while the client does not read. What the messages mean is up to a :class:`Socket
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
+import socket
 from typing import Any, Final, Protocol
 
 import wsproto
@@ -29,6 +31,17 @@ _REASON_BYTES: Final = 120
 _COSTLY: Final = 16
 """A connection is costly once one slice has had this many frames."""
 _PIECE: Final = 256 << 10
+_KEEP_ALIVE: Final = {socket.TCP_KEEPIDLE: 60, socket.TCP_KEEPINTVL: 15, socket.TCP_KEEPCNT: 4}
+
+
+def _keep_alive(transport: asyncio.Transport) -> None:
+    """End the connection two minutes after its client's machine has vanished. It would keep its
+    place for ever. A ping would not do: some clients answer it only during a request."""
+    raw = transport.get_extra_info("socket")
+    with contextlib.suppress(OSError):  # it has ended already
+        raw.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for option, value in _KEEP_ALIVE.items():
+            raw.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
 class Owner(Protocol):
@@ -78,6 +91,7 @@ class WebSocket(asyncio.Protocol):
         self._message = bytearray()
         self._sending = asyncio.Lock()
         self._input = InputBuffer(transport, self, owner.budget)
+        _keep_alive(transport)
         transport.set_protocol(self)
         transport.write(response)
         handler.opened(self)

@@ -44,9 +44,9 @@ SOCKET: Final = "/db/NAME/"
 _OPERATIONS: Final = ("v2/pipeline", "v3/pipeline", "v3/cursor", "v1/execute", "v1/batch")
 PATHS: Final = frozenset(SOCKET + one for one in ("", *_OPERATIONS))
 """What logs and metrics show in place of the paths."""
-_VERSIONS: Final = ("v2", "v3")
+_PROBES: Final = ("v2", "v3", "health")
 _REPLICATION: Final = r"info|pull-updates|(?:sync|export|wal_log\.ReplicationLog|proxy\.Proxy)/.*"
-_KNOWN: Final = "|".join((*_OPERATIONS, *_VERSIONS, "v3-protobuf(?:/.*)?", _REPLICATION))
+_KNOWN: Final = "|".join((*_OPERATIONS, *_PROBES, "v3-protobuf(?:/.*)?", _REPLICATION))
 _PATH: Final = re.compile(rf"/(?:(db/)?({_KNOWN})|db/([^/]+)(?:/+(.*))?)", re.ASCII)
 _NO_REPLICAS: Final = (
     "embedded replicas (syncUrl) are not supported by Torpor: use its URL as the url"
@@ -135,7 +135,7 @@ class Http:
         operation, headers = found[2] or found[4] or "", scope[GIVEN]
         if operation not in _OPERATIONS and re.fullmatch(_REPLICATION, operation):
             return Caller(ANONYMOUS), _no_replicas
-        if operation in _VERSIONS:  # clients ask without their token
+        if operation in _PROBES:  # clients ask without their token
             return Caller(ANONYMOUS), _supported
         if operation not in _OPERATIONS:
             detail = "this is Hrana in JSON: use a libSQL client, or POST to v2/pipeline"

@@ -10,8 +10,10 @@ each write carries a serial number, as in the client sessions of Raft (Ongaro 20
 
 from __future__ import annotations
 
+import asyncio
 import heapq
 import itertools
+import random
 import secrets
 from typing import Final
 
@@ -34,6 +36,7 @@ _LARGER: Final = 6
 NEW: Final = ""
 """As :attr:`Run.session`: the run begins a session."""
 _READING: Final = Reading()
+_BACKOFF_S: Final = 0.5
 
 
 class Run(Struct, array_like=True):
@@ -94,12 +97,23 @@ class Runs:
             run.request.key, run.request.serial = f"gateway {self._id} {slot}", next(self._serials)
         call = replace(call, endpoint=ENDPOINT, body=encode(run), doubt=Doubt())
         try:
-            return _decode_ran(await self._execute(call, run))
+            return _decode_ran(await self._when_there_is_room(call, run))
         except ApiError as problem:
             raise call.failure(problem) from None
         finally:
             if slot is not None:
                 heapq.heappush(self._free, slot)
+
+    async def _when_there_is_room(self, call: Call, run: Run) -> bytes:
+        """A database has a limited number of sessions. Other clients retry after ``busy``."""
+        while True:
+            try:
+                return await self._execute(call, run)
+            except ApiError as problem:
+                left = call.deadline - asyncio.get_running_loop().time()
+                if run.session != NEW or problem.type != "busy" or left < 2 * _BACKOFF_S:
+                    raise
+            await asyncio.sleep(random.uniform(0, _BACKOFF_S))
 
     async def _forwarded(self, call: Call) -> bytes:
         return await self._execute(call, _decode_run(call.body))
