@@ -229,6 +229,8 @@ async def two_replicas(nodes: list[World]) -> None:
     await node_rpc(nodes[0].node, "recovery settings", app=APP, name="users", replicas=2)
     for node in nodes:
         await until_one(node, lambda one: sum(bool(it["raft"]) for it in one["members"]) == 2)
+    for node in nodes:  # the record lists the new one a moment before it has its vote
+        await until_one(node, lambda one: one["state"] in ("active", "idle"))
 
 
 def lose_disk(node: World) -> None:
