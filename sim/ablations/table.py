@@ -52,6 +52,7 @@ from sim.ablations.gateway import GATEWAY
 from sim.ablations.overload import OVERLOAD
 from sim.ablations.rebuilding import REBUILDING, REPLACEMENT
 from sim.ablations.sealing import SEALING
+from sim.ablations.tokens import TOKENS
 from sim.rqlite.host import Ports
 from sim.world.execute import Executor
 
@@ -363,6 +364,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     *GATEWAY,
     *ELECTION,
     *DROPPING,
+    *TOKENS,
     Ablation(
         "F156",
         "a member that has not joined yet is waited for",

@@ -27,12 +27,16 @@ def generation_of_later(left: Record, right: Record) -> Record:
     return evolve(join(left, right), token_generation=later.token_generation)
 
 
-TOKENS_BENEATH: Final[tuple[Ablation, ...]] = (
+TOKENS: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P24",
         "a revocation reads only its own node's generation",
         handled_by(TokenGenerationResponse, read_only_own),
+        ("tokens_revoked_partitioned",),
     ),
+)
+
+TOKENS_BENEATH: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P24",
         "a generation is published without a reservation",

@@ -71,6 +71,8 @@ class Checks:
         """(incarnation, version) → the record, and the machines that have ever stored it.
         ``members`` is not compared: it is a register of its own."""
         self._founded: set[str] = set()
+        self._token_generations: dict[str, int] = {}
+        """Incarnation → the highest that any node has stored, and so may have put into a token."""
         self._limits: dict[tuple[str, str], tuple[int, str]] = {}
         """(machine, ``app/kind``) → the version of the limit that it has stored last."""
         self._keys: dict[str, ApiKey] = {}
@@ -158,6 +160,8 @@ class Checks:
     def _record(self, machine: Site, row: Record) -> None:
         """Each epoch has one writer. Two would produce versions that cannot be ordered (P5)."""
         self.quorums.record(machine.peer, row)
+        if row.token_generation > self._token_generations.get(row.incarnation, 0):
+            self._token_generations[row.incarnation] = row.token_generation
         version = row.version
         writer = self._writers.setdefault(
             (row.incarnation, version.generation, version.epoch), version.writer
@@ -187,6 +191,18 @@ class Checks:
             raise Violation(
                 "P5", f"two records of {row.incarnation} have version {version}: {first}, {row}"
             )
+
+    def revoking(self, machine: Site, incarnation: str) -> Callable[[bool], None]:
+        """A revocation of tokens begins. Returns the check of its response: after a success, the
+        node has stored a generation above that of every earlier token, or the drop (P24)."""
+        issued = self._token_generations.get(incarnation, 0)
+
+        def responded(done: bool) -> None:
+            row = machine.disk.rows.get(f"record/{incarnation}")
+            if done and row is not None and wire.decode_row(row).token_generation <= issued:
+                raise Violation("P24", f"tokens of {incarnation} have survived their revocation")
+
+        return responded
 
     def _limit(self, machine: Site, row: AppLimit) -> None:
         version = row.change, row.store

@@ -17,6 +17,7 @@ from protocol.inputs import (
     DropDatabase,
     Retire,
     RevokeKey,
+    RevokeTokens,
     SetLimits,
     SetPreference,
     Stopping,
@@ -412,6 +413,18 @@ class Faults:
         wants = f"limits myapp to {fault.times} requests a second"
         self._command(machine, fault, wants, SetLimits, "myapp", (("rate", fault.times),))
 
+    def revoke(self, machine: Machine, fault: Fault) -> None:
+        if fault.target == "key":
+            self.key(machine, fault)
+            return
+        node, world = _up(machine), self._world
+        known = node.engine.incarnation(*fault.database.split("/", 1)) if node is not None else None
+        if known is None:
+            self._note(machine, fault, "an operator wants to revoke its tokens", NO_TARGET)
+            return
+        world.on_command_done[-self._commands - 1] = world.checks.revoking(machine, known)
+        self._command(machine, fault, "revokes its tokens", RevokeTokens, known)
+
     def key(self, machine: Machine, fault: Fault) -> None:
         name, digest = key_of(fault.key)
         wants = f"wants to {fault.verb} the key {fault.key}"
@@ -450,6 +463,6 @@ INJECTORS: Final[dict[str, Callable[[Faults, Machine, Fault], None]]] = {
     "recommission": Faults.decommission,
     "resize": Faults.resize,
     "create": Faults.key,
-    "revoke": Faults.key,
+    "revoke": Faults.revoke,
     "limit": Faults.limit,
 }

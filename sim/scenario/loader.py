@@ -308,7 +308,9 @@ def _fault(node: yaml.Node) -> Fault:
         raise _Bad(node, f"a fault needs `at` and one of {', '.join(VERBS)}")
     if verbs == ["clone"] and "source" not in found:
         raise _Bad(node, "a clone needs the `source`: the node whose store is copied")
-    if verbs[0] in ("create", "revoke") and "key" not in found:
+    if found.get("revoke") == "tokens" and "database" not in found:
+        raise _Bad(node, "name the `database` whose tokens are revoked")
+    if "key" in (found.get("create"), found.get("revoke")) and "key" not in found:
         raise _Bad(node, "name the `key` that an operator creates or revokes")
     if verbs == ["resize"] and not {"database", "replicas"} <= found.keys():
         raise _Bad(node, "name the `database`, and how many `replicas` it gets")

@@ -50,7 +50,7 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
     "drop": ("database",),
     "duplicate": ("node",),
     "create": ("key",),
-    "revoke": ("key",),
+    "revoke": ("key", "tokens"),
     "limit": ("rate",),
     "repeat": (
         "ProcessExited",

@@ -34,6 +34,7 @@ NOTED: Final = frozenset(
         inputs.DropDatabase,
         inputs.CreateKey,
         inputs.RevokeKey,
+        inputs.RevokeTokens,
         inputs.SetLimits,
         inputs.WorkerJoined,
     )

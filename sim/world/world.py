@@ -6,6 +6,7 @@ The checks are passed in, so a world runs the same way whatever observes it.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 from typing import Final, Protocol
 
 from protocol.limits import MILLISECOND
@@ -14,7 +15,7 @@ from sim.world.client import Client
 from sim.world.environment import Environment
 from sim.world.machine import Machine
 from sim.world.network import Network
-from sim.world.site import Observer, Settings
+from sim.world.site import Observer, Settings, Site
 from sim.world.trace import Trace
 
 SCAN_PAUSE: Final = 5 * MILLISECOND
@@ -26,6 +27,8 @@ class WorldObserver(Observer, Protocol):
 
     def scan(self, machine: Machine) -> None:
         """Check everything on one machine. This is done from time to time, not after each step."""
+
+    def revoking(self, machine: Site, incarnation: str) -> Callable[[bool], None]: ...
 
     def history(self, database: str) -> Answers:
         """A new, empty history: it collects the answers that the clients of one database get."""

@@ -290,7 +290,7 @@ class Platform:
             "DbId": id_,
             "Hostname": hostname,
             "group": GROUP,
-            "regions": [],
+            "regions": list[str](),
             "type": "logical",
             "sleeping": sleeping,
         } | dict.fromkeys(
