@@ -1,7 +1,7 @@
 """The management API on three real nodes with TLS, through HTTP, ``torpor`` and the Python clients.
 
 As in the guide, the certificate is for a name, and not for the address at which a gateway listens.
-All tests share one cluster; the last one takes a node away."""
+The tests share one cluster."""
 
 from __future__ import annotations
 
@@ -26,10 +26,12 @@ from schemathesis.specs.openapi import checks
 
 from runtime import operations
 from runtime.cli.torpor import main
+from runtime.node.control import KEYS_OF_APP
 from runtime.operations import OPERATIONS
 from runtime.spawned_cluster import node_rpc
 from tests.cluster.cluster_world import SharedCluster, die, shared_cluster, until_named
 from tests.gateway.tls_world import Authority
+from tests.node.node_world import APP, world
 from torpor import (
     Admin,
     AsyncAdmin,
@@ -104,14 +106,18 @@ def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Itera
     secret.touch(0o600)
     secret.write_text(SECRET)
     each = {
-        "gateway": {"tls_certificate": str(certificate), "tls_key": str(key)},
+        "gateway": {
+            "listen": "0.0.0.0:0",
+            "tls_certificate": str(certificate),
+            "tls_key": str(key),
+        },
         "security": {"jwt": [{"algorithm": "HS256", "key_file": str(secret), "audience": "t"}]},
     }
     with shared_cluster(directory, each=[each] * 3) as shared:
         for node in shared.nodes:
             shared.run(until_named, node, "node0", "node1", "node2")
         made = shared.run(node_rpc, shared.nodes[0].node, "key create", scope="operator")
-        urls = [one.node.gateway.replace("127.0.0.1", "localhost") for one in shared.nodes]
+        urls = [one.node.gateway.replace("0.0.0.0", "localhost") for one in shared.nodes]
         cluster = Cluster(shared, urls, made["key"])
         cluster.known(cluster.operator)
         yield cluster
@@ -198,6 +204,10 @@ def test_R70_on_a_node_with_tls_commands_need_no_url_no_ca_and_no_key(
     three: Cluster, torpor: Callable[..., Result]
 ) -> None:
     local = partial(torpor, "--data-dir", str(three.shared.nodes[2].data))
+    Path("ca.pem").write_text(AUTHORITY.certificate())
+    listens = ("--url", three.shared.nodes[2].node.gateway, "--key", three.operator)
+    by_address = local("create", "onnode/a", *listens, env={"SSL_CERT_FILE": "ca.pem"}, code=2)
+    assert "mismatch" in by_address.output, "the certificate is not valid for the node's address"
     local("create", "onnode/a")
     local("sql", "onnode/a", "-c", "CREATE TABLE t (a)")
     local("export", "onnode/a", "a.db")
@@ -412,3 +422,13 @@ def test_R70_a_reader_of_the_audit_log_learns_whose_entries_are_missing(three: C
         three.shared.run(last.start)
         until(lambda: not operator.audit(limit=1).missing)
         assert [one.arguments["id"] for one in operator.audit(app="durable").entries] == [key.id]
+
+
+@pytest.mark.long
+async def test_R70_one_application_cannot_use_up_the_clusters_keys(tmp_path: Path) -> None:
+    async with world(tmp_path) as w, w.client() as client:
+        for _ in range(KEYS_OF_APP - 1):
+            await node_rpc(w.node, "key create", app=APP)
+        replies = [await client.post("/v1/admin/key/create", json={}) for _ in range(2)]
+        assert [reply.status_code for reply in replies] == [200, 409]
+        await node_rpc(w.node, "key create", app=APP)
