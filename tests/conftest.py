@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import groupby
 from pathlib import Path
 
 import psutil
@@ -94,6 +95,11 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(Failures(terminal))
 
 
+def _group(item: pytest.Item) -> object:
+    """Tests with the same value begin in the same process."""
+    return item.path if item.get_closest_marker("together") else item
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Selects the tiers, and orders their tests. The smoke tests come first and stay together,
     since they share a cluster. Then come the slow tests with real processes, then the other real
@@ -119,9 +125,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         share = len(items) // (others + 1)
         waiting = [item for item in items if turn(item) < 2]
         computing = items[len(waiting) :]
+        groups = [list(group) for _, group in groupby(waiting, _group)]
         items.clear()
         for number in range(others):
-            block = waiting[number::others]
+            block = [item for group in groups[number::others] for item in group]
             room = max(0, share - len(block))
             items += block + computing[:room]
             del computing[:room]

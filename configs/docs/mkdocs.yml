@@ -39,6 +39,11 @@ nav:
       - guide/getting-started.md
       - guide/three-machines.md
       - guide/connecting.md
+      - guide/typescript.md
+      - guide/prisma.md
+      - guide/go.md
+      - guide/python-libsql.md
+      - guide/mcp.md
       - guide/keys.md
       - guide/remote.md
       - guide/quotas.md

@@ -31,6 +31,7 @@ SECTIONS: Final = {
     },
     "Data": {
         "sql": ("database_commands:sql", "Open a shell for a database."),
+        "mcp": ("mcp_command:mcp", "Serve databases to an AI agent."),
         "settings": ("database_commands:settings", "Show or change whether foreign keys apply."),
         "export": ("database_commands:export_", "Write a database to a SQLite file."),
         "import": ("importing.command:import_", "Fill a database from SQLite or rqlite."),

@@ -17,6 +17,11 @@ PAGES: Final = [
     *sorted(page for page in (ROOT / "specs").rglob("*.md") if "node_modules" not in page.parts),
 ]
 
+EXAMPLES: Final = [
+    f"specs/guide/{name}.md" for name in ("typescript", "prisma", "go", "python-libsql")
+]
+"""The pages about the programs in ``specs/examples``."""
+
 _FENCED: Final = re.compile(r"^( *)```(\S*)[^\n]*\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
 _SETTING: Final = re.compile(r"`([a-z]+)\.([a-z_]+): ([^`\n]+)`")
 _YAML_FILE: Final = re.compile(r"<<END\n(.*?)^END$", re.MULTILINE | re.DOTALL)
@@ -37,7 +42,9 @@ class Block:
     @property
     def kind(self) -> str:
         """Its language; of YAML, whether it is a scenario or settings; of Python, whether it is a
-        test."""
+        test; on a page about an example, whether it runs the example or quotes it."""
+        if self.page in EXAMPLES:
+            return "example" if self.language == "sh" else "excerpt"
         if self.language == "yaml":
             return "scenario" if self.text.startswith("title:") else "settings"
         if self.language == "python" and self.text.startswith("def test_"):

@@ -17,7 +17,7 @@ from runtime.settings.load import load
 from runtime.spawned import write_settings
 from sim.ablations.switches import replaced
 from sim.scenario import loader, play
-from tests.pages.blocks import Block, blocks, files_in, settings_in_sentences
+from tests.pages.blocks import ROOT, Block, blocks, files_in, settings_in_sentences
 from tests.protocol import test_lifecycle
 
 KINDS = {
@@ -26,6 +26,10 @@ KINDS = {
     "test": "run below",
     "sh": "run in test_session.py",
     "python": "run in test_session.py",
+    "example": "run in tests/examples",
+    "ts": "run in tests/examples",
+    "json": "starts torpor mcp in tests/examples",
+    "excerpt": "compared below with a program that tests/examples runs",
     "mermaid": "a diagram: there is nothing to run",
 }
 
@@ -38,6 +42,16 @@ def test_F143_a_kind_of_block_that_no_test_runs_is_noticed() -> None:
     unknown = [text for text in unknown if text.partition(": ")[2] not in KINDS]
     assert not unknown, f"say in KINDS how these are run: {unknown}"
     assert {block.kind for block in blocks()} == set(KINDS)
+
+
+@pytest.mark.parametrize("block", blocks("excerpt"), ids=str)
+def test_F143_an_excerpt_is_part_of_an_example(block: Block) -> None:
+    suffix = {"python": "py"}.get(block.language, block.language)
+    programs = [
+        path for depth in ("*", "*/*") for path in ROOT.glob(f"specs/examples/{depth}.{suffix}")
+    ]
+    excerpt = " ".join(block.text.split())
+    assert any(excerpt in " ".join(path.read_text("utf-8").split()) for path in programs)
 
 
 def test_F143_the_settings_of_a_page_are_accepted_alone_and_together(tmp_path: Path) -> None:

@@ -1,0 +1,46 @@
+"""``torpor mcp``: runs the server of :mod:`runtime.cli.mcp_server`, whose package is optional."""
+
+from __future__ import annotations
+
+from importlib.util import find_spec
+from pathlib import Path
+
+import click
+
+from runtime.cli.admin import Admin, pass_admin
+from runtime.cli.target import Failed, options, target
+
+
+@click.command()
+@click.argument("app")
+@click.option("--allow-writes", is_flag=True, help="Add the tools execute and create_database.")
+@click.option(
+    "--allow-drop", is_flag=True, help="Add drop_database. It needs a key of scope admin."
+)
+@options
+@pass_admin
+def mcp(
+    admin: Admin,
+    app: str,
+    *,
+    allow_writes: bool,
+    allow_drop: bool,
+    url: str | None,
+    key: str | None,
+    key_file: Path | None,
+) -> None:
+    """Serve the databases of APP to an AI agent, by the Model Context Protocol on standard input
+    and output. By default the agent can only read, and its reads wake no database."""
+    if find_spec("mcp") is None:
+        raise Failed(
+            "the package mcp is not installed: install Torpor's wheel with the extra [mcp], or in "
+            "a clone, run `make dev`"
+        )
+    from runtime.cli.mcp_server import server
+
+    where = target(f"{app}/any", admin, url, key, key_file)
+    client = where.client()
+    try:
+        server(client, writes=allow_writes, drop=allow_drop).run()
+    finally:
+        client.disconnect()

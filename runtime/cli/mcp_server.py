@@ -1,0 +1,143 @@
+"""The tools that ``torpor mcp`` gives to an agent, by the Model Context Protocol.
+
+A tool that was not allowed is not registered, so it can be neither listed nor called. ``query``
+does not inspect SQL: it uses the gateway's endpoint for reads, which rejects every write, whatever
+the scope of the key. The tools' docstrings are what the agent reads.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from functools import wraps
+from inspect import cleandoc
+from typing import Annotated, Any, Final, TypeAlias
+
+from attrs import frozen
+from mcp.server import MCPServer
+from mcp.server.mcpserver.exceptions import ToolError
+from mcp.types import ToolAnnotations
+from pydantic import Field
+
+from runtime import __version__
+from torpor import Client, MayHaveCommitted, Rows, TorporError
+from torpor.values import json_value
+
+LIMIT: Final = 100
+"""The rows or names in a result by default. More would crowd out the agent's context."""
+
+_Name: TypeAlias = Annotated[str, Field(description="A name from list_databases.")]
+_Args: TypeAlias = Annotated[
+    tuple[bool | int | float | str | None, ...], Field(description="A value for each ? in sql.")
+]
+_Limit: TypeAlias = Annotated[int, Field(ge=1, description="The most entries to return.")]
+
+_SCHEMA: Final = """
+    SELECT type, name, sql FROM sqlite_schema
+    WHERE sql IS NOT NULL AND tbl_name NOT GLOB 'sqlite_*' AND tbl_name NOT GLOB '_torpor_*'
+    ORDER BY tbl_name, type != 'table', name"""
+_INSTEAD: Final = {
+    "query": "this statement writes, and query only reads. Use execute, which is available if "
+    "`torpor mcp` was started with --allow-writes",
+    "execute": "this statement only reads. Use query",
+}
+"""Replaces the gateway's text for ``wrong-endpoint``, which names URLs."""
+
+
+@frozen
+class _Tools:
+    client: Client
+
+    def list_databases(self, prefix: str = "", after: str = "", limit: _Limit = LIMIT) -> object:
+        """List the names of the databases that begin with `prefix`, in ascending order. If `more`
+        is true, pass the last name as `after` to continue."""
+        names = self.client.list(prefix=prefix, cursor=after, limit=limit + 1)
+        return {"databases": names[:limit], "more": len(names) > limit}
+
+    def schema(self, database: _Name) -> object:
+        """Return the CREATE statement of each table, index, view and trigger of a database."""
+        return self.client.database(database).query(_SCHEMA, wake=False).dicts()
+
+    def query(self, database: _Name, sql: str, args: _Args = (), limit: _Limit = LIMIT) -> object:
+        """Run a SQLite statement that only reads, and return its columns and rows. `row_count`
+        counts all rows, also those beyond `limit`. A BLOB is returned as {"base64": ...}."""
+        found = self.client.database(database).query(sql, args, consistency="strong", wake=False)
+        return _rows(found, limit)
+
+    def execute(self, database: _Name, sql: str, args: _Args = ()) -> object:
+        """Run a SQLite statement that writes, or several that are separated by semicolons. Put
+        them between BEGIN and COMMIT to apply all or none. A write to a name that does not exist
+        may create that database."""
+        done = self.client.database(database).execute(sql, args, idempotency_key=True)
+        counts = {"rows_affected": done.rows_affected, "last_insert_id": done.last_insert_id}
+        return counts if done.returned is None else counts | _rows(done.returned, LIMIT)
+
+    def create_database(self, database: str) -> object:
+        """Create an empty database with this name, unless it exists."""
+        self.client.database(database).create()
+        return {"ready": database}
+
+    def drop_database(self, database: _Name) -> object:
+        """Delete a database with all its data."""
+        self.client.database(database).drop()
+        return {"dropped": database}
+
+
+def server(client: Client, *, writes: bool, drop: bool) -> MCPServer[Any]:
+    """An MCP server for the databases of the client's application.
+
+    Args:
+        client: Its key limits all tools, too.
+        writes: Add ``execute`` and ``create_database``.
+        drop: Add ``drop_database``.
+    """
+    made = MCPServer[Any](
+        "torpor",
+        version=__version__,
+        instructions=f"The SQLite databases of the application {client.app}. Each is separate, so "
+        "a statement cannot join two. Read a database's schema before you write SQL for it.",
+        log_level="WARNING",
+    )
+
+    def add(tool: Callable[..., object], **hints: Any) -> None:
+        made.add_tool(
+            _as_text(tool),
+            description=cleandoc(tool.__doc__ or ""),
+            annotations=ToolAnnotations(open_world_hint=False, **hints),
+            structured_output=False,
+        )
+
+    tools = _Tools(client)
+    for tool in (tools.list_databases, tools.schema, tools.query):
+        add(tool, read_only_hint=True)
+    if writes:
+        add(tools.execute, read_only_hint=False, destructive_hint=True)
+        add(tools.create_database, read_only_hint=False, destructive_hint=False)
+    if drop:
+        add(tools.drop_database, read_only_hint=False, destructive_hint=True)
+    return made
+
+
+def _as_text(tool: Callable[..., object]) -> Callable[..., str]:
+    """Results are JSON text, since a host written in JavaScript would round the 64-bit integers of
+    a structured result. The agent sees the text of a ``ToolError``, and of no other exception."""
+
+    @wraps(tool)
+    def call(**arguments: object) -> str:
+        try:
+            return json.dumps(tool(**arguments), ensure_ascii=False)
+        except MayHaveCommitted as error:
+            advice = "This may have taken effect. Check with a read before you repeat it"
+            raise ToolError(f"{error}. {advice}") from None
+        except TorporError as error:
+            wrong = error.type == "wrong-endpoint"
+            raise ToolError(_INSTEAD[tool.__name__] if wrong else str(error)) from None
+        except ValueError as error:  # an argument that SQLite cannot store
+            raise ToolError(str(error)) from None
+
+    return call
+
+
+def _rows(found: Rows, limit: int) -> dict[str, object]:
+    rows = [[json_value(value) for value in row] for row in found.rows[:limit]]
+    return {"columns": found.columns, "rows": rows, "row_count": len(found)}

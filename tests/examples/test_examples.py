@@ -1,0 +1,358 @@
+"""Other projects' clients against three real nodes: the examples of the guide, typed as their pages
+show them (F143), libsql-client-go's own suite, and ``torpor mcp`` with the official client.
+
+All tests share one cluster. Each uses databases of its own, and leaves three running nodes."""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+import time
+from collections.abc import AsyncGenerator, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import httpx
+import mcp
+import pytest
+
+from runtime.spawned_cluster import node_rpc
+from tests.cluster.cluster_world import (
+    SharedCluster,
+    die,
+    shared_cluster,
+    until_heard,
+    until_leader,
+)
+from tests.examples.project import Project, project
+from tests.node.node_world import APP, World, inspected, until_asleep
+from tests.pages.blocks import Block, blocks
+from torpor import Admin, Client, SQLError
+
+pytestmark = [pytest.mark.real, pytest.mark.tools, pytest.mark.together]
+
+
+@pytest.fixture(scope="module")
+def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[SharedCluster]:
+    with shared_cluster(tmp_path_factory.mktemp("examples")) as running:
+        yield running
+
+
+@pytest.fixture
+def here(three: SharedCluster, tmp_path: Path) -> Project:
+    return project(tmp_path, three.nodes[0])
+
+
+@pytest.fixture
+def client(three: SharedCluster) -> Iterator[Client]:
+    """Torpor's own client, on another gateway than the examples use."""
+    with Client(APP, [three.nodes[1].node.gateway], three.nodes[1].key) as connected:
+        yield connected
+
+
+def of_page(name: str) -> list[Block]:
+    return [block for block in blocks("example") if block.page.endswith(name)]
+
+
+def url_of(node: World, database: str, scheme: str) -> str:
+    return f"{node.node.gateway.replace('http', scheme, 1)}/db/{database}/"
+
+
+# The pages.
+
+
+def test_F143_the_typescript_of_the_readme_runs(here: Project, client: Client) -> None:
+    (block,) = blocks("ts")
+    (here.directory / "readme.ts").write_text(block.text)
+    assert "name: 'Ada'" in here.run("node readme.ts")
+    assert client.database("acme-inc").query("SELECT name FROM users").scalar() == "Ada"
+
+
+def test_F143_a_drizzle_service_signs_up_tenants_and_migrates_them(
+    here: Project, client: Client
+) -> None:
+    installs, starts, uses, migrates = of_page("typescript.md")
+    assert "npm ci" in installs.text  # as `make test-tools` has done
+
+    # A shop from before the second migration, with rows that have to survive it.
+    journal = here.directory / "drizzle/migrations/meta/_journal.json"
+    current = journal.read_text()
+    first, _second = json.loads(current)["entries"]
+    journal.write_text(json.dumps(json.loads(current) | {"entries": [first]}))
+    globex = client.database("globex")
+    globex.create()
+    here.run(migrates.text.replace("acme globex", "globex"))
+    globex.execute(
+        "INSERT INTO products VALUES (1, 'bolt', 7); INSERT INTO orders VALUES (1, 1, 3)"
+    )
+    journal.write_text(current)
+
+    with here.start(starts.text.replace("myapp", APP).strip(), PORT="0") as service:
+        line = service.stdout.readline()
+        assert line.startswith("listening"), service.stderr.read()
+        port = line.strip().rpartition(":")[2]
+        assert here.follow(uses, port=port).endswith('[{"id":1,"name":"anvil","stock":3}]')
+        with httpx.Client(base_url=f"http://127.0.0.1:{port}", timeout=60, verify=False) as http:
+            assert http.post("/sign-up/acme").status_code == 409
+            assert http.get("/shops/acme/products").status_code == 401
+            http.headers["Authorization"] = f"Bearer {http.post('/sign-up/initech').text}"
+            assert http.get("/shops/acme/products").status_code == 403
+            http.post("/shops/initech/products", json={"name": "stapler", "stock": 5})
+            order = {"product": "stapler", "quantity": 1}
+            with ThreadPoolExecutor(8) as buyers:
+                replies = buyers.map(
+                    lambda _: http.post("/shops/initech/orders", json=order), range(8)
+                )
+                assert sorted(reply.status_code for reply in replies) == [201] * 5 + [409] * 3
+
+    assert "ALTER COLUMN" in next(here.directory.glob("drizzle/migrations/0001_*.sql")).read_text()
+    here.follow(migrates)
+
+    assert globex.query("SELECT name, stock FROM products").rows == (("bolt", 7),)
+    assert globex.query("SELECT * FROM orders").rows == ((1, 1, 3),)
+    with pytest.raises(SQLError, match="NOT NULL"):
+        globex.execute("UPDATE products SET stock = NULL")
+
+    pushes = "cd drizzle && DATABASE_URL=$TORPOR_URL/db/globex/ DATABASE_TOKEN=$TORPOR_KEY npx drizzle-kit push"
+    assert "No changes detected" in here.run(pushes)
+
+
+def test_F143_the_prisma_example_runs_and_all_typescript_has_the_right_types(here: Project) -> None:
+    migrates, runs = of_page("prisma.md")
+    here.follow(migrates)
+    assert here.follow(runs).splitlines()[-4:] == [
+        "Notes, written at 2024-01-02T03:04:05.000Z",
+        "likes: 1",
+        "that address is taken",
+        "posts after their author has left: 0",
+    ]
+    here.run("node_modules/.bin/tsc")
+
+
+def test_F143_the_go_example_runs(here: Project) -> None:
+    (runs,) = of_page("/go.md")
+    output = here.follow(runs)
+    assert "CHECK constraint failed" in output
+    assert output.endswith("ada 30\ngrace 70\n")
+
+
+def test_F143_the_python_example_runs(here: Project) -> None:
+    (runs,) = of_page("python-libsql.md")
+    assert here.follow(runs) == "one 01\ntwo ff\n"
+
+
+# libSQL's clients.
+
+
+@pytest.mark.parametrize(("scheme", "count"), [("http", 14), ("ws", 12)])
+def test_the_suite_of_libsql_client_go_passes(
+    three: SharedCluster, here: Project, client: Client, scheme: str, count: int
+) -> None:
+    node = three.nodes[0]
+    client.database(f"go-{scheme}").create()
+    variables = {
+        f"LIBSQL_TEST_{scheme.upper()}_DB_URL": url_of(node, f"go-{scheme}", scheme),
+        f"LIBSQL_TEST_{scheme.upper()}_AUTH_TOKEN": node.key,
+    }
+    output = here.run(f"{scheme}.test -test.v", **variables)
+    assert len(re.findall(r"^--- PASS", output, re.MULTILINE)) == count, output
+
+
+@pytest.mark.parametrize("scheme", ["http", "ws"])
+def test_libsql_client_gets_the_same_results_as_from_a_local_file(
+    three: SharedCluster, here: Project, scheme: str
+) -> None:
+    url = url_of(three.nodes[0], f"same-{scheme}", scheme)
+    expected = json.loads(here.run("node differential.mjs file:oracle.db"))
+    assert expected["sizes 2"] == 20_000
+    assert json.loads(here.run(f"node differential.mjs {url} $TORPOR_KEY")) == expected
+
+
+@pytest.fixture(scope="module")
+def key(three: SharedCluster) -> str:
+    """One that every gateway accepts. Those in a node's settings are only its own."""
+    first = three.nodes[0]
+    with Admin([first.node.gateway], first.key) as admin:
+        made = admin.create_key(scope="write").key
+    deadline = time.monotonic() + 30
+    for node in three.nodes:
+        url, headers = f"{node.node.gateway}/v1/database/list", {"Authorization": f"Bearer {made}"}
+        while httpx.get(url, headers=headers, verify=False).is_error:
+            assert time.monotonic() < deadline
+            time.sleep(0.05)
+    return made
+
+
+def increments(three: SharedCluster, key: str, database: str) -> str:
+    gateways = " ".join(node.node.gateway for node in three.nodes)
+    return f"node contention.mjs {database} {key} {gateways}"
+
+
+def logged(client: Client, database: str) -> set[str]:
+    """The ids of the increments that have committed. Each has done so once, and as a whole."""
+    ids = [row[0] for row in client.database(database).query("SELECT id FROM log")]
+    assert (
+        client.database(database).query("SELECT n FROM counter").scalar() == len(ids) == len({*ids})
+    )
+    return {*ids}
+
+
+def test_no_transaction_fails_under_contention_behind_a_round_robin_proxy(
+    three: SharedCluster, key: str, here: Project, client: Client
+) -> None:
+    outcome = json.loads(here.run(increments(three, key, "contended")).splitlines()[-1])
+    assert outcome["failed"] == {}
+    assert len(outcome["acknowledged"]) >= 80
+    assert logged(client, "contended") == {*outcome["acknowledged"]}
+
+
+UNKNOWN = ("SERVER_ERROR", "OUTCOME_UNKNOWN")
+"""The codes after which an increment may have committed. The first is for the proxy's 502."""
+
+
+def test_no_increment_is_lost_or_doubled_when_the_leaders_machine_dies(
+    three: SharedCluster, key: str, here: Project, client: Client
+) -> None:
+    with here.start(increments(three, key, "failover")) as clients:
+        assert clients.stdout.readline() == "under way\n", clients.stderr.read()
+        leader = three.run(until_leader, three.nodes, "failover")
+        three.run(die, leader)
+        try:
+            output, errors = clients.communicate("")
+        finally:
+            three.run(leader.start)
+            three.run(until_heard, three.nodes)
+    assert clients.returncode == 0, errors
+    outcome = json.loads(output)
+    acknowledged, failed = {*outcome["acknowledged"]}, outcome["failed"]
+    assert len(acknowledged) >= 16 + 80, failed
+    unknown = {name for name, error in failed.items() if error.get("code") in UNKNOWN}
+    assert acknowledged <= logged(client, "failover") <= acknowledged | unknown, failed
+
+
+# torpor mcp.
+
+
+@asynccontextmanager
+async def agent(node: World, *options: str) -> AsyncGenerator[mcp.Client]:
+    """Starts the server as the guide's settings say. The key has the scope admin."""
+    (block,) = blocks("json")
+    shown = json.loads(block.text.replace("myapp", APP))["mcpServers"]["torpor"]
+    values = {"TORPOR_URL": node.node.gateway, "TORPOR_KEY": node.key}
+    server = mcp.StdioServerParameters(
+        command=str(Path(sys.executable).with_name(shown["command"])),
+        args=[*shown["args"], *options],
+        env={name: values[name] for name in shown["env"]},
+    )
+    async with mcp.Client(server) as connected:
+        yield connected
+
+
+async def result(agent: mcp.Client, tool: str, **arguments: Any) -> Any:
+    called = await agent.call_tool(tool, arguments)
+    assert not called.is_error, called.content
+    return json.loads(called.content[0].text)
+
+
+async def error(agent: mcp.Client, tool: str, **arguments: Any) -> str:
+    called = await agent.call_tool(tool, arguments)
+    assert called.is_error, called.content
+    return called.content[0].text
+
+
+def test_F143_by_default_an_agent_can_only_read_and_wakes_nothing(
+    three: SharedCluster, client: Client
+) -> None:
+    table = "CREATE TABLE t (n, at DEFAULT CURRENT_TIMESTAMP)"
+    for name in ("read-me", "read-too"):
+        client.database(name).execute(
+            f"{table}; CREATE INDEX i ON t (n); INSERT INTO t (n) VALUES (1), (x'ff'), (9223372036854775807)"
+        )
+    writes = [
+        "DELETE FROM t",
+        "WITH x AS (SELECT 1) DELETE FROM t RETURNING n",
+        "SELECT 1; DROP TABLE t",
+        "/* SELECT */ PRAGMA user_version = 7",
+        "PRAGMA optimize",
+        "VACUUM",
+    ]
+
+    async def story() -> None:
+        node = three.nodes[2]
+        for name in ("read-me", "read-too"):
+            await node_rpc(node.node, "sleep", app=APP, name=name)
+        asleep = await until_asleep(three.nodes, "read-me", sealed=True)
+        await until_asleep(three.nodes, "read-too", sealed=True)
+        async with agent(node) as reader:
+            tools = (await reader.list_tools()).tools
+            assert {tool.name: tool.annotations.read_only_hint for tool in tools} == dict.fromkeys(
+                ("list_databases", "schema", "query"), True
+            )
+            page = await result(reader, "list_databases", prefix="read-", limit=1)
+            assert page == {"databases": ["read-me"], "more": True}
+            page = await result(reader, "list_databases", prefix="read-", after="read-me")
+            assert page == {"databases": ["read-too"], "more": False}
+            schema = await result(reader, "schema", database="read-me")
+            assert [one["sql"] for one in schema] == [table, "CREATE INDEX i ON t (n)"]
+
+            for sql in writes:
+                assert "only reads" in await error(reader, "query", database="read-me", sql=sql)
+            assert "Unknown tool" in await error(
+                reader, "execute", database="read-me", sql=writes[0]
+            )
+            assert "Unknown tool" in await error(reader, "drop_database", database="read-me")
+            assert "no such table" in await error(
+                reader, "query", database="read-me", sql="SELECT * FROM u"
+            )
+            assert "64 bits" in await error(
+                reader, "query", database="read-me", sql="SELECT ?", args=[2**63]
+            )
+            await error(reader, "query", database="read-typo", sql="PRAGMA foreign_keys = ON")
+
+            sql = "SELECT n FROM t WHERE n >= ? ORDER BY n DESC"
+            assert await result(
+                reader, "query", database="read-me", sql=sql, args=[1], limit=2
+            ) == {
+                "columns": ["n"],
+                "rows": [[{"base64": "/w=="}], [2**63 - 1]],
+                "row_count": 3,
+            }
+        # A later, ordinary read wakes its database after the same delay that the agent's would have.
+        async with node.client() as http:
+            await http.post("/v1/database/query", json={"database": "read-too", "sql": "SELECT 1"})
+        await until_leader(three.nodes, "read-too")
+        view = await inspected(node, "read-me")
+        assert (view["phase"], view["epoch"]) == ("hibernating", asleep["epoch"])
+
+    three.run(story)
+    assert client.list(prefix="read-") == ("read-me", "read-too")
+
+
+def test_an_agent_creates_writes_and_drops_if_it_is_allowed_to(
+    three: SharedCluster, client: Client
+) -> None:
+    async def story() -> None:
+        async with agent(three.nodes[1], "--allow-writes") as writer:
+            await result(writer, "create_database", database="scratch")
+            assert await result(writer, "schema", database="scratch") == []
+            await result(writer, "execute", database="scratch", sql="CREATE TABLE t (name UNIQUE)")
+            insert = {
+                "database": "scratch",
+                "sql": "INSERT INTO t VALUES (?) RETURNING name",
+                "args": ["007"],
+            }
+            written = await result(writer, "execute", **insert)
+            assert (written["rows_affected"], written["rows"]) == (1, [["007"]])
+            assert "UNIQUE" in await error(writer, "execute", **insert)
+            assert "only reads" in await error(writer, "query", **insert)
+            assert "Unknown tool" in await error(writer, "drop_database", database="scratch")
+        assert await three.nodes[0].rows("scratch", "SELECT * FROM t") == [{"name": "007"}]
+        async with agent(three.nodes[1], "--allow-drop") as dropper:
+            assert "Unknown tool" in await error(dropper, "execute", **insert)
+            await result(dropper, "drop_database", database="scratch")
+
+    three.run(story)
+    assert client.list(prefix="scratch") == ()
