@@ -214,6 +214,7 @@ def test_describe_runs_nothing(db: Database) -> None:
         "is_readonly": False,
     }
     assert describe("EXPLAIN SELECT 1")["is_explain"]
+    assert describe("SELECT 1") == describe("SELECT  1")  # the gateway answers the first itself
     assert describe("PRAGMA foreign_keys = OFF")["cols"] == describe("BEGIN")["cols"] == []
     assert code_of(describe, "SELECT * FROM missing") == "SQLITE_UNKNOWN"
     assert stream.run("SELECT count(*), (SELECT * FROM pragma_foreign_keys) FROM t") == [["0", "1"]]

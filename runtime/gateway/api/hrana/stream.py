@@ -45,6 +45,9 @@ _ONE: Final = Result(
     b'"cols":[{"name":"1","decltype":null}],"affected_row_count":0,"last_insert_rowid":null',
     b'"rows":[[{"type":"integer","value":"1"}]]',
 )
+_ONE_DESCRIBED: Final = Result(
+    b'"params":[],"is_explain":false,"is_readonly":true,"cols":[{"name":"1","decltype":null}]'
+)
 _OF_STATEMENT: Final = (*SQL, *ROWS, "result-too-large")
 """Problems that concern only their statement. After any other one, the rest of the client's message
 fails too: it was written for a database that works, and BEGIN may be what has failed."""
@@ -285,7 +288,9 @@ class Stream:
             return Error("SQLITE_READONLY", "SQLite error: attempt to write a readonly database")
         # Connection pools ping with this, which must not keep a database awake.
         pings = len(statement.sql) == 8 and statement.sql.upper() == "SELECT 1"
-        return _ONE if pings and not statement.args and saved.session is None else None
+        if not pings or statement.args or saved.session is not None:
+            return None
+        return _ONE_DESCRIBED if statement.verb == lexer.DESCRIBE else _ONE
 
     def _plan(self, steps: list[Step], answers: list[Answer], until: int) -> tuple[list[int], bool]:
         """The next steps that would run if all of them succeeded, and whether they need a session.
