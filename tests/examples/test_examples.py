@@ -171,6 +171,13 @@ def test_libsql_client_gets_the_same_results_as_from_a_local_file(
     assert json.loads(here.run(f"node differential.mjs {url} $TORPOR_KEY")) == expected
 
 
+def test_R91_tursos_platform_client_manages_databases_and_tokens(
+    here: Project, client: Client
+) -> None:
+    here.run("node platform.mjs", TORPOR_APP=APP)
+    assert client.database("platform-template").query("SELECT name FROM users").scalar() == "Ada"
+
+
 @pytest.fixture(scope="module")
 def key(three: SharedCluster) -> str:
     """One that every gateway accepts. Those in a node's settings are only its own."""
