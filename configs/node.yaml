@@ -69,6 +69,7 @@ gateway:
   max_concurrent_requests: 0    # of one key at one time, for each worker; 0: no limit
   max_in_flight: 4000           # queries of one worker
   max_connections: 4000         # of clients to one worker
+  domain: ""                    # with db.example.org, libsql://shop.db.example.org names a database
   cors_origins: []              # sites whose pages may call this gateway: ["https://app.example.org"]
   client_timeout: 20s           # for the head of a request; bodies and answers may take 1s more for each 32KiB
 

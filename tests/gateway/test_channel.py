@@ -38,6 +38,7 @@ ANY_FRAME = st.one_of(
         st.lists(
             st.builds(Issuer, TEXTS, st.binary(max_size=9), TEXTS, TEXTS, TEXTS), max_size=2
         ).map(tuple),
+        st.binary(max_size=32),
         NUMBERS,
     ),
     st.builds(

@@ -54,7 +54,7 @@ def with_fault(verb: str, target: str) -> Scenario:
         target,
         at,
         _victim(verb, target),
-        "a/b" if verb in ("steal", "fail", "hang", "drop", "resize") else "",
+        "a/b" if verb in ("steal", "fail", "hang", "drop", "resize") or target == "tokens" else "",
         2 * SECOND,
         source="n2" if verb == "clone" else "",
         replicas=2 if verb == "resize" else 0,
