@@ -7,6 +7,10 @@ The state is this node's own view; other nodes learn what they need from message
 Guards and actions are attributes of :class:`protocol.replica.transitions.Subject`.
 """
 
+# python-statemachine's annotation of `to` is wrong for a compound state.
+# pyright: reportUnknownMemberType=false
+# pyright: reportUnknownVariableType=false, reportOperatorIssue=false
+
 from typing import Final
 
 from statemachine import State, StateMachine

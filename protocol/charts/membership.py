@@ -1,6 +1,9 @@
 """One change of members, on the Raft leader's node. :mod:`protocol.membership.change` sends the
 events, and explains why this order keeps acknowledged writes safe."""
 
+# python-statemachine's annotation of `to` is wrong for a compound state.
+# pyright: reportUnknownMemberType=false
+
 from typing import Final
 
 from statemachine import State, StateMachine

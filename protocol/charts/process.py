@@ -4,6 +4,9 @@ Only ``none`` leads to a start, and a process that was spawned returns there onl
 observed. So two processes never share a directory (P41, F45).
 """
 
+# python-statemachine's annotation of `to` is wrong for a compound state.
+# pyright: reportUnknownMemberType=false
+
 from typing import Final
 
 from statemachine import State, StateMachine

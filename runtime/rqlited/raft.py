@@ -111,7 +111,8 @@ async def campaign(run: Run, deadline: float, leader: str) -> bool:
         async with plain:
             stream = trio.SSLStream(plain, context, server_hostname=name, https_compatible=True)
             await stream.do_handshake()
-            if run.leader.partition(".")[0] in (leader, "") and trio.current_time() < deadline:
+            known = (run.leader or "").partition(".")[0]
+            if known in (leader, "") and trio.current_time() < deadline:
                 scope.deadline = trio.current_time() + _TIMEOUT
                 await stream.send_all(TIMEOUT_NOW)
                 return bool(await stream.receive_some())
