@@ -1,0 +1,17 @@
+"""``torpor mcp`` without its optional package. tests/examples has the tests with real nodes."""
+
+from __future__ import annotations
+
+import sys
+
+import pytest
+from click.testing import CliRunner
+
+from runtime.cli.torpor import main
+
+
+def test_without_the_package_it_says_how_to_install_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "mcp", None)
+    done = CliRunner().invoke(main, ["mcp", "shop"])
+    assert done.exit_code == 1
+    assert "the extra [mcp]" in done.stderr
