@@ -409,6 +409,8 @@ def test_the_path_the_host_or_a_header_names_the_database(db: Database) -> None:
     grpc = {"content-type": "application/grpc-web"}
     embedded = stream.post(f"/db/{db.name}//wal_log.ReplicationLog/Hello", b"", **grpc)
     assert "not supported" in embedded.headers["grpc-message"]
+    for name in ("sync", "export", "info", "v2"):  # words of the protocol's own paths
+        assert stream.post(f"/db/{name}/v2/pipeline", {"requests": []}).status_code == 200
     for path in ("/v2/pipeline", "/db/v2/pipeline"):
         assert "with the last slash" in stream.post(path, body).json()["message"]
 

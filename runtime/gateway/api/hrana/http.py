@@ -46,8 +46,11 @@ PATHS: Final = frozenset(SOCKET + one for one in ("", *_OPERATIONS))
 """What logs and metrics show in place of the paths."""
 _PROBES: Final = ("v2", "v3", "health")
 _REPLICATION: Final = r"info|pull-updates|(?:sync|export|wal_log\.ReplicationLog|proxy\.Proxy)/.*"
-_KNOWN: Final = "|".join((*_OPERATIONS, *_PROBES, "v3-protobuf(?:/.*)?", _REPLICATION))
-_PATH: Final = re.compile(rf"/(?:(db/)?({_KNOWN})|db/([^/]+)(?:/+(.*))?)", re.ASCII)
+_KNOWN: Final = "|".join((*_OPERATIONS, *_PROBES))
+_PATH: Final = re.compile(
+    rf"/(?:(?P<unnamed>db/)?(?P<known>{_KNOWN})|(?P<other>v3-protobuf(?:/.*)?|{_REPLICATION})"
+    r"|db/(?P<name>[^/]+)(?:/+(?P<below>.*))?)"
+)
 _NO_REPLICAS: Final = (
     "embedded replicas (syncUrl) are not supported by Torpor: use its URL as the url"
 )
@@ -132,7 +135,8 @@ class Http:
         Raises :class:`ApiError`."""
         found = _PATH.fullmatch(scope["path"])
         assert found is not None
-        operation, headers = found[2] or found[4] or "", scope[GIVEN]
+        operation = found["known"] or found["other"] or found["below"] or ""
+        headers = scope[GIVEN]
         if operation not in _OPERATIONS and re.fullmatch(_REPLICATION, operation):
             return Caller(ANONYMOUS), _no_replicas
         if operation in _PROBES:  # clients ask without their token
@@ -143,9 +147,9 @@ class Http:
         caller = await self._callers.of(headers)
         check_application(headers, caller)
         scope["path"] = SOCKET + operation
-        if found[1]:  # relative to /db/NAME, the client has replaced NAME
+        if found["unnamed"]:  # relative to /db/NAME, the client has replaced NAME
             raise ApiError("not-found", _NO_NAME)
-        scope[_NAME] = database_of(found[3], headers, self._config.domain)
+        scope[_NAME] = database_of(found["name"], headers, self._config.domain)
         if scope["method"] != "POST":
             raise ApiError("method-not-allowed", "allowed: POST", headers=(("allow", "POST"),))
         return caller, self._answer
