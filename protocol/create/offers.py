@@ -258,7 +258,7 @@ def adopt_waiters(turn: Turn, replica: Replica) -> None:
 
 
 def on_failed(turn: Turn, _sender: Peer, message: CreateFailed) -> None:
-    """End the offers for this creation, and answer the clients that wait  (F1, F2)."""
+    """End the offers for this creation, and answer the clients that wait (F1, F2)."""
     internal = DatabaseName.internal_of(message.app, message.name)
     for lease in [one for one in turn.state.leases.values() if one.internal == internal]:
         if lease.attempt <= message.attempt:

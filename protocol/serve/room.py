@@ -59,7 +59,7 @@ def take_waiters(turn: Turn, replica: Replica, detail: str) -> None:
 
 def expired(turn: Turn, one: RoomWait) -> bool:
     """Whether a request that gets no slot now is rejected. Waiting is useless if databases that
-    never hibernate have all slots  (R4)."""
+    never hibernate have all slots (R4)."""
     state = turn.state
     if turn.now >= one.deadline:
         return True

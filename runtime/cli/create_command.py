@@ -7,8 +7,7 @@ from pathlib import Path
 import click
 
 from runtime.cli.admin import Admin, pass_admin
-from runtime.cli.target import failed, options, target
-from torpor import TorporError
+from runtime.cli.target import options, target
 
 
 @click.command()
@@ -21,9 +20,6 @@ def create(
     """Create an empty database, unless it exists. With `database.create: explicit` this needs a key
     of scope admin."""
     where = target(database, admin, url, key, key_file)
-    try:
-        with where.client() as client:
-            client.database(where.database).create()
-    except TorporError as error:
-        raise failed(error) from None
+    with where.opened() as one:
+        one.create()
     admin.show({"app": where.app, "name": where.database}, f"{database}: ready")

@@ -129,15 +129,11 @@ def settings(
 ) -> None:
     """Show the SQL settings of a database, or change them. A change needs a key of scope admin."""
     where = _target(context, database, url, key, key_file)
-    try:
-        with where.client() as client:
-            one = client.database(where.database)
-            if foreign_keys is None:
-                current = one.settings()
-            else:
-                current = one.configure(foreign_keys=foreign_keys == "on")
-    except TorporError as error:
-        raise failed(error) from None
+    with where.opened() as one:
+        if foreign_keys is None:
+            current = one.settings()
+        else:
+            current = one.configure(foreign_keys=foreign_keys == "on")
     admin: Admin = context.obj
     shown = "on" if current.foreign_keys else "off"
     admin.show({"foreign_keys": current.foreign_keys}, f"{database}: foreign keys are {shown}")

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import os
 import ssl
+from collections.abc import Generator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -20,7 +22,7 @@ from runtime.cli import profiles
 from runtime.cli.admin import Admin
 from runtime.cli.remote import trusting
 from runtime.node import rpc
-from torpor import Client, Forbidden, TorporError, Unauthorized, Unreachable
+from torpor import Client, Database, Forbidden, TorporError, Unauthorized, Unreachable
 
 F = TypeVar("F")
 LATE_S: Final = 600.0
@@ -61,6 +63,15 @@ class Target:
             return Client(self.app, [self.url], self.key, timeout=timeout, tls=self.tls)
         except ValueError as error:
             raise GatewayUnreachable(str(error)) from None
+
+    @contextmanager
+    def opened(self) -> Generator[Database]:
+        """The database, for some calls. An error of theirs ends the command."""
+        try:
+            with self.client() as client:
+                yield client.database(self.database)
+        except TorporError as error:
+            raise failed(error) from None
 
 
 def options(command: Any) -> Any:

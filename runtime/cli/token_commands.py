@@ -7,8 +7,7 @@ from pathlib import Path
 import click
 
 from runtime.cli.admin import Admin, json_too, pass_admin
-from runtime.cli.target import failed, options, target
-from torpor import TorporError
+from runtime.cli.target import options, target
 from torpor.calls import TokenScope
 
 
@@ -37,11 +36,8 @@ def create(
 ) -> None:
     """Print a new token that opens only this database. It is not stored."""
     where = target(database, admin, url, key, key_file)
-    try:
-        with where.client() as client:
-            issued = client.database(where.database).create_token(scope=scope, expires_in=expires)
-    except TorporError as error:
-        raise failed(error) from None
+    with where.opened() as one:
+        issued = one.create_token(scope=scope, expires_in=expires)
     admin.show({"token": issued.text, "expires_at": issued.expires_at}, issued.text)
 
 
@@ -55,9 +51,6 @@ def revoke(
 ) -> None:
     """Revoke all tokens that were issued for this database so far."""
     where = target(database, admin, url, key, key_file)
-    try:
-        with where.client() as client:
-            client.database(where.database).revoke_tokens()
-    except TorporError as error:
-        raise failed(error) from None
+    with where.opened() as one:
+        one.revoke_tokens()
     admin.show({"app": where.app, "name": where.database}, f"{database}: its tokens are revoked")

@@ -27,6 +27,7 @@ from uvicorn.server import ServerState
 
 from runtime.gateway import tls
 from runtime.gateway.api.app import Gateway
+from runtime.gateway.api.endpoint import Application
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.metrics import RequestMetrics
 from runtime.gateway.api.sessions import SessionEndpoints
@@ -36,7 +37,6 @@ from runtime.gateway.callers.rate_limits import RateLimits
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.calls import Call
 from runtime.gateway.edge.connection import Connection
-from runtime.gateway.edge.exchange import App
 from runtime.gateway.edge.listener import Listener
 from runtime.gateway.edge.member_port import MemberConnection, MemberPort
 from runtime.gateway.edge.server import Server, configured, with_cors
@@ -284,13 +284,18 @@ class Worker:
             await parts.checks.end()
 
     def _listen(
-        self, http: Config, state: ServerState, parts: Components, app: App, config: WorkerConfig
+        self,
+        http: Config,
+        state: ServerState,
+        parts: Components,
+        app: Application,
+        config: WorkerConfig,
     ) -> list[Listener]:
         """The sockets for clients, for clients of rqlite and for other gateways, as far as they
         exist."""
         client_timeout, limit = config.client_timeout_s, config.client_connections
 
-        def clients(socket: socket.socket, app: App) -> Listener:
+        def clients(socket: socket.socket, app: Application) -> Listener:
             def make(owner: Owner) -> Connection:
                 connection = Connection(http, state, app, client_timeout, owner)
                 if socket is self._listener:

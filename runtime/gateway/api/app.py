@@ -35,12 +35,16 @@ from runtime.gateway.api.endpoint import (
     LEFT,
     REQUEST,
     SCHEDULER,
+    Application,
     Bounds,
     Endpoint,
+    Identify,
     Receive,
     Scope,
     Send,
+    SendError,
     TrackedSend,
+    error_headers,
     respond,
 )
 from runtime.gateway.api.handlers import Handlers
@@ -74,7 +78,7 @@ from runtime.gateway.calls import (
 )
 from runtime.gateway.frames import Audited
 from runtime.gateway.log import Log
-from runtime.gateway.problems import RETRY_AFTER, ApiError
+from runtime.gateway.problems import ApiError
 from runtime.gateway.routing import divergence
 from runtime.gateway.routing.gates import Gates
 from runtime.gateway.routing.hops import HELLO
@@ -84,12 +88,6 @@ from runtime.gateway.worker_config import WorkerConfig
 _PROBLEM: Final = "application/problem+json"
 _ANONYMOUS_CALLER: Final = Caller(ANONYMOUS)
 _REQUEST_ID: Final = re.compile(rb"[0-9a-f]{16}")
-
-Application = Callable[[Scope, Receive, Send], Awaitable[None]]
-Identify = Callable[[Scope], Awaitable[tuple[Caller, Application]]]
-"""Finds the caller of a request and the application that answers it. Raises :class:`ApiError`."""
-SendError = Callable[[ApiError, str, Send], Awaitable[None]]
-"""Sends an error response for the request with this id."""
 
 
 class Gateway:
@@ -149,9 +147,11 @@ class Gateway:
         runs = Runs(sessions)
         self._hrana = hrana.Http(runs, callers)
         self.sockets = Sockets(runs, callers, self._of_socket, Slots(config.of_one_application))
-        of_members = (position, runs.endpoint())
-        self._by_path = {endpoint.path: endpoint for endpoint in (*endpoints, runs.endpoint())}
-        self._internal = _router((*endpoints, *of_members), _member_path, hello, *rqlite.internal())
+        run = runs.endpoint()
+        self._by_path = {endpoint.path: endpoint for endpoint in (*endpoints, run)}
+        self._internal = _router(
+            (*endpoints, position, run), _member_path, hello, *rqlite.internal()
+        )
         self._rqlite = Router(rqlite.public(), redirect_slashes=False, default=_nothing)
         self._paths = {
             *self._open,
@@ -365,8 +365,5 @@ _new_id: Final = functools.partial(next, _ids())
 
 
 async def _send_error(problem: ApiError, request_id: str, send: Send) -> None:
-    headers = [(name.encode(), value.encode()) for name, value in problem.headers]
-    headers.append((b"x-request-id", request_id.encode()))
-    if problem.type in RETRY_AFTER:
-        headers.append((b"retry-after", b"1"))
+    headers = error_headers(problem, request_id, retry_after=True)
     await respond(send, problem.status, _PROBLEM, problem.document(request_id), headers)

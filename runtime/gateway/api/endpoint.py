@@ -20,13 +20,18 @@ from starlette.datastructures import QueryParams
 from runtime.gateway.api.bodies import Named, decode
 from runtime.gateway.callers.scheduler import Slots
 from runtime.gateway.calls import IDEMPOTENCY_KEY, JSON, ByName, Call, Caller
-from runtime.gateway.problems import ApiError
+from runtime.gateway.problems import RETRY_AFTER, ApiError
 
 Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
 Headers = list[tuple[bytes, bytes]]
+Application = Callable[[Scope, Receive, Send], Awaitable[None]]
+Identify = Callable[[Scope], Awaitable[tuple[Caller, Application]]]
+"""Finds the caller of a request and the application that answers it. Raises :class:`ApiError`."""
+SendError = Callable[[ApiError, str, Send], Awaitable[None]]
+"""Sends an error response for the request with this id."""
 
 CALLER: Final = "torpor.caller"
 CALL: Final = "torpor.call"
@@ -127,12 +132,8 @@ class Endpoint:
     async def _in_slot(
         self, slots: Slots, caller: Caller, scope: Scope, receive: Receive, send: Send
     ) -> None:
-        if not slots.take(caller.app):
-            raise ApiError("busy", f"too many {self.path}s are running: retry later")
-        try:
+        with slots.held(caller.app, self.path):
             await self._answer(caller, scope, receive, send)
-        finally:
-            slots.release(caller.app)
 
     async def _answer(self, caller: Caller, scope: Scope, receive: Receive, send: Send) -> None:
         call = scope[CALL] = await self._call(caller, scope, receive)
@@ -278,3 +279,12 @@ async def respond(send: Send, status: int, kind: str, body: bytes, more: Headers
     ]
     await send({"type": "http.response.start", "status": status, "headers": headers})
     await send({"type": "http.response.body", "body": body})
+
+
+def error_headers(problem: ApiError, request_id: str, *, retry_after: bool = False) -> Headers:
+    """The headers of an error response. ``retry_after``: add that one if the cause passes soon."""
+    headers = [(name.encode(), value.encode()) for name, value in problem.headers]
+    headers.append((b"x-request-id", request_id.encode()))
+    if retry_after and problem.type in RETRY_AFTER:
+        headers.append((b"retry-after", b"1"))
+    return headers

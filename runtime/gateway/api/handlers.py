@@ -332,24 +332,20 @@ class Handlers:
         )
 
     async def drop(self, call: Call) -> bytes:
+        """With an id, drops only that incarnation, and nothing if it is already dropped (F399)."""
         body = bodies.decode(call.body, bodies.Drop)
-        await self.drop_database(call, body.database, body.id or "")
-        return _SUCCESS
-
-    async def drop_database(self, call: Call, name: str, incarnation: str = "") -> None:
-        """Drop the database ``name``. With ``incarnation``, only that one, and nothing if it is
-        already dropped (F399). The caller must be an admin. Raises :class:`ApiError`."""
-        checked(call, name)
+        name, incarnation = checked(call, body.database), body.id or ""
         call.audit("drop", name=name, **({"incarnation": incarnation} if incarnation else {}))
         self.storage.admit(call, name)
         if incarnation:
             found = await self.queues.describe(call.app, name, call.deadline, incarnation)
             if found.phase is None:
-                return
+                return _SUCCESS
             if found.incarnation != incarnation:
                 detail = f"nothing was dropped: {name!r} has the id {found.incarnation}"
                 raise ApiError("conflict", detail)
         await self.queues.drop(call.app, name, call.deadline, incarnation)
+        return _SUCCESS
 
     async def position(self, call: Call) -> bytes:
         """For the gateway of another member, whose writer takes over."""

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Awaitable, Callable, Generator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from typing import Any, Final, Literal, cast
 
 import msgspec
@@ -34,13 +34,14 @@ from runtime.gateway.api.endpoint import (
     Send,
     Stream,
     body_of_request,
+    error_headers,
     query_as_json,
     respond,
 )
 from runtime.gateway.api.transfers import OCTETS
 from runtime.gateway.callers.authentication import Callers, presented
 from runtime.gateway.calls import JSON, Call, Caller, checked
-from runtime.gateway.problems import RETRY_AFTER, ApiError
+from runtime.gateway.problems import ApiError
 from runtime.gateway.worker_config import WorkerConfig
 
 PREFIX: Final = "/v1/organizations/"
@@ -162,18 +163,6 @@ class Platform:
         call = self._call(request, path, orjson.dumps(members), idempotency_key=key)
         return orjson.loads(cast("bytes", await cast("Run", self._endpoints[path].run)(call)))
 
-    @contextmanager
-    def _transfer(self, request: _Request) -> Generator[None]:
-        """A copy is held in memory, so it counts as an import from its first byte."""
-        slots = self._endpoints["import"].bounds.slots
-        assert slots is not None
-        if not slots.take(request.call.app):
-            raise ApiError("busy", "too many imports are running: retry later")
-        try:
-            yield
-        finally:
-            slots.release(request.call.app)
-
     # Databases.
 
     async def _list(self, request: _Request) -> object:
@@ -229,7 +218,10 @@ class Platform:
         if seed is None:
             incarnation = await self._create_new(request, name)
         else:
-            with self._transfer(request):
+            # A copy is held in memory, so it counts as an import from its first byte.
+            slots = self._endpoints["import"].bounds.slots
+            assert slots is not None
+            with slots.held(request.call.app, "import"):
                 incarnation = await self._copy(request, seed.name, name)
         return {"database": self._shown(request, name, incarnation, False)}
 
@@ -382,10 +374,7 @@ async def _unsupported(_scope: Scope, _receive: Receive, _send: Send) -> None:
 
 async def send_error(problem: ApiError, request_id: str, send: Send) -> None:
     """Send an error as Turso does: a status, and ``{"error": …}``."""
-    headers = [(name.encode(), value.encode()) for name, value in problem.headers]
-    headers.append((b"x-request-id", request_id.encode()))
-    if problem.type in RETRY_AFTER:
-        headers.append((b"retry-after", b"1"))
+    headers = error_headers(problem, request_id, retry_after=True)
     doubt = "; the change may have happened" if problem.may_have_committed else ""
     body = orjson.dumps({"error": f"{problem.detail or problem.type}{doubt}"})
     await respond(send, problem.status, JSON, body, headers)

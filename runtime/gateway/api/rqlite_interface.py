@@ -40,6 +40,7 @@ from runtime.gateway.api.endpoint import (
     Scope,
     Send,
     body_of_request,
+    error_headers,
     respond,
 )
 from runtime.gateway.api.handlers import Handlers, Reading
@@ -347,8 +348,7 @@ async def send_error(problem: ApiError, request_id: str, send: Send) -> None:
             send, 200, _JSON, _errors(1, problem.detail), [(b"x-request-id", request_id.encode())]
         )
         return
-    headers = [(name.encode(), value.encode()) for name, value in problem.headers]
-    headers.append((b"x-request-id", request_id.encode()))
+    headers = error_headers(problem, request_id)
     await respond(
         send, problem.status, _TEXT, f"{problem.type}: {problem.detail}\n".encode(), headers
     )

@@ -140,9 +140,7 @@ class SessionEndpoints:
             return render(outcome, session)
 
         if body.session is not None:
-            token = Token.read(body.session)
-            if token.database != name:
-                raise ApiError("bad-request", "this session is of another database")
+            token = Token.of(name, body.session)
             if not body.n:
                 raise ApiError("bad-request", "a step of a session needs its number n")
             request.key = f"session {token.id} {body.n}"

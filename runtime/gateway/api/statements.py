@@ -56,7 +56,7 @@ def parse(call: Call, texts: Sequence[Given], config: WorkerConfig) -> list[Stat
     statements: list[Statement] = []
     limit = PER_TEXT * config.statements
     for entry, (sql, args) in enumerate(texts):
-        if 4 * len(sql) > config.sql_bytes and len(sql.encode()) > config.sql_bytes:
+        if is_longer(sql, config.sql_bytes):
             raise ApiError("sql-too-long", f"more than {config.sql_bytes} bytes")
         if args and len(args) > config.parameters:
             detail = f"{len(args)} arguments; at most {config.parameters} are allowed"
@@ -71,6 +71,11 @@ def parse(call: Call, texts: Sequence[Given], config: WorkerConfig) -> list[Stat
     if not call.caller.may("write") and writes(statements):
         raise ApiError("forbidden", "this statement writes, and this key is for scope read")
     return statements
+
+
+def is_longer(sql: str, limit: int) -> bool:
+    """Whether a text has more bytes than this. A short one is not encoded to find out."""
+    return 4 * len(sql) > limit and len(sql.encode()) > limit
 
 
 def writes(statements: Sequence[Statement]) -> bool:

@@ -45,37 +45,6 @@ class TokenEndpoints:
             )
         )
 
-    async def issue(
-        self, call: Call, name: str, scope: str, lifetime_s: float | None
-    ) -> bodies.CreatedToken:
-        """Sign a token for the database ``name``, which must exist. The caller must be an admin.
-
-        Args:
-            scope: ``read`` or ``write``.
-            lifetime_s: None: it does not expire.
-
-        Raises:
-            ApiError: One of :data:`runtime.gateway.api.routes.DIRECTORY`, or ``forbidden``.
-        """
-        call.audit("token create", name=checked(call, name), scope=scope, expires_in=lifetime_s)
-        if call.caller.key_id == BY_TOKEN:  # it would outlive its own expiry
-            raise ApiError(
-                "forbidden", "a token cannot issue tokens: use an API key of scope admin"
-            )
-        if lifetime_s is not None and not 1 <= lifetime_s <= LONGEST_S:
-            raise ApiError("bad-request", "a token expires after 1 s to 100 years, or never")
-        database = await self.queues.describe(call.app, name, call.deadline)
-        return bodies.CreatedToken(
-            *self.callers.tokens.issue(call.app, name, database, scope, lifetime_s)
-        )
-
-    async def revoke(self, call: Call, name: str) -> None:
-        """Revoke all tokens of the database ``name``. The caller must be an admin. Raises as
-        :meth:`issue`."""
-        call.audit("token revoke", name=checked(call, name))
-        database = await self.queues.describe(call.app, name, call.deadline)
-        await self.queues.revoke_tokens(database.incarnation, call.deadline)
-
     async def _create(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.CreateToken)
         given = body.expires_in
@@ -83,8 +52,21 @@ class TokenEndpoints:
         if lifetime_s is None and given is not None:
             detail = "expires_in must be a number of seconds, or a duration such as 15m or 30d"
             raise ApiError("bad-request", detail)
-        return msgspec.json.encode(await self.issue(call, body.database, body.scope, lifetime_s))
+        name = checked(call, body.database)
+        call.audit("token create", name=name, scope=body.scope, expires_in=lifetime_s)
+        if call.caller.key_id == BY_TOKEN:  # it would outlive its own expiry
+            raise ApiError(
+                "forbidden", "a token cannot issue tokens: use an API key of scope admin"
+            )
+        if lifetime_s is not None and not 1 <= lifetime_s <= LONGEST_S:
+            raise ApiError("bad-request", "a token expires after 1 s to 100 years, or never")
+        database = await self.queues.describe(call.app, name, call.deadline)
+        issued = self.callers.tokens.issue(call.app, name, database, body.scope, lifetime_s)
+        return msgspec.json.encode(bodies.CreatedToken(*issued))
 
     async def _revoke(self, call: Call) -> bytes:
-        await self.revoke(call, bodies.decode(call.body, bodies.Named).database)
+        name = checked(call, bodies.decode(call.body, bodies.Named).database)
+        call.audit("token revoke", name=name)
+        database = await self.queues.describe(call.app, name, call.deadline)
+        await self.queues.revoke_tokens(database.incarnation, call.deadline)
         return orjson.dumps({"success": True})

@@ -54,12 +54,11 @@ class Callers:
         self._synced = asyncio.Event()
         self._wall = wall
         self._keys_arrived = asyncio.Event()
-        self._complete = False
 
     def learn(self, frame: Keys) -> None:
         """Apply API keys of the directory from the node."""
         self._ring.put(frame.keys)
-        self._complete = frame.complete
+
         self._synced.set() if frame.complete else self._synced.clear()
         if not frame.keys or frame.complete:
             self._keys_arrived.set()
@@ -79,7 +78,7 @@ class Callers:
                 await self._keys_arrived.wait()
         except TimeoutError:
             return False
-        return self._complete
+        return self._synced.is_set()
 
     def of(self, headers: ByName, app: str = "") -> Awaitable[Caller]:
         """The caller with these headers. An operator key acts for ``app``, or else for the
@@ -103,7 +102,7 @@ class Callers:
         if key is None and not self._keys_arrived.is_set():
             await self.complete()
             key = self._ring.find(text)
-        if key is None and not self._complete:
+        if key is None and not self._synced.is_set():
             raise ApiError(
                 "unavailable",
                 f"this gateway does not know the API key {key_id}, and is still syncing: retry",

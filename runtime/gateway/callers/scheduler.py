@@ -16,8 +16,8 @@ import asyncio
 import math
 import time
 from collections import Counter, deque
-from collections.abc import AsyncGenerator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncGenerator, Callable, Generator
+from contextlib import asynccontextmanager, contextmanager
 from typing import Final, Literal
 
 from attrs import Factory, define
@@ -231,3 +231,13 @@ class Slots:
 
     def release(self, app: str) -> None:
         self._taken -= Counter([app])
+
+    @contextmanager
+    def held(self, app: str, what: str) -> Generator[None]:
+        """Hold a slot for one ``what``, such as an import. Raises :class:`ApiError` (``busy``)."""
+        if not self.take(app):
+            raise ApiError("busy", f"too many {what}s are running: retry later")
+        try:
+            yield
+        finally:
+            self.release(app)

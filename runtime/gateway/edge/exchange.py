@@ -10,15 +10,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from uvicorn.protocols.http.flow_control import FlowControl
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE
 
-from runtime.gateway.api.endpoint import Message, Receive, Scope, Send
-
-App = Callable[[Scope, Receive, Send], Awaitable[None]]
+from runtime.gateway.api.endpoint import Application, Message, Scope
 
 HEADERS: Final = (
     (b"x-content-type-options", b"nosniff"),
@@ -28,7 +26,7 @@ HEADERS: Final = (
 )
 """Every response has these, unless it sets them itself."""
 _NAMES: Final = frozenset(name for name, _ in HEADERS)
-_PIECE: Final = 256 << 10
+PIECE: Final = 256 << 10
 _CONTROLS: Final = bytes(range(9)) + bytes(range(10, 32)) + b"\x7f"
 """The tab is missing here, because a header's value may contain one."""
 
@@ -82,13 +80,13 @@ class Exchange:
         self._left = 0  # bytes that the response must still have
 
     def start(
-        self, loop: asyncio.AbstractEventLoop, app: App, running: set[asyncio.Task[None]]
+        self, loop: asyncio.AbstractEventLoop, app: Application, running: set[asyncio.Task[None]]
     ) -> None:
         """Let the application answer, in a task that is in ``running`` until it ends."""
         self._task = loop.create_task(self._run(app, running))
         running.add(self._task)
 
-    async def _run(self, app: App, running: set[asyncio.Task[None]]) -> None:
+    async def _run(self, app: Application, running: set[asyncio.Task[None]]) -> None:
         try:
             await app(self.scope, self.receive, self.send)
         except Exception:  # noqa: BLE001, S110  the application logs its failures itself
@@ -124,7 +122,7 @@ class Exchange:
             self._begin(message)
         elif self.response_complete:
             raise RuntimeError(f"{message['type']} after the end of the response")
-        elif len(message.get("body", b"")) > _PIECE and self.scope["scheme"] == "https":
+        elif len(message.get("body", b"")) > PIECE and self.scope["scheme"] == "https":
             await self._in_pieces(message)
         else:
             self._send_body(message)
@@ -133,11 +131,11 @@ class Exchange:
         """TLS passes a whole write to the layer below, and then reports an empty buffer. That would
         hide it from the limits for slow clients (F293)."""
         body, more = message["body"], message.get("more_body", False)
-        for at in range(0, len(body), _PIECE):
+        for at in range(0, len(body), PIECE):
             if self._transport.is_closing():
                 return
-            self.unsent = max(0, len(body) - at - _PIECE)
-            piece = {"body": body[at : at + _PIECE], "more_body": more or self.unsent > 0}
+            self.unsent = max(0, len(body) - at - PIECE)
+            piece = {"body": body[at : at + PIECE], "more_body": more or self.unsent > 0}
             await self.send({**message, **piece})
 
     def _begin(self, message: Message) -> None:

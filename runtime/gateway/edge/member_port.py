@@ -14,8 +14,8 @@ from typing import Final
 from uvicorn.config import Config
 from uvicorn.server import ServerState
 
+from runtime.gateway.api.endpoint import Application
 from runtime.gateway.edge.connection import Connection
-from runtime.gateway.edge.exchange import App
 from runtime.gateway.edge.websocket import Owner
 from runtime.gateway.tls import fingerprint_of
 
@@ -26,7 +26,7 @@ KEEP_ALIVE_S: Final = 120
 class MemberPort:
     """The connections of other gateways. ``client_timeout``: seconds for the head of a request."""
 
-    def __init__(self, app: App, client_timeout: float) -> None:
+    def __init__(self, app: Application, client_timeout: float) -> None:
         self.app = app
         self.client_timeout = client_timeout
         self.trusted: frozenset[bytes] = frozenset()

@@ -21,6 +21,7 @@ from wsproto.utilities import ProtocolError
 
 from runtime.gateway.api.endpoint import Headers
 from runtime.gateway.api.hrana.socket import Socket
+from runtime.gateway.edge.exchange import PIECE
 from runtime.gateway.edge.parse_budget import SLICE, InputBuffer, ParseBudget
 from runtime.gateway.problems import ApiError
 
@@ -30,7 +31,6 @@ RATE: Final = 32 << 10
 _REASON_BYTES: Final = 120
 _COSTLY: Final = 16
 """A connection is costly once one slice has had this many frames."""
-_PIECE: Final = 256 << 10
 _KEEP_ALIVE: Final = {socket.TCP_KEEPIDLE: 60, socket.TCP_KEEPINTVL: 15, socket.TCP_KEEPCNT: 4}
 
 
@@ -105,11 +105,11 @@ class WebSocket(asyncio.Protocol):
         try:
             async with self._sending:
                 # In pieces, because TLS would hide a large write from the limits (F293).
-                for at in range(0, len(text), _PIECE):
+                for at in range(0, len(text), PIECE):
                     if self._input.write_paused:
                         await self._input.drain()
-                    last = at + _PIECE >= len(text)
-                    self._write(events.TextMessage(text[at : at + _PIECE], message_finished=last))
+                    last = at + PIECE >= len(text)
+                    self._write(events.TextMessage(text[at : at + PIECE], message_finished=last))
         finally:
             self._unsent -= len(message)
 
@@ -237,7 +237,7 @@ class WebSocket(asyncio.Protocol):
         self._input.pause_reading()
         self.blocked_since = self._clock()
         self._blocked_bytes = self.transport.get_write_buffer_size()
-        if self._unsent > 4 * _PIECE:
+        if self._unsent > 4 * PIECE:
             self._owner.limit_unread()
 
     def resume_writing(self) -> None:

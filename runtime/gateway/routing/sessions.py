@@ -77,6 +77,14 @@ class Token:
             raise ApiError("bad-request", "the token must be what an earlier step has answered")
         return cls(*found.groups())
 
+    @classmethod
+    def of(cls, database: str, text: str) -> Token:
+        """As :meth:`read`, for a session that has to be one of this database."""
+        token = cls.read(text)
+        if token.database != database:
+            raise ApiError("bad-request", "this session is of another database")
+        return token
+
     @property
     def began(self) -> int:
         return int(self.id.partition("-")[0], 16)

@@ -227,13 +227,16 @@ class Runner:
             outcome.error = request.rejected
         return outcome.stored is None and outcome.error is None
 
+    def _max_rows(self, form: Form, fetch: int = 0) -> int:
+        """The clients of libSQL cannot fetch a result in pages, so only its size is limited."""
+        return sys.maxsize if form.hrana else min(fetch or self._limits.rows, self._limits.rows)
+
     def _statement(
         self, statement: Statement, request: Request, fetch: int, *, page: bool = False
     ) -> Result:
         connection, form = self._connection, request.form
         began = time.monotonic() if form.timings else 0.0
-        # libSQL's clients cannot fetch a result in pages, so only its size is limited.
-        max_rows = sys.maxsize if form.hrana else min(fetch or self._limits.rows, self._limits.rows)
+        max_rows = self._max_rows(form, fetch)
         counts, cursor, rows = connection.run(
             statement, form, max_rows, self._bytes_left, page=page
         )
@@ -356,7 +359,7 @@ class Runner:
                 cursor = connection.open(seen.statement, seen.form)
                 return cursor is not None and connection.repeats(cursor, seen.cursor)
             counts, cursor, _ = connection.run(
-                seen.statement, seen.form, sys.maxsize, limits.result_bytes
+                seen.statement, seen.form, self._max_rows(seen.form), limits.result_bytes
             )
             same = cursor is None or (seen.cursor is not None and cursor.repeats(seen.cursor))
             return same and seen.failure is None and counts == seen.counts

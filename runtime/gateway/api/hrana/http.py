@@ -9,7 +9,7 @@ An error of a statement is part of a response with status 200. Any other status 
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Generator
+from collections.abc import Generator
 from contextlib import contextmanager
 from itertools import islice
 from typing import Final
@@ -24,10 +24,12 @@ from runtime.gateway.api.endpoint import (
     CLOCK,
     GIVEN,
     REQUEST,
+    Application,
     Receive,
     Scope,
     Send,
     body_of_request,
+    error_headers,
     respond,
 )
 from runtime.gateway.api.hrana import baton, messages
@@ -58,8 +60,6 @@ _NO_NAME: Final = "name a database in the URL, with the last slash: https://HOST
 _NAME: Final = "torpor.database"
 _ENTRIES: Final = 2_000
 """A cursor sends this many entries at a time."""
-
-Application = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 
 class _Pipeline(Struct):
@@ -279,7 +279,4 @@ async def send_error(problem: ApiError, request_id: str, send: Send) -> None:
     """Send an error that ends the stream. Some clients show ``message``, others ``error``."""
     error = messages.error_of(problem)
     body = orjson.dumps({"message": error.message, "code": error.code, "error": error.message})
-    headers = [(name.encode(), value.encode()) for name, value in problem.headers]
-    await respond(
-        send, problem.status, JSON, body, [*headers, (b"x-request-id", request_id.encode())]
-    )
+    await respond(send, problem.status, JSON, body, error_headers(problem, request_id))

@@ -139,9 +139,7 @@ class Runs:
         if run.session == NEW:
             return await self._sessions.begin(replace(call, creates=creates), name, 0, step)
         if run.session is not None:
-            token = Token.read(run.session)
-            if token.database != name:
-                raise ApiError("bad-request", "this session is of another database")
+            token = Token.of(name, run.session)
             request.key = f"session {token.id} {run.number} {run.nonce}"
             return await sessions.resume(call, token, run.number, step, request.key, render)
         try:

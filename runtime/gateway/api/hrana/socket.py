@@ -21,7 +21,15 @@ from attrs import define, evolve, field, frozen
 from msgspec import Meta, Struct
 from wsproto.frame_protocol import CloseReason
 
-from runtime.gateway.api.endpoint import Headers, Receive, Scope, Send
+from runtime.gateway.api.endpoint import (
+    Application,
+    Headers,
+    Identify,
+    Receive,
+    Scope,
+    Send,
+    SendError,
+)
 from runtime.gateway.api.hrana import http, messages
 from runtime.gateway.api.hrana.messages import Error, Id, decode, violation
 from runtime.gateway.api.hrana.runs import Runs
@@ -45,16 +53,8 @@ _ANONYMOUS_BYTES: Final = 16 << 10
 _FETCHED: Final = 2_000
 """The most entries of a cursor in one response."""
 
-Serve = Callable[
-    [
-        Scope,
-        Callable[[Scope], Awaitable[tuple[Caller, http.Application]]],
-        Callable[[ApiError, str, Send], Awaitable[None]],
-    ],
-    Awaitable[None],
-]
-"""Answers a request as the gateway answers any: with what finds its caller, and what sends its
-error."""
+Serve = Callable[[Scope, Identify, SendError], Awaitable[None]]
+"""Answers a request as the gateway answers any."""
 
 
 class _OpenStream(Struct, tag="open_stream"):
@@ -359,7 +359,7 @@ class Socket:
         :class:`ApiError` if the socket has to end."""
         shared, answers = self._shared, list[bytes | Error | ApiError]()
 
-        async def identify(_scope: Scope) -> tuple[Caller, http.Application]:
+        async def identify(_scope: Scope) -> tuple[Caller, Application]:
             return await shared.callers.who(self._token), run
 
         async def run(scope: Scope, _receive: Receive, _send: Send) -> None:

@@ -26,7 +26,7 @@ from runtime.gateway.api.hrana import messages
 from runtime.gateway.api.hrana.messages import Condition, Error, holds, violation
 from runtime.gateway.api.hrana.runs import NEW, Ran, Run, Runs
 from runtime.gateway.api.routes import ROWS, SQL
-from runtime.gateway.api.statements import PER_TEXT, error_of
+from runtime.gateway.api.statements import PER_TEXT, error_of, is_longer
 from runtime.gateway.calls import Call
 from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.sessions import GONE
@@ -208,7 +208,7 @@ class Stream:
 
     def _checked(self, sql: str, verb: str, stmt: messages.Stmt, describe: bool = False) -> Step:
         limit, may_write = self._config.sql_bytes, self._call.caller.may("write")
-        if 4 * len(sql) > limit and len(sql.encode()) > limit:
+        if is_longer(sql, limit):
             raise Error("SQL_TOO_LONG", f"a statement may have {limit} bytes (gateway.max_sql)")
         read_only = verb == "begin" and "readonly" in lexer.words(sql, 3)
         # Clients begin every transaction for writing, so a key's scope is judged by its statements.
@@ -350,16 +350,14 @@ class Stream:
         at = min(len(results), len(run) - 1)
         failed = run[at]
         answers[failed:] = [*[None] * (failed - len(answers)), error]
-        if not in_session:
-            if began is None:
-                pass
-            elif self._rolls_back(steps, answers):
+        if not in_session and began is not None:
+            if self._rolls_back(steps, answers):
                 saved.in_transaction, saved.lost = True, error.message
             else:
                 # The transaction has to outlive this error, but ended with its request. Nothing of
                 # it has happened, so it runs again, in a session.
                 del answers[began:]
-        elif was_open and (isinstance(ran, ApiError) or not saved.in_transaction):
+        elif in_session and was_open and (isinstance(ran, ApiError) or not saved.in_transaction):
             saved.in_transaction, saved.lost = True, error.message
             # SQLite itself rolls back after some errors. Only clients of version 3 can notice that.
             known = kind == "sql-error" and self._version >= 3
