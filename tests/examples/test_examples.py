@@ -224,7 +224,7 @@ UNKNOWN = ("SERVER_ERROR", "OUTCOME_UNKNOWN")
 
 
 def test_no_increment_is_lost_or_doubled_when_the_leaders_machine_dies(
-    three: SharedCluster, key: str, here: Project, client: Client
+    three: SharedCluster, key: str, here: Project
 ) -> None:
     with here.start(increments(three, key, "failover")) as clients:
         assert clients.stdout.readline() == "under way\n", clients.stderr.read()
@@ -240,7 +240,8 @@ def test_no_increment_is_lost_or_doubled_when_the_leaders_machine_dies(
     acknowledged, failed = {*outcome["acknowledged"]}, outcome["failed"]
     assert len(acknowledged) >= 16 + 80, failed
     unknown = {name for name, error in failed.items() if error.get("code") in UNKNOWN}
-    assert acknowledged <= logged(client, "failover") <= acknowledged | unknown, failed
+    with Client(APP, [leader.node.gateway], leader.key) as client:  # it has a new port now
+        assert acknowledged <= logged(client, "failover") <= acknowledged | unknown, failed
 
 
 # torpor mcp.

@@ -14,7 +14,13 @@ from sim.world.trace import NoTrace
 def test_every_declared_transition_is_taken_by_a_stored_scenario() -> None:
     declared = {transition(one) for chart in CHARTS for one in chart.transitions}
     taken = Counter[str]()
-    for path in sorted(loader.SCENARIOS.parent.glob("*/*.yaml")):
-        if path.parent.name in ("corpus", "scenarios") and not path.stem.startswith("storm"):
-            play(loader.load(path), trace=NoTrace(), paths=taken)
+    scenarios = [
+        loader.load(path)
+        for path in sorted(loader.SCENARIOS.parent.glob("*/*.yaml"))
+        if path.parent.name in ("corpus", "scenarios") and not path.stem.startswith("storm")
+    ]
+    for scenario in sorted(scenarios, key=lambda one: one.lasts):  # the short ones nearly suffice
+        play(scenario, trace=NoTrace(), paths=taken)
+        if declared <= taken.keys():
+            break
     assert sorted(declared - taken.keys()) == []
