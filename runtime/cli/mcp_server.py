@@ -25,6 +25,8 @@ from torpor.values import json_value
 
 LIMIT: Final = 100
 """The rows or names in a result by default. More would crowd out the agent's context."""
+VALUE_LENGTH: Final = 2_000
+"""The most characters of a text, or bytes of a BLOB, in a result."""
 
 _Name: TypeAlias = Annotated[str, Field(description="A name from list_databases.")]
 _Args: TypeAlias = Annotated[
@@ -60,7 +62,8 @@ class _Tools:
 
     def query(self, database: _Name, sql: str, args: _Args = (), limit: _Limit = LIMIT) -> object:
         """Run a SQLite statement that only reads, and return its columns and rows. `row_count`
-        counts all rows, also those beyond `limit`. A BLOB is returned as {"base64": ...}."""
+        counts all rows, also those beyond `limit`. A BLOB is returned as {"base64": ...}. A long
+        value is returned as {"start": ..., "length": ...}; read the rest with substr()."""
         found = self.client.database(database).query(sql, args, consistency="strong", wake=False)
         return _rows(found, limit)
 
@@ -139,5 +142,11 @@ def _as_text(tool: Callable[..., object]) -> Callable[..., str]:
 
 
 def _rows(found: Rows, limit: int) -> dict[str, object]:
-    rows = [[json_value(value) for value in row] for row in found.rows[:limit]]
+    rows = [[_shortened(value) for value in row] for row in found.rows[:limit]]
     return {"columns": found.columns, "rows": rows, "row_count": len(found)}
+
+
+def _shortened(value: Any) -> object:
+    if isinstance(value, str | bytes) and len(value) > VALUE_LENGTH:
+        return {"start": json_value(value[:VALUE_LENGTH]), "length": len(value)}
+    return json_value(value)

@@ -174,6 +174,19 @@ def test_libsql_client_gets_the_same_results_as_from_a_local_file(
     assert json.loads(here.run(f"node differential.mjs {url} $TORPOR_KEY")) == expected
 
 
+def test_an_embedded_replica_gets_an_error_that_says_why(here: Project) -> None:
+    (here.directory / "replica.mjs").write_text(
+        """import { createClient } from "@libsql/client";
+        const { TORPOR_URL, TORPOR_KEY: authToken } = process.env;
+        try {
+          createClient({ url: "file:replica.db", syncUrl: `${TORPOR_URL}/db/synced/`, authToken });
+        } catch (error) {
+          console.log(error.message);
+        }"""
+    )
+    assert "(syncUrl) are not supported" in here.run("node replica.mjs")
+
+
 def test_R91_tursos_platform_client_manages_databases_and_tokens(
     here: Project, client: Client
 ) -> None:
@@ -322,6 +335,11 @@ def test_F143_by_default_an_agent_can_only_read_and_wakes_nothing(
                 reader, "query", database="read-me", sql="SELECT ?", args=[2**63]
             )
             await error(reader, "query", database="read-typo", sql="PRAGMA foreign_keys = ON")
+
+            long = await result(
+                reader, "query", database="read-me", sql="SELECT hex(zeroblob(9999))"
+            )
+            assert long["rows"] == [[{"start": "0" * 2000, "length": 19998}]]
 
             sql = "SELECT n FROM t WHERE n >= ? ORDER BY n DESC"
             assert await result(

@@ -303,6 +303,35 @@ def test_ALTER_COLUMN_keeps_rows_children_indexes_triggers_and_the_sequence(db: 
     assert stream.run("SELECT * FROM v") == [["5"]]
 
 
+@pytest.mark.parametrize(
+    ("old", "new", "meant"),
+    [
+        ("x text UNIQUE DEFAULT 'as'", "x text NOT NULL", "x text NOT NULL UNIQUE"),
+        ("x UNIQUE ON CONFLICT IGNORE DEFAULT 3", "x int", "x int UNIQUE ON CONFLICT IGNORE"),
+        ("x UNIQUE ON CONFLICT IGNORE", "x UNIQUE", "x UNIQUE"),
+        (
+            "x integer CONSTRAINT k PRIMARY KEY AUTOINCREMENT CHECK (x < 2)",
+            "x integer NOT NULL",
+            "x integer NOT NULL CONSTRAINT k PRIMARY KEY AUTOINCREMENT",
+        ),
+        (
+            "x GENERATED ALWAYS AS (CAST(n AS int)) STORED",
+            "x text",
+            "x text AS (CAST(n AS int)) STORED",
+        ),
+    ],
+)
+def test_ALTER_COLUMN_keeps_PRIMARY_KEY_UNIQUE_and_AS(
+    db: Database, old: str, new: str, meant: str
+) -> None:
+    db.batch(f"CREATE TABLE t (n, {old})", "INSERT INTO t (n) VALUES (1)")
+    Stream(db).run(f"ALTER TABLE t ALTER COLUMN x TO {new}")
+    assert db.run("SELECT sql FROM sqlite_schema WHERE name = 't'") == [
+        (f"CREATE TABLE t (n, {meant})",)
+    ]
+    assert db.run("SELECT n FROM t") == [(1,)]
+
+
 # Transactions that fail.
 
 
@@ -461,6 +490,15 @@ def test_requests_on_a_socket_keep_their_order_and_their_stored_texts(db: Databa
         large = "é" * 600_000
         assert socket.run("SELECT ?", large) == [[large]]
     assert db.run("SELECT n FROM log ORDER BY rowid") == [(n,) for n in range(140)]
+
+
+def test_half_a_surrogate_pair_is_replaced_as_in_a_local_file(db: Database) -> None:
+    """JavaScript's ``slice`` can cut an emoji in two, and ``JSON.stringify`` escapes the half."""
+    with Socket(db.nodes[0].node.gateway, db.name, db.key) as socket:
+        for run in (socket.run, Stream(db).run):
+            assert run("SELECT ?", "\ud83d😀\ude00 \\ud83d \ud83d") == [
+                ["\ufffd😀\ufffd \\ud83d \ufffd"]
+            ]
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,9 @@
 libSQL only edits the text of the definition, so rows and indexes may contradict it afterwards. Here
 the table is rebuilt, as https://sqlite.org/lang_altertable.html#otheralter describes. So values get
 the new affinity, and a row that violates a new constraint is an error.
+
+The statement replaces a column's type, NOT NULL, DEFAULT, CHECK, COLLATE and REFERENCES. In libSQL
+it cannot remove PRIMARY KEY, UNIQUE or AS, so a new definition that omits one of those inherits it.
 """
 
 from __future__ import annotations
@@ -20,6 +23,8 @@ from runtime.gateway.sql.lexer import literal, quoted, unquoted
 Query = Callable[[str, Sequence[Any]], list[tuple[Any, ...]]]
 
 _CONSTRAINTS: Final = ("constraint", "primary", "unique", "check", "foreign")
+_INHERITED: Final = ("primary", "unique", "as")
+_REPLACED: Final = ("not", "null", "check", "default", "collate", "references", "generated")
 
 
 @frozen
@@ -71,7 +76,7 @@ class AlterColumn:
         table, old = f"main.{quoted(name)}", f"main.{quoted(before)}"
         described = query(f"PRAGMA main.table_xinfo({quoted(name)})", ())
         columns = [one[1] for one in described if not one[6]]
-        if "as" in _outside_parentheses(self.definition):  # it becomes a generated column
+        if "as" in _inherited(self.definition):  # it becomes a generated column
             columns = [one for one in columns if one != unquoted(self._name)]
         if not query(f"PRAGMA main.index_xinfo({quoted(name)})", ()):  # it has row ids
             taken = {one[1].lower() for one in described}
@@ -92,7 +97,11 @@ class AlterColumn:
         for at, until in lexer.spans(sql):
             token = sql[at:until]
             if begin is not None and depth == 1 and token in (",", ")"):
-                return f"{sql[:begin]}{self.definition}{sql[end:]}"
+                given = _inherited(self.definition)
+                kept = [
+                    text for word, text in _inherited(sql[begin:end]).items() if word not in given
+                ]
+                return f"{sql[:begin]}{' '.join([self.definition, *kept])}{sql[end:]}"
             is_name = starts and token.lower() not in _CONSTRAINTS
             if is_name and unquoted(token).encode().lower() == wanted:
                 begin = at
@@ -104,6 +113,19 @@ class AlterColumn:
         """Raises :class:`Failed` if the definition is more than that of one column."""
         if {",", ")"} & {*_outside_parentheses(self.definition)}:
             raise _error("syntax error in the new definition of the column")
+
+
+def _inherited(definition: str) -> dict[str, str]:
+    """The text of a column's PRIMARY KEY, UNIQUE and AS clauses, by their first word."""
+    found, depth, clause, begin = dict[str, str](), 0, "", 0
+    for at, until in islice(lexer.spans(definition), 1, None):
+        word = definition[at:until].lower()
+        if not depth and word in ("constraint", *_INHERITED, *_REPLACED):
+            begin, clause = begin if clause == "constraint" else at, word
+        if clause in _INHERITED:
+            found[clause] = definition[begin:until]
+        depth += (word == "(") - (word == ")")
+    return found
 
 
 def _outside_parentheses(sql: str) -> list[str]:

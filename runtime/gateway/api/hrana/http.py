@@ -137,6 +137,8 @@ class Http:
         assert found is not None
         operation = found["known"] or found["other"] or found["below"] or ""
         headers = scope[GIVEN]
+        if operation == "info":
+            return Caller(ANONYMOUS), _replica_info
         if operation not in _OPERATIONS and re.fullmatch(_REPLICATION, operation):
             return Caller(ANONYMOUS), _no_replicas
         if operation in _PROBES:  # clients ask without their token
@@ -265,6 +267,12 @@ def _failed(error: Error) -> bytes:
 
 async def _supported(_scope: Scope, _receive: Receive, send: Send) -> None:
     await respond(send, 200, "text/plain", b"Hrana over HTTP is supported\n", [])
+
+
+async def _replica_info(_scope: Scope, _receive: Receive, send: Send) -> None:
+    """After an error here, an embedded replica tries gRPC, and reports any error of that as a
+    timeout. After a success it requests ``export``, and shows the error that it gets there."""
+    await respond(send, 200, JSON, b'{"current_generation":1}', [])
 
 
 async def _no_replicas(scope: Scope, _receive: Receive, send: Send) -> None:

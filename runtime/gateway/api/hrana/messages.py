@@ -7,6 +7,7 @@ server, because ORMs test for them.
 from __future__ import annotations
 
 import binascii
+import re
 from collections.abc import Sequence
 from typing import Annotated, Any, Final, TypeVar
 
@@ -21,6 +22,9 @@ T = TypeVar("T")
 Id = Annotated[int, Meta(ge=-(2**31), lt=2**31)]
 
 _CONDITION_DEPTH: Final = 20
+_ESCAPE: Final = re.compile(
+    rb"\\(?:\\|ud[89ab]..\\ud[c-f]..|(?P<half>ud[89a-f][0-9a-f]{2}))", re.IGNORECASE
+)
 
 
 class Null(Struct, tag="null", gc=False):
@@ -197,11 +201,19 @@ def violation(detail: str) -> ApiError:
 
 
 def decode(decoder: msgspec.json.Decoder[T], message: bytes) -> T:
-    """Raises :class:`ApiError`."""
+    """Half of a surrogate pair, which a string of JavaScript may have, becomes U+FFFD, as it does
+    when libSQL's client writes to a local file. Raises :class:`ApiError`."""
     try:
-        return decoder.decode(message)
+        try:
+            return decoder.decode(message)
+        except msgspec.DecodeError:
+            return decoder.decode(_ESCAPE.sub(_whole, message))
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
         raise violation(f"this is not a Hrana message in JSON: {error}") from None
+
+
+def _whole(escape: re.Match[bytes]) -> bytes:
+    return rb"\ufffd" if escape["half"] else escape[0]
 
 
 def check_condition(condition: Condition | None, step: int, depth: int = 0) -> None:
