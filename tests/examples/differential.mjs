@@ -25,7 +25,7 @@ const cases = {
   values: [
     "SELECT NULL, 1, 1.0, -0.5, 1e308, 'ü€😀', '', x'ff00', x''",
     "SELECT 9223372036854775807, -9223372036854775808",
-    ...[null, 2n ** 62n + 1n, 0.1, "é'\"\\\n", new Uint8Array([0, 255])].map((value) =>
+    ...[null, 2n ** 62n + 1n, 0.1, "half \ud83d", "é'\"\\\n", new Uint8Array([0, 255])].map((value) =>
       bound("SELECT ?1 AS value, typeof(?1) AS type", [value]),
     ),
     bound("SELECT :a, @b, $c", { a: 1n, b: "two", c: 3.5 }),
