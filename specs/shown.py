@@ -18,9 +18,12 @@ ROOT: Final = Path(__file__).resolve().parent.parent
 PAGES: Final = tuple(
     ROOT / "specs" / "design" / name for name in ("requirements.md", "protocol.md", "failures.md")
 )
-NUMBER: Final = re.compile(r"(?<![A-Za-z0-9])[RPF](?:[123]\d\d|\d{1,2})(?![A-Za-z0-9])")
+NUMBER: Final = re.compile(
+    r"(?<![A-Za-z0-9])(?<!noqa: )(?<!noqa: E\d\d\d, )"  # the linter has such numbers too
+    r"(?:[RPF](?:[1-4]\d\d|\d{1,2})|H[1-8])(?![A-Za-z0-9])"
+)
 ROW: Final = re.compile(
-    r"\| (?P<number>[RPF]\d+) \| (?P<text>.*?) \| (?P<state>.*?) \| (?P<kept>.*?) ?\| "
+    r"\| (?P<number>[RPFH]\d+) \| (?P<text>.*?) \| (?P<state>.*?) \| (?P<kept>.*?) ?\| "
     r"?(?P<shown>.*?) ?\|"
 )
 _TEST: Final = re.compile(r"^\s*(?:async )?def (test_\w+)", re.MULTILINE)

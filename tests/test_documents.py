@@ -62,7 +62,7 @@ def _rows() -> dict[str, re.Match[str]]:
     for page in shown.PAGES:
         for line in page.read_text("utf-8").splitlines():
             row = shown.ROW.fullmatch(line)
-            assert row or not re.match(r"\| ?[RPF]\d", line), (
+            assert row or not re.match(r"\| ?[RPFH]\d", line), (
                 f"{page.name}: a row that shown.py cannot read: {line}"
             )
             if row:
@@ -202,10 +202,10 @@ def test_invariants_that_end_a_simulated_run_are_on_the_page_of_invariants() -> 
         shown.NUMBER.findall((ROOT / "specs" / "design" / "invariants.md").read_text("utf-8"))
     )
     code = "".join(path.read_text("utf-8") for path in (ROOT / "sim").rglob("*.py"))
-    raised = set(re.findall(r'Violation\(\s*"([RPF]\d+)"', code))
+    raised = set(re.findall(r'Violation\(\s*"([RPFH]\d+)"', code))
     checks = set(
         re.findall(
-            r'\([^"()]*\b([RPF]\d+)\b[^"()]*\)"',
+            r'\([^"()]*\b([RPFH]\d+)\b[^"()]*\)"',
             (ROOT / "protocol" / "invariants.py").read_text("utf-8"),
         )
     )
