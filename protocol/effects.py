@@ -19,8 +19,9 @@ from typing import Literal
 
 from attrs import frozen
 
+from protocol.ids import Peer
 from protocol.wire.messages import Message
-from protocol.wire.records import ApiKey, AppLimit, Phase, Seal
+from protocol.wire.records import FIRST_GENERATION, ApiKey, AppLimit, Generation, Phase, Seal
 
 Problem = Literal[
     "insufficient-nodes",
@@ -115,6 +116,62 @@ class Start:
     """It has not caught up yet, so its log may be blank. Without ``join``, it waits for a leader
     that knows it (F305). Any other ``restart`` on a blank log exits with ``data_missing``
     (F306)."""
+    generation: Generation = FIRST_GENERATION
+    """The Raft group that it belongs to."""
+    voters: tuple[tuple[str, str], ...] = ()
+    """For ``bootstrap``: the (node id, Raft address) pairs of the first configuration."""
+
+
+@frozen
+class Fetch:
+    """Make this node's history of the incarnation hold ``generation.origin`` and ``generation.end``
+    durably, by itself: by hard links if they are on this node, else from ``sources``, else from the
+    bucket. → Fetched with the same ``request``, always.
+
+    It is idempotent, and a repetition joins a running fetch. A log's tail that is not known to be
+    committed is kept as *provisional*, under its ``LogEnd``, and is no history yet. So it does no
+    harm to fetch a successor that is never chosen.
+    """
+
+    request: int
+    internal: str
+    incarnation: str
+    generation: Generation
+    sources: tuple[Peer, ...]
+
+
+@frozen
+class BeginGeneration:
+    """The generation is published. History links it to its origin, and promotes the provisional
+    tail through ``generation.end``. An older generation's Raft directory is then set aside, and
+    deleted once nothing of it is needed. It is idempotent, and has no outcome."""
+
+    internal: str
+    incarnation: str
+    generation: Generation
+
+
+@frozen
+class Archive:
+    """Copy the log's writes up to index ``through``, which is known to be committed (H1), into the
+    history, perhaps with a ``checkpoint``. → Archived, always."""
+
+    internal: str
+    incarnation: str
+    generation: int
+    through: int
+    checkpoint: bool
+
+
+@frozen
+class ReadLogEnd:
+    """Read the last entry of a stopped replica's log, and keep the tail that is not archived as
+    provisional, so that peers can fetch it. → LogEndRead with the same ``request``, always."""
+
+    request: int
+    internal: str
+    incarnation: str
+    generation: int
 
 
 @frozen

@@ -17,7 +17,7 @@ from attrs import frozen
 
 from protocol import limits
 from protocol.wire.messages import Message
-from protocol.wire.records import LimitKind, Scope
+from protocol.wire.records import LimitKind, LogEnd, Origin, Position, Scope
 
 Cause = Literal[
     "stopped",
@@ -89,6 +89,26 @@ class DatabaseRequest:
     """The local rqlited has stalled, so route the query to other live members, if any (F160)."""
     creates: bool = True
     """False: an unknown name fails with ``no-such-database`` (R23)."""
+
+
+@frozen
+class CreateFrom:
+    """An operator creates a database with the contents of ``origin``: a fork, an import or an
+    undrop. It fails if the name exists. The answer's detail is the new incarnation (H6)."""
+
+    now: int
+    request: int
+    app: str
+    name: str
+    origin: Origin
+    sources: tuple[str, ...] = ()
+    """The nodes that have the origin's history. They are preferred as members."""
+    replicas: int = 0
+    """The wanted number of members. 0: as in the settings."""
+    expires: int = 0
+    """See :attr:`protocol.wire.records.Creation.expires`."""
+    evicted: bool = False
+    """The bucket has the origin, and no member fetches it before the first use."""
 
 
 @frozen
@@ -479,6 +499,37 @@ class VotersRemoved:
     ok: bool
     applied: int = 0
     detail: str = ""
+
+
+@frozen
+class Fetched:
+    """The outcome of :class:`protocol.effects.Fetch`. ``error`` is empty if it has succeeded."""
+
+    now: int
+    request: int
+    incarnation: str
+    error: str = ""
+
+
+@frozen
+class Archived:
+    """The outcome of :class:`protocol.effects.Archive`: this node's history reaches
+    ``position``."""
+
+    now: int
+    incarnation: str
+    position: Position
+    error: str = ""
+
+
+@frozen
+class LogEndRead:
+    """The outcome of :class:`protocol.effects.ReadLogEnd`. None: there is no readable log."""
+
+    now: int
+    request: int
+    incarnation: str
+    end: LogEnd | None
 
 
 Input = (

@@ -43,20 +43,12 @@ def fence(turn: Turn, replica: Replica, epoch: int) -> None:
 
 def next_version(turn: Turn, replica: Replica, epoch: int) -> Version | None:
     """The version under which this node may write the record in ``epoch``. None if the epoch is
-    lost: it is fenced, a higher one is promised here, or the record was written in one (P5).
-
-    A sole member whose store was rolled back may have forgotten epochs that it promised to itself.
-    So it writes in a new generation for each life of its store, above all its earlier writes (P62).
-    """
+    lost: it is fenced, a higher one is promised here, or the record was written in one (P5)."""
     if replica.epochs.promise != EpochPromise(replica.incarnation, epoch, turn.me):
         return None
     current = replica.record.version
-    alone = len(replica.record.joined) == 1
-    generation = max(current.generation, turn.state.life - 1) if alone else current.generation
-    sequence = (
-        current.sequence + 1 if (current.generation, current.epoch) == (generation, epoch) else 0
-    )
-    version = Version(generation, epoch, sequence, turn.state.store)
+    sequence = current.sequence + 1 if current.epoch == epoch else 0
+    version = Version(current.generation, epoch, sequence, turn.state.store)
     return version if version > current else None
 
 

@@ -17,6 +17,7 @@ heartbeat that reached any peer can be lost unnoticed.
 from __future__ import annotations
 
 from collections.abc import Collection
+from typing import Final
 
 from protocol import limits
 from protocol.cluster import known_nodes, promises
@@ -36,6 +37,9 @@ from protocol.wire.messages import (
 )
 from protocol.wire.records import Member, Record
 from protocol.wire.rows import Forgotten, Known, ProcessMark
+
+EPOCHS_OF_A_LIFE: Final = 10**9
+"""More epochs than a database uses: ten a second for three years."""
 
 
 def behind(report: Heartbeat | SyncRequest | NodeState, newest: Known | RollbackNotice) -> bool:
@@ -212,6 +216,10 @@ def _complete(turn: Turn, replica: Replica) -> bool:
         if epochs
         else replica.record.version.epoch
     )
+    if replica.record.only(turn.me):
+        # Nobody can report what a sole member promised to itself. So each life of its store has a
+        # range of epochs of its own, above all that it wrote before.
+        epoch = max(epoch, (turn.state.life - 1) * EPOCHS_OF_A_LIFE)
     if epoch > replica.epochs.promise.epoch:
         promises.fence(turn, replica, epoch)
     turn.decide(

@@ -328,7 +328,6 @@ def _mint(turn: Turn, work: CreationRound, members: tuple[Member, ...]) -> Creat
         work.app,
         work.name,
         work.replication_factor,
-        members[0].peer,
         members,
         work.attempt,
     )

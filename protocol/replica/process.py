@@ -308,7 +308,19 @@ def launch(
     who = creation.internal, creation.incarnation, replica.process.run
     yields = turn.state.decommissioning  # another member must lead before this one can leave
     votes, incomplete = own.raft != 0, replica.membership.joining != 0
-    start = Start(*who, mode, node_id, *ports, join, peers, sources, yields, votes, incomplete)
+    start = Start(
+        *who,
+        mode,
+        node_id,
+        *ports,
+        join,
+        peers,
+        sources,
+        yields,
+        votes,
+        incomplete,
+        replica.record.generation,
+    )
     replica.process.election = Election("join" if join or incomplete else mode) if votes else None
     replica.process.queued = start
     turn.state.queued_starts.add(replica.incarnation)

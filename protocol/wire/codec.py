@@ -104,9 +104,7 @@ TAGS: Final[dict[int, type]] = {
 """Wire tags. A tag never gets another meaning. A class whose shape changes gets a new tag."""
 
 WIRE: Final = frozenset(tag for tag in TAGS if not 64 <= tag < 128)
-GROWN: Final = {74: (83, ["*"]), 81: (91, [0, 0])}
-"""Old tags that existing stores may contain → the current tag, and the fields added since."""
-ROWS: Final = (TAGS.keys() - WIRE) | GROWN.keys()
+ROWS: Final = TAGS.keys() - WIRE
 
 
 # --- encoding -------------------------------------------------------------------------------------
@@ -147,9 +145,6 @@ def _decode(data: bytes, tags: typing.Container[int]) -> Any:
     if type(tag) is not int or tag not in tags:
         raise CodecError(f"unknown tag {tag!r}")
     try:
-        if tag in GROWN:
-            tag, added = GROWN[tag]
-            body = [*body, *added]
         return _DECODERS[tag](body)
     except CodecError:
         raise

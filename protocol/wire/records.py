@@ -25,11 +25,77 @@ Scope = Literal["read", "write", "admin", "operator"]
 SCOPES: Final[tuple[Scope, ...]] = ("read", "write", "admin")
 """The scopes within an application. Each includes those before it."""
 _KEY_ID: Final = re.compile(r"[0-9a-f]{8}")
+_POSITION: Final = re.compile(r"([0-9]{1,18})\.([0-9]{1,18})")
+
+
+class Position(NamedTuple):
+    """A point in a database's history: the state after the Raft entry ``index`` of a generation.
+    Its text is ``generation.index``, such as ``3.1042``."""
+
+    generation: int
+    index: int  # pyright: ignore[reportIncompatibleMethodOverride]
+
+    def __str__(self) -> str:
+        return f"{self.generation}.{self.index}"
+
+    @classmethod
+    def parse(cls, text: str) -> Position:
+        """The position of this text. Raises ValueError."""
+        found = _POSITION.fullmatch(text)
+        if found is None:
+            raise ValueError(f"{text[:64]!r} is not a position, such as 3.1042")
+        return cls(int(found[1]), int(found[2]))
+
+
+class LogEnd(NamedTuple):
+    """The last entry of a stopped member's log. The greater of two is the newer log (Raft, §5.4.1).
+    The entry may not be committed."""
+
+    generation: int
+    term: int
+    index: int  # pyright: ignore[reportIncompatibleMethodOverride]
+
+    @property
+    def position(self) -> Position:
+        return Position(self.generation, self.index)
+
+
+class Origin(NamedTuple):
+    """The contents with which a generation begins: a position in some history."""
+
+    history: str = ""
+    """An incarnation, or ``staged-<hex>`` for an imported file. Empty: the empty database."""
+    position: Position = Position(0, 0)
+    term: int = 0
+    """Not 0: the position is the end of a stopped log with this last term, so its tail may not be
+    archived yet."""
+
+
+EMPTY: Final = Origin()
+
+
+@frozen
+class Generation:
+    """One Raft group of an incarnation. Each member bootstraps it from ``origin`` (P12)."""
+
+    number: int = 1
+    """Equal to ``Version.generation`` and ``Stamp.generation`` of the record."""
+    origin: Origin = EMPTY
+    index: int = 1
+    """The Raft index of its first snapshot, so ``Position(number, index)`` has the origin's
+    contents. Never below the index of ``end``."""
+    end: LogEnd | None = None
+    """Where the previous generation ended."""
+    evicted: bool = False
+    """The members hold no files. The bucket has the origin."""
+
+
+FIRST_GENERATION: Final = Generation()
 
 
 class Version(NamedTuple):
-    """A record's version, compared field by field (P5). ``generation`` counts recoveries,
-    ``sequence`` the writes within an epoch. ``writer`` is a store id."""
+    """A record's version, compared field by field (P5). ``generation`` is the number of the Raft
+    group, ``sequence`` counts the writes within an epoch. ``writer`` is a store id."""
 
     generation: int
     epoch: int
@@ -49,7 +115,7 @@ Membership = tuple[int, tuple[tuple[Peer, bool], ...]]
 
 
 class Stamp(NamedTuple):
-    """The version of the ``members`` register: (recovery generation, epoch, sequence within the
+    """The version of the ``members`` register: (generation, epoch, sequence within the
     epoch). An epoch has one writer, so two changes never have the same stamp (P22)."""
 
     generation: int
@@ -105,16 +171,23 @@ def voters(incarnation: str, members: tuple[Member, ...]) -> tuple[str, ...]:
 
 @frozen
 class Creation:
-    """The immutable facts of an incarnation, including its founder (P12). ``attempt`` is the one
+    """The immutable facts of an incarnation. ``attempt`` is the one
     that began it, even if a later attempt takes it over (P11)."""
 
     incarnation: str
     app: str
     name: str
     replication_factor: int
-    founder: Peer
     members: tuple[Member, ...]
     attempt: Attempt
+    origin: Origin = EMPTY
+    """The contents of its first generation."""
+    expires: int = 0
+    """When a temporary fork is dropped, in Unix seconds. 0: never."""
+
+    @property
+    def founder(self) -> Peer:
+        return self.members[0].peer
 
     @property
     def internal(self) -> str:
@@ -140,6 +213,8 @@ class Record:
     """Each revocation raises it. A token that names a lower one is revoked (P24)."""
     token_reserved: int = 0
     """The highest token generation that a revocation has reserved. It revokes nothing."""
+    generation: Generation = FIRST_GENERATION
+    """The current Raft group. It changes only with ``version.generation``."""
 
     @property
     def incarnation(self) -> str:
@@ -213,15 +288,14 @@ def enough(peers: Iterable[Peer], record: Record) -> bool:
 def initial_record(creation: Creation) -> Record:
     """The first record. The writer of epoch 1 is the creation itself, so every node that takes the
     creation over writes exactly this record (P5)."""
-    return Record(
-        creation, Version(0, 1, 0, creation.dot.store), "creating", creation.members, Stamp(0, 0, 0)
-    )
+    version, first = Version(1, 1, 0, creation.dot.store), Generation(origin=creation.origin)
+    return Record(creation, version, "creating", creation.members, Stamp(1, 0, 0), generation=first)
 
 
 def acknowledged(record: Record) -> Record:
     """The second record of epoch 1: the creation is committed (P13). Equal on all nodes too
     (P5)."""
-    return record.at(Version(0, 1, 1, record.creation.dot.store), "active")
+    return record.at(Version(1, 1, 1, record.creation.dot.store), "active")
 
 
 def quarantined(record: Record) -> Record:

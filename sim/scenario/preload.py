@@ -46,8 +46,8 @@ def _record(number: int, hosts: list[Machine]) -> Record:
     members = tuple(Member(one.peer, one.name, _raft_port(one, number)) for one in hosts)
     incarnation = incarnation_id(Dot(STORE, number + 1), "0" * 8)
     attempt = Attempt(1, hosts[0].peer)
-    creation = Creation(incarnation, APP, f"d{number}", len(hosts), hosts[0].peer, members, attempt)
-    return Record(creation, Version(0, SLEPT, 0, STORE), "hibernating", members, Stamp(0, 0, 0))
+    creation = Creation(incarnation, APP, f"d{number}", len(hosts), members, attempt)
+    return Record(creation, Version(1, SLEPT, 0, STORE), "hibernating", members, Stamp(1, 0, 0))
 
 
 def _raft_port(machine: Machine, number: int) -> int:

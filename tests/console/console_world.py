@@ -78,9 +78,9 @@ async def add_sleepers(w: World, count: int) -> None:
     for number in range(count):
         key, raft = incarnation_id(Dot(store, number + 1), "0" * 8), 2000 + number
         members = (Member(w.peer, "127.0.0.1", raft),)
-        creation = Creation(key, "old", f"d{number}", 1, w.peer, members, Attempt(1, w.peer))
-        version = Version(0, 2, 0, store)
-        rows[f"record/{key}"] = Record(creation, version, "hibernating", members, Stamp(0, 0, 0))
+        creation = Creation(key, "old", f"d{number}", 1, members, Attempt(1, w.peer))
+        version = Version(1, 2, 0, store)
+        rows[f"record/{key}"] = Record(creation, version, "hibernating", members, Stamp(1, 0, 0))
         rows[f"promise/{key}"] = EpochPromise(key, 2, "")
         rows[f"instance/{key}"] = ReplicaPorts(key, creation.internal, 0, raft)
         Directories(w.data).create(creation.internal, key, members[0].node_id(key)).raft_log.touch()

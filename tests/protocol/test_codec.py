@@ -168,10 +168,3 @@ def test_a_message_may_be_as_long_as_the_bound_says() -> None:
     assert codec.encode(codec.decode(longest)) == longest
     with pytest.raises(codec.CodecError, match="above the bound"):
         codec.encode(WakeIntent("x" * (limits.MESSAGE_BYTES - around + 1), 1))
-
-
-def test_R24_a_key_that_an_earlier_version_has_stored_opens_all_databases() -> None:
-    fields = ["0123abcd", bytes(32), "shop", "write", 0, "web", "0" * 16, False]
-    assert codec.decode_row(cbor2.dumps([1, 74, fields])) == codec.TAGS[83](*fields, "*")
-    with pytest.raises(codec.CodecError):
-        codec.decode_row(cbor2.dumps([1, 74, 5]))

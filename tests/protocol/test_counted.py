@@ -53,7 +53,7 @@ from tests.protocol.several import Several, only
 def new_database(attempt: int) -> Creation:
     """A creation that p2 made in this attempt, and that was not confirmed."""
     members = (Member("p2", "hp2", 7009),)
-    return Creation(f"aa-{attempt}-00", "myapp", "users", 1, "p2", members, Attempt(attempt, "p2"))
+    return Creation(f"aa-{attempt}-00", "myapp", "users", 1, members, Attempt(attempt, "p2"))
 
 
 def when(world: Several, holds: Callable[[], bool]) -> None:
@@ -153,7 +153,7 @@ def test_P62_P12_who_may_have_promised_above_stores_no_outcome() -> None:
         "p3",
         ip.Received,
         sender="p2",
-        message=PromiseRequest(incarnation, 7, "create", Stamp(0, 0, 0)),
+        message=PromiseRequest(incarnation, 7, "create", Stamp(1, 0, 0)),
     )
     world.run(1500 * MILLISECOND)
     world.cut = {("p3", "p2"), ("p2", "p3")}
@@ -226,7 +226,7 @@ def test_F22_P33_news_of_an_earlier_epoch_wakes_nobody_who_has_stopped_since() -
     what comes then, that it is awake again."""
     world = created()
     (incarnation,) = world.incarnations()
-    lost = PromiseRequest(incarnation, 6, "sleep", Stamp(0, 0, 0))
+    lost = PromiseRequest(incarnation, 6, "sleep", Stamp(1, 0, 0))
     world.step("p1", ip.Received, sender="p3", message=lost)
     until(world, "sleep committed", 3)
     world.cut = {(one, "p2") for one in world.machines}
@@ -236,7 +236,7 @@ def test_F22_P33_news_of_an_earlier_epoch_wakes_nobody_who_has_stopped_since() -
     assert (asleep_in, record.phase, record.version.epoch) == (7, "active", 1)
     for epoch in (asleep_in - 1, asleep_in + 2):
         assert not world.events("started after the others")
-        record_update = RecordUpdate(record.at(Version(0, epoch, 9, "ff"), "active"))
+        record_update = RecordUpdate(record.at(Version(1, epoch, 9, "ff"), "active"))
         world.step("p2", ip.Received, sender="p3", message=record_update)
     assert world.events("started after the others") == ["p2"]
     assert replica.epochs.promise.epoch > asleep_in, "the sleep's epoch is spent (P41)"

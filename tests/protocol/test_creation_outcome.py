@@ -133,7 +133,7 @@ def test_P12_who_stores_an_outcome_promises_its_epoch_and_no_lower_one_after_it(
         "p3",
         ip.Received,
         sender="p1",
-        message=PromiseRequest(incarnation, 6, "create", Stamp(0, 0, 0)),
+        message=PromiseRequest(incarnation, 6, "create", Stamp(1, 0, 0)),
     )
     world.step("p3", ip.Received, sender="p1", message=StoreOutcome(Outcome(incarnation, 5, False)))
     answers = [one for one in sent if isinstance(one, PromiseResponse)]

@@ -29,7 +29,7 @@ from protocol.wire.records import (
 )
 
 CREATION = Creation(
-    "aa-1-bb", "myapp", "users", 1, "p1", (Member("p1", "127.0.0.1", 7001),), Attempt(1, "p1")
+    "aa-1-bb", "myapp", "users", 1, (Member("p1", "127.0.0.1", 7001),), Attempt(1, "p1")
 )
 
 
@@ -38,9 +38,9 @@ def records(draw: st.DrawFn) -> Record:
     """One writer per epoch (P5): the facts are a function of the version, as the members are of
     their stamp."""
     version = Version(
-        0, draw(st.integers(1, 4)), draw(st.integers(0, 2)), draw(st.sampled_from(["aa", "bb"]))
+        1, draw(st.integers(1, 4)), draw(st.integers(0, 2)), draw(st.sampled_from(["aa", "bb"]))
     )
-    stamp = Stamp(0, draw(st.integers(0, 2)), draw(st.integers(0, 2)))
+    stamp = Stamp(1, draw(st.integers(0, 2)), draw(st.integers(0, 2)))
     phase = "active" if version.sequence % 2 else "hibernating"
     members = (Member("p1", "127.0.0.1", 7000 + 10 * stamp.epoch + stamp.sequence),)
     return Record(
@@ -63,9 +63,9 @@ def test_F20_merging_is_a_join(a: Record, b: Record, c: Record) -> None:
 
 
 def test_P5_a_record_only_moves_forward() -> None:
-    record = Record(CREATION, Version(0, 2, 0, "aa"), "active", CREATION.members, Stamp(0, 0, 0))
+    record = Record(CREATION, Version(1, 2, 0, "aa"), "active", CREATION.members, Stamp(1, 0, 0))
     with pytest.raises(AssertionError):
-        record.at(Version(0, 1, 9, "zz"), "hibernating")
+        record.at(Version(1, 1, 9, "zz"), "hibernating")
 
 
 DOTS = st.lists(st.builds(Dot, st.sampled_from(["aa", "bb"]), st.integers(1, 12)), max_size=30)
@@ -91,10 +91,10 @@ def turn() -> Turn:
 
 def test_F26_F31_what_was_dropped_never_comes_back() -> None:
     here = turn()
-    record = Record(CREATION, Version(0, 1, 0, "aa"), "active", CREATION.members, Stamp(0, 0, 0))
+    record = Record(CREATION, Version(1, 1, 0, "aa"), "active", CREATION.members, Stamp(1, 0, 0))
     assert directory.merge(here, record) == record
     assert directory.drop(here, CREATION.incarnation) == record
-    later = evolve(record, version=Version(0, 99, 0, "zz"))
+    later = evolve(record, version=Version(1, 99, 0, "zz"))
     assert directory.merge(here, later) is None
     assert here.state.living("myapp_users") == []
 
@@ -102,7 +102,7 @@ def test_F26_F31_what_was_dropped_never_comes_back() -> None:
 def test_F32_two_nonces_on_one_dot_are_two_incarnations() -> None:
     here = turn()
     clone = evolve(CREATION, incarnation="aa-1-cc")
-    record = Record(CREATION, Version(0, 1, 0, "aa"), "active", CREATION.members, Stamp(0, 0, 0))
+    record = Record(CREATION, Version(1, 1, 0, "aa"), "active", CREATION.members, Stamp(1, 0, 0))
     directory.merge(here, record)
     with pytest.raises(AssertionError):
         join(record, evolve(record, creation=clone))
@@ -110,7 +110,7 @@ def test_F32_two_nonces_on_one_dot_are_two_incarnations() -> None:
 
 def test_F20_repetition_writes_nothing() -> None:
     here = turn()
-    record = Record(CREATION, Version(0, 1, 0, "aa"), "active", CREATION.members, Stamp(0, 0, 0))
+    record = Record(CREATION, Version(1, 1, 0, "aa"), "active", CREATION.members, Stamp(1, 0, 0))
     directory.merge(here, record)
     writes = len(here.writes)
     directory.merge(here, record)
@@ -125,5 +125,5 @@ def test_F20_repetition_writes_nothing() -> None:
 def test_P5_P11_the_first_two_records_of_a_creation_do_not_depend_on_their_writer() -> None:
     """Another version of Torpor may resume the creation, so these numbers may never change."""
     created = initial_record(CREATION)
-    assert (created.version, created.stamp) == (Version(0, 1, 0, "aa"), Stamp(0, 0, 0))
-    assert acknowledged(created).version == Version(0, 1, 1, "aa")
+    assert (created.version, created.stamp) == (Version(1, 1, 0, "aa"), Stamp(1, 0, 0))
+    assert acknowledged(created).version == Version(1, 1, 1, "aa")

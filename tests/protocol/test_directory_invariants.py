@@ -51,12 +51,11 @@ class Directories(Three):
             "a",
             name,
             1,
-            "elsewhere",
             (member,),
             Attempt(1, peer),
         )
         self.write(
-            peer, Record(creation, Version(0, 1, 0, store), "active", (member,), Stamp(0, 0, 0))
+            peer, Record(creation, Version(1, 1, 0, store), "active", (member,), Stamp(1, 0, 0))
         )
 
     def write(self, peer: str, record: Record) -> None:
@@ -78,7 +77,7 @@ class Directories(Three):
                 record, members=(Member("elsewhere", "h", 7000 + stamp.epoch),), stamp=stamp
             )
         phase = "active" if epoch % 2 else "hibernating"
-        self.write(peer, record.at(Version(0, epoch, 0, STORES[peer]), phase))
+        self.write(peer, record.at(Version(1, epoch, 0, STORES[peer]), phase))
 
     def drop(self, peer: str, pick: int) -> None:
         held = sorted(self.states[peer].records)
@@ -308,7 +307,6 @@ def test_F25_pages_and_answers_stay_below_the_bound_however_long_the_names() -> 
         "a" * 63,
         "b" * 63,
         9,
-        members[0].peer,
         members,
         Attempt(2**32, members[0].peer),
     )

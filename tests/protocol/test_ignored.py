@@ -198,7 +198,7 @@ def test_what_is_said_about_a_database_that_nobody_knows_is_answered_by_nobody()
         "p1",
         ip.Received,
         sender="p2",
-        message=PromiseRequest("ff-1-f00d", 3, "wake", Stamp(0, 0, 0)),
+        message=PromiseRequest("ff-1-f00d", 3, "wake", Stamp(1, 0, 0)),
     )
     world.run(SECOND // 100)
     assert {kind for kind, _size in world.sent[before:]} <= {"Heartbeat"}

@@ -62,7 +62,7 @@ def test_F203_a_node_that_has_missed_a_creation_finds_the_database() -> None:
 
 def test_F203_a_stored_creation_counts_until_all_have_responded() -> None:
     world = formed()
-    creation = Creation(f"{'0' * 16}-1-{'0' * 8}", "myapp", "users", 1, "p1", (), Attempt(1, "p1"))
+    creation = Creation(f"{'0' * 16}-1-{'0' * 8}", "myapp", "users", 1, (), Attempt(1, "p1"))
     world.step("p3", Received, sender="p1", message=StoreCreation(creation, creation.attempt))
     world.lose = only(LookupRequest, "p1")
     look_up(world)

@@ -30,7 +30,7 @@ from tests.protocol.solo import Solo
 TWO = Config("p1", known=("p1", "p2"), replication_factor=1, hibernation_timeout=2 * SECOND)
 
 
-STAMP = Stamp(0, 1, 1)
+STAMP = Stamp(1, 1, 1)
 
 
 def with_another_member(*more: str) -> Solo:
@@ -76,7 +76,7 @@ def test_P1_an_epoch_is_promised_to_the_first_that_asks() -> None:
 
 def test_P1_who_knows_newer_members_refuses() -> None:
     solo = with_another_member()
-    refused = solicit(solo, 5, stamp=Stamp(0, 0, 9))
+    refused = solicit(solo, 5, stamp=Stamp(1, 0, 9))
     assert not refused.granted
     assert solo.db.promised == 1, "a promise under old members binds nobody"
     assert refused.status.record is not None
@@ -169,7 +169,7 @@ def test_P5_an_epoch_below_that_of_the_record_is_not_used() -> None:
     solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, 1, True))
     wanted = solo.db.promised
     record: Record = solo.node.state.records[solo.db.incarnation]
-    written = record.at(Version(0, wanted + 1, 0, "bb"), "active")
+    written = record.at(Version(1, wanted + 1, 0, "bb"), "active")
     solo.step(ip.Received, sender="p2", message=RecordUpdate(written))
     granted = PromiseResponse(
         solo.db.incarnation, wanted, True, ReplicaStatus(solo.db.incarnation, wanted, "idle")
@@ -259,7 +259,7 @@ def test_P11_P10_a_node_that_knows_a_live_database_stores_no_other_creation_of_i
 
 def slept_without_it(solo: Solo) -> None:
     record: Record = solo.node.state.records[solo.db.incarnation]
-    changed = record.at(Version(0, 7, 0, "bb"), "hibernating")
+    changed = record.at(Version(1, 7, 0, "bb"), "hibernating")
     solo.step(ip.Received, sender="p2", message=RecordUpdate(changed))
 
 
@@ -335,7 +335,7 @@ def test_P42_P62_a_member_that_has_forgotten_its_move_tells_its_group_again() ->
     members = tuple(
         evolve(one, raft=one.raft + 1) if one.peer == "p1" else one for one in record.members
     )
-    changed = Record(record.creation, Version(0, 7, 0, "bb"), "active", members, Stamp(0, 1, 2))
+    changed = Record(record.creation, Version(1, 7, 0, "bb"), "active", members, Stamp(1, 1, 2))
     solo.step(ip.Received, sender="p2", message=RecordUpdate(changed))
     solo.exited(solo.db.incarnation, solo.db.run, "crashed")
     solo.wait(SECOND)

@@ -48,11 +48,10 @@ def other(attempt: Attempt, members: tuple[Member, ...] = ELSEWHERE, name: str =
         "myapp",
         name,
         len(members),
-        members[0].peer,
         members,
         attempt,
     )
-    return Record(creation, Version(0, 3, 0, "ff"), "active", members, Stamp(0, 0, 0))
+    return Record(creation, Version(1, 3, 0, "ff"), "active", members, Stamp(1, 0, 0))
 
 
 def notify(world: Several, record: Record, *peers: str) -> None:
@@ -117,7 +116,7 @@ def test_F11_P15_of_two_databases_one_is_chosen_and_the_other_is_stopped_and_kep
 def test_P15_the_older_one_is_the_other_one_and_traffic_on_it_changes_nothing() -> None:
     world = created(4)
     (mine,) = world.incarnations()
-    notify(world, evolve(other(EARLY), version=Version(0, 99, 7, "zz")))
+    notify(world, evolve(other(EARLY), version=Version(1, 99, 7, "zz")))
     world.run(2 * SECOND)
     assert phase(world, mine) == {"active"}
     assert phase(world, other(EARLY).incarnation) == {"quarantined"}
@@ -205,7 +204,7 @@ def test_P15_a_node_that_has_both_reopens_the_gate_of_the_chosen_one() -> None:
 def test_P15_an_unacknowledged_creation_is_no_second_database() -> None:
     world = created(4)
     (mine,) = world.incarnations()
-    notify(world, evolve(other(LATE), phase="creating", version=Version(0, 1, 0, "ff")), "p4")
+    notify(world, evolve(other(LATE), phase="creating", version=Version(1, 1, 0, "ff")), "p4")
     world.run(SECOND)
     assert phase(world, mine) == {"active"}
     assert world.events("conflict") == []
@@ -242,7 +241,7 @@ def test_P15_every_order_of_learning_chooses_the_same_one(
         chance.shuffle(order)
         for record in order:
             busier = evolve(
-                record, version=Version(0, 3 + chance.randrange(3), 0, "ff")
+                record, version=Version(1, 3 + chance.randrange(3), 0, "ff")
             )  # traffic changes nothing
             directory.merge(Turn(state, 1), busier)
         states.append(state)
@@ -281,7 +280,7 @@ def written(draw: tuple[int, int, str, bool, int]) -> Record:
         phase="hibernating" if sealed else "active",
         seal=Seal(epoch, 7) if sealed else None,
         members=(Member(f"p{stamp}", "h", 7000),),
-        stamp=Stamp(0, stamp, 0),
+        stamp=Stamp(1, stamp, 0),
     )
     return quarantined(record) if parted else record
 
@@ -302,9 +301,9 @@ def test_F20_P15_joining_is_a_join_with_quarantines_too(
 def test_P15_only_a_later_generation_ends_a_quarantine() -> None:
     state = NodeState(Config("p1"), store="aa")
     one = other(EARLY)
-    for record in (quarantined(one), evolve(one, version=Version(0, 50, 0, "ff"))):
+    for record in (quarantined(one), evolve(one, version=Version(1, 50, 0, "ff"))):
         directory.merge(Turn(state, 1), record)
     assert state.records[one.incarnation].phase == "quarantined"
     assert state.records[one.incarnation].version.epoch == 50
-    directory.merge(Turn(state, 1), evolve(one, version=Version(1, 1, 0, "ff")))
+    directory.merge(Turn(state, 1), evolve(one, version=Version(2, 1, 0, "ff")))
     assert state.records[one.incarnation].phase == "active"

@@ -120,7 +120,7 @@ def test_F70_P53_who_was_taken_in_twice_at_one_time_follows_the_record() -> None
     world.wiped.add("p3")  # what is there has the marker of another node id
     for peer in world.machines:
         record_update = RecordUpdate(
-            evolve(old, members=anew, stamp=Stamp(0, 0, old.stamp.sequence + 1))
+            evolve(old, members=anew, stamp=Stamp(1, 0, old.stamp.sequence + 1))
         )
         world.step(peer, ip.Received, sender="p1" if peer != "p1" else "p2", message=record_update)
     assert world.events("join superseded") == ["p3"]

@@ -258,7 +258,7 @@ def test_F5_a_node_that_became_a_member_since_it_offered_is_not_taken_twice() ->
     known, writer = record(world), world.state("p4").store
     p5 = known.member("p5")
     assert p5 is not None
-    change = known.at(Version(0, 2, 0, writer), "active").of(
+    change = known.at(Version(1, 2, 0, writer), "active").of(
         tuple(
             evolve(p5, peer="p7", host="hp7", raft=0, join=2) if one == p5 else one
             for one in known.members

@@ -175,8 +175,8 @@ def beat_of(world: Several, peer: str) -> bytes:
 
 def record(n: int, store: str = "aa") -> Record:
     member = Member("p1", "127.0.0.1", 7001)
-    creation = Creation(f"{store}-{n}-bb", "myapp", f"db{n}", 1, "p1", (member,), Attempt(1, "p1"))
-    return Record(creation, Version(0, 1, 0, "aa"), "hibernating", (member,), Stamp(0, 0, 0))
+    creation = Creation(f"{store}-{n}-bb", "myapp", f"db{n}", 1, (member,), Attempt(1, "p1"))
+    return Record(creation, Version(1, 1, 0, "aa"), "hibernating", (member,), Stamp(1, 0, 0))
 
 
 def test_R7_a_heartbeat_is_as_long_with_a_thousand_databases() -> None:

@@ -89,7 +89,7 @@ def test_F32_P62_an_epoch_that_was_promised_before_the_rollback_is_not_promised_
             peer,
             ip.Received,
             sender="p1" if peer == "p3" else "p3",
-            message=PromiseRequest(incarnation, epoch, "sleep", Stamp(0, 0, 0)),
+            message=PromiseRequest(incarnation, epoch, "sleep", Stamp(1, 0, 0)),
         )
     world.run(2 * SECOND)
     world.cut = {("p1", "p3"), ("p3", "p1")}
@@ -107,7 +107,7 @@ def test_F32_P62_an_epoch_that_was_promised_before_the_rollback_is_not_promised_
         "p3",
         ip.Received,
         sender="p2",
-        message=PromiseRequest(incarnation, epoch, "sleep", Stamp(0, 0, 0)),
+        message=PromiseRequest(incarnation, epoch, "sleep", Stamp(1, 0, 0)),
     )
     assert world.syncing() == set()
     assert not any(answer.granted for answer in answers), "p1 has not told yet"
@@ -117,7 +117,7 @@ def test_F32_P62_an_epoch_that_was_promised_before_the_rollback_is_not_promised_
         "p3",
         ip.Received,
         sender="p2",
-        message=PromiseRequest(incarnation, epoch, "sleep", Stamp(0, 0, 0)),
+        message=PromiseRequest(incarnation, epoch, "sleep", Stamp(1, 0, 0)),
     )
     assert {answer.granted for answer in answers} == {False}
 
@@ -242,7 +242,7 @@ def test_P62_P5_an_only_member_that_was_put_back_writes_above_all_that_it_may_ha
     assert world.problem(request) is None
     (record,) = world.state(host).records.values()
     assert record.phase == lost.phase == "active"
-    assert record.version.epoch <= lost.version.epoch
+    assert record.generation == lost.generation
     assert record.version[:2] > lost.version[:2]  # whatever the stores are called
 
 

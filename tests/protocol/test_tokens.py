@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import cbor2
 import pytest
 
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import MILLISECOND, SECOND
-from protocol.wire import codec
 from protocol.wire.messages import (
     RecordUpdate,
     SyncPage,
@@ -202,9 +200,3 @@ def test_P24_concurrent_revocations_are_bounded() -> None:
     world.run(SECOND)
     problems = [world.problem(100 + n) for n in range(limits.REVOCATIONS + 1)]
     assert problems == [None] * limits.REVOCATIONS + ["busy"]
-
-
-def test_P24_a_record_that_an_earlier_version_has_stored_is_read() -> None:
-    current = record(created())
-    version, _tag, fields = cbor2.loads(codec.encode(current))
-    assert codec.decode_row(cbor2.dumps([version, 81, fields[:-2]])) == current

@@ -24,7 +24,7 @@ RIVAL = Attempt(1, "p4")
 def creation_on(*peers: str, attempt: Attempt = EARLIER, store: str = "aaaa") -> Creation:
     """Another creation of the same name."""
     members = tuple(Member(one, f"h{one}", 7001) for one in peers)
-    return Creation(f"{store}-1-00", "myapp", "users", len(peers), peers[0], members, attempt)
+    return Creation(f"{store}-1-00", "myapp", "users", len(peers), members, attempt)
 
 
 OTHER, ORPHANED = creation_on("p3", "p4", "p5"), creation_on("p9", store="ffff")

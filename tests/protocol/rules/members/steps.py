@@ -52,7 +52,7 @@ def record_update(**fields: Any) -> Change:
 
     def change(trial: Trial) -> None:
         old = trial.replica.record
-        later = {"version": Version(0, 50, 0, "ff"), "stamp": old.stamp._replace(epoch=50)}
+        later = {"version": Version(1, 50, 0, "ff"), "stamp": old.stamp._replace(epoch=50)}
         comes("p5", ms.RecordUpdate(but(**later, **fields)(trial, old)))(trial)
 
     return change

@@ -225,7 +225,7 @@ def test_P52_the_next_member_need_not_wait_once_this_one_has_its_copy() -> None:
 
 def test_P53_a_member_obeys_only_the_order_that_it_waits_for() -> None:
     joins = Moment(stories.rebuilt, "p3", "copy begun")
-    newer = recorded(stamp=Stamp(0, 99, 0))
+    newer = recorded(stamp=Stamp(1, 99, 0))
     joins.unless(
         SYNCING,
         message_with(token="earlier"),

@@ -52,11 +52,11 @@ def members(digits: str) -> tuple[Member, ...]:
 
 def record(digits: str = "123", incarnation: str = ID, **fields: Any) -> Record:
     """A database that sleeps. The fields may be those of its creation too."""
-    creation = Creation(incarnation, "myapp", "users", 3, "p2", members("123"), Attempt(2, "p2"))
+    creation = Creation(incarnation, "myapp", "users", 3, members("123"), Attempt(2, "p2"))
     creation = evolve(
         creation, **{key: fields.pop(key) for key in [*fields] if hasattr(creation, key)}
     )
-    version, stamp = Version(0, EPOCH, 0, "s2"), Stamp(0, 3, 1)
+    version, stamp = Version(1, EPOCH, 0, "s2"), Stamp(1, 3, 1)
     return evolve(Record(creation, version, "hibernating", members(digits), stamp), **fields)
 
 

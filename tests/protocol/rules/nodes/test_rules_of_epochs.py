@@ -52,7 +52,7 @@ ANSWERS = {
     "a": (False, ms.ReplicaStatus(ID, 0, "absent"), True),
     "l": (
         True,
-        ms.ReplicaStatus(ID, NEXT, "active", record=record(version=Version(0, NEXT + 1, 0, ""))),
+        ms.ReplicaStatus(ID, NEXT, "active", record=record(version=Version(1, NEXT + 1, 0, ""))),
     ),
 }
 """Yes; no; yes and ready; yes but withdrawn; no and withdrawn; withdrawn for a drop that is over;
@@ -231,12 +231,12 @@ def test_P2_F156_the_lowest_eligible_member_with_a_copy_tries_first(
 @pytest.mark.parametrize(
     ("holder", "epoch", "stamp", "granted"),
     [
-        ("p2", 9, Stamp(0, 3, 1), True),
-        ("p2", 8, Stamp(0, 3, 1), False),
-        ("", 9, Stamp(0, 3, 1), False),
-        ("p3", 9, Stamp(0, 3, 1), False),
-        ("p3", 10, Stamp(0, 3, 0), False),
-        ("p3", 10, Stamp(1, 0, 0), True),
+        ("p2", 9, Stamp(1, 3, 1), True),
+        ("p2", 8, Stamp(1, 3, 1), False),
+        ("", 9, Stamp(1, 3, 1), False),
+        ("p3", 9, Stamp(1, 3, 1), False),
+        ("p3", 10, Stamp(1, 3, 0), False),
+        ("p3", 10, Stamp(2, 0, 0), True),
     ],
 )
 def test_P1_an_epoch_has_one_holder_who_knows_the_newest_members(
@@ -272,14 +272,12 @@ def test_P3_P32_fencing_voids_a_vote_but_lowers_no_promise_and_opens_no_gate(
 @pytest.mark.parametrize(
     ("digits", "before", "after"),
     [
-        ("12", (0, 5, 4), (0, 6, 0)),
-        ("12", (1, 6, 4), (1, 6, 5)),
-        ("1", (0, 9, 4), (2, 6, 0)),
-        ("1+2", (0, 5, 0), (2, 6, 0)),
+        ("12", (1, 5, 4), (1, 6, 0)),
+        ("12", (2, 6, 4), (2, 6, 5)),
         ("1", (4, 5, 0), (4, 6, 0)),
     ],
 )
-def test_P5_P62_only_an_only_member_writes_in_the_generation_of_its_life(
+def test_P5_a_write_keeps_the_generation_and_counts_within_its_epoch(
     digits: str, before: tuple[int, int, int], after: tuple[int, int, int]
 ) -> None:
     bench = token(digits, "wake").having(node(life=3), recorded(version=Version(*before, "s2")))
@@ -325,7 +323,7 @@ def test_P4_P20_a_node_without_a_replica_says_only_what_it_is_sure_of() -> None:
 
 
 def test_P4_F28_a_record_is_learned_from_every_message_that_has_one_however_late() -> None:
-    newer = record(version=Version(0, 9, 0, "s2"))
+    newer = record(version=Version(1, 9, 0, "s2"))
     stands = ms.ReplicaStatus(ID, 9, "hibernating", 9, record=newer)
     for message in (
         ms.PromiseResponse(ID, 2, False, stands),
@@ -354,5 +352,5 @@ def test_F165_the_promise_of_a_member_that_has_left_since_spares_no_database() -
 
 @pytest.mark.parametrize("purpose", get_args(ms.Purpose))
 def test_P1_old_members_get_no_epoch_for_any_purpose(purpose: ms.Purpose) -> None:
-    requested = ms.PromiseRequest(ID, NEXT, purpose, Stamp(0, 3, 0))
+    requested = ms.PromiseRequest(ID, NEXT, purpose, Stamp(1, 3, 0))
     assert not Bench(*replica_rows()).synced().gets(requested).first(ms.PromiseResponse).granted

@@ -122,7 +122,7 @@ def test_P5_P62_only_an_own_record_above_the_promise_shows_a_rollback(
 ) -> None:
     bench = Bench(evolve(IDENTITY, life=2), *replica_rows(), rows.EpochPromise(ID, 7, "p1"))
     assert (
-        bench.gets(ms.RecordUpdate(record(version=Version(0, epoch, 0, writer)))).state.life == life
+        bench.gets(ms.RecordUpdate(record(version=Version(1, epoch, 0, writer)))).state.life == life
     )
 
 
@@ -132,7 +132,7 @@ def test_P5_P62_only_an_own_record_above_the_promise_shows_a_rollback(
         promise_request(9),
         ms.PrepareDrop(ID, 9),
         ms.StoreOutcome(rows.Outcome(ID, 9, True)),
-        ms.StoreMembers(record(version=Version(0, 9, 0, "s2"), stamp=Stamp(0, 9, 0))),
+        ms.StoreMembers(record(version=Version(1, 9, 0, "s2"), stamp=Stamp(1, 9, 0))),
     ],
 )
 def test_P6_P62_who_has_forgotten_its_promises_agrees_to_nothing_of_that_database(

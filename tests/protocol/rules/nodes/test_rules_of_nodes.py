@@ -100,7 +100,7 @@ def test_P6_a_member_stores_a_list_unless_it_knows_better() -> None:
         given(sender="p3"),
         given(sender="p4"),
         database(promise=but(holder="p3")),
-        recorded(stamp=Stamp(0, 99, 0)),
+        recorded(stamp=Stamp(1, 99, 0)),
     ):
         assert not stores.when(why).first(ms.MembersStored).stored
 

@@ -28,7 +28,7 @@ from tests.protocol.rules.nodes.bench import (
     replica_rows,
 )
 
-OLDER = record("234", "s3-1-00", attempt=Attempt(1, "p3"), version=Version(0, 9, 0, "s3"))
+OLDER = record("234", "s3-1-00", attempt=Attempt(1, "p3"), version=Version(1, 9, 0, "s3"))
 """Another database of the same name."""
 
 
@@ -49,7 +49,7 @@ def test_P42_an_address_of_IPv6_has_brackets() -> None:
     assert Member("p1", "::1", 7001).address == "[::1]:7001"
 
 
-@pytest.mark.parametrize("stamp", [Stamp(0, 3, 2), Stamp(0, 4, 0), Stamp(1, 2, 0), Stamp(1, 3, 0)])
+@pytest.mark.parametrize("stamp", [Stamp(1, 3, 2), Stamp(1, 4, 0), Stamp(2, 2, 0), Stamp(2, 3, 0)])
 def test_P22_a_list_is_stamped_with_its_generation_its_epoch_and_its_number_there(
     stamp: Stamp,
 ) -> None:
@@ -58,7 +58,7 @@ def test_P22_a_list_is_stamped_with_its_generation_its_epoch_and_its_number_ther
 
 def test_P34_a_seal_ends_with_its_sleep() -> None:
     sealed = record(seal=Seal(EPOCH, 9), preference=Preference(1))
-    later = Version(0, 9, 0, "s1")
+    later = Version(1, 9, 0, "s1")
     assert sealed.at(later, "hibernating") == evolve(sealed, version=later, seal=None)
     assert records.quarantined(sealed).seal is None
 
@@ -68,13 +68,13 @@ def test_P34_a_seal_ends_with_its_sleep() -> None:
     [
         {"preference": Preference(2, "s3")},
         {"preference": Preference(3, "s1")},
-        {"stamp": Stamp(0, 3, 2), "members": members("12")},
-        {"stamp": Stamp(1, 1, 0), "members": members("1")},
+        {"stamp": Stamp(1, 3, 2), "members": members("12")},
+        {"stamp": Stamp(2, 1, 0), "members": members("1")},
         {"phase": "quarantined"},
     ],
 )
 @pytest.mark.parametrize(
-    "version", [record().version, Version(0, EPOCH, 0, "s3"), Version(0, EPOCH, 1, "s1")]
+    "version", [record().version, Version(1, EPOCH, 0, "s3"), Version(1, EPOCH, 1, "s1")]
 )
 def test_F20_each_part_of_a_record_is_joined_by_its_own_order(
     newer: dict[str, Any], version: Version
@@ -85,7 +85,7 @@ def test_F20_each_part_of_a_record_is_joined_by_its_own_order(
 
 
 def test_P15_a_later_generation_ends_a_quarantine() -> None:
-    recovered = record(version=Version(1, 1, 0, "s1"))
+    recovered = record(version=Version(2, 1, 0, "s1"))
     for pair in permutations((recovered, record(phase="quarantined"))):
         assert records.join(*pair) == recovered
 

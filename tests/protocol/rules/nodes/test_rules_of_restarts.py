@@ -160,7 +160,7 @@ def test_P12_P13_a_creation_is_aborted_only_if_no_node_can_consider_it_finished(
     digits: str, minter: str, promised: int, others: str, dropped: bool
 ) -> None:
     attempt = Attempt(2, minter)
-    stored = replica_rows(digits, phase="creating", attempt=attempt, founder="p1")
+    stored = replica_rows(digits, phase="creating", attempt=attempt)
     name = rows.NamePromise(NAME, Attempt(promised, minter), stored[0].creation, attempt)
     bench = Bench(*stored, *[name] * bool(promised), others=others)
     assert directory.dropped(bench.state, ID) == dropped

@@ -197,10 +197,10 @@ def test_P35_a_proof_serves_only_those_who_asked_before_it_began() -> None:
 
 
 def test_P35_the_question_names_the_seal_and_any_promise_above_it_is_a_no() -> None:
-    question = asleep(reads(current=True), OUTBID, recorded(stamp=Stamp(0, 1, 0))).first(
+    question = asleep(reads(current=True), OUTBID, recorded(stamp=Stamp(1, 1, 0))).first(
         ms.CurrentRequest
     )
-    assert (question.epoch, question.stamp) == (SLEEP, (0, 1, 0))
+    assert (question.epoch, question.stamp) == (SLEEP, (1, 1, 0))
     sleeps_again = both(promised(9), database(sleep__stage="stopping", sleep__epoch=9))
     for why in (promised(SLEEP + 1), sleeps_again):
         assert not asleep(comes("p1", question), why).first(ms.CurrentResponse).asleep

@@ -61,7 +61,7 @@ def without_me(_trial: Trial, old: tuple[ms.Member, ...]) -> tuple[ms.Member, ..
     return tuple(one for one in old if one.peer != "p2")
 
 
-NEWER = Stamp(0, 9, 0)
+NEWER = Stamp(1, 9, 0)
 CREATED = record_update("active", 2)
 
 
@@ -96,7 +96,7 @@ def test_P53_a_member_leaves_only_for_a_newer_list_and_sends_its_clients_on() ->
     assert {"Terminate", "Forget"} <= trial.emitted
     assert not {"Trash", "ReleasePorts"} & trial.emitted
     assert "Trash" in trial.take(exits("stopped")).emitted
-    assert not starting(replaced, recorded(stamp=Stamp(0, 10, 0))).emitted
+    assert not starting(replaced, recorded(stamp=Stamp(1, 10, 0))).emitted
 
 
 def test_P15_clients_that_wait_learn_of_a_quarantine_at_once() -> None:
@@ -132,7 +132,7 @@ def test_P6_members_are_stored_unless_their_epoch_or_their_list_is_overtaken() -
         trial = active(store, promise)
         assert trial.first(ms.MembersStored).stored
         assert (rows(trial)["record"].stamp, "promise" in rows(trial)) == (NEWER, False)
-    for why in (promised(9), promised(9, "p3"), promised(10, "p1"), recorded(stamp=Stamp(0, 9, 1))):
+    for why in (promised(9), promised(9, "p3"), promised(10, "p1"), recorded(stamp=Stamp(1, 9, 1))):
         answer = active(store, why).first(ms.MembersStored)
         assert not answer.stored
         assert answer.status.record.stamp != NEWER

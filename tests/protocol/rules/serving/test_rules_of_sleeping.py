@@ -245,7 +245,7 @@ def test_P35_a_member_says_that_it_sleeps_only_if_nothing_could_end_the_sleep() 
         database(lost="missing"),
         database(state="waking"),
         database(process__state="stopping"),
-        recorded(stamp=Stamp(0, 9, 0)),
+        recorded(stamp=Stamp(1, 9, 0)),
     ):
         assert not answers.when(doubt).first(ms.CurrentResponse).asleep
 

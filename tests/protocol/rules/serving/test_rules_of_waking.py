@@ -74,7 +74,6 @@ def test_P42_a_member_starts_at_once_only_where_its_group_knows_it() -> None:
         put_off = starts.when(given(raft=7999), fixed)
         assert put_off.emitted == {"start postponed"}
         assert put_off.due("backoff") == 2 * limits.RESTART_BACKOFF
-    assert starts.when(recorded(creation=but(founder="p3"))).first(fx.Start).sources == ("p3", "p1")
 
 
 def test_P42_P6_a_member_moves_when_the_others_serve_and_have_stored_it() -> None:
@@ -225,7 +224,7 @@ def test_F176_a_start_is_a_use_only_if_a_client_asked_for_it() -> None:
 @pytest.mark.parametrize("port", [1, 60_000])
 def test_P42_F24_a_move_is_remembered_until_the_database_is_gone(port: int) -> None:
     trial = Moment(stories.falls_asleep, "p2", on=ms.RecordUpdate).when(
-        member("p2", raft=port), message_with(record=but(stamp=Stamp(0, 9, 0)))
+        member("p2", raft=port), message_with(record=but(stamp=Stamp(1, 9, 0)))
     )
     incarnation = trial.replica.incarnation
     assert trial.replica.process.moved_from == port
