@@ -73,6 +73,13 @@ class SetDatabase(OneDatabase, frozen=True, kw_only=True):
     replicas: Annotated[int, Meta(ge=1, le=99)] | UnsetType = UNSET
 
 
+class Erase(OneDatabase, frozen=True, kw_only=True):
+    """All dropped databases of this name, or only the `incarnation`. `drop`: first drop the one
+    that has the name now. Without `drop`, the request can be repeated until it is `done`."""
+
+    drop: bool = False
+
+
 class Sleep(OfApp, frozen=True, kw_only=True):
     """Either one database, or `all` of the cluster, which needs an operator key."""
 
@@ -183,6 +190,12 @@ class DatabaseInfo(Struct, frozen=True):
     replicas: int
     replication_factor: int
     sleep_after: float | str
+
+
+class Erased(Changed, frozen=True):
+    """`done`: no node has any of its data. Otherwise the erasure goes on by itself."""
+
+    done: bool
 
 
 class Inspected(Struct, frozen=True):
@@ -340,6 +353,8 @@ OPERATIONS: Final = {one.name: one for one in (
               summary="Wake a database before its clients come", example=_DATABASE),
     Operation("drop", OneDatabase, True, "admin", "database/drop", Changed,
               summary="Drop a database, or one incarnation of its name", example=_DATABASE),
+    Operation("erase", Erase, True, "admin", "database/erase", Erased,
+              summary="Erase the data of a dropped database on all nodes", example=_DATABASE),
     Operation("key create", CreateKey, True, "admin", "key/create", NewKey,
               summary="Create an API key",
               example={"scope": "read", "databases": "docs-example", "name": "example"}),
@@ -382,7 +397,7 @@ OPERATIONS: Final = {one.name: one for one in (
 def timeout_of(name: str) -> float:
     """Seconds for one operation. A forced retirement compares the logs of all of a node's
     replicas."""
-    return 600.0 if name == "retire" else 30.0
+    return {"retire": 600.0, "erase": 60.0}.get(name, 30.0)
 
 
 def authorized(operation: Operation, caller: Identity, arguments: Arguments) -> Arguments:

@@ -201,16 +201,27 @@ def set_(admin: Admin, database: str, sleep_after: Idle | None, replicas: int | 
 @click.command("drop")
 @click.argument("database", metavar="APP/NAME")
 @click.option("--incarnation", default="", help="Which one, where a name has two of them.")
+@click.option(
+    "--erase",
+    is_flag=True,
+    help="Also delete its data on all nodes, and that of earlier databases of this name.",
+)
 @click.option("--yes", is_flag=True, help="Do not prompt.")
 @json_too
 @pass_admin
-def drop(admin: Admin, database: str, incarnation: str, *, yes: bool) -> None:
+def drop(admin: Admin, database: str, incarnation: str, *, erase: bool, yes: bool) -> None:
     """Drop a database on all its nodes. Its name is free at once."""
     if not yes:
-        lost = "Its clients lose it at once. Its data stays in the trash of its nodes for 7 days."
-        click.confirm(f"{lost} Drop it{admin.place}?", abort=True)
-    answer = admin.request("drop", incarnation=incarnation, **name_of(database))
+        then = "This cannot be undone." if erase else "Its data stays in the trash for 7 days."
+        click.confirm(f"Its clients lose it at once. {then} Drop it{admin.place}?", abort=True)
+    if not erase:
+        answer = admin.request("drop", incarnation=incarnation, **name_of(database))
+        admin.show(answer, f"{database}: {answer['detail']}")
+        return
+    answer = admin.request("erase", incarnation=incarnation, drop=True, **name_of(database))
     admin.show(answer, f"{database}: {answer['detail']}")
+    if not answer["done"]:
+        raise click.exceptions.Exit(1)
 
 
 def _rests(after: float | str) -> str:

@@ -261,6 +261,20 @@ class Directories:
             sync_directory(files.path.parent)
         return target
 
+    def erase(self, name: str, incarnation: str) -> None:
+        """Durably delete a stopped replica's directory, and all of its copies in the trash. The
+        trash comes last, since the directory may be moved there meanwhile."""
+        files = self.replica(name, incarnation)
+        with suppress(FileNotFoundError):
+            shutil.rmtree(files.path)
+            sync_directory(files.path.parent)
+        with suppress(OSError):
+            files.path.parent.rmdir()  # the name's directory, if this was its last incarnation
+        for copy in self.in_trash(name):
+            if copy.incarnation == incarnation:
+                shutil.rmtree(copy.path.parent.parent)
+                sync_directory(self.data_dir / _TRASH)
+
     def in_trash(self, name: str = "*") -> list[ReplicaFiles]:
         """The replicas of this name in the trash, or of all names. The one that was moved there
         last comes first."""

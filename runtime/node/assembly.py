@@ -47,6 +47,7 @@ from runtime.node.audit import AuditLog
 from runtime.node.console import ConsoleHost
 from runtime.node.control import Control
 from runtime.node.driver import Driver, monotonic
+from runtime.node.erasure import Erasures
 from runtime.node.execute import Executor
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.node.recorder import Recorder
@@ -141,6 +142,7 @@ class Parts:
     control: Control
     monitor: Monitor
     recoveries: Recoveries
+    erasures: Erasures
     trash_size: Callable[[str], int]
     """Bytes that the dropped databases of an application may hold; 0: unlimited."""
     console: ConsoleHost | None
@@ -320,6 +322,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         listener = await bound(str(settings.console.listen), "console.listen")
         console = ConsoleHost(listener, data_dir, config.host)
     recoveries = Recoveries(engine.state, monitor.live, network, data_dir, recovering)
+    erasures = Erasures(engine.state, means.directories, network, monitor.live, monitor.names.shown)
     control = Control(
         engine,
         feed,
@@ -328,6 +331,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         gateway=gateway,
         monitor=monitor,
         recoveries=recoveries,
+        erasures=erasures,
         console=console,
         audit=AuditLog(data_dir, network, config.peer, monitor.names.shown, monitor.live),
     )
@@ -380,6 +384,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         control,
         monitor,
         recoveries,
+        erasures,
         trash_size,
         console,
         recorder,

@@ -60,6 +60,7 @@ from runtime.monitoring import status
 from runtime.monitoring.monitor import Monitor
 from runtime.node.audit import AuditLog
 from runtime.node.console import ConsoleHost
+from runtime.node.erasure import Erasures
 from runtime.node.recoveries import Recoveries, Recovery
 from runtime.node.rpc import SOCKET, short
 from runtime.node_names import with_names
@@ -118,6 +119,7 @@ class Control:
         gateway: GatewayHost,
         monitor: Monitor,
         recoveries: Recoveries,
+        erasures: Erasures,
         console: ConsoleHost | None,
         audit: AuditLog,
     ) -> None:
@@ -128,6 +130,7 @@ class Control:
 
         self._monitor = monitor
         self._recoveries = recoveries
+        self._erasures = erasures
         self._names = monitor.names.shown
         self._console = console
         self._requests = 0
@@ -158,6 +161,7 @@ class Control:
             "sleep": self._sleep,
             "set": self._set,
             "drop": self._drop,
+            "erase": self._erase,
             "recovery": lambda request: recoveries.of(request.given.database),
             "log ends": lambda request: monitor.log_ends(
                 request.given.internal, request.given.incarnation
@@ -340,6 +344,7 @@ class Control:
 
     def _shown_problems(self, findings: Iterable[Finding]) -> list[dict[str, Any]]:
         own = (*self._recoveries.problems(), *self._monitor.problems(), *self._monitor.forecast())
+        own += tuple(self._erasures.problems())
         return status.problems((*findings, *own), self._names(), time.time())
 
     def _node(self, view: views.NodeView) -> dict[str, Any]:
@@ -462,6 +467,16 @@ class Control:
         if record is not None and record.phase == "quarantined":
             lacking = await self._monitor.lacking(record)
         return await self._done(lambda number: DropDatabase(0, number, chosen, lacking, sent))
+
+    async def _erase(self, request: _Request[operations.Erase]) -> Any:
+        given, dropped = request.given, list[str]()
+        if given.drop:
+            with contextlib.suppress(Rejected):  # no such database: it was dropped before
+                dropped.append(self._chosen(given))
+        for chosen in dropped:
+            one = operations.OneDatabase(app=given.app, name=given.name, incarnation=chosen)
+            await self._drop(_Request(one, request.caller, request.sent_at))
+        return await self._erasures.erase(given, dropped)
 
     async def _begin_recovery(self, request: _Request[operations.OneDatabase]) -> Any:
         """Close the name, and drop the database. This may be repeated."""

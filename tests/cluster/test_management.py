@@ -349,6 +349,7 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster) -> None:
         await call("sleep_all")
         with pytest.raises(NoSuchDatabase):
             await call("drop", "none", app="python")
+        assert (await call("erase", "none", app="python")).done
         await call("set_limits", "python", max_databases=9, max_size="none")
         assert managed.AppInfo("python", 2, 0, 9, None) in await call("list_apps")
         key = await call("create_key", app="python")

@@ -9,10 +9,12 @@ import trio
 
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.worker_config import WorkerConfig
+from runtime.machine.directories import Directories
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.monitor import Monitor
 from runtime.node.audit import AuditLog
 from runtime.node.control import Control
+from runtime.node.erasure import Erasures
 from runtime.node.recoveries import Recoveries
 from runtime.node.rpc import Rejected, request
 from runtime.transport.rpc import Rpc
@@ -33,6 +35,7 @@ async def test_R61_a_view_that_cannot_be_written_down_is_one_error(tmp_path: Pat
         GatewayHost("", 0, WorkerConfig({}), lambda _: None),
         monitor,
         recoveries,
+        Erasures(node.state, Directories(tmp_path), Rpc(), monitor.live, monitor.names.shown),
         None,
         AuditLog(tmp_path, Rpc(), "one", monitor.names.shown, monitor.live),
     )

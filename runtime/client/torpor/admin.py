@@ -13,6 +13,7 @@ from torpor.managed import (
     AppInfo,
     AuditPage,
     DatabaseInfo,
+    Erased,
     Force,
     Identity,
     Idle,
@@ -26,6 +27,8 @@ from torpor.managed import (
     Status,
 )
 
+ERASE_S: Final = 65.0
+"""An erasure may first drop the database, and then waits for the nodes."""
 RETIRE_S: Final = 605.0
 """A forced retirement compares the logs of all of the node's replicas, for up to ten minutes."""
 
@@ -174,6 +177,28 @@ class Admin:
         return self._client.request(
             managed.change("database/drop", app=app, name=name, incarnation=incarnation)
         )
+
+    def erase(
+        self,
+        name: str,
+        *,
+        app: str | None = None,
+        incarnation: str | None = None,
+        drop: bool = False,
+    ) -> Erased:
+        """Erase the data of the dropped databases of a name on all nodes. This cannot be undone.
+
+        Args:
+            name: The name that they had.
+            app: The application. Defaults to the key's; an operator has to name one.
+            incarnation: Erase only this one.
+            drop: First drop the database that has the name now.
+
+        Returns:
+            Whether it is done. If not, it goes on by itself: call this without ``drop`` to check.
+        """
+        call = managed.erase(app=app, name=name, incarnation=incarnation, drop=drop)
+        return self._client.request(call, ERASE_S)
 
     def create_key(
         self,
@@ -452,6 +477,28 @@ class AsyncAdmin:
         return await self._client.request(
             managed.change("database/drop", app=app, name=name, incarnation=incarnation)
         )
+
+    async def erase(
+        self,
+        name: str,
+        *,
+        app: str | None = None,
+        incarnation: str | None = None,
+        drop: bool = False,
+    ) -> Erased:
+        """Erase the data of the dropped databases of a name on all nodes. This cannot be undone.
+
+        Args:
+            name: The name that they had.
+            app: The application. Defaults to the key's; an operator has to name one.
+            incarnation: Erase only this one.
+            drop: First drop the database that has the name now.
+
+        Returns:
+            Whether it is done. If not, it goes on by itself: call this without ``drop`` to check.
+        """
+        call = managed.erase(app=app, name=name, incarnation=incarnation, drop=drop)
+        return await self._client.request(call, ERASE_S)
 
     async def create_key(
         self,

@@ -166,6 +166,14 @@ class AuditPage:
 
 
 @frozen
+class Erased:
+    """``done``: no node has any of its data. ``detail`` says what is left, for people."""
+
+    detail: str
+    done: bool
+
+
+@frozen
 class Page(Generic[T]):
     """Part of a listing. ``next_cursor`` is None on the last page."""
 
@@ -187,6 +195,12 @@ def page(path: str, kind: type[T], **arguments: object) -> Call[Page[T]]:
 
 def change(path: str, **arguments: object) -> Call[str]:
     return calls.manage("POST", path, arguments, lambda body: orjson.loads(body)["detail"])
+
+
+def erase(**arguments: object) -> Call[Erased]:
+    return calls.manage(
+        "POST", "database/erase", arguments, lambda body: _made(Erased, orjson.loads(body))
+    )
 
 
 def create_key(**arguments: object) -> Call[NewKey]:

@@ -1,0 +1,179 @@
+"""Erases dropped databases on all nodes (``torpor drop --erase``, F425).
+
+Any node may have some of a database, since members change. So an erasure is done only when every
+node of the cluster has confirmed it. All live nodes store the order, and each repeats it to those
+that have not confirmed it. A node that was down thus gets it from whichever is up at its return.
+"""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
+from typing import Any, Final
+
+import msgspec
+import trio
+
+from protocol.cluster import directory
+from protocol.ids import DatabaseName, InvalidName
+from protocol.report.advice import Finding
+from protocol.state.node import NodeState
+from runtime import operations
+from runtime.machine.directories import Directories
+from runtime.monitoring import state_files
+from runtime.monitoring.peer_query import PeerQuery
+from runtime.operations import Rejected
+from runtime.transport.network import Network
+
+FILE: Final = "erasures.json"
+_REPEAT_S: Final = 2.0
+_WAIT_S: Final = 10.0
+"""How long a request waits for live nodes. The erasure goes on afterwards."""
+_POLL_S: Final = 0.1
+
+
+class Order(msgspec.Struct, frozen=True):
+    id: str
+    database: str
+    """APP/NAME."""
+    internal: str
+    incarnations: tuple[str, ...]
+    before: float
+    """Other incarnations of the name that were dropped before this Unix time are erased too: a
+    node that is down may be the only one that knows them. 0: none."""
+
+
+class Erasures:
+    """``state`` is only read. ``shown`` gives the names of the nodes."""
+
+    def __init__(
+        self,
+        state: NodeState,
+        directories: Directories,
+        network: Network,
+        live: Callable[[], set[str]],
+        shown: Callable[[], dict[str, str]],
+    ) -> None:
+        self._state, self._directories = state, directories
+        self._live, self._shown = live, shown
+        self.elsewhere: list[Callable[[str], Awaitable[str]]] = []
+        """Each erases an incarnation in another place, and returns why it is not done, or ""."""
+        self._file = state_files.Durable(directories.data_dir / FILE)
+        self._orders = state_files.read(self._file.path, dict[str, Order])
+        self._answers: dict[str, dict[str, str]] = {}
+        """Order → peer → why it is not done there, or "" if it is."""
+        self._lock = trio.Lock()
+        self._known = PeerQuery(network, state.config.peer, "dropped", list[str], self._on_known)
+        self._keep = PeerQuery(network, state.config.peer, "keep erasure", str, self._on_keep)
+        self._erase = PeerQuery(network, state.config.peer, "erase", str, self._on_erase)
+
+    async def erase(self, given: operations.Erase, dropped: Iterable[str]) -> dict[str, Any]:
+        """Erase the dropped databases of a name. ``dropped``: incarnations that were dropped just
+        now, which their members may not have removed yet. Raises :class:`Rejected`."""
+        try:
+            internal = DatabaseName(given.app, given.name).internal
+        except InvalidName as error:
+            raise Rejected(str(error), "invalid-name") from None
+        if (database := f"{given.app}/{given.name}") in self._state.recovering:
+            raise Rejected(f"{database} is being recovered; see torpor status", "busy")
+        found = await self._known.send(self._live(), internal)
+        pending = [one for one in self._orders.values() if one.internal == internal]
+        # An incarnation is erased only if it is known to belong to this name, whoever names it.
+        known = set(dropped).union(*found.values(), *(one.incarnations for one in pending))
+        erased = known & {given.incarnation} if given.incarnation else known
+        before = 0.0 if given.incarnation else time.time()
+        order = Order(secrets.token_hex(8), database, internal, tuple(sorted(erased)), before)
+        stored = await self._keep.send(self._live(), msgspec.json.encode(order).decode())
+        if because := stored.get(self._state.config.peer):
+            raise Rejected(f"it is not erased, repeat this: {because}", "storage-failed")
+        until = trio.current_time() + _WAIT_S
+        while (waiting := await self._push(order)).keys() & self._live():
+            if trio.current_time() > until:
+                break
+            await trio.sleep(_POLL_S)
+        detail = f"it is erased on all {len(self._state.known)} nodes"
+        if waiting:
+            detail = f"it is not erased yet; this goes on by itself: {self._why(waiting)}"
+        elif not erased:
+            detail = "no node has a dropped database of this name"
+        return {"detail": detail, "done": not waiting}
+
+    def problems(self) -> list[Finding]:
+        waiting = {one.database: self._waiting(one) for one in self._orders.values()}
+        return [
+            Finding(
+                "warning", "erasing", f"{name} is not erased yet: {self._why(left)}", databases=1
+            )
+            for name, left in waiting.items()
+            if left
+        ]
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        while True:
+            await trio.sleep(_REPEAT_S)
+            for order in [] if self._state.syncing else [*self._orders.values()]:
+                if not await self._push(order):
+                    del self._orders[order.id]
+                    self._answers.pop(order.id, None)
+                    self._file.changed = True
+            await self._file.store(self._orders)
+
+    def _waiting(self, order: Order) -> dict[str, str]:
+        answers, state = self._answers.get(order.id, {}), self._state
+        every = {peer: answers.get(peer, "has not responded") for peer in state.known}
+        return {peer: why for peer, why in every.items() if why and peer not in state.retired}
+
+    def _why(self, waiting: dict[str, str]) -> str:
+        return ", ".join(f"{self._shown().get(peer, peer)} {why}" for peer, why in waiting.items())
+
+    async def _push(self, order: Order) -> dict[str, str]:
+        """Returns the nodes that are still not done, each with the reason."""
+        peers = self._waiting(order).keys() & self._live()
+        answers = await self._erase.send(peers, msgspec.json.encode(order).decode())
+        self._answers.setdefault(order.id, {}).update(answers)
+        return self._waiting(order)
+
+    async def _on_known(self, internal: str) -> list[str]:
+        return [*await self._dropped(internal)]
+
+    async def _dropped(self, internal: str) -> dict[str, float]:
+        """The dropped incarnations of a name in the trash → since when, in Unix seconds."""
+        since: dict[str, float] = {}
+        for one in await trio.to_thread.run_sync(self._directories.in_trash, internal):
+            with suppress(FileNotFoundError, ValueError):
+                if directory.dropped(self._state, one.incarnation):
+                    since.setdefault(one.incarnation, one.path.stat().st_ctime)
+        return since
+
+    async def _on_keep(self, subject: str) -> str:
+        order = msgspec.json.decode(subject, type=Order)
+        self._orders[order.id], self._file.changed = order, True
+        return await self._file.store(self._orders)
+
+    async def _on_erase(self, subject: str) -> str:
+        try:
+            async with self._lock:
+                with trio.CancelScope(
+                    shield=True
+                ):  # a large one takes longer than its sender waits
+                    return await self._erase_here(msgspec.json.decode(subject, type=Order))
+        except OSError as error:
+            return f"cannot delete it: {error}"
+        raise AssertionError
+
+    async def _erase_here(self, order: Order) -> str:
+        state, directories = self._state, self._directories
+        if state.syncing or any(
+            one in state.records or one in state.replicas for one in order.incarnations
+        ):
+            return "has not dropped it yet"
+        since = await self._dropped(order.internal)
+        erased = {one for one, at in since.items() if at < order.before}.union(order.incarnations)
+        left: list[str] = []
+        for incarnation in sorted(erased):
+            await trio.to_thread.run_sync(directories.erase, order.internal, incarnation)
+            left += [await erase(incarnation) for erase in self.elsewhere]
+        return next(filter(None, left), "")
