@@ -196,6 +196,17 @@ class SetPreference:
 
 
 @frozen
+class SetBookmark:
+    """Give a name to a position in a database's history. Without one, delete the name."""
+
+    now: int
+    request: int
+    incarnation: str
+    name: str
+    position: Position | None
+
+
+@frozen
 class DropDatabase:
     """An operator drops a database (R8). ``without_data``: in a recovery, the members that have
     just reported that they have no replica (F298)."""
@@ -543,6 +554,7 @@ Input = (
     | Stopping
     | PutToSleep
     | SetPreference
+    | SetBookmark
     | DropDatabase
     | DataFound
     | Recovering

@@ -36,6 +36,10 @@ QUOTAS: Final = 30_000
 """Limits of applications that a cluster may ever have. Like keys, none is forgotten."""
 KEY_NAME: Final = 63
 """Characters in the name that an operator gives to a key."""
+BOOKMARKS: Final = 16
+"""Bookmarks of one database."""
+BOOKMARK_NAME: Final = 40
+"""Characters in the name of a bookmark."""
 KEYS_PAGE: Final = 100
 """Keys in one message, or sent to a gateway worker at once."""
 PEER_BYTES: Final = 56
@@ -109,7 +113,7 @@ BUCKETS: Final = 256
 """Leaves of the digest tree. They are compared only if the roots differ."""
 SYNC_PAGE: Final = 500
 """Records listed in one page of anti-entropy."""
-SYNC_BATCH: Final = 10
+SYNC_BATCH: Final = 6
 """Records in one request. The response fits one message, whatever their names and members."""
 NAMES_PAGE: Final = 10
 """Promises of names in one message."""

@@ -146,6 +146,27 @@ class Preference(NamedTuple):
 NO_PREFERENCE: Final = Preference()
 
 
+class Bookmark(NamedTuple):
+    """A name for a position. Each name is a last-writer-wins register, ordered by ``change`` and
+    then by the position. One that was deleted has ``generation`` 0."""
+
+    name: str
+    change: int
+    generation: int
+    entry: int
+    """The position's index."""
+
+
+def join_bookmarks(left: tuple[Bookmark, ...], right: tuple[Bookmark, ...]) -> tuple[Bookmark, ...]:
+    """The latest version of each name. A record has to fit into a message, so beyond twice the
+    limit the oldest deletions are forgotten, and only then the oldest bookmarks."""
+    if left == right:
+        return left
+    latest = {one.name: one for one in sorted((*left, *right))}.values()
+    kept = sorted(latest, key=lambda one: (one.generation > 0, one.change, one.name))
+    return tuple(sorted(kept[-2 * limits.BOOKMARKS :]))
+
+
 @frozen
 class Member:
     """A replica's entry in the record: its Raft address, and the join stamp in its node id
@@ -215,10 +236,16 @@ class Record:
     """The highest token generation that a revocation has reserved. It revokes nothing."""
     generation: Generation = FIRST_GENERATION
     """The current Raft group. It changes only with ``version.generation``."""
+    bookmarks: tuple[Bookmark, ...] = ()
 
     @property
     def incarnation(self) -> str:
         return self.creation.incarnation
+
+    @property
+    def bookmarked(self) -> dict[str, Position]:
+        """The positions that retention has to keep, by their names."""
+        return {one.name: Position(*one[2:]) for one in self.bookmarks if one.generation}
 
     def member(self, peer: Peer) -> Member | None:
         return next((member for member in self.members if member.peer == peer), None)
@@ -311,8 +338,8 @@ def by_creation(record: Record) -> tuple[Attempt, str]:
 
 def join(left: Record, right: Record) -> Record:
     """The join of two views of one incarnation: the facts of the later version, with the members of
-    the later stamp, the later preference (F20) and the higher token generation (P24). A quarantine
-    ends only in a later generation, whatever else is written (P15)."""
+    the later stamp, the later preference and bookmarks (F20), and the higher token generation
+    (P24). A quarantine ends only in a later generation, whatever else is written (P15)."""
     assert left.incarnation == right.incarnation
     later = left if left.version >= right.version else right
     if left.version.generation == right.version.generation and "quarantined" in (
@@ -322,6 +349,8 @@ def join(left: Record, right: Record) -> Record:
         later = quarantined(later)
     other = right if left.version >= right.version else left
     later = later.with_tokens(other.token_generation, other.token_reserved)
+    if left.bookmarks != right.bookmarks:
+        later = evolve(later, bookmarks=join_bookmarks(left.bookmarks, right.bookmarks))
     stamped = left if left.stamp >= right.stamp else right
     preference = max(left.preference, right.preference)
     if (later.stamp, later.preference) == (stamped.stamp, preference):

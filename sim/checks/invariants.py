@@ -184,6 +184,7 @@ class Checks:
             members=row.members,
             stamp=row.stamp,
             preference=row.preference,
+            bookmarks=row.bookmarks,
             token_generation=row.token_generation,
             token_reserved=row.token_reserved,
         )

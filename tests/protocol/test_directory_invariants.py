@@ -24,7 +24,7 @@ from protocol.state.node import NodeState
 from protocol.turn import Turn
 from protocol.wire import codec
 from protocol.wire.messages import Dropped, RecordUpdate, SyncPage, SyncRecords
-from protocol.wire.records import Attempt, Creation, Member, Record, Stamp, Version
+from protocol.wire.records import Attempt, Bookmark, Creation, Member, Record, Stamp, Version
 from protocol.wire.rows import Seen
 from tests.protocol.three import PEERS, STORES, Three
 
@@ -313,6 +313,8 @@ def test_F25_pages_and_answers_stay_below_the_bound_however_long_the_names() -> 
     record = Record(
         creation, Version(9, 2**32, 2**32, "f" * 16), "hibernating", members, Stamp(9, 2**32, 2**32)
     )
+    longest = Bookmark("n" * limits.BOOKMARK_NAME, 2**32, 2**20, 2**40)
+    record = evolve(record, bookmarks=(longest,) * 2 * limits.BOOKMARKS)
     batch = limits.SYNC_BATCH
     assert (
         len(codec.encode(SyncRecords(2**32, 2**32, (record,) * batch, (), ())))
