@@ -1,11 +1,21 @@
 #!/bin/sh
-# Provides the two programs that only tests need: test-tools.sh VENV. Chromium opens the console, and
-# promtool validates metrics, alerts and the dashboard. Those on PATH are used as they are.
+# Provides the programs that only tests need: test-tools.sh VENV. Chromium opens the console, promtool
+# validates metrics, alerts and the dashboard, and SeaweedFS (weed) is an S3 server. Those on PATH are
+# used as they are.
 set -eu
 
 bin=$(cd "${1:?usage: test-tools.sh venv}/bin" && pwd)
 PATH=$bin:$PATH
 has() { command -v "$1" >/dev/null; }
+
+if ! has weed; then
+    if ! has micromamba; then
+        echo "torpor: the tests need SeaweedFS; put weed on PATH, or micromamba to install it" >&2
+        exit 1
+    fi
+    micromamba create --quiet --yes --prefix "${bin%/bin}/seaweedfs" --channel conda-forge seaweedfs=4.18
+    ln -sf ../seaweedfs/bin/weed "$bin/weed"
+fi
 
 has chromium && has promtool && exit
 if ! has apt-get || [ "$(id -u)" != 0 ]; then

@@ -1,0 +1,118 @@
+"""Encrypts objects with the history secret, a block at a time.
+
+This is the STREAM construction (Hoang, Reyhanitabar, Rogaway and Vizár, 2015) with AES-256-GCM, as
+in Tink and age. An object is ``magic, key id, salt``, and then blocks of 1 MiB, each with its tag.
+The key is derived from the secret, the salt and the object's name. A nonce has the block's number,
+and whether it is the last. So an object that was changed, cut short or renamed is rejected.
+"""
+
+from __future__ import annotations
+
+import hmac
+import secrets
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Final
+
+from attrs import field, frozen
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+
+BLOCK: Final = 1 << 20
+_MAGIC: Final = b"torpor\x00\x01"
+_ID: Final = 8
+_SALT: Final = 32
+_TAG: Final = 16
+HEAD: Final = len(_MAGIC) + _ID + _SALT
+
+
+class BucketError(Exception):
+    """The bucket cannot be used. The text is one line: the cause, and what to do."""
+
+
+class Damaged(BucketError):
+    """An object is not what was written."""
+
+
+class WrongSecret(BucketError):
+    """The secret cannot be read, or it is not the one that encrypted an object."""
+
+
+@frozen
+class Secret:
+    """The history secret, 32 bytes. Unlike the cluster's secret, it lets nobody join."""
+
+    key: bytes = field(repr=False)
+
+    @classmethod
+    def read(cls, path: Path) -> Secret:
+        """Read 64 hex digits from a file of mode 0600. Raises :class:`WrongSecret`."""
+        try:
+            text = path.read_text(errors="replace")
+            if path.stat().st_mode & 0o077:
+                raise WrongSecret(f"{path} can be read by other users; run: chmod 600 {path}")
+            key = bytes.fromhex(text)
+        except OSError as error:
+            raise WrongSecret(f"cannot read the history secret {path}: {error.strerror}") from None
+        except ValueError:
+            key = b""
+        if len(key) != 32:
+            raise WrongSecret(
+                f"{path} is not a history secret, which has 64 hex digits (openssl rand -hex 32)"
+            )
+        return cls(key)
+
+    @property
+    def id(self) -> bytes:
+        """Tells a wrong secret from a damaged object. It reveals nothing of the secret."""
+        return hmac.digest(self.key, b"torpor history key id 1", "sha256")[:_ID]
+
+    def encrypt(self, name: str, chunks: Iterable[bytes]) -> Iterator[bytes]:
+        """The bytes of the object ``name``, whose contents are ``chunks`` of any sizes."""
+        salt = secrets.token_bytes(_SALT)
+        cipher = self._cipher(name, salt)
+        yield _MAGIC + self.id + salt
+        for nonce, block in _blocks(iter(chunks), BLOCK, b""):
+            yield cipher.encrypt(nonce, block, None)
+
+    def decrypt(self, name: str, chunks: Iterable[bytes]) -> Iterator[bytes]:
+        """The contents of the object ``name``. They are complete only if the iterator ends without
+        an error. Raises :class:`Damaged` and :class:`WrongSecret`."""
+        rest, head = iter(chunks), b""
+        while len(head) < HEAD and (chunk := next(rest, None)) is not None:
+            head += chunk
+        if len(head) < HEAD or not head.startswith(_MAGIC):
+            raise Damaged(f"the object {name} is damaged")
+        # The tag decides, so that a damaged key id is not taken for another secret.
+        ours = head[len(_MAGIC) : len(_MAGIC) + _ID] == self.id
+        cipher = self._cipher(name, head[HEAD - _SALT : HEAD])
+        for nonce, block in _blocks(rest, BLOCK + _TAG, head[HEAD:]):
+            try:
+                yield cipher.decrypt(nonce, block, None)
+            except InvalidTag:
+                if ours:
+                    raise Damaged(f"the object {name} is damaged") from None
+                raise WrongSecret(
+                    f"the object {name} was encrypted with another history secret; "
+                    "use the file that this cluster had in history.secret_file"
+                ) from None
+
+    def _cipher(self, name: str, salt: bytes) -> AESGCM:
+        info = b"torpor history object 1\0" + name.encode()
+        return AESGCM(HKDF(SHA256(), 32, salt, info).derive(self.key))
+
+
+def _blocks(chunks: Iterator[bytes], size: int, first: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """(nonce, block) for blocks of ``size`` bytes. The last is shorter, and may be empty."""
+    buffer, number = bytearray(first), 0
+    while True:
+        while len(buffer) < size and (chunk := next(chunks, None)) is not None:
+            buffer += chunk
+        last = len(buffer) < size
+        yield number.to_bytes(11, "big") + bytes([last]), bytes(buffer[:size])
+        if last:
+            return
+        del buffer[:size]
+        number += 1

@@ -1,0 +1,180 @@
+"""Encrypted, immutable objects in S3 or in a directory, through obstore.
+
+Every call blocks, so a node makes it in a thread. :meth:`Objects.put` adds a random part to each
+name, so it cannot overwrite an object (H8), even if a request is repeated or two nodes race.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import secrets
+import time
+from collections import Counter
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from datetime import timedelta
+from functools import cached_property
+from itertools import chain, islice
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from runtime.history.bucket.encryption import BLOCK, BucketError, Secret
+from runtime.machine.directories import sync_directory
+
+if TYPE_CHECKING:
+    from obstore.store import LocalStore, S3Store
+
+TIMEOUT: Final = 30.0
+"""Seconds for one request. Large objects are sent and read in parts."""
+_PART: Final = 8 << 20
+_CLUSTER: Final = re.compile(r"[0-9a-f]{32}")
+
+
+class Unavailable(BucketError):
+    """The bucket does not respond, or it rejects the request."""
+
+
+class Missing(BucketError):
+    """An object is not there."""
+
+
+class Stored(NamedTuple):
+    """An object. ``name`` is relative to the cluster's prefix, ``size`` is in bytes as stored, and
+    ``time`` is when it was put, in Unix seconds."""
+
+    name: str
+    size: int
+    time: float
+
+    @property
+    def stem(self) -> str:
+        """The last part of the name that :meth:`Objects.put` was given."""
+        return self.name.rpartition("/")[2].rpartition("~")[0]
+
+
+def timestamp() -> str:
+    """A name that sorts by time, for people who look into the bucket. No rule relies on it."""
+    return time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+
+
+class Objects:
+    """The objects of one cluster. All methods raise :class:`Unavailable`.
+
+    Args:
+        url: ``s3://bucket[/prefix]``, or the absolute path of an existing directory.
+        cluster: The cluster's id, which is its prefix below ``url``.
+        secret: Encrypts and decrypts all objects.
+        timeout: Seconds for one request.
+    """
+
+    def __init__(self, url: str, cluster: str, secret: Secret, timeout: float = TIMEOUT) -> None:
+        if not url.startswith(("s3://", "/")):
+            raise ValueError(f"{url!r} is neither in S3 nor an absolute path")
+        self.url, self.cluster, self.secret = url, cluster, secret
+        self.requests = Counter[str]()
+        """Calls so far, by ``put``, ``get``, ``list`` and ``delete``."""
+        self._timeout = timedelta(seconds=timeout)
+        self._directory = Path(url) if url.startswith("/") else None
+
+    def put(self, stem: str, chunks: Iterable[bytes]) -> str:
+        """Store a new object durably, and return its name: ``stem``, ``~`` and a random part."""
+        name = f"{stem}~{secrets.token_hex(8)}"
+        path = self._path(name)
+        blocks = self.secret.encrypt(path, chunks)
+        first = list(islice(blocks, _PART // BLOCK))
+        with self._request("put"):
+            if len(first) < _PART // BLOCK:
+                self._store.put(path, b"".join(first), use_multipart=False)
+            else:
+                self._store.put(path, chain(first, blocks), chunk_size=_PART, max_concurrency=2)
+            if self._directory is not None:
+                # obstore syncs nothing, and an eviction deletes the only other copies.
+                file = self._directory / path
+                with file.open("rb") as opened:
+                    os.fsync(opened.fileno())
+                for parent in file.parents[: path.count("/") + 1]:
+                    sync_directory(parent)
+        return name
+
+    def get(self, stored: Stored) -> Iterator[bytes]:
+        """An object's contents, in blocks. They are complete only if the iterator ends without an
+        error. Raises :class:`Missing`, ``Damaged`` and ``WrongSecret``."""
+        path = self._path(stored.name)
+
+        def parts() -> Iterator[bytes]:
+            for start in range(0, stored.size, _PART):
+                with self._request("get", path):
+                    end = min(stored.size, start + _PART)
+                    part = bytes(self._store.get_range(path, start=start, end=end))
+                yield part
+
+        return self.secret.decrypt(path, parts())
+
+    def read(self, stored: Stored) -> bytes:
+        """All of :meth:`get`."""
+        return b"".join(self.get(stored))
+
+    def list(self, folder: str) -> Sequence[Stored]:
+        """All objects below ``folder``, by name."""
+        with self._request("list"):
+            found = self._store.list(self._path(folder)).collect()
+        return sorted(
+            Stored(one["path"].partition("/")[2], one["size"], one["last_modified"].timestamp())
+            for one in found
+        )
+
+    def folders(self, folder: str) -> Sequence[str]:
+        """The names of the folders directly in ``folder``."""
+        return self._folders(self._path(folder))
+
+    def clusters(self) -> Sequence[str]:
+        """The ids of all clusters that have a prefix below the URL."""
+        return [name for name in self._folders(None) if _CLUSTER.fullmatch(name)]
+
+    def delete(self, names: Iterable[str]) -> None:
+        """Delete these objects. One that is gone already is no error."""
+        for name in names:
+            try:
+                with self._request("delete", name):
+                    self._store.delete(self._path(name))
+            except Missing:
+                continue
+
+    def _folders(self, prefix: str | None) -> Sequence[str]:
+        with self._request("list"):
+            found = self._store.list_with_delimiter(prefix)["common_prefixes"]
+        return sorted(one.rpartition("/")[2] for one in found)
+
+    def _path(self, name: str) -> str:
+        return f"{self.cluster}/{name}"
+
+    @cached_property
+    def _store(self) -> LocalStore | S3Store:
+        from obstore.store import LocalStore, S3Store
+
+        if self._directory is not None:
+            return LocalStore(self._directory)
+        endpoint = os.environ.get("AWS_ENDPOINT_URL") or os.environ.get("AWS_ENDPOINT", "")
+        return S3Store.from_url(
+            self.url,
+            client_options={"timeout": self._timeout, "allow_http": endpoint.startswith("http:")},
+            # Callers repeat what fails, and report it meanwhile.
+            retry_config={"max_retries": 2, "retry_timeout": self._timeout},
+        )
+
+    @contextmanager
+    def _request(self, kind: str, name: str = "") -> Generator[None]:
+        from obstore.exceptions import BaseError
+
+        self.requests[kind] += 1
+        # Without this check, a volume that is not mounted would look like an empty bucket.
+        if self._directory is not None and not self._directory.is_dir():
+            raise Unavailable(f"the bucket {self.url} is not a directory; create or mount it")
+        try:
+            yield
+        except (BaseError, OSError) as error:
+            if name and isinstance(error, FileNotFoundError):
+                raise Missing(f"the object {name} is missing") from None
+            cause = " ".join(str(error).partition("Debug source")[0].split())[:400]
+            raise Unavailable(f"the bucket {self.url} fails: {cause}") from None

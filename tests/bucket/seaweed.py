@@ -1,0 +1,94 @@
+"""A real S3 server for tests: SeaweedFS, on free loopback ports. `make test-tools` installs it."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Generator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import httpx
+from attrs import frozen
+
+KEY, SECRET = "torpor-test", "torpor-test-secret"
+BUCKET = "backups"
+
+
+@frozen
+class Seaweed:
+    process: subprocess.Popen[bytes]
+    environment: dict[str, str]
+    """What a client needs in its environment."""
+    url: str = f"s3://{BUCKET}"
+
+
+def _free_ports(count: int) -> list[int]:
+    with ExitStack() as stack:
+        bound = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [one.getsockname()[1] for one in bound]
+
+
+@contextmanager
+def seaweed(directory: Path) -> Generator[Seaweed]:
+    """Run a server with one empty bucket, and its data in ``directory``."""
+    from obstore.exceptions import BaseError
+    from obstore.store import S3Store
+
+    weed = shutil.which("weed", path=f"{Path(sys.executable).parent}:{os.environ['PATH']}")
+    assert weed, "SeaweedFS is missing: run make test-tools"
+    assert directory.is_absolute()
+    flags = [
+        f"{part}.port{kind}"
+        for part in ("master", "volume", "filer", "s3")
+        for kind in ("", ".grpc")
+    ]
+    ports = dict(zip(flags, _free_ports(len(flags)), strict=True))
+    ports["s3.port.iceberg"] = 0
+    environment = {
+        "AWS_ACCESS_KEY_ID": KEY,
+        "AWS_SECRET_ACCESS_KEY": SECRET,
+        "AWS_ENDPOINT_URL": f"http://127.0.0.1:{ports['s3.port']}",
+    }
+    command = [
+        *(weed, "server", "-s3", f"-dir={directory}", "-ip=127.0.0.1", "-ip.bind=127.0.0.1"),
+        *("-master.peers=none", "-master.volumeSizeLimitMB=256", "-volume.max=64"),
+        *("-volume.minFreeSpace=0", f"-filer.localSocket={directory}/filer.sock"),
+        f"-s3.localSocket={directory}/s3.sock",
+        *(f"-{flag}={port}" for flag, port in ports.items()),
+    ]
+    log = directory / "weed.log"
+    with log.open("wb") as output:
+        process = subprocess.Popen(
+            command, cwd=directory, env=os.environ | environment, stdout=output, stderr=output
+        )
+    try:
+        store = S3Store(
+            BUCKET,
+            access_key_id=KEY,
+            secret_access_key=SECRET,
+            endpoint=environment["AWS_ENDPOINT_URL"],
+            client_options={"allow_http": True},
+            retry_config={"max_retries": 0},
+        )
+        deadline = time.monotonic() + 120
+        while True:
+            try:
+                httpx.post(
+                    f"http://127.0.0.1:{ports['filer.port']}/buckets/{BUCKET}/", trust_env=False
+                )
+                store.put("ready", b"yes")
+                store.delete("ready")
+                break
+            except (httpx.HTTPError, BaseError, OSError):
+                assert process.poll() is None, log.read_text()[-2000:]
+                assert time.monotonic() < deadline, log.read_text()[-2000:]
+                time.sleep(0.1)
+        yield Seaweed(process, environment)
+    finally:
+        process.kill()
+        process.wait()

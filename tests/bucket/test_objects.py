@@ -1,0 +1,103 @@
+"""Objects and their encryption, in a directory and in a real S3 server."""
+
+from __future__ import annotations
+
+import os
+import signal
+from pathlib import Path
+
+import pytest
+
+from runtime.history.bucket.encryption import BLOCK, HEAD, Damaged, Secret, WrongSecret
+from runtime.history.bucket.objects import Missing, Objects, Unavailable
+from runtime.transport import identity
+from tests.bucket.seaweed import Seaweed
+
+SECRET, OTHER = Secret(b"a" * 32), Secret(b"b" * 32)
+CLUSTER = "c" * 32
+S3 = [pytest.mark.tools, pytest.mark.together]
+
+
+@pytest.fixture(params=["directory", pytest.param("s3", marks=S3)])
+def url(request: pytest.FixtureRequest) -> str:
+    return request.getfixturevalue(request.param)
+
+
+@pytest.mark.parametrize("size", [0, 1, BLOCK - 1, BLOCK, BLOCK + 1, 17 * BLOCK])
+def test_an_object_is_read_as_it_was_put(url: str, size: int) -> None:
+    objects, data = Objects(url, CLUSTER, SECRET), os.urandom(size)
+    objects.put("db/x/one", (data[at : at + 700_001] for at in range(0, size, 700_001)))
+    (stored,) = objects.list("db")
+    assert (stored.stem, objects.read(stored)) == ("one", data)
+
+
+def test_H8_a_second_put_of_a_name_overwrites_nothing(url: str) -> None:
+    objects = Objects(url, CLUSTER, SECRET)
+    names = [objects.put("db/x/one", [text]) for text in (b"first", b"second")]
+    objects.put("db/xy/one", [b"of another"])
+    found = objects.list("db/x")
+    assert sorted(map(objects.read, found)) == [b"first", b"second"]
+    assert (objects.clusters(), objects.folders("db")) == ([CLUSTER], ["x", "xy"])
+    objects.delete(names + names)
+    assert objects.list("db/x") == []
+    with pytest.raises(Missing, match=found[0].name):
+        objects.read(found[0])
+
+
+def test_every_change_of_an_object_is_detected() -> None:
+    data = b"a row of a tenant " * (BLOCK // 8)
+    whole = b"".join(SECRET.encrypt("name", [data]))
+    assert b"tenant" not in whole
+    block = BLOCK + 16
+    head, first, second = whole[:HEAD], whole[HEAD:][:block], whole[HEAD + block :][:block]
+    flipped = [
+        whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :]
+        for at in (0, HEAD - 1, HEAD, HEAD + block, len(whole) - 1)
+    ]
+    swapped = head + second + first + whole[HEAD + 2 * block :]
+    for changed in (b"", head, head + first, whole[:-1], whole + b"x", swapped, *flipped):
+        with pytest.raises(Damaged):
+            list(SECRET.decrypt("name", [changed]))
+    with pytest.raises(Damaged):
+        list(SECRET.decrypt("another name", [whole]))
+    with pytest.raises(WrongSecret, match="another history secret"):
+        list(OTHER.decrypt("name", [whole]))
+
+
+def test_the_clusters_secret_and_a_readable_file_are_no_history_secret(tmp_path: Path) -> None:
+    identity.mint(tmp_path)
+    with pytest.raises(WrongSecret, match="64 hex digits"):
+        Secret.read(tmp_path / identity.DIRECTORY / identity.SECRET)
+    file = tmp_path / "secret"
+    with pytest.raises(WrongSecret, match="No such file"):
+        Secret.read(file)
+    file.write_text(SECRET.key.hex() + "\n")
+    file.chmod(0o640)
+    with pytest.raises(WrongSecret, match="chmod 600"):
+        Secret.read(file)
+    file.chmod(0o600)
+    assert Secret.read(file) == SECRET
+
+
+def test_a_directory_that_is_not_mounted_is_an_error_and_is_not_created(tmp_path: Path) -> None:
+    objects = Objects(str(tmp_path / "absent"), CLUSTER, SECRET)
+    for call in (lambda: objects.put("x", [b""]), lambda: objects.list("db")):
+        with pytest.raises(Unavailable, match="create or mount it"):
+            call()
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.tools
+@pytest.mark.together
+def test_a_server_that_hangs_or_rejects_the_key_is_a_clear_error(
+    s3: str, server: Seaweed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    server.process.send_signal(signal.SIGSTOP)
+    try:
+        with pytest.raises(Unavailable, match=f"the bucket {s3} fails"):
+            Objects(s3, CLUSTER, SECRET, timeout=0.2).put("x", [b""])
+    finally:
+        server.process.send_signal(signal.SIGCONT)
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
+    with pytest.raises(Unavailable, match=r"403|SignatureDoesNotMatch"):
+        Objects(s3, CLUSTER, SECRET).put("x", [b""])
