@@ -50,6 +50,10 @@ class Config:
     """The failure domain of this node, or empty (``protocol.cluster.placement``)."""
     room_deadline: int = limits.ROOM_DEADLINE
     """How long a request waits for a slot of ``max_databases`` (F49)."""
+    bucket: bool = False
+    """Whether histories are uploaded to a bucket."""
+    evict_after: int = 0
+    """How long a database sleeps before only the bucket keeps its files (H7). 0: for ever."""
 
     def sleeps_after(self, record: Record) -> int:
         """The idle time of this database before it hibernates (µs); 0 means never."""

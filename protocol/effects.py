@@ -21,7 +21,15 @@ from attrs import frozen
 
 from protocol.ids import Peer
 from protocol.wire.messages import Message
-from protocol.wire.records import FIRST_GENERATION, ApiKey, AppLimit, Generation, Phase, Seal
+from protocol.wire.records import (
+    FIRST_GENERATION,
+    ApiKey,
+    AppLimit,
+    Generation,
+    Phase,
+    Position,
+    Seal,
+)
 
 Problem = Literal[
     "insufficient-nodes",
@@ -169,6 +177,29 @@ class ReadLogEnd:
     provisional, so that peers can fetch it. → LogEndRead with the same ``request``, always."""
 
     request: int
+    internal: str
+    incarnation: str
+    generation: int
+
+
+@frozen
+class Upload:
+    """Put what the bucket lacks of this node's history of the incarnation. If nothing is new, that
+    costs no request. → Uploaded, always. Success means that the bucket can restore ``through``."""
+
+    internal: str
+    incarnation: str
+    through: Position
+    verify: bool = False
+    """Also read back all that ``through`` needs (H7). If this node has no files of the history, it
+    has nothing to lose, and succeeds at once."""
+
+
+@frozen
+class Evict:
+    """Delete this node's history of the incarnation, and the Raft directories of generations before
+    ``generation``. It has no outcome. A later Fetch waits for it."""
+
     internal: str
     incarnation: str
     generation: int

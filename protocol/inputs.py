@@ -543,6 +543,18 @@ class LogEndRead:
     end: LogEnd | None
 
 
+@frozen
+class Uploaded:
+    """The outcome of :class:`protocol.effects.Upload`, with its ``through`` and ``verify``.
+    ``error`` is empty if it has succeeded."""
+
+    now: int
+    incarnation: str
+    through: Position
+    verified: bool = False
+    error: str = ""
+
+
 Input = (
     Boot
     | Tick

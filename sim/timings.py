@@ -42,6 +42,9 @@ READ_CONTENTS: Final[Range] = (1 * MILLISECOND, 20 * MILLISECOND)
 """Hashing a small database, and reading its index before and after."""
 SYNC_FILE: Final = 20 * MILLISECOND
 """The fsync of a small database's file after a clean stop. An estimate."""
+ARCHIVE: Final[Range] = (2 * MILLISECOND, 20 * MILLISECOND)
+FETCH: Final[Range] = (2 * MILLISECOND, 60 * MILLISECOND)
+"""Reading a small log into history; copying a small history from other nodes. Estimates."""
 PROGRESS: Final = 500 * MILLISECOND
 """The interval at which the progress of a start is polled."""
 READY_POLL: Final[Range] = (1 * MILLISECOND, 10 * MILLISECOND)

@@ -1,4 +1,4 @@
-"""A machine's disk: the node's durable store, and a directory for each incarnation.
+"""A machine's disk: the node's durable store, and a directory and a history for each incarnation.
 
 It distinguishes written from synced data, because crash recovery depends on that. A crash keeps
 everything that was synced, and a random prefix of the rest.
@@ -7,6 +7,7 @@ everything that was synced, and a random prefix of the rest.
 from __future__ import annotations
 
 import hashlib
+from bisect import bisect_left
 from collections.abc import Callable
 from random import Random
 from typing import Final
@@ -14,8 +15,9 @@ from typing import Final
 from attrs import Factory, define, evolve, frozen
 
 from protocol.effects import Write
-from protocol.wire.records import Seal
+from protocol.wire.records import Generation, LogEnd, Position, Seal
 from sim.rqlite.entries import Entry, StateRow
+from sim.rqlite.history import History, Rows, Tail, Writes
 
 NOTHING: Final = 0
 """The placeholder for a row that a replica lacks. No client writes this value."""
@@ -76,6 +78,41 @@ class Directory:
     """``db.sqlite`` lacks its last row. The next start makes the file anew."""
     pid: int = 0
     """The rqlited that has this directory open, or 0."""
+    generation: int = 1
+    entries: list[tuple[int, int]] = Factory(list[tuple[int, int]])
+    """For each row of ``values``: the index of its entry, and its value there."""
+    term: int = 1
+    last: int = 0
+    """The term and index of the last committed entry in the log. It may not be applied yet."""
+    uncommitted: tuple[Rows, ...] = ()
+    """The rows of each later entry. It appended them as a leader, and then lost its majority."""
+    snapshot_index: int = 0
+    cut: int = 0
+    """The log no longer has the entries up to this index."""
+    received: int = 0
+    """The index of the last snapshot that a leader has sent it instead of entries, or 0."""
+    ledger: Writes = Factory(dict[int, Rows])
+    """All that its generation has committed. The members share it, and only checks read it."""
+
+    @property
+    def log_end(self) -> LogEnd:
+        index = max(self.last, self.index) + len(self.uncommitted)
+        return LogEnd(self.generation, self.term, index)
+
+    def writes(self, after: int) -> Writes:
+        """The log's writes after this index, also those that are not committed."""
+        found: Writes = {}
+        for index, row in self.entries[bisect_left(self.entries, (after + 1,)) :]:
+            found[index] = (*found.get(index, ()), row)
+        first = max(self.last, self.index) + 1
+        return found | {at: rows for at, rows in enumerate(self.uncommitted, first) if rows}
+
+    def bootstrap(self, generation: Generation, rows: list[int]) -> None:
+        """Write a generation's first snapshot, with the rows of its origin."""
+        self.generation, self.values = generation.number, list(rows)
+        self.entries = [(generation.index, row) for row in rows]
+        self.snapshot = self.folded = len(rows)
+        self.index = self.last = self.snapshot_index = self.cut = generation.index
 
     @property
     def wal_empty(self) -> bool:
@@ -86,11 +123,14 @@ class Directory:
         """Whether this replica has skipped no entry."""
         return NOTHING not in self.values
 
-    def commit(self, entry: Entry) -> None:
-        """Apply an entry on the leader's replica. Followers copy the result
+    def commit(self, entry: Entry, index: int) -> None:
+        """Apply the entry of this index on the leader's replica. Followers copy the result
         (:meth:`Directory.apply`)."""
         self.state, rows = entry.apply(self.state)
         entry.result = self.state
+        if rows:
+            self.entries += [(index, row) for row in rows]
+            self.ledger[index] = rows
         self.values.extend(rows)
         self.dirty = True
 
@@ -137,7 +177,7 @@ class Directory:
         """A deep copy."""
         own = {
             name: getattr(self, name).copy()
-            for name in ("values", "unsynced", "skipped", "lacking")
+            for name in ("values", "entries", "unsynced", "skipped", "lacking")
         }
         return evolve(self, **own)
 
@@ -147,8 +187,8 @@ class Directory:
         if self.unsynced:
             kept = self.unsynced[: int(rng.random() * (len(self.unsynced) + 1))]
             for entry in kept:
-                self.commit(entry)
-            self.index += len(kept)
+                self.index += 1
+                self.commit(entry, self.index)
             self.unsynced = []
         self.pid, self.retained = 0, None
 
@@ -159,6 +199,7 @@ class Backup:
 
     rows: dict[str, bytes]
     directories: dict[str, Directory]
+    histories: dict[str, History] = Factory(dict[str, History])
 
 
 class Disk:
@@ -172,6 +213,10 @@ class Disk:
         self._unsynced: list[tuple[Write, ...]] = []
         self.directories: dict[str, Directory] = {}
         self.trash: list[Directory] = []
+        self.histories: dict[str, History] = {}
+        """By incarnation."""
+        self.rolled_back = False
+        """Its replicas were put back to an older state, so their indexes may be used again."""
         self.slowness = 1
         """Every fsync takes this many times as long."""
         self.full = False
@@ -221,10 +266,60 @@ class Disk:
         return found
 
     def move_to_trash(self, incarnation: str) -> None:
-        """Move the directory to the trash. Nothing is ever removed at once (F80)."""
+        """Move the directory to the trash. Nothing is ever removed at once (F80). History
+        keeps the tail of its log."""
         found = self.directories.pop(incarnation, None)
         if found is not None:
+            self.keep_tail(found)
             self.trash.append(found)
+
+    # Histories.
+
+    def history(self, incarnation: str) -> History:
+        """The incarnation's history. An empty one is made if there is none."""
+        return self.histories.setdefault(incarnation, History())
+
+    def origin_rows(self, incarnation: str, generation: Generation) -> list[int] | None:
+        """The rows with which a generation begins, or None if this disk lacks its origin."""
+        if not generation.origin.history:
+            return []
+        history, start = self.history(incarnation), Position(generation.number, generation.index)
+        if generation.origin in history.origins:
+            return list(history.origins[generation.origin])
+        return list(history.rows(start)) if history.holds(start) else None
+
+    def archive(self, directory: Directory, through: int, checkpoint: bool = False) -> None:
+        """Copy the log up to index ``through`` into history, and perhaps the last snapshot."""
+        log = self.history(directory.incarnation).log(directory.generation)
+        after = log.reach(directory.cut)
+        log.add(after, min(through, directory.log_end.index), directory.writes(after))
+        index = directory.snapshot_index
+        written = directory.entries and directory.entries[-1][0] > max(log.checkpoints, default=0)
+        if checkpoint and written and index:
+            count = bisect_left(directory.entries, (index + 1,))
+            log.checkpoints[index] = tuple(directory.values[:count])
+
+    def take_snapshot(self, directory: Directory, applied: int) -> None:
+        """Archive the log, then cut it. A slow disk does not archive in time, and the log keeps
+        these entries (H2)."""
+        if self.slowness == 1:
+            archive_first(self, directory, applied)
+        log = self.history(directory.incarnation).log(directory.generation)
+        directory.fold()
+        directory.snapshot_index = applied
+        directory.cut = max(directory.cut, may_cut(applied, log.reach(directory.cut)))
+
+    def keep_tail(self, directory: Directory) -> LogEnd | None:
+        """Keep what a stopped log has beyond its history as provisional. None: there is no log."""
+        if directory.group is None and not directory.cut:
+            return None
+        history, end = self.history(directory.incarnation), directory.log_end
+        log, cut = history.log(directory.generation), directory.cut
+        if directory.received and not history.holds(Position(directory.generation, cut)):
+            log.checkpoints[cut] = tuple(row for index, row in directory.entries if index <= cut)
+        after = min(log.reach(max(cut, min(log.checkpoints, default=0))), end.index)
+        keep_provisional(history, end, Tail(after, directory.writes(after)))
+        return end
 
     def lose_power(self) -> None:
         """Database files that were not synced lose pages, and keep their stamps."""
@@ -240,12 +335,15 @@ class Disk:
             self.rows = {}
         self._unsynced.clear()
         self.directories = {}
+        self.histories = {}
         self.trash = []
 
     def backup(self) -> Backup:
         """Copy everything that is synced."""
         return Backup(
-            self.rows.copy(), {name: one.copy() for name, one in self.directories.items()}
+            self.rows.copy(),
+            {name: one.copy() for name, one in self.directories.items()},
+            {name: one.copy() for name, one in self.histories.items()},
         )
 
     def restore(self, backup: Backup, whole: bool) -> None:
@@ -261,9 +359,26 @@ class Disk:
     def restore_directories(self, backup: Backup) -> None:
         """Put the replicas back as a snapshot of the file system does: with their old stamps."""
         self.directories = {name: one.copy() for name, one in backup.directories.items()}
+        self.histories = {name: one.copy() for name, one in backup.histories.items()}
+        self.rolled_back = True
         for directory in self.directories.values():
             directory.crash(self._rng)
         self.lose_power()
+
+
+# Each of these is a guard that ``sim.ablations.history`` switches off.
+
+
+def archive_first(disk: Disk, directory: Directory, applied: int) -> None:
+    disk.archive(directory, applied)
+
+
+def may_cut(applied: int, archived: int) -> int:
+    return min(applied, archived)
+
+
+def keep_provisional(history: History, end: LogEnd, tail: Tail) -> None:
+    history.tails[end] = tail
 
 
 def _unwatched(_batch: tuple[Write, ...]) -> None:

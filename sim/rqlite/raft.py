@@ -19,6 +19,7 @@ from protocol.limits import MILLISECOND, SECOND
 from sim import timings
 from sim.rqlite.disk import Directory
 from sim.rqlite.entries import Entry
+from sim.rqlite.history import Rows, Writes
 from sim.rqlite.host import Host
 from sim.rqlite.member import Member
 from sim.streams import between
@@ -45,6 +46,11 @@ class Groups:
     bound: dict[tuple[str, str], Member] = Factory(dict[tuple[str, str], Member])
     """(Raft address, incarnation) → the process that listens there."""
     all: list[Group] = Factory(list["Group"])
+    ledgers: dict[tuple[str, int], Writes] = Factory(dict[tuple[str, int], Writes])
+    """(incarnation, generation) → every write that it has committed. Only checks read them."""
+
+    def ledger(self, incarnation: str, generation: int) -> Writes:
+        return self.ledgers.setdefault((incarnation, generation), {})
 
     def linked(self, one: Host, other: Host) -> bool:
         """Whether messages pass in both directions. A leader has no use for a follower that cannot
@@ -162,6 +168,7 @@ class Group:
                 while self._moves and self._moves[0][0] + LAG <= now:
                     self._before = self._moves.popleft()[1]
                 directory.index = self.index if now >= due else max(directory.index, self._before)
+                self._same_log(directory)
         return directory.index
 
     # Coming and going.
@@ -349,8 +356,8 @@ class Group:
         self.leader, leader.leader = leader, True
         self._elected_at = self._stable_since = leader.host.schedule.now
         self.index = max(self.index, leader.directory.index)
-        for entry in tail:
-            leader.directory.commit(entry)
+        for index, entry in enumerate(tail, self.index + 1):
+            leader.directory.commit(entry, index)
         self._advance(1 + len(tail))
         for member in electors:
             self._catch_up(member)
@@ -358,6 +365,8 @@ class Group:
 
     def _lose_leader(self) -> None:
         self.term += 1
+        if self.leader is not None:
+            self.leader.directory.uncommitted = _rows(self.leader.directory, self.tail)
         self.tail.clear()
         if self.leader is not None:
             self.leader.leader = False
@@ -388,8 +397,8 @@ class Group:
             return  # committed with a later one
         done = self.tail.index(entry) + 1
         entries, self.tail[:done] = self.tail[:done], []
-        for one in entries:
-            leader.directory.commit(one)
+        for index, one in enumerate(entries, self.index + 1):
+            leader.directory.commit(one, index)
         self._advance(done)
         others = [one for one in reachable if one is not leader]
         leader.host.rng.shuffle(others)
@@ -417,19 +426,38 @@ class Group:
             return
         mine, theirs = member.directory.values, leader.directory.values
         member.directory.state = leader.directory.state
+        same = min(len(mine), len(theirs))
+        member.directory.entries[same:] = leader.directory.entries[same:]
+        if max(member.directory.last, member.directory.index) < leader.directory.cut:
+            member.directory.cut = member.directory.received = leader.directory.cut
+        self._same_log(member.directory)
         if len(mine) < len(theirs):
             rows = leader.directory.logged(len(mine))
             member.directory.apply(rows, failed=member.host.fails_statements(len(rows)))
         elif len(mine) > len(theirs):
             del mine[len(theirs) :]  # Raft overwrites entries that the leader does not have
 
+    def _same_log(self, directory: Directory) -> None:
+        """This log has exactly the leader's committed entries."""
+        directory.term, directory.last, directory.uncommitted = self.term, self.index, ()
+
     def _advance(self, entries: int) -> None:
         self.index += entries
         leader = self.leader
         if leader is not None:
             leader.directory.index = self.index
+            self._same_log(leader.directory)
             self._moved_at = leader.host.schedule.now
             self._moves.append((self._moved_at, self.index))
+
+
+def _rows(directory: Directory, entries: list[Entry]) -> tuple[Rows, ...]:
+    """The rows that each entry would insert if they were applied to this replica."""
+    state, found = directory.state, list[Rows]()
+    for entry in entries:
+        state, rows = entry.apply(state)
+        found.append(rows)
+    return tuple(found)
 
 
 def _log_length(member: Member) -> tuple[int, int]:

@@ -91,6 +91,8 @@ class Rqlited(Member):
                 )
             directory.pid = self.pid
             directory.opens += 1
+            directory.generation = start.generation.number
+            directory.ledger = self.groups.ledger(start.incarnation, directory.generation)
             directory.replay()
             if start.mode != "restart":
                 directory.marker = start.node_id
@@ -177,7 +179,9 @@ class Rqlited(Member):
         self.leader = True
         assert self.group is not None
         self.group.leader = self
-        self.directory.index += 1
+        self.group.term += 1
+        self.directory.term, self.directory.uncommitted = self.group.term, ()
+        self.directory.index = max(self.directory.index, self.directory.last) + 1
         self.work(timings.REPLAY, self._replay_done)
 
     def _replay_done(self) -> None:
@@ -321,8 +325,8 @@ class Rqlited(Member):
         pending = self.pending.pop(number, None)
         if pending is not None:
             directory = self.directory
-            directory.commit(directory.unsynced.pop(0))
             directory.index += 1
+            directory.commit(directory.unsynced.pop(0), directory.index)
             pending[0](pending[1], "ok", NO_ROWS, 0)
             if self.stop_reason:
                 self._drain()
@@ -354,7 +358,7 @@ class Rqlited(Member):
             directory.moved = len(directory.values)
             taken(False, self.applied)
             return
-        directory.fold()
+        self.host.disk.take_snapshot(directory, self.applied)
         taken(True, self.applied)
 
     # Ending.

@@ -10,6 +10,8 @@ import hashlib
 from collections.abc import Callable
 from typing import Any, Final, cast
 
+from attrs import evolve
+
 from protocol.ids import DatabaseName
 from protocol.inputs import (
     CreateKey,
@@ -24,7 +26,6 @@ from protocol.inputs import (
 )
 from protocol.limits import MILLISECOND
 from sim import timings
-from sim.rqlite.disk import Backup
 from sim.rqlite.host import FOREIGN, StartFault, StartFaultKind
 from sim.rqlite.rqlited import Rqlited
 from sim.scenario.scenario import ALL, Fault, Moment
@@ -214,7 +215,7 @@ class Faults:
         if machine.backup is None:
             return
         if fault.target == "databases":
-            machine.roll_back(Backup(machine.disk.rows, machine.backup.directories), whole=True)
+            machine.roll_back(evolve(machine.backup, rows=machine.disk.rows), whole=True)
         else:
             machine.roll_back(machine.backup, whole)
         self._come_back(machine, fault)

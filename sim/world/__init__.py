@@ -5,6 +5,6 @@ Nothing here imports ``sim.checks``. From the bottom up:
 - ``environment``, ``trace``, ``moments``, ``paths``, ``wire``: what all machines share.
 - ``site``, ``gateway``, ``answers``: base classes that keep the imports acyclic.
 - ``query``, ``worker``, ``sessions``, ``forwarding``, ``sealed_reads``: the gateway.
-- ``node``, ``execute``, ``sealed_files``: the node process around the engine.
+- ``node``, ``execute``, ``sealed_files``, ``histories``: the node process around the engine.
 - ``network``, ``machine``, ``client``, ``world``: the whole.
 """

@@ -19,6 +19,7 @@ from sim.rqlite.member import Member, Outcome
 from sim.rqlite.rqlited import Rqlited
 from sim.streams import between
 from sim.violation import Violation
+from sim.world.histories import Histories
 from sim.world.sealed_files import SealedFiles
 from sim.world.site import NodeHandle, Site
 from sim.world.worker import Worker
@@ -62,6 +63,7 @@ class Executor:
         self._snapshots: set[int] = set()
         self._taken = 0
         self._files = SealedFiles(machine, node)
+        self.histories = Histories(machine, node)
 
     def reserve_ports(self, action: effects.ReservePorts) -> None:
         found = self.ports.reserve(action.ticket, action.http, action.raft)
@@ -94,6 +96,7 @@ class Executor:
         )
         store, runs = self._node.engine.state.store, action.incarnation in self.runs
         self.machine.checks.starts(self.machine, store, action, self.ports, readers, runs)
+        self.histories.begin(action.internal, action.incarnation, action.generation)
         retained = self._files.begins(action.incarnation)
         rqlited = self.machine.spawn(action, self._ready, self._exited)
         rqlited.on_leader = self._leader_changed
@@ -446,6 +449,12 @@ HANDLERS: Final[dict[type, Callable[[Executor, Any], None]]] = {
     effects.Keys: Executor.keys,
     effects.Limits: lambda _executor, _action: None,  # the modelled gateway enforces no limits
     effects.Described: lambda _executor, _action: None,  # nor does it check tokens
+    effects.Fetch: lambda executor, action: executor.histories.fetch(action),
+    effects.BeginGeneration: lambda executor, action: executor.histories.begin(
+        action.internal, action.incarnation, action.generation
+    ),
+    effects.Archive: lambda executor, action: executor.histories.archive(action),
+    effects.ReadLogEnd: lambda executor, action: executor.histories.read_log_end(action),
     effects.KeepCopy: Executor.keep_copy,
     effects.SealedCopy: Executor.sealed_copy,
 }

@@ -44,6 +44,11 @@ class Machine(Site):
 
     # The node's process.
 
+    @property
+    def responds(self) -> bool:
+        node = self.node
+        return node is not None and node.alive and node.booted and not node.paused
+
     def start_node(self) -> None:
         """Start the node. It first stops the rqlited processes that an earlier node process left
         behind, then boots its engine (F61)."""

@@ -153,6 +153,11 @@ class Site(ABC):
 
     # What the parts call on their machine.
 
+    @property
+    @abstractmethod
+    def responds(self) -> bool:
+        """Whether its node runs, and is not paused."""
+
     @abstractmethod
     def stop_node(self) -> None:
         """SIGTERM of the node."""

@@ -1,0 +1,149 @@
+"""A model of one database's history: archived ranges of its Raft logs, and checkpoints.
+
+Each disk has one for each incarnation, and so has the bucket. The model keeps rows instead of
+files, so segments that overlap simply merge. Retention is not modelled: nothing expires.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from attrs import Factory, define, frozen
+
+from protocol.wire.records import Generation, LogEnd, Origin, Position
+from sim.violation import Violation
+
+Rows = tuple[int, ...]
+Writes = dict[int, Rows]
+"""Raft index → the rows that this entry inserts. Entries without rows are left out."""
+
+
+class Gap(Exception):
+    """A history lacks something that a position needs. The text names it (H3)."""
+
+
+@frozen
+class Tail:
+    """A stopped log's writes after index ``after``. They may not be committed."""
+
+    after: int
+    writes: Writes
+
+
+@define
+class Log:
+    """What is archived of one generation."""
+
+    ranges: list[tuple[int, int]] = Factory(list[tuple[int, int]])
+    """Sorted, disjoint ranges ``(after, through]`` of indexes whose writes are all here."""
+    writes: Writes = Factory(dict[int, Rows])
+    checkpoints: dict[int, Rows] = Factory(dict[int, Rows])
+    """Index → all rows at that index. The generation's origin is one of them."""
+
+    @property
+    def through(self) -> int:
+        """The highest archived index, or 0."""
+        return self.ranges[-1][1] if self.ranges else 0
+
+    def reach(self, index: int) -> int:
+        """How far the writes continue from ``index`` without a gap."""
+        return next((last for after, last in self.ranges if after <= index <= last), index)
+
+    def add(self, after: int, through: int, writes: Writes) -> None:
+        """Archive the range ``(after, through]``. ``writes`` may have others too."""
+        if through <= after:
+            return
+        self.writes |= {at: rows for at, rows in writes.items() if after < at <= through}
+        apart: list[tuple[int, int]] = []
+        for first, last in self.ranges:
+            if last < after or through < first:
+                apart.append((first, last))
+            else:
+                after, through = min(after, first), max(through, last)
+        self.ranges = sorted([*apart, (after, through)])
+
+    def rows(self, position: Position) -> Rows:
+        """The newest checkpoint up to ``position``, with the writes after it. Raises Gap."""
+        index = position.index
+        base = max((at for at in self.checkpoints if at <= index), default=None)
+        if base is None:
+            raise Gap(f"history has no checkpoint up to {position}")
+        if not complete(self, base, index):
+            missing = Position(position.generation, self.reach(base) + 1)
+            raise Gap(f"history lacks {missing}, which {position} needs")
+        return self.checkpoints[base] + _between(self.writes, base, index)
+
+
+def _between(writes: Writes, after: int, through: int) -> Rows:
+    return tuple(row for at in sorted(writes) if after < at <= through for row in writes[at])
+
+
+_NO_LOG: Final = Log()
+
+
+@define
+class History:
+    """One incarnation's history in one place."""
+
+    logs: dict[int, Log] = Factory(dict[int, Log])
+    """By the number of the generation."""
+    chain: dict[int, Generation] = Factory(dict[int, Generation])
+    """The generations that are known here to be published."""
+    origins: dict[Origin, Rows] = Factory(dict[Origin, Rows])
+    """Fetched origins, also of generations that were never published."""
+    tails: dict[LogEnd, Tail] = Factory(dict[LogEnd, Tail])
+    """Provisional. One becomes history when a published generation names its end."""
+
+    def log(self, generation: int) -> Log:
+        return self.logs.setdefault(generation, Log())
+
+    def rows(self, position: Position, term: int = 0) -> Rows:
+        """The rows at ``position``. ``term``: as in an ``Origin``. Raises Gap."""
+        tail = self.tails.get(LogEnd(position.generation, term, position.index))
+        if tail is None:
+            return self.logs.get(position.generation, _NO_LOG).rows(position)
+        before = self.rows(Position(position.generation, tail.after))
+        return before + _between(tail.writes, tail.after, position.index)
+
+    def holds(self, position: Position, term: int = 0) -> bool:
+        try:
+            self.rows(position, term)
+        except Gap:
+            return False
+        return True
+
+    def begin(self, generation: Generation) -> None:
+        """Link a published generation to its origin, and promote the tail before it, as far as
+        they are here."""
+        if self.chain.setdefault(generation.number, generation).origin != generation.origin:
+            first = self.chain[generation.number]
+            raise Violation("H1", f"a generation has two origins: {first}, {generation}")
+        rows = self.origins.get(generation.origin) if generation.origin.history else ()
+        if rows is not None:
+            self.log(generation.number).checkpoints[generation.index] = rows
+        if (end := generation.end) is not None and (tail := self.tails.get(end)) is not None:
+            self.log(end.generation).add(tail.after, end.index, tail.writes)
+
+    def merge(self, other: History, *, provisional: bool = False) -> None:
+        """Copy all that ``other`` has as history; if ``provisional``, its tails too."""
+        for number, theirs in other.logs.items():
+            log = self.log(number)
+            for after, through in theirs.ranges:
+                log.add(after, through, theirs.writes)
+            log.checkpoints |= theirs.checkpoints
+        self.chain |= other.chain
+        if provisional:
+            self.tails |= other.tails
+            self.origins |= other.origins
+
+    def copy(self) -> History:
+        copy = History()
+        copy.merge(self, provisional=True)
+        return copy
+
+
+# A guard that ``sim.ablations.history`` switches off.
+
+
+def complete(log: Log, after: int, through: int) -> bool:
+    return log.reach(after) >= through

@@ -1,0 +1,123 @@
+"""Executes the effects that concern history, as a real node's history service does.
+
+A transfer takes time, and uses the sources that are reachable when it ends. The random times come
+from a stream of their own, so history does not shift the rest of a run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from protocol import effects, inputs
+from protocol.wire.records import Generation, Position
+from sim import timings
+from sim.rqlite.history import Gap, History
+from sim.streams import between
+from sim.violation import Violation
+from sim.world.site import NodeHandle, Site
+
+FULL = "no space left on device"
+
+
+class Histories:
+    """The history service of one node process."""
+
+    def __init__(self, machine: Site, node: NodeHandle) -> None:
+        self._machine = machine
+        self._disk = machine.disk
+        self._node = node
+        self._rng = machine.streams["history"]
+
+    def _later(self, bounds: timings.Range, call: Callable[..., None], *arguments: object) -> None:
+        took = between(self._rng, bounds) * self._disk.slowness
+        self._machine.schedule.after(took, self._if_alive, call, arguments)
+
+    def _if_alive(self, call: Callable[..., None], arguments: tuple[object, ...]) -> None:
+        if self._node.alive:
+            call(*arguments)
+
+    def _gather(self, name: str, sources: Iterable[str]) -> History:
+        """All that this node and the reachable ``sources`` have of a history."""
+        machine, found = self._machine, History()
+        for site in (*(machine.sites[peer] for peer in sources if peer in machine.sites), machine):
+            reachable = site.responds and machine.world.groups.linked(machine.host, site.host)
+            if (site is machine or reachable) and name in site.disk.histories:
+                found.merge(site.disk.histories[name], provisional=True)
+        return found
+
+    def fetch(self, action: effects.Fetch) -> None:
+        self._later(timings.FETCH, self._fetch, action)
+
+    def _fetch(self, action: effects.Fetch) -> None:
+        error = FULL if self._disk.full else ""
+        if not error:
+            try:
+                self._copy(action, self._gather)
+            except Gap as gap:
+                error = str(gap)
+        self._node.feed(inputs.Fetched, action.request, action.incarnation, error)
+
+    def _copy(self, action: effects.Fetch, gather: Callable[[str, Iterable[str]], History]) -> None:
+        """Store the origin and the end, or raise Gap and change nothing."""
+        generation, own = action.generation, gather(action.incarnation, action.sources)
+        origin, end = generation.origin, generation.end
+        start = Position(generation.number, generation.index)
+        published = own.chain.get(generation.number) == generation and own.holds(start)
+        if not origin.history:
+            rows = ()
+        elif origin in own.origins:
+            rows = own.origins[origin]
+        elif published:
+            rows = own.rows(start)
+        else:
+            rows = gather(origin.history, action.sources).rows(origin.position, origin.term)
+        if end is not None and not published:
+            own.rows(end.position, end.term)
+        history = self._disk.history(action.incarnation)
+        history.merge(own)
+        history.origins[origin] = rows
+        if end in own.tails:
+            history.tails[end] = own.tails[end]
+        if history.chain.get(generation.number) == generation:
+            history.begin(generation)
+
+    def begin(self, internal: str, incarnation: str, generation: Generation) -> None:
+        directory = self._disk.directory(incarnation)
+        if directory is not None and directory.generation < generation.number:
+            if directory.pid:
+                what = f"{internal}'s directory of generation {directory.generation}"
+                raise Violation("F80", f"{what} is set aside under pid {directory.pid}")
+            self._disk.move_to_trash(incarnation)
+        self._disk.history(incarnation).begin(generation)
+
+    def archive(self, action: effects.Archive) -> None:
+        self._later(timings.ARCHIVE, self._archive, action)
+
+    def _archive(self, action: effects.Archive) -> None:
+        disk, position = self._disk, Position(action.generation, action.through)
+        directory, error = disk.directory(action.incarnation), FULL if disk.full else ""
+        if not error:
+            if directory is not None and directory.generation == action.generation:
+                disk.archive(directory, action.through, action.checkpoint)
+                if directory.received:
+                    self._fill_gap(action.incarnation)
+            if not disk.history(action.incarnation).holds(position):
+                error = f"history lacks {position}"
+        self._node.feed(inputs.Archived, action.incarnation, position, error)
+
+    def _fill_gap(self, incarnation: str) -> None:
+        """This member was sent a snapshot instead of entries. Others have archived them (H2)."""
+        record = self._node.engine.state.records.get(incarnation)
+        if record is not None:
+            self._disk.history(incarnation).merge(self._gather(incarnation, record.peers))
+
+    def read_log_end(self, action: effects.ReadLogEnd) -> None:
+        self._later(timings.ARCHIVE, self._read_log_end, action)
+
+    def _read_log_end(self, action: effects.ReadLogEnd) -> None:
+        directory, end = self._disk.directory(action.incarnation), None
+        if directory is not None and directory.generation == action.generation:
+            if directory.pid:
+                raise Violation("F45", f"{action.internal}'s log is read under pid {directory.pid}")
+            end = self._disk.keep_tail(directory)
+        self._node.feed(inputs.LogEndRead, action.request, action.incarnation, end)
