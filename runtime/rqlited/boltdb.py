@@ -5,7 +5,10 @@ The file is a B+tree whose bucket ``logs`` maps each index to its entry. Pages a
 from __future__ import annotations
 
 import struct
+from bisect import bisect_right
 from collections.abc import Iterator
+from contextlib import suppress
+from itertools import takewhile
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
@@ -22,7 +25,12 @@ _IS_BRANCH: Final = 1
 _DEEPEST: Final = 16
 _LARGEST: Final = 1 << 30
 """No page has so many bytes. One that rqlited writes just now may seem to."""
-_CONFIGURATION: Final = 5
+_COMMAND, _CONFIGURATION = 0, 5
+_CHUNK: Final = 1 << 20
+"""Bytes of entries that are read before they are checked."""
+_ATTEMPTS: Final = 50
+_YEAR_ONE_S: Final = 62_135_596_800
+"""Seconds from the beginning of Go's time to that of Unix."""
 _HEADS: Final = {0xC4: 2, 0xC5: 3, 0xC6: 5, 0xD9: 2, 0xDA: 3, 0xDB: 5}
 """In MessagePack, the first byte of a string → how many stand before its contents, if not one."""
 
@@ -37,26 +45,94 @@ class Entry(msgspec.Struct, rename="pascal"):
     type: int
     data: msgspec.Raw
     """Go writes these bytes as if they were text."""
+    appended_at: msgspec.Raw = msgspec.Raw(b"\xc0")
+
+    def command(self) -> bytes | None:
+        """What rqlited applies; None for an entry of Raft's own."""
+        return _contents(self.data) if self.type == _COMMAND else None
+
+    def time(self) -> int:
+        """When the leader appended it, in Unix nanoseconds. The encoding depends on the version of
+        Go's library: MessagePack's timestamp, or that of ``time.Time``."""
+        raw = bytes(self.appended_at)
+        data = raw[2:] if raw[0] in (0xD6, 0xD7) else _contents(self.appended_at)
+        if len(data) >= 15:
+            seconds, nanoseconds = struct.unpack_from(">qi", data, 1)
+            return max(1, (seconds - _YEAR_ONE_S) * 10**9 + nanoseconds)
+        nanoseconds, seconds = divmod(int.from_bytes(data[:8]), 1 << 34)
+        return max(1, seconds * 10**9 + nanoseconds)
 
     def configuration(self) -> Any:
         """The members of the group from this entry on; None if it does not change them."""
         if self.type != _CONFIGURATION:
             return None
-        data = bytes(self.data)
-        return msgspec.msgpack.decode(data[_HEADS.get(data[0], 1) :])
+        return msgspec.msgpack.decode(_contents(self.data))
+
+
+_decode: Final = msgspec.msgpack.Decoder(Entry).decode
+_MALFORMED: Final = (ValueError, OverflowError, struct.error, msgspec.MsgspecError)
+
+
+def _contents(string: msgspec.Raw) -> bytes:
+    view = memoryview(string)
+    return bytes(view[_HEADS.get(view[0], 1) :])
 
 
 def backwards(path: Path) -> Iterator[Entry]:
     """All entries, the last one first. Raises OSError and :class:`Unreadable`."""
     with path.open("rb") as file:
         try:
-            for value in _values(file):
-                yield msgspec.msgpack.decode(value, type=Entry)
-        except (ValueError, OverflowError, struct.error, msgspec.MsgspecError) as error:
+            for _, value in _values(file):
+                yield _decode(value)
+        except _MALFORMED as error:
             raise Unreadable(str(error)) from None
 
 
-def _values(file: BinaryIO) -> Iterator[bytes]:
+def between(path: Path, first: int, last: int) -> Iterator[Entry]:
+    """The entries from index ``first`` to ``last`` that the log has, in ascending order. rqlited
+    may write meanwhile. It reuses pages, and they have no checksums, so only what two readings from
+    the root agree on is returned. Raises OSError and :class:`Unreadable`."""
+    failures = 0
+    with path.open("rb", 0) as file:
+        while first <= last:
+            (one, complete), (other, confirmed) = (_chunk(file, first, last) for _ in range(2))
+            pairs = zip(one, other, strict=False)
+            agreed = [pair[0] for pair in takewhile(lambda pair: pair[0] == pair[1], pairs)]
+            try:
+                entries = [_decode(value) for value in agreed]
+            except _MALFORMED as error:
+                raise Unreadable(str(error)) from None
+            yield from entries
+            if complete and confirmed and one == other:
+                return
+            if entries:
+                first, failures = entries[-1].index + 1, 0
+            elif (failures := failures + 1) == _ATTEMPTS:
+                raise Unreadable(f"no two readings of entry {first} agree")
+
+
+def _chunk(file: BinaryIO, first: int, last: int) -> tuple[list[bytes], bool]:
+    """Some consecutive entries from ``first`` on, and whether no more follow up to ``last``."""
+    found: list[bytes] = []
+    size, previous = 0, None
+    with suppress(*_MALFORMED):
+        for key, value in _values(file, first.to_bytes(8)):
+            index = int.from_bytes(key)
+            if size >= _CHUNK or previous not in (None, index - 1):
+                return found, False
+            if index > last:
+                break
+            found.append(value)
+            size, previous = size + len(value), index
+            if index == last:
+                break
+        return found, True
+    return found, False
+
+
+def _values(file: BinaryIO, since: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
+    """Keys and values: from the key ``since`` upwards, or else from the last one downwards."""
+
     def meta(at: int) -> tuple[int, ...]:
         file.seek(at + _HEAD.size)
         return _META.unpack(file.read(_META.size))
@@ -69,14 +145,19 @@ def _values(file: BinaryIO) -> Iterator[bytes]:
             raise ValueError(f"page {number} is none")
         return first + file.read(more * size)
 
-    def below(node: bytes, depth: int) -> Iterator[bytes]:
+    def below(node: bytes, depth: int) -> Iterator[tuple[bytes, bytes]]:
         _, kind, count, _ = _HEAD.unpack_from(node)
         if depth > _DEEPEST:
             raise ValueError("its pages are no tree")
         if kind != _IS_BRANCH:
-            yield from reversed(_items(node).values())
+            items = _items(node).items()
+            yield from reversed(items) if since is None else (i for i in items if i[0] >= since)
             return
-        for number in reversed(range(count)):
+        numbers = range(count)
+        if since is not None:
+            begin = bisect_right(numbers, since, key=lambda number: _branch_key(node, number))
+            numbers = numbers[max(0, begin - 1) :]
+        for number in reversed(numbers) if since is None else numbers:
             child = _BRANCH.unpack_from(node, _HEAD.size + number * _BRANCH.size)[2]
             yield from below(page(child), depth + 1)
 
@@ -88,6 +169,12 @@ def _values(file: BinaryIO) -> Iterator[bytes]:
         number, _ = _BUCKET.unpack_from(bucket)
         # A small bucket stands in its parent.
         yield from below(page(number) if number else bucket[_BUCKET.size :], 0)
+
+
+def _branch_key(branch: bytes, number: int) -> bytes:
+    at = _HEAD.size + number * _BRANCH.size
+    offset, size, _ = _BRANCH.unpack_from(branch, at)
+    return branch[at + offset : at + offset + size]
 
 
 def _items(leaf: bytes) -> dict[bytes, bytes]:

@@ -1,0 +1,95 @@
+"""Decodes the commands in rqlited's Raft log, which are Protocol Buffers (``command.proto``).
+
+Only a handful of fields are read, so there is no generated code. Malformed bytes raise ValueError.
+"""
+
+from __future__ import annotations
+
+import struct
+import zlib
+from collections.abc import Iterator
+from typing import Any, Final, NamedTuple
+
+Value = int | float | str | bytes | None
+
+_QUERY, _EXECUTE, _NOOP, _EXECUTE_QUERY = 1, 2, 3, 6
+_DOUBLE: Final = struct.Struct("<d")
+
+
+class Request(NamedTuple):
+    """One request to rqlited. Its statements are decoded on demand, by :func:`statement`."""
+
+    transaction: bool
+    statements: list[bytes]
+
+
+def is_write(command: bytes) -> bool:
+    """False for a strong read or a no-op. The type is the first field of every command."""
+    return command[:2] not in (bytes((8, _QUERY)), bytes((8, _NOOP)))
+
+
+def request(command: bytes) -> Request:
+    """The request in a write."""
+    fields = dict(_fields(command))
+    if fields.get(1) not in (_EXECUTE, _EXECUTE_QUERY):
+        raise ValueError(f"rqlited's command of type {fields.get(1)} is not one that Torpor sends")
+    body = fields.get(2, b"")
+    if fields.get(3):
+        try:
+            body = zlib.decompress(body, wbits=31)
+        except zlib.error as error:
+            raise ValueError(str(error)) from None
+    inner = [*_fields(dict(_fields(body)).get(1, b""))]
+    return Request((1, 1) in inner, [value for number, value in inner if number == 2])
+
+
+def statement(data: bytes) -> tuple[str, list[Value]]:
+    """The text of a statement, and its positional arguments."""
+    sql, args = "", list[Value]()
+    for number, value in _fields(data):
+        if number == 1:
+            sql = value.decode()
+        elif number == 2:
+            args.append(_value(value))
+    return sql, args
+
+
+def _value(parameter: bytes) -> Value:
+    match [*_fields(parameter)]:
+        case []:
+            return None
+        case [(1, number)]:
+            return (number >> 1) ^ -(number & 1)
+        case [(2, data)]:
+            return _DOUBLE.unpack(data)[0]
+        case [(3 | 4, value)]:
+            return value
+        case [(5, data)]:
+            return data.decode()
+        case _:
+            raise ValueError("a parameter has a name, or an unknown type")
+
+
+def _fields(data: bytes) -> Iterator[tuple[int, Any]]:
+    """Number and value of each field: an int, or bytes. All numbers here are below 16."""
+    at, end = 0, len(data)
+    while at < end:
+        tag, at = data[at], at + 1
+        if tag & 7 == 1:
+            value = 8
+        else:
+            value = shift = 0
+            while True:
+                if at >= end:
+                    raise ValueError("a command is cut short")
+                byte, at = data[at], at + 1
+                value |= (byte & 127) << shift
+                if byte < 128:
+                    break
+                shift += 7
+        if tag & 7:
+            if (at := at + value) > end:
+                raise ValueError("a command is cut short")
+            yield tag >> 3, data[at - value : at]
+        else:
+            yield tag >> 3, value

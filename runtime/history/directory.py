@@ -1,0 +1,386 @@
+"""One history on one disk: a flat directory of segments. All calls block, and raise OSError.
+
+No segment belongs to two histories: a fork has hard links or copies of what it needs. So retention
+looks at one directory, and to erase a history is to delete it.
+
+The caller runs one of ``archive``, ``checkpoint``, ``keep_tail`` and ``prune`` at a time.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tempfile
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+from protocol.wire.records import Generation, LogEnd, Origin, Position
+from runtime.history import commands, replay
+from runtime.history import segment as segments
+from runtime.history.errors import Damaged, Gap, HistoryError
+from runtime.history.segment import Pages, Segment, Write
+from runtime.history.timeline import Plan, Timeline
+from runtime.machine.directories import ReplicaFiles, sync_directory
+from runtime.rqlited import boltdb
+from runtime.rqlited.snapshot_files import snapshot_end, snapshot_file
+
+CHAIN: Final = 32
+"""The most checkpoints that follow a base in one chain."""
+DAMAGED: Final = ".damaged"
+"""Ends the name of a segment that has failed its checksums."""
+_ABANDONED_S: Final = 86400.0
+"""After this time without a change, a draft or a damaged segment is deleted."""
+
+
+class _Hole(Exception):
+    """The log lacks the entries before this index."""
+
+    def __init__(self, index: int) -> None:
+        self.index = index
+
+
+def log_writes(files: ReplicaFiles, after: int, through: int) -> Iterator[Write]:
+    """The writes of ``(after, through]`` in a replica's log. Raises :class:`Gap` unless it has all
+    these entries, and OSError."""
+    try:
+        yield from _writes(files, after, through)
+    except _Hole as hole:
+        raise Gap(f"the Raft log lacks the entries before {hole.index}") from None
+
+
+def _writes(files: ReplicaFiles, after: int, through: int) -> Iterator[Write]:
+    wanted = after + 1
+    for entry in _entries(files, wanted, through):
+        if entry.index != wanted:
+            raise _Hole(entry.index)
+        wanted += 1
+        if (command := entry.command()) is not None and commands.is_write(command):
+            yield Write(entry.index, entry.time(), command)
+    if wanted <= through:
+        raise _Hole(through + 1)
+
+
+def _entries(files: ReplicaFiles, first: int, last: int) -> Iterator[boltdb.Entry]:
+    try:
+        yield from boltdb.between(files.raft_log, first, last)
+    except boltdb.Unreadable as error:
+        raise HistoryError(f"the Raft log of {files.name} cannot be read: {error}") from None
+
+
+def last_entry(files: ReplicaFiles) -> tuple[int, int]:
+    """Term and index of the end of a stopped replica's log. A damaged log raises
+    :class:`HistoryError`: to take its snapshot for the end would lose writes."""
+    try:
+        last = [(one.term, one.index) for one in islice(boltdb.backwards(files.raft_log), 1)]
+    except FileNotFoundError:
+        last = []
+    except boltdb.Unreadable as error:
+        raise HistoryError(f"the Raft log of {files.name} cannot be read: {error}") from None
+    return max([*last, snapshot_end(files)])
+
+
+class History:
+    """The directory ``path``, whose name is the history's id. It is made on demand."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.id = path.name
+
+    def segments(self) -> list[Segment]:
+        try:
+            return segments.parse_all(os.listdir(self.path))  # noqa: PTH208
+        except FileNotFoundError:
+            return []
+
+    def timeline(self) -> Timeline:
+        return Timeline(self.id, self.segments())
+
+    def file(self, segment: Segment) -> Path:
+        return self.path / segment.name
+
+    def usage(self) -> int:
+        """Bytes of its files. One with several hard links counts with its share."""
+        total = 0
+        with suppress(FileNotFoundError), os.scandir(self.path) as entries:
+            for entry in entries:
+                with suppress(FileNotFoundError):
+                    if entry.is_file():
+                        total += (found := entry.stat()).st_size // max(1, found.st_nlink)
+        return total
+
+    def create(self) -> None:
+        self.path.mkdir(parents=True, exist_ok=True)
+
+    def sync(self) -> None:
+        """Force its names to the disk, and its own name."""
+        sync_directory(self.path)
+        sync_directory(self.path.parent)
+
+    # From a replica.
+
+    def archive(self, files: ReplicaFiles, generation: int, through: int) -> list[Segment]:
+        """Copy the log's writes up to ``through``, which must be committed (H1). rqlited may run.
+        Returns the new segments. If the log no longer has all of them, because the leader sent a
+        snapshot, that becomes a checkpoint, and a gap is left before it. Raises
+        :class:`HistoryError`."""
+        timeline = self.timeline()
+        archived = timeline.archived(generation)
+        if through <= archived:
+            return []
+        # A trailing idle range is replaced, so wakes without a write add no files.
+        idle = [one for one in timeline.ranges(generation)[-1:] if one.kind == "idle"]
+        idle = [one for one in idle if one.through == archived and one not in timeline.published()]
+        new = self._copy(files, generation, archived, through, idle[0].after if idle else archived)
+        if idle and new[0].after == idle[0].after:
+            self.file(idle[0]).unlink(missing_ok=True)
+        return new
+
+    def keep_tail(self, files: ReplicaFiles, generation: int) -> LogEnd | None:
+        """The end of a stopped replica's log; None if it has no entry. What is not archived yet
+        becomes a provisional tail. Raises :class:`HistoryError`."""
+        term, index = last_entry(files)
+        if not index:
+            return None
+        self.archive(files, generation, snapshot_end(files)[1])
+        timeline, end = self.timeline(), LogEnd(generation, term, index)
+        origin = Origin(self.id, end.position, term)
+        if not timeline.holds(origin):
+            after = min(index, timeline.archived(generation))
+            if not timeline.holds(Origin(self.id, Position(generation, after))):
+                self.checkpoint(files, generation)
+                after = min(after, snapshot_end(files)[1])
+            if after < index:
+                self.create()
+                writes = log_writes(files, after, index)
+                segments.write_entries(self.path, self.id, generation, after, index, writes, term)
+        self.sync()
+        return end
+
+    def _copy(
+        self, files: ReplicaFiles, generation: int, archived: int, through: int, idle_since: int
+    ) -> list[Segment]:
+        self.create()
+        (term, snapshot), after = snapshot_end(files), archived
+        if after < snapshot and [e.term for e in _entries(files, snapshot, snapshot)] != [term]:
+            # The leader sent this snapshot. Entries that it has replaced may still be in the log.
+            after = snapshot
+        new: list[Segment] = []
+        while after < through:
+            first = idle_since if after == archived else after
+            writes = _writes(files, after, through)
+            try:
+                new.append(
+                    segments.write_entries(self.path, self.id, generation, first, through, writes)
+                )
+                break
+            except _Hole as hole:
+                if hole.index - 1 > snapshot_end(files)[1]:
+                    raise Gap(f"the Raft log lacks the entries before {hole.index}") from None
+                after = hole.index - 1
+        if after > archived and (checkpoint := self.checkpoint(files, generation)) is not None:
+            new.append(checkpoint)
+        if not new:
+            raise Gap(f"the Raft log lacks the entries after {archived}, and its snapshot changes")
+        if not new[0].empty:
+            sync_directory(self.path.parent)
+        return new
+
+    def checkpoint(self, files: ReplicaFiles, generation: int, cutoff: int = 0) -> Segment | None:
+        """Store the replica's newest snapshot. Returns None if no write is new since the last
+        checkpoint, or if rqlited changes the snapshot meanwhile. It never reads the live file
+        (P36). A base older than ``cutoff`` (Unix nanoseconds) gets no more children, so that
+        deleted rows leave with it."""
+        if (source := snapshot_file(files)) is None:
+            return None
+        position = Position(generation, int(source.name.split("-")[1]))
+        timeline, latest = self.timeline(), time.time_ns()
+        with suppress(Gap):
+            steps = timeline.plan(Origin(self.id, position)).steps
+            own = [step.segment for step in steps if step.segment.history == self.id]
+            times = [one.time for one in own if one.generation == generation and one.time]
+            if not times:
+                return None
+            latest = max(times)
+
+        def state() -> object:
+            found, wal = source.stat(), source.with_name(f"{source.name}-wal")
+            if snapshot_file(files) != source or (wal.exists() and wal.stat().st_size):
+                raise FileNotFoundError(source)
+            return found.st_ino, found.st_size, found.st_mtime_ns
+
+        try:
+            before = state()
+            return self.store(source, position, latest, cutoff, lambda: state() == before)
+        except FileNotFoundError:
+            return None
+        except ValueError as error:
+            raise HistoryError(f"the snapshot of {files.name} cannot be used: {error}") from None
+
+    def store(
+        self,
+        source: Path,
+        position: Position,
+        latest: int,
+        cutoff: int = 0,
+        unchanged: Callable[[], bool] = lambda: True,
+    ) -> Segment | None:
+        """Durably store a SQLite file as the checkpoint of ``position``, whose last write was at
+        ``latest``. Returns None if it is not ``unchanged()`` afterwards. Raises ValueError if it is
+        no SQLite file."""
+        self.create()
+        with source.open("rb", 0) as file, segments.draft(self.path) as path:
+            pages = segments.hash_pages(file)
+            parent, known = self._parent(position, cutoff)
+            numbers = pages.changed(known)
+            if (
+                known is None
+                or known.size != pages.size
+                or 2 * len(numbers) > len(pages.changed(None))
+            ):
+                parent, numbers = "", pages.changed(None)
+            generation, index = position
+            segment = Segment(
+                self.id, generation, index, index, "checkpoint", latest, id=pages.id, parent=parent
+            )
+            segments.write_pages(path, segment, file, pages, numbers)
+            if not unchanged():
+                return None
+            segments.publish(path, segment)
+        return segment
+
+    def _parent(self, position: Position, cutoff: int) -> tuple[str, Pages | None]:
+        timeline = self.timeline()
+        earlier = [one for one in timeline.checkpoints() if one.position < position]
+        if not earlier or (chain := timeline.chain(earlier[-1]))[0].time <= cutoff:
+            return "", None
+        chain = chain[:1] if len(chain) > CHAIN else chain
+        try:
+            return chain[-1].id, segments.read_pages((self.file(one), one) for one in chain)
+        except Damaged as error:
+            self.discard(error.segment)
+            return "", None
+
+    # Generations.
+
+    def pin(self, generation: Generation) -> None:
+        """Keep from retention what this generation would need, until it or a later one begins."""
+        self._mark(generation, "pin")
+
+    def begin(self, generation: Generation) -> Segment | None:
+        """Link a published generation to its origin, which promotes the tail through its end.
+        Returns the link if it is new."""
+        link = self._mark(generation, "link")
+        # The record has all of the current link. Only the next pin makes it necessary on the disk.
+        if link is not None:
+            for one in self.segments():
+                if one.kind == "pin" and one.generation <= generation.number:
+                    self.file(one).unlink(missing_ok=True)
+        return link
+
+    def _mark(self, generation: Generation, kind: segments.Kind) -> Segment | None:
+        number, index, origin, end = (
+            generation.number,
+            generation.index,
+            generation.origin,
+            generation.end,
+        )
+        for one in self.segments():
+            same = (one.history, one.position, one.origin, one.end)
+            if one.kind in (kind, "link") and same == (self.id, (number, index), origin, end):
+                return None
+        mark = Segment(self.id, number, index, index, kind, time.time_ns(), origin=origin, end=end)
+        self.create()
+        self.file(mark).touch()
+        return mark
+
+    def adopt(self, source: History, wanted: Iterable[Segment]) -> None:
+        """Hard-link these segments of another history on this disk. :meth:`sync` makes that
+        durable."""
+        self.create()
+        for one in wanted:
+            if one.empty:
+                self.file(one).touch()
+                continue
+            try:
+                os.link(source.file(one), self.file(one))
+            except FileExistsError:
+                continue
+            except FileNotFoundError:
+                raise
+            except OSError:  # too many links, or a file system without them
+                with segments.draft(self.path) as path:
+                    shutil.copyfile(source.file(one), path)
+                    segments.publish(path, one)
+
+    # Reading.
+
+    def writes(self, segment: Segment) -> Iterator[Write]:
+        """Raises :class:`Damaged`."""
+        return segments.read_entries(self.file(segment), segment)
+
+    def materialize(
+        self, origin: Origin, path: Path, poll: Callable[[], None] = lambda: None
+    ) -> None:
+        """Write the database at ``origin`` to ``path``, durably and atomically. Its header says WAL
+        mode, and it has Torpor's own tables. ``poll`` is called often, and may raise to cancel.
+        Raises :class:`Gap`, :class:`Damaged` and :class:`ReplayFailed`."""
+        plan = self.timeline().plan(origin)
+        with tempfile.TemporaryDirectory(dir=path.parent, prefix=f".{path.name}.") as scratch:
+            file = Path(scratch, "db.sqlite").absolute()
+            with file.open("xb") as into:
+                segments.read_pages(((self.file(one), one) for one in plan.chain), into, poll)
+            if file.stat().st_size:
+                with file.open("r+b") as into:  # an imported file may have a rollback journal
+                    os.pwrite(into.fileno(), b"\2\2", 18)
+            else:
+                replay.create_empty(file)
+            replay.replay(file, self._commands(plan, poll))
+            with file.open("rb") as written:
+                os.fsync(written.fileno())
+            file.rename(path)
+
+    def _commands(self, plan: Plan, poll: Callable[[], None]) -> Iterator[bytes]:
+        for segment, after, through in plan.steps:
+            for write in self.writes(segment):
+                if after < write.index <= through:
+                    poll()
+                    yield write.command
+
+    # Deleting.
+
+    def discard(self, name: str) -> None:
+        """Take a damaged segment out of the history, so that an intact copy can take its place."""
+        with suppress(FileNotFoundError):
+            self.path.joinpath(name).rename(self.path / f"{name}{DAMAGED}")
+
+    def prune(self, cutoff: int, bookmarks: Iterable[Position]) -> list[Segment]:
+        """Delete what no moment after ``cutoff`` (Unix nanoseconds) and no bookmark needs, and
+        return that."""
+        needless = self.timeline().needless(cutoff, bookmarks)
+        for one in reversed(needless):  # a child before its parent
+            self.file(one).unlink(missing_ok=True)
+        for ending in (segments.DRAFT, DAMAGED):
+            for path in self.path.glob(f"*{ending}"):
+                with suppress(FileNotFoundError):
+                    if path.stat().st_ctime < time.time() - _ABANDONED_S:
+                        path.unlink()
+        return needless
+
+    def compact(self, position: Position, cutoff: int, poll: Callable[[], None]) -> Segment | None:
+        """Make a checkpoint of ``position`` by replaying its writes. It is a base if the present
+        one is older than ``cutoff``. Raises as :meth:`materialize`."""
+        origin = Origin(self.id, position)
+        latest = max((one.time for one in self.timeline().plan(origin).segments), default=0)
+        with segments.draft(self.path) as path:
+            self.materialize(origin, path, poll)
+            return self.store(path, position, latest, cutoff)
+
+    def erase(self) -> None:
+        """Durably delete the directory."""
+        with suppress(FileNotFoundError):
+            shutil.rmtree(self.path)
+            sync_directory(self.path.parent)

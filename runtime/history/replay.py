@@ -1,0 +1,126 @@
+"""Applies archived writes to a SQLite file, as rqlited did.
+
+The log holds rows (:mod:`runtime.gateway.sql.batch`), so the result does not depend on the time or
+on chance. A batch that failed in rqlited, because it was fenced or its key was taken, fails here
+too, and changes nothing. Definitions in it are a tenant's SQL, so it runs in a process that can
+reach only the file's directory: ``python -m runtime.history.replay FILE``. That reads commands from
+its standard input, each after its length, until one has the length 0.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import closing, suppress
+from itertools import chain
+from pathlib import Path
+from typing import Any, BinaryIO, Final
+
+import apsw
+
+from runtime.gateway.sandbox.limits import confine_to
+from runtime.history import commands
+from runtime.history.errors import ReplayFailed
+from runtime.machine import landlock, priority
+
+_MEMORY: Final = 2 << 30
+"""Bytes of address space. One batch has to fit, several times."""
+_OF_THE_BATCH: Final = (
+    apsw.SQLError,
+    apsw.ConstraintError,
+    apsw.MismatchError,
+    apsw.TooBigError,
+)
+"""Errors that rqlited has had too. Any other one is of this machine, and ends the replay."""
+
+
+def replay(file: Path, writes: Iterable[bytes]) -> None:
+    """Apply these commands to ``file``, which is alone in its directory. No process is started if
+    there are none. Raises :class:`ReplayFailed`, OSError, and whatever ``writes`` raises. After an
+    error the file is useless."""
+    writes = iter(writes)
+    if (first := next(writes, None)) is None:
+        return
+    with subprocess.Popen(
+        [sys.executable, "-m", __name__, str(file)],
+        bufsize=0,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+        env=os.environ | {"TZ": "UTC", "SQLITE_TMPDIR": str(file.parent)},
+        start_new_session=True,  # Ctrl-C is the node's
+    ) as process:
+        assert process.stdin is not None
+        assert process.stderr is not None
+        try:
+            priority.lower(process.pid, priority.RQLITED)
+            with suppress(BrokenPipeError), open(process.stdin.fileno(), "wb", closefd=False) as to:
+                for command in chain((first,), writes, (b"",)):
+                    to.write(len(command).to_bytes(4))
+                    to.write(command)
+            errors = process.stderr.read().decode(errors="replace").strip()
+        except BaseException:
+            process.kill()
+            raise
+    if process.returncode:
+        because = errors.rpartition("\n")[2][:300] or f"its process ended with {process.returncode}"
+        raise ReplayFailed(f"the writes of history could not be applied: {because}")
+
+
+def create_empty(file: Path) -> None:
+    """Write the database with which rqlited begins. Raises :class:`ReplayFailed`."""
+    try:
+        _connect(file).close()
+    except apsw.Error as error:
+        raise ReplayFailed(f"an empty database could not be written: {error}") from None
+
+
+def _connect(file: Path) -> Any:
+    db: Any = apsw.Connection(str(file))
+    for setting in (apsw.SQLITE_DBCONFIG_DQS_DDL, apsw.SQLITE_DBCONFIG_DQS_DML):
+        db.config(setting, 1)
+    for pragma in ("synchronous = OFF", "locking_mode = EXCLUSIVE", "journal_mode = WAL"):
+        db.execute(f"PRAGMA {pragma}").fetchall()
+    return db
+
+
+def _apply(db: Any, request: commands.Request) -> None:
+    if request.transaction:
+        db.execute("BEGIN")
+    for sql, args in map(commands.statement, request.statements):
+        try:
+            for _ in db.execute(sql, args):
+                pass
+        except _OF_THE_BATCH:
+            if request.transaction:
+                if db.in_transaction:
+                    db.execute("ROLLBACK")
+                return
+    if request.transaction:
+        db.execute("COMMIT")
+
+
+def _received(source: BinaryIO) -> Iterator[bytes]:
+    while (size := source.read(4)) != bytes(4):
+        command = source.read(int.from_bytes(size))
+        if len(size) < 4 or len(command) < int.from_bytes(size):
+            raise EOFError("the node has ended")
+        yield command
+
+
+def _main(file: Path) -> None:
+    confine_to(((file.parent, landlock.OWN),), _MEMORY)
+    with closing(_connect(file)) as db:
+        for request in map(commands.request, _received(sys.stdin.buffer)):
+            _apply(db, request)
+        # Closing would do this too, but would not report a full disk.
+        db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+
+
+if __name__ == "__main__":
+    try:
+        _main(Path(sys.argv[1]))
+    except (apsw.Error, ValueError, EOFError, MemoryError, OSError) as failure:
+        sys.exit(f"{type(failure).__name__}: {failure}")

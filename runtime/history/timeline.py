@@ -1,0 +1,298 @@
+"""Decides from file names alone which segments a position needs, and which are needless.
+
+It is pure, so the same code plans over a directory, the listings of several members, or a bucket.
+Segments may overlap: a position has one content, whoever archived it (H1).
+
+A position is its newest complete checkpoint, then the writes after it. Without such a checkpoint it
+is the origin of its generation, which is planned in the same way, then the writes.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from typing import NamedTuple
+
+from attrs import frozen
+
+from protocol.wire.records import Origin, Position
+from runtime.history.errors import Expired, Gap, NotYet
+from runtime.history.segment import Segment
+
+_Key = tuple[str, int]
+"""A history and one of its generations."""
+
+
+class Step(NamedTuple):
+    """The writes of ``(after, through]``, which ``segment`` has among others."""
+
+    segment: Segment
+    after: int
+    through: int
+
+
+@frozen
+class Plan:
+    """How to materialize a position."""
+
+    chain: tuple[Segment, ...] = ()
+    """Checkpoints, the base first. None at all: begin with the empty database."""
+    steps: tuple[Step, ...] = ()
+    links: tuple[Segment, ...] = ()
+    """Those that lead from the checkpoint's generation to the position's."""
+
+    @property
+    def segments(self) -> list[Segment]:
+        """Exactly the files that are needed."""
+        steps = (step.segment for step in self.steps)
+        return [*dict.fromkeys((*self.chain, *steps, *self.links))]
+
+
+def ended(link: Segment) -> Origin | None:
+    """The end of the generation before a link or pin, as an origin."""
+    return None if link.end is None else Origin(link.history, link.end.position, link.end.term)
+
+
+class Timeline:
+    """What these segments hold of ``history``. They may include those of the histories that it was
+    forked from."""
+
+    def __init__(self, history: str, segments: Iterable[Segment]) -> None:
+        self.history = history
+        self.segments = sorted(set(segments), key=lambda one: (one.position, one.time, one.name))
+        self._links: dict[_Key, Segment] = {}
+        self._ranges = defaultdict[_Key, list[Segment]](list)
+        """The committed ones, in ascending order of ``through``."""
+        self._tails = defaultdict[Origin, list[Segment]](list)
+        self._checkpoints = defaultdict[_Key, list[Segment]](list)
+        """Those whose chain is complete, in ascending order."""
+        self._parents: dict[Segment, Segment | None] = {}
+        self._promoted: set[Origin | None] = set()
+        by_id: dict[tuple[str, str], Segment] = {}
+        for one in self.segments:
+            if one.kind == "link":  # each member has its own, and the earliest comes first
+                self._links.setdefault((one.history, one.generation), one)
+                self._promoted |= {one.origin, ended(one)}
+        for one in self.segments:
+            key = one.history, one.generation
+            if one.kind == "tail":
+                self._tails[Origin(one.history, one.position, one.term)].append(one)
+            if one.kind == "checkpoint":
+                parent = by_id.get((one.history, one.parent))
+                if parent is not None or not one.parent:
+                    self._parents[one] = parent
+                    self._checkpoints[key].append(one)
+                    if parent is None or (one.history, one.id) not in by_id:
+                        by_id[one.history, one.id] = one
+            elif one.kind in ("writes", "idle") or self._is_promoted(one):
+                self._ranges[key].append(one)
+
+    def _is_promoted(self, one: Segment) -> bool:
+        return one.kind == "tail" and Origin(one.history, one.position, one.term) in self._promoted
+
+    # What there is.
+
+    def generations(self) -> list[int]:
+        """Those of this history of which anything is here, in ascending order."""
+        keys = (*self._links, *self._ranges, *self._checkpoints)
+        return sorted({number for history, number in keys if history == self.history})
+
+    def link(self, generation: int) -> Segment | None:
+        return self._links.get((self.history, generation))
+
+    def ranges(self, generation: int) -> list[Segment]:
+        """The committed writes and idle ranges of a generation, by their ends."""
+        return self._ranges.get((self.history, generation), [])
+
+    def archived(self, generation: int) -> int:
+        """The highest index of this generation up to which the log needs no archiving any more. 0
+        if nothing of it is here. There may be gaps below."""
+        key = self.history, generation
+        last = (*self._ranges.get(key, ())[-1:], *self._checkpoints.get(key, ())[-1:])
+        return max((one.through for one in (*last, self._links.get(key)) if one), default=0)
+
+    def end(self, generation: int) -> int | None:
+        """The index at which a generation ended; None if no successor is known."""
+        for (history, _), link in self._links.items():
+            if history == self.history and link.end and link.end.generation == generation:
+                return link.end.index
+        return None
+
+    def head(self) -> Position | None:
+        """The newest position that can be materialized."""
+        return next(filter(self._has, reversed(self._edges())), None)
+
+    def oldest(self) -> Position | None:
+        """The oldest position that can be materialized."""
+        return next(filter(self._has, self._edges()), None)
+
+    def _edges(self) -> list[Position]:
+        own = (one for one in self.segments if one.history == self.history and one.kind != "pin")
+        return sorted({one.position for one in own})
+
+    def _has(self, position: Position) -> bool:
+        return self.holds(Origin(self.history, position))
+
+    def checkpoints(self) -> list[Segment]:
+        """The complete checkpoints of this history, in ascending order."""
+        return [one for one in self._parents if one.history == self.history]
+
+    def chain(self, checkpoint: Segment) -> tuple[Segment, ...]:
+        """A complete checkpoint and its ancestors, the base first."""
+        found = [checkpoint]
+        while (parent := self._parents[found[-1]]) is not None:
+            found.append(parent)
+        return tuple(reversed(found))
+
+    def covers(self, generation: int, after: int, through: int) -> bool:
+        """Whether all writes of ``(after, through]`` are here."""
+        return _reach(self.ranges(generation), through, after)[0] <= after
+
+    # Plans.
+
+    def holds(self, origin: Origin) -> bool:
+        return isinstance(self._plan(origin), Plan)
+
+    def plan(self, origin: Origin) -> Plan:
+        """Raises :class:`Gap`, or one of its subclasses, and never plans less (H3)."""
+        found = self._plan(origin)
+        if isinstance(found, Plan):
+            return found
+        raise self._explain(origin, found)
+
+    def _plan(self, origin: Origin) -> Plan | Origin:
+        """The plan, or the newest position on its way that is missing."""
+        steps: list[Step] = []
+        links: list[Segment] = []
+        while origin.history:
+            key, index = (origin.history, origin.position.generation), origin.position.index
+            link = self._links.get(key)
+            starts = [one for one in self._checkpoints.get(key, ()) if one.through <= index]
+            floor = starts[-1].through if starts else link.through if link else 0
+            low, found = index, list[Step]()
+            if floor < index and (tails := self._tails.get(origin)):
+                low = max(floor, (tail := min(tails, key=lambda one: one.after)).after)
+                found.append(Step(tail, low, index))
+            low, more = _reach(self._ranges.get(key, []), low, floor)
+            steps += (*found, *more)
+            if low != floor or not (starts or link) or link in links:
+                return Origin(origin.history, Position(key[1], low))
+            if starts:
+                return Plan(self.chain(starts[-1]), tuple(reversed(steps)), tuple(links))
+            assert link is not None
+            links.append(link)
+            origin = link.origin
+        return Plan((), tuple(reversed(steps)), tuple(links))
+
+    def _explain(self, origin: Origin, missing: Origin) -> Gap:
+        position = origin.position
+        whole = self if origin.history == self.history else Timeline(origin.history, self.segments)
+        edges, (generation, index) = whole._edges(), position
+        if not edges:
+            return Gap(f"there is no history with the position {position}")
+        if (end := whole.end(generation)) is not None and index > end:
+            return NotYet(f"there is no position {position}: its generation ended at index {end}")
+        if position > edges[-1]:
+            return NotYet(f"there is no position {position} yet: the newest is {edges[-1]}")
+        if (link := whole.link(generation)) is not None and index < link.through:
+            return Gap(f"there is no position {position}: its generation began at {link.position}")
+        if (oldest := whole.oldest()) is not None and position < oldest:
+            return Expired(f"{position} is no longer kept: history begins at {oldest}")
+        number, low = missing.position
+        known = (one for one in self.segments if one.history == missing.history)
+        before = [one.through for one in known if one.generation == number and one.through < low]
+        lacks = f"the writes from {number}.{max(before) + 1} to" if before else "all up to"
+        return Gap(f"{position} cannot be restored: history lacks {lacks} {missing.position}")
+
+    # What to upload, and what to delete.
+
+    def published(self) -> list[Segment]:
+        """What is history: no pins, no tails that no link names, and no idle range that nothing
+        follows. So a wake without a write adds nothing."""
+        last = defaultdict[_Key, int](int)
+        for one in self.segments:
+            if one.kind in ("writes", "checkpoint"):
+                last[one.history, one.generation] = one.through
+        for origin in filter(None, self._promoted):
+            key = origin.history, origin.position.generation
+            last[key] = max(last[key], origin.position.index)
+        return [
+            one
+            for one in self.segments
+            if one.kind in ("writes", "checkpoint", "link")
+            or self._is_promoted(one)
+            or (one.kind == "idle" and one.after < last[one.history, one.generation])
+        ]
+
+    def needless(self, cutoff: int, bookmarks: Iterable[Position]) -> list[Segment]:
+        """The segments that are older than ``cutoff`` (Unix nanoseconds), and that no later moment,
+        no bookmark and no pending reconfiguration needs (H8)."""
+        head = self.head()
+        if head is None:  # what is here may be half of a transfer
+            return []
+        current = self.generations()[-1]
+        needed = {one for one in self.segments if self._is_wanted(one, cutoff, head, current)}
+        for one in [*needed]:
+            if one in self._parents:
+                needed.update(self.chain(one))
+        positions = (Origin(self.history, one) for one in (head, *bookmarks))
+        for origin in {*positions, *self._starts(needed)}:
+            with suppress(Gap):
+                needed.update(self.plan(origin).segments)
+        # A link also says where the generation before it ended, and promotes its tail.
+        first = min((one.generation for one in needed if one.history == self.history), default=0)
+        tails = {Origin(one.history, one.position, one.term) for one in needed if one.term}
+        lowest = defaultdict[_Key, int](lambda: 1 << 64)
+        for one in needed:
+            if one.time > cutoff:
+                key = one.history, one.generation
+                lowest[key] = min(lowest[key], one.after)
+
+        def stays(one: Segment) -> bool:
+            if one.kind == "link":
+                own = one.history == self.history and one.generation >= first
+                return own or bool(tails & {one.origin, ended(one)})
+            return one.kind == "idle" and one.through > lowest[one.history, one.generation]
+
+        return [
+            one for one in self.segments if not (one in needed or one.time > cutoff or stays(one))
+        ]
+
+    def _is_wanted(self, one: Segment, cutoff: int, head: Position, current: int) -> bool:
+        if one.history != self.history:
+            return False
+        if one.kind == "pin":
+            return one.generation > current or one.position > head
+        if one.kind == "tail" and not self._is_promoted(one):
+            return one.generation >= current and one.through >= self.archived(one.generation)
+        return one.time > cutoff or one.position > head
+
+    def _starts(self, wanted: Iterable[Segment]) -> Iterator[Origin]:
+        """The positions on which these segments build."""
+        reached = dict[int, int]()
+        for one in sorted(wanted, key=lambda one: (one.generation, one.after)):
+            if one.kind in ("link", "pin"):
+                yield from filter(None, (one.origin, ended(one)))
+            elif one.kind != "checkpoint":
+                if one.after > reached.get(one.generation, -1):
+                    yield Origin(one.history, Position(one.generation, one.after))
+                if one.kind != "tail":
+                    reached[one.generation] = max(one.through, reached.get(one.generation, 0))
+
+
+def _reach(ranges: list[Segment], index: int, floor: int) -> tuple[int, list[Step]]:
+    """How far down from ``index`` these ranges reach without a gap, at most to ``floor``; and the
+    steps, the newest first. ``ranges`` are in ascending order of their ends."""
+    steps: list[Step] = []
+    best, at = None, len(ranges)
+    while index > floor:
+        while at and ranges[at - 1].through >= index:
+            at -= 1
+            if best is None or ranges[at].after <= best.after:
+                best = ranges[at]
+        if best is None or best.after >= index:
+            break
+        steps.append(Step(best, max(floor, best.after), index))
+        index = steps[-1].after
+    return index, steps
