@@ -81,6 +81,9 @@ rqlite:
   stop_timeout: 5s              # from SIGTERM to SIGKILL
   max_memory: 2GiB              # of one rqlited: one that takes more is killed and restarted
 
+history:
+  keep: 7d                      # every write of this time can be restored, forked or read; 0 = only the present and bookmarks
+
 security:
   api_keys: []                  # by the SHA-256 of the key; the key itself is in no file:
   # - application: myapp

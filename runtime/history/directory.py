@@ -23,7 +23,7 @@ from runtime.history import commands, replay
 from runtime.history import segment as segments
 from runtime.history.errors import Damaged, Gap, HistoryError
 from runtime.history.segment import Pages, Segment, Write
-from runtime.history.timeline import Plan, Timeline
+from runtime.history.timeline import Plan, Step, Timeline
 from runtime.machine.directories import ReplicaFiles, sync_directory
 from runtime.rqlited import boltdb
 from runtime.rqlited.snapshot_files import snapshot_end, snapshot_file
@@ -318,9 +318,33 @@ class History:
 
     # Reading.
 
-    def writes(self, segment: Segment) -> Iterator[Write]:
+    def writes(self, step: Step) -> Iterator[Write]:
         """Raises :class:`Damaged`."""
-        return segments.read_entries(self.file(segment), segment)
+        segment, after, through = step
+        if after < through:
+            for write in segments.read_entries(self.file(segment), segment):
+                if after < write.index <= through:
+                    yield write
+
+    def size(self, origin: Origin) -> int:
+        """An estimate of the database's bytes, without materializing it: those of its checkpoint,
+        and of the compressed writes after that. Raises :class:`Gap` and :class:`Damaged`."""
+        plan = self.timeline().plan(origin)
+        pages = sum(segments.file_size(self.file(one), one) for one in plan.chain[-1:])
+        writes = {step.segment for step in plan.steps if not step.segment.empty}
+        return pages + sum(self.file(one).stat().st_size for one in writes)
+
+    def between(self, generation: int, after: int, through: int) -> Iterator[Write]:
+        """The writes of ``(after, through]``. Raises :class:`Gap` and :class:`Damaged`."""
+        timeline = self.timeline()
+        if not timeline.covers(generation, after, through):
+            raise Gap(
+                f"history lacks writes between {generation}.{after} and {generation}.{through}"
+            )
+        for step in timeline.steps(generation):
+            yield from self.writes(
+                Step(step.segment, max(after, step.after), min(through, step.through))
+            )
 
     def materialize(
         self, origin: Origin, path: Path, poll: Callable[[], None] = lambda: None
@@ -344,11 +368,9 @@ class History:
             file.rename(path)
 
     def _commands(self, plan: Plan, poll: Callable[[], None]) -> Iterator[bytes]:
-        for segment, after, through in plan.steps:
-            for write in self.writes(segment):
-                if after < write.index <= through:
-                    poll()
-                    yield write.command
+        for write in commands.effective(one for step in plan.steps for one in self.writes(step)):
+            poll()
+            yield write.command
 
     # Deleting.
 

@@ -370,6 +370,14 @@ def _runs(numbers: Sequence[int]) -> Iterator[tuple[int, int]]:
             begin = at
 
 
+def file_size(path: Path, segment: Segment) -> int:
+    """Bytes of the SQLite file of a checkpoint. Raises :class:`Damaged` and OSError."""
+    for _, block in _blocks(path, (_SIZE,), segment):
+        size, count = _SHAPE.unpack(block)
+        return size * count
+    raise Damaged(segment.name, "it has no pages")
+
+
 def read_pages(
     chain: Iterable[tuple[Path, Segment]],
     into: BinaryIO | None = None,

@@ -40,7 +40,7 @@ class Plan:
     """Checkpoints, the base first. None at all: begin with the empty database."""
     steps: tuple[Step, ...] = ()
     links: tuple[Segment, ...] = ()
-    """Those that lead from the checkpoint's generation to the position's."""
+    """Those that lead from the checkpoint's generation to the position's, or promote a tail."""
 
     @property
     def segments(self) -> list[Segment]:
@@ -52,6 +52,10 @@ class Plan:
 def ended(link: Segment) -> Origin | None:
     """The end of the generation before a link or pin, as an origin."""
     return None if link.end is None else Origin(link.history, link.end.position, link.end.term)
+
+
+def _named(tail: Segment) -> Origin:
+    return Origin(tail.history, tail.position, tail.term)
 
 
 class Timeline:
@@ -68,16 +72,17 @@ class Timeline:
         self._checkpoints = defaultdict[_Key, list[Segment]](list)
         """Those whose chain is complete, in ascending order."""
         self._parents: dict[Segment, Segment | None] = {}
-        self._promoted: set[Origin | None] = set()
+        self._promoted: dict[Origin, Segment] = {}
+        """The positions that links name, each with such a link."""
         by_id: dict[tuple[str, str], Segment] = {}
         for one in self.segments:
             if one.kind == "link":  # each member has its own, and the earliest comes first
                 self._links.setdefault((one.history, one.generation), one)
-                self._promoted |= {one.origin, ended(one)}
+                self._promoted |= dict.fromkeys(filter(None, (one.origin, ended(one))), one)
         for one in self.segments:
             key = one.history, one.generation
             if one.kind == "tail":
-                self._tails[Origin(one.history, one.position, one.term)].append(one)
+                self._tails[_named(one)].append(one)
             if one.kind == "checkpoint":
                 parent = by_id.get((one.history, one.parent))
                 if parent is not None or not one.parent:
@@ -89,7 +94,7 @@ class Timeline:
                 self._ranges[key].append(one)
 
     def _is_promoted(self, one: Segment) -> bool:
-        return one.kind == "tail" and Origin(one.history, one.position, one.term) in self._promoted
+        return one.kind == "tail" and _named(one) in self._promoted
 
     # What there is.
 
@@ -145,6 +150,18 @@ class Timeline:
             found.append(parent)
         return tuple(reversed(found))
 
+    def steps(self, generation: int) -> list[Step]:
+        """All writes of a generation that are here, once each and in ascending order. A gap shows
+        as a step that does not begin where the one before it ends."""
+        ranges, end = self.ranges(generation), self.end(generation)
+        found: list[Step] = []
+        index = self.archived(generation) if end is None else end
+        while index:
+            index, steps = _reach(ranges, index, 0)
+            found += steps
+            index = max((one.through for one in ranges if one.through < index), default=0)
+        return found[::-1]
+
     def covers(self, generation: int, after: int, through: int) -> bool:
         """Whether all writes of ``(after, through]`` are here."""
         return _reach(self.ranges(generation), through, after)[0] <= after
@@ -165,6 +182,7 @@ class Timeline:
         """The plan, or the newest position on its way that is missing."""
         steps: list[Step] = []
         links: list[Segment] = []
+        chain: tuple[Segment, ...] = ()
         while origin.history:
             key, index = (origin.history, origin.position.generation), origin.position.index
             link = self._links.get(key)
@@ -179,11 +197,13 @@ class Timeline:
             if low != floor or not (starts or link) or link in links:
                 return Origin(origin.history, Position(key[1], low))
             if starts:
-                return Plan(self.chain(starts[-1]), tuple(reversed(steps)), tuple(links))
+                chain = self.chain(starts[-1])
+                break
             assert link is not None
             links.append(link)
             origin = link.origin
-        return Plan((), tuple(reversed(steps)), tuple(links))
+        links += [self._promoted[_named(one)] for one, *_ in steps if self._is_promoted(one)]
+        return Plan(chain, tuple(reversed(steps)), tuple(links))
 
     def _explain(self, origin: Origin, missing: Origin) -> Gap:
         position = origin.position
@@ -214,7 +234,7 @@ class Timeline:
         for one in self.segments:
             if one.kind in ("writes", "checkpoint"):
                 last[one.history, one.generation] = one.through
-        for origin in filter(None, self._promoted):
+        for origin in self._promoted:
             key = origin.history, origin.position.generation
             last[key] = max(last[key], origin.position.index)
         return [
@@ -242,7 +262,7 @@ class Timeline:
                 needed.update(self.plan(origin).segments)
         # A link also says where the generation before it ended, and promotes its tail.
         first = min((one.generation for one in needed if one.history == self.history), default=0)
-        tails = {Origin(one.history, one.position, one.term) for one in needed if one.term}
+        tails = {_named(one) for one in needed if one.term}
         lowest = defaultdict[_Key, int](lambda: 1 << 64)
         for one in needed:
             if one.time > cutoff:

@@ -149,6 +149,8 @@ class Directories:
 
     def __init__(self, data_dir: Path | str) -> None:
         self.data_dir: Final = Path(data_dir).expanduser().absolute()
+        self.histories: Final = self.data_dir / ".history"
+        """Has a directory for each history; see :mod:`runtime.history.directory`."""
 
     def prepare(self) -> None:
         """Make the data directory, and check that it can be written. No other user of the machine
@@ -175,15 +177,23 @@ class Directories:
                 raise ValueError(f"{part[:64]!r} cannot be the name of a directory")
         return ReplicaFiles(name, incarnation, self.data_dir / name / incarnation)
 
-    def create(self, name: str, incarnation: str, node_id: str) -> ReplicaFiles:
+    def create(
+        self, name: str, incarnation: str, node_id: str, generation: int = 1
+    ) -> ReplicaFiles:
         """Create a replica's directory and marker. ``node_id`` includes the join stamp, so a
         replica that rejoined does not match an older marker (P54). rqlited may start at once, but
         the caller must call :func:`make_durable` before anything is acknowledged."""
         files = self.replica(name, incarnation)
         files.rqlite.mkdir(parents=True, exist_ok=True)
-        text = json.dumps({"format": _FORMAT, "incarnation": incarnation, "node_id": node_id})
+        fields = {"incarnation": incarnation, "node_id": node_id, "generation": generation}
+        text = json.dumps({"format": _FORMAT, **fields})
         write_atomic(files.marker, text.encode())
         return files
+
+    def generation(self, files: ReplicaFiles) -> int | None:
+        """The generation whose Raft state a directory has. None: it has no valid marker."""
+        number = (_marker(files.marker, files.incarnation) or {}).get("generation")
+        return number if isinstance(number, int) else None
 
     def intact(self, files: ReplicaFiles, node_id: str | None = None) -> bool:
         """Whether a restart may use this directory: its marker names this incarnation (and

@@ -35,6 +35,7 @@ from runtime.gateway.node_side.bind import bound, reached_at
 from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.gateway.node_side.settings import worker_config
 from runtime.gateway.node_side.workers import GatewayHost
+from runtime.history.service import Histories
 from runtime.machine.directories import Directories
 from runtime.machine.ports import Ports
 from runtime.machine.quota import AT_ITS_LIMIT, Quota
@@ -143,6 +144,7 @@ class Parts:
     monitor: Monitor
     recoveries: Recoveries
     erasures: Erasures
+    histories: Histories
     trash_size: Callable[[str], int]
     """Bytes that the dropped databases of an application may hold; 0: unlimited."""
     console: ConsoleHost | None
@@ -323,6 +325,24 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         console = ConsoleHost(listener, data_dir, config.host)
     recoveries = Recoveries(engine.state, monitor.live, network, data_dir, recovering)
     erasures = Erasures(engine.state, means.directories, network, monitor.live, monitor.names.shown)
+    histories = Histories(
+        engine.state,
+        means.directories,
+        network,
+        reserve,
+        run_of=supervisor.run_of,
+        tasks=processes,
+        live=monitor.live,
+        keep_s=settings.history.keep,
+        limit=trash_size,
+    )
+    supervisor.archiver = histories.archiver
+
+    async def erase_history(incarnation: str) -> str:
+        await histories.erase(incarnation)
+        return ""
+
+    erasures.elsewhere.append(erase_history)
     control = Control(
         engine,
         feed,
@@ -335,6 +355,8 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         console=console,
         audit=AuditLog(data_dir, network, config.peer, monitor.names.shown, monitor.live),
     )
+    histories.wake = control.wake
+    control.findings.append(histories.retention.problems)
     gateway.managed = control.from_gateway
     executor = Executor(
         feed=feed,
@@ -345,6 +367,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         names=partial(views.names, engine.state),
         incarnation=engine.incarnation,
         directories=means.directories,
+        histories=histories,
         operator=control.answered,
         decided=monitor.usage.decided,
         raft_host=config.host,
@@ -385,6 +408,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         monitor,
         recoveries,
         erasures,
+        histories,
         trash_size,
         console,
         recorder,

@@ -131,6 +131,8 @@ class Control:
         self._monitor = monitor
         self._recoveries = recoveries
         self._erasures = erasures
+        self.findings: list[Callable[[], Iterable[Finding]]] = []
+        """Each returns the problems of another part of this node."""
         self._names = monitor.names.shown
         self._console = console
         self._requests = 0
@@ -311,6 +313,11 @@ class Control:
         finally:
             del self._waiting[request]
 
+    async def wake(self, record: Record) -> Answer:
+        """Request a database as a gateway does for its client."""
+        app, name = record.creation.app, record.creation.name
+        return await self._operate(lambda n: DatabaseRequest(0, n, app, name, creates=False))
+
     def answered(self, answer: Answer) -> None:
         """Take the engine's answer to an operator's input. Ignore it if the request waits no
         longer."""
@@ -345,6 +352,7 @@ class Control:
     def _shown_problems(self, findings: Iterable[Finding]) -> list[dict[str, Any]]:
         own = (*self._recoveries.problems(), *self._monitor.problems(), *self._monitor.forecast())
         own += tuple(self._erasures.problems())
+        own += tuple(finding for part in self.findings for finding in part())
         return status.problems((*findings, *own), self._names(), time.time())
 
     def _node(self, view: views.NodeView) -> dict[str, Any]:

@@ -22,8 +22,11 @@ import trio
 
 from protocol import effects, inputs
 from protocol.wire.messages import Heartbeat, Message
+from protocol.wire.records import Position
 from runtime.gateway import frames
 from runtime.gateway.node_side.workers import GatewayHost
+from runtime.history.errors import HistoryError
+from runtime.history.service import Histories
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.ports import Ports, PortsExhausted
 from runtime.machine.quota import AppLimits
@@ -80,6 +83,7 @@ class Executor:
         names: Callable[[str, str, str, int], tuple[tuple[str, ...], str]],
         incarnation: Callable[[str, str], str | None],
         directories: Directories,
+        histories: Histories,
         operator: Callable[[effects.Answer], None],
         decided: Callable[[effects.Decision], None],
         raft_host: str = "127.0.0.1",
@@ -94,6 +98,7 @@ class Executor:
         self._incarnation = incarnation
         self._limits: dict[str, dict[str, int]] = {"databases": {}, "rate": {}, "size": {}}
         self._directories = directories
+        self._histories = histories
         self._operator = operator
         self._decided = decided
         self._raft_host = raft_host
@@ -122,6 +127,10 @@ class Executor:
             effects.Contents: self._contents,
             effects.Terminate: self._terminate,
             effects.Trash: self._trash,
+            effects.Archive: partial(processes.start_soon, self._archive),
+            effects.Fetch: partial(processes.start_soon, self._fetch),
+            effects.BeginGeneration: self._begin_generation,
+            effects.ReadLogEnd: partial(processes.start_soon, self._read_log_end),
             effects.Gate: self._gate,
             effects.Forget: self._forget,
             effects.Answer: self._answer,
@@ -294,6 +303,10 @@ class Executor:
         self._runs[action.incarnation] = action.run
         place = self._directories.replica(action.internal, action.incarnation)
         try:
+            if action.peers:
+                with suppress(HistoryError, OSError):  # history then has a gap before a checkpoint
+                    who = (action.internal, action.incarnation, action.generation.number)
+                    self._histories.archiver.archive_all(*who)
             ended = await self._supervisor.run(spec, on_ready, progressed)
         finally:
             if self._runs.get(action.incarnation) == action.run:
@@ -449,6 +462,40 @@ class Executor:
             # The data stays where it is. Nothing is lost, and no later database uses this
             # incarnation's directory.
             log.warning("not moved to the trash", database=action.internal, because=str(error))
+
+    # History.
+
+    async def _archive(self, action: effects.Archive) -> None:
+        who, error = (action.internal, action.incarnation, action.generation), ""
+        try:
+            await self._histories.archive(*who, action.through, action.checkpoint)
+        except (HistoryError, OSError) as failure:
+            error = str(failure)
+            log.warning("log not archived", database=action.internal, because=error)
+        position = Position(action.generation, action.through)
+        self._report(inputs.Archived(0, action.incarnation, position, error))
+
+    async def _fetch(self, action: effects.Fetch) -> None:
+        error = ""
+        try:
+            await self._histories.fetch(action.incarnation, action.generation, action.sources)
+        except (HistoryError, OSError) as failure:
+            error = str(failure)
+        self._report(inputs.Fetched(0, action.request, action.incarnation, error))
+
+    def _begin_generation(self, action: effects.BeginGeneration) -> None:
+        try:
+            self._histories.begin(action.internal, action.incarnation, action.generation)
+        except OSError as error:  # a bootstrap repeats it
+            log.warning("generation not begun", database=action.internal, because=str(error))
+
+    async def _read_log_end(self, action: effects.ReadLogEnd) -> None:
+        who, end = (action.internal, action.incarnation, action.generation), None
+        try:
+            end = await self._histories.log_end(*who)
+        except (HistoryError, OSError) as error:
+            log.warning("end of the log not read", database=action.internal, because=str(error))
+        self._report(inputs.LogEndRead(0, action.request, action.incarnation, end))
 
     # The gateway.
 

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from typing import Final, Literal
+from contextlib import suppress
+from typing import Final, Literal, Protocol
 
 import trio
 from attrs import define, field
@@ -26,6 +27,16 @@ _LINES: Final = 40
 _TRIGGERS: Final = "SELECT 1 FROM sqlite_schema WHERE type = 'trigger' LIMIT 1"
 
 
+class Archiver(Protocol):
+    """History's part in each snapshot (H2)."""
+
+    async def before_snapshot(self, run: Run, kept: int) -> int:
+        """How many entries the snapshot has to keep, instead of ``kept``. Raises OSError."""
+        ...
+
+    def after_snapshot(self, run: Run) -> None: ...
+
+
 @define(eq=False)
 class Run:
     """A run whose process starts or lives."""
@@ -33,6 +44,7 @@ class Run:
     spec: StartSpec
     http: RqliteHttp
     files: ReplicaFiles
+    archiver: Archiver | None = None
     began: float = field(factory=trio.current_time)
     preparing: trio.CancelScope = field(factory=trio.CancelScope)
     """A stop cancels this scope while there is no process yet that could get a signal."""
@@ -120,7 +132,11 @@ class Run:
             return Snapshot(ok=False, error=f"an earlier snapshot still goes on after {within:g} s")
         taken = False
         try:
-            await self.http.snapshot(await _kept(self.files), _left(deadline))
+            kept = await _kept(self.files)
+            if self.archiver is not None:
+                with suppress(OSError):  # history never stops a write
+                    kept = await self.archiver.before_snapshot(self, kept)
+            await self.http.snapshot(kept, _left(deadline))
             taken = True
             self.failed_statements = await self.http.statements_failed(_left(deadline))
             store = await self.http.store(_left(deadline))
@@ -131,6 +147,9 @@ class Run:
                 self._mark_snapshot_failed()
             self.snapshot_lock.release()
         self.raft_bytes_at_snapshot = self.files.raft_log_bytes
+        if self.archiver is not None:
+            with suppress(OSError):
+                self.archiver.after_snapshot(self)
         return Snapshot(True, store.fsm_index)
 
     @property

@@ -25,7 +25,7 @@ from runtime.rqlited.outcomes import Exit, Probe, Ready, Snapshot
 from runtime.rqlited.preparation import LOOPBACK, StartSpec, Timers
 from runtime.rqlited.raft import Removal, remove
 from runtime.rqlited.relay import Relay
-from runtime.rqlited.running import Reads, Run
+from runtime.rqlited.running import Archiver, Reads, Run
 from runtime.rqlited.tls import Fetch
 
 __all__ = ["Exit", "Orphan", "Probe", "Ready", "Snapshot", "StartSpec", "Supervisor", "Timers"]
@@ -79,6 +79,7 @@ class Supervisor:
             relay=relay,
         )
         self._runs: dict[str, Run] = {}
+        self.archiver: Archiver | None = None
 
     async def sweep_orphans(self) -> tuple[Orphan, ...]:
         """When the node starts, before the first :meth:`run`: end what an earlier process of the
@@ -105,6 +106,7 @@ class Supervisor:
             spec,
             RqliteHttp(LOOPBACK, spec.http_port),
             self._config.directories.replica(spec.name, spec.incarnation),
+            self.archiver,
         )
         try:
             return await lifecycle.supervise(run, self._config, on_ready, on_progress)
@@ -198,6 +200,10 @@ class Supervisor:
     def spare(self) -> int:
         """Bytes of the disk that are free beyond the reserve."""
         return self._reserve.spare()
+
+    def run_of(self, incarnation: str) -> Run | None:
+        """The run that starts or lives, with or without a process."""
+        return self._runs.get(incarnation)
 
     def running(self) -> tuple[Run, ...]:
         """All runs that have a process."""

@@ -486,6 +486,18 @@ class LoggingSettings:
 
 
 @frozen
+class HistorySettings:
+    """The past of each database, which its members keep on their own disks."""
+
+    keep: float = setting(
+        duration(1.0, 3650 * 86400.0, zero="only the present and bookmarks"),
+        7 * 86400.0,
+        "How long every write stays a position that can be restored, forked or read. If the disk "
+        "or an application's limit leaves no room, the oldest positions go earlier.",
+    )
+
+
+@frozen
 class RecorderSettings:
     """The flight recorder: every step of the engine, for `python -m sim replay`. It holds no keys,
     no statements and no rows."""
@@ -517,6 +529,7 @@ class Settings:
     discovery: DiscoverySettings = DiscoverySettings()
     gateway: GatewaySettings = GatewaySettings()
     rqlite: RqliteSettings = RqliteSettings()
+    history: HistorySettings = HistorySettings()
     security: SecuritySettings = SecuritySettings()
     console: ConsoleSettings = ConsoleSettings()
     logging: LoggingSettings = LoggingSettings()

@@ -22,6 +22,7 @@ import time
 import zlib
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -369,7 +370,12 @@ class Writer:
     ) -> None:
         assert self._position is not None
         epoch = self._position.epoch
-        await self._apply(permit, [batch.fence(epoch, origins), *statements], deadline)
+        try:
+            await self._apply(permit, [batch.fence(epoch, origins), *statements], deadline)
+        except Rejected:
+            with suppress(Fenced, Retry, Rejected, ApiError):  # the rejection is certain anyway
+                await self._apply(permit, [batch.void(epoch)], deadline)
+            raise
         if vacuums:
             try:
                 await self._apply(permit, [batch.vacuum(epoch)], deadline, "")

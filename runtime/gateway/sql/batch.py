@@ -149,6 +149,12 @@ def fence(epoch: int, origin: Sequence[object]) -> Sql:
     ]
 
 
+def void(epoch: int) -> Sql:
+    """A batch of its own, which follows one that rqlited has rejected. It changes no row. History
+    replays the log with the sessions' SQLite, which might accept that batch (F405)."""
+    return fence(epoch, ["void"])
+
+
 def vacuum(epoch: int) -> Sql:
     """A batch of its own, outside a transaction. VACUUM may renumber rows, so it is fenced too."""
     sql, *args = fence(epoch, ())

@@ -1,0 +1,333 @@
+"""Copies this node's Raft logs and snapshots into its histories. It needs no message and no leader.
+
+The engine requests that at each sleep. While a database is awake it happens around each snapshot,
+which is the only thing that cuts a log (H2), and whenever somebody reads the history. So a write
+itself costs nothing more. The work runs in threads: hashing, compression and the disk release the
+interpreter's lock.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Final, TypeVar
+
+import msgspec
+import structlog
+import trio
+
+from protocol.state.node import NodeState
+from protocol.wire.records import Generation, LogEnd, Origin, Position
+from runtime.history import commands
+from runtime.history.directory import History, last_entry, log_writes
+from runtime.history.errors import Damaged, Gap, HistoryError
+from runtime.history.locks import Locks
+from runtime.history.segment import HISTORY_ID, Segment, Write
+from runtime.machine.directories import Directories, ReplicaFiles
+from runtime.machine.reserve import DiskReserve
+from runtime.rqlited import boltdb, raft_log
+from runtime.rqlited.http import RqliteError
+from runtime.rqlited.running import Run
+from runtime.rqlited.snapshot_files import snapshot_index
+
+T = TypeVar("T")
+
+THREADS: Final = 16
+CHECKPOINT_ENTRIES: Final = 50_000
+CHECKPOINT_S: Final = 300.0
+"""An awake database gets a checkpoint at its first snapshot after so many entries, or after so long
+with writes. That bounds the writes that a restore has to apply."""
+BEFORE_SNAPSHOT_S: Final = 2.0
+"""The longest that a snapshot waits for the archiver."""
+_DURING_SNAPSHOT_S: Final = 0.25
+_STATUS_S: Final = 2.0
+_COMMITTED_BYTES: Final = 4 << 20
+
+log = structlog.stdlib.get_logger("history")
+
+
+class Progress(msgspec.Struct, frozen=True):
+    """How far one member is."""
+
+    generation: int
+    archived: int
+    """Its history reaches this index, so that is committed."""
+    last_write: int | None
+    """No later entry of its log is a write. None: it has lost its log, or cannot read it."""
+    running: bool
+
+
+class Archiver:
+    """``state`` is only read. ``tasks`` outlives the callers. ``keep_s``: the retention; with 0,
+    snapshots do not wait for history. Methods raise :class:`HistoryError` and OSError."""
+
+    def __init__(
+        self,
+        state: NodeState,
+        directories: Directories,
+        reserve: DiskReserve,
+        run_of: Callable[[str], Run | None],
+        tasks: trio.Nursery,
+        keep_s: float,
+    ) -> None:
+        self._state, self._directories, self._reserve = state, directories, reserve
+        self._run_of, self._tasks, self._keep_s = run_of, tasks, keep_s
+        self._threads = trio.CapacityLimiter(THREADS)
+        self.log_lock: Final = Locks()
+        """Held while the log is copied."""
+        self.files_lock: Final = Locks()
+        """Held by whoever builds on files that retention might delete, and by retention."""
+        self.on_segment: list[Callable[[str, Segment], None]] = []
+        self.on_gap: Callable[[str], None] = lambda _: None
+        self.on_archived: Callable[[str, Position], None] = lambda _, __: None
+        """After it has archived writes of an awake database by itself."""
+
+    def history(self, history: str) -> History:
+        """Raises ValueError for an id that could leave the directory (F82)."""
+        if not HISTORY_ID.fullmatch(history):
+            raise ValueError(f"{history[:64]!r} cannot be the id of a history")
+        return History(self._directories.histories / history)
+
+    async def thread(self, work: Callable[..., T], *arguments: object) -> T:
+        """A cancellation waits for it, so a lock that the caller holds covers all of the work."""
+        return await trio.to_thread.run_sync(work, *arguments, limiter=self._threads)
+
+    def cutoff(self) -> int:
+        """The beginning of the retention window, in Unix nanoseconds."""
+        return time.time_ns() - round(self._keep_s * 1e9)
+
+    def announce(self, history: str, *new: Segment | None) -> None:
+        for one in new:
+            if one is not None and one.kind != "idle":
+                for subscriber in self.on_segment:
+                    subscriber(history, one)
+
+    def discard(self, history: History, error: Damaged) -> None:
+        """Take a damaged segment out, and have it replaced from another member."""
+        log.error("segment damaged", incarnation=history.id, because=str(error))
+        history.discard(error.segment)
+        self.on_gap(history.id)
+
+    def _files(self, internal: str, incarnation: str, generation: int) -> ReplicaFiles | None:
+        """None unless the replica's directory has that generation."""
+        files = self._directories.replica(internal, incarnation)
+        return files if self._directories.generation(files) == generation else None
+
+    # Generations.
+
+    def begin(self, internal: str, incarnation: str, generation: Generation) -> None:
+        self._linked(incarnation, self.history(incarnation).begin(generation))
+        files = self._directories.replica(internal, incarnation)
+        older = (self._directories.generation(files) or generation.number) < generation.number
+        if older and self._run_of(incarnation) is None:
+            self._directories.to_trash(files)
+
+    async def link(self, incarnation: str) -> None:
+        """Make sure that a member's history has the link of its record's generation. So a link need
+        not be forced to the disk, and a member that joins has one too."""
+        if (replica := self._state.replicas.get(incarnation)) is None:
+            return
+        generation, history = replica.record.generation, self.history(incarnation)
+        if not generation.evicted or history.path.exists():
+            async with self.log_lock(incarnation):
+                self._linked(incarnation, await self.thread(history.begin, generation))
+
+    def _linked(self, incarnation: str, link: Segment | None) -> None:
+        self.announce(incarnation, link)
+        if link is not None and link.end is not None and link.origin.history:
+            self.on_gap(incarnation)  # a newcomer has fetched only the origin and the end
+
+    async def log_end(self, internal: str, incarnation: str, generation: int) -> LogEnd | None:
+        await self.link(incarnation)
+        async with self.log_lock(incarnation):
+            if (files := self._files(internal, incarnation, generation)) is None:
+                return None
+            return await self.thread(self.history(incarnation).keep_tail, files, generation)
+
+    # Writes and checkpoints.
+
+    async def archive(
+        self, internal: str, incarnation: str, generation: int, through: int, checkpoint: bool
+    ) -> list[Segment]:
+        await self.link(incarnation)
+        history, position = self.history(incarnation), Position(generation, through)
+
+        def copy(files: ReplicaFiles | None) -> tuple[list[Segment], bool]:
+            if files is None:
+                if history.timeline().archived(generation) < through:
+                    raise Gap(f"this node has no Raft log that reaches {position}")
+                return [], True
+            new = history.archive(files, generation, through)
+            if any(one.kind == "checkpoint" for one in new):
+                return new, False
+            return new, not new or history.timeline().holds(Origin(incarnation, position))
+
+        async with self.log_lock(incarnation):
+            files = self._files(internal, incarnation, generation)
+            new, complete = await self.thread(copy, files)
+        self.announce(incarnation, *new)
+        if not complete:
+            self.on_gap(incarnation)
+        if files is not None and (checkpoint or not complete):
+            await self._checkpoint(files, generation)
+        return new
+
+    async def _checkpoint(self, files: ReplicaFiles, generation: int) -> None:
+        if self._reserve.spare() < files.file_bytes:
+            return  # the room is for writes
+        store = self.history(files.incarnation).checkpoint
+        async with self.files_lock(files.incarnation):
+            self.announce(
+                files.incarnation, await self.thread(store, files, generation, self.cutoff())
+            )
+
+    def archive_all(self, internal: str, incarnation: str, generation: int) -> None:
+        """Before a start that commits the whole log and deletes it, as that of an only member at a
+        new address does. It blocks, so that no stop of that start can be missed meanwhile."""
+        if (files := self._files(internal, incarnation, generation)) is not None:
+            new = self.history(incarnation).archive(files, generation, last_entry(files)[1])
+            self.announce(incarnation, *new)
+
+    async def _applied(self, files: ReplicaFiles) -> int:
+        """The highest index that this member knows to be committed (H1)."""
+        if (run := self._run_of(files.incarnation)) is not None and run.ready:
+            with suppress(RqliteError):
+                return (await run.http.store(_STATUS_S)).fsm_index
+        return snapshot_index(files)
+
+    async def flush(self, incarnation: str) -> Progress | None:
+        """Archive all that this member knows to be committed. None: it is no member."""
+        if (replica := self._state.replicas.get(incarnation)) is None:
+            return None
+        internal, generation = replica.internal, replica.record.generation
+        number, archived, last_write = generation.number, generation.index, 0
+        if (files := self._files(internal, incarnation, number)) is None:
+            await self.link(incarnation)
+        else:
+            archived = max(archived, await self._applied(files))
+            await self.archive(internal, incarnation, number, archived, False)
+            if files.raft_log_bytes:
+                last_write = await self.thread(_last_write, files, archived)
+        run = self._run_of(incarnation)
+        intact = replica.membership.lost in ("", "no room")
+        return Progress(number, archived, last_write if intact else None, run is not None)
+
+    async def committed(self, incarnation: str, after: Position) -> tuple[list[Write], Position]:
+        if (replica := self._state.replicas.get(incarnation)) is None:
+            raise Gap("this node has no replica of the database")
+        generation, history = replica.record.generation, self.history(incarnation)
+        number = generation.number
+        first = after.index if after.generation == number else generation.index
+        if after.generation > number or not (
+            files := self._files(replica.internal, incarnation, number)
+        ):
+            return [], after
+        # Below its snapshot, a log may be cut, or have entries that the leader has replaced.
+        if archived := first < (through := snapshot_index(files)):
+            await self.archive(replica.internal, incarnation, number, through, False)
+        else:
+            through = max(first, await self._applied(files))
+
+        def read() -> tuple[list[Write], Position]:
+            found, size = list[Write](), 0
+            source = partial(history.between, number) if archived else partial(log_writes, files)
+            for write in source(first, through):
+                found.append(write)
+                if (size := size + len(write.command)) >= _COMMITTED_BYTES:
+                    return found, Position(number, write.index)
+            return found, Position(number, through)
+
+        return await self.thread(read)
+
+    # Around each snapshot (H2).
+
+    async def before_snapshot(self, run: Run, kept: int) -> int:
+        """How many entries the snapshot has to keep, instead of ``kept``. Half of these are a
+        margin for the entries that arrive meanwhile."""
+        files, generation = run.files, self._directories.generation(run.files)
+        if not self._keep_s or generation is None or self._reserve.shortage():
+            return kept
+        history = self.history(files.incarnation)
+
+        def behind() -> int:
+            return raft_log.end_of(files)[1] - history.timeline().archived(generation)
+
+        if (left := await self.thread(behind)) > kept // 2:
+            self._tasks.start_soon(self._catch_up, run, generation, done := trio.Event())
+            with trio.move_on_after(BEFORE_SNAPSHOT_S):
+                await done.wait()
+            left = await self.thread(behind)
+        if not run.quiet:
+            self._tasks.start_soon(self._during_snapshot, run, generation)
+        return max(kept, left + kept // 2)
+
+    async def _during_snapshot(self, run: Run, generation: int) -> None:
+        """The log is cut at the end of a snapshot, and a long one outlasts any margin."""
+        await trio.sleep(_DURING_SNAPSHOT_S)
+        if run.snapshot_lock.locked():
+            await self._catch_up(run, generation, trio.Event())
+
+    def after_snapshot(self, run: Run) -> None:
+        generation = self._directories.generation(run.files)
+        # At a sleep the engine requests this, when the members have compared their files.
+        if self._keep_s and generation and not run.quiet and not self._reserve.shortage():
+            self._tasks.start_soon(self._after_snapshot, run, generation)
+
+    async def _catch_up(self, run: Run, generation: int, done: trio.Event) -> None:
+        try:
+            await self._archive_awake(run, generation, (await run.http.store(_STATUS_S)).fsm_index)
+        except (RqliteError, HistoryError, OSError) as error:
+            log.warning("log not archived", database=run.files.name, because=str(error))
+        finally:
+            done.set()
+
+    async def _archive_awake(self, run: Run, generation: int, through: int) -> None:
+        files = run.files
+        new = await self.archive(files.name, files.incarnation, generation, through, False)
+        if any(one.kind != "idle" for one in new):
+            self.on_archived(files.incarnation, Position(generation, through))
+
+    async def _after_snapshot(self, run: Run, generation: int) -> None:
+        files, history = run.files, self.history(run.files.incarnation)
+        try:
+            position = Position(generation, snapshot_index(files))
+            await self._archive_awake(run, generation, position.index)
+            if not await self.thread(_checkpoint_due, history, position):
+                return
+            if not (run.spec.replicated and run.failed_statements):
+                await self._checkpoint(files, generation)
+            elif self._reserve.spare() > 2 * files.file_bytes:
+                # A statement may have failed on this member alone, so its pages may be wrong (P38).
+                await self.compact(history, position, self.cutoff())
+        except (HistoryError, OSError) as error:
+            log.warning("log not archived", database=files.name, because=str(error))
+
+    async def compact(self, history: History, position: Position, cutoff: int) -> None:
+        """Make a checkpoint from history itself; see :meth:`History.compact`."""
+        async with self.files_lock(history.id):
+            poll = trio.from_thread.check_cancelled
+            self.announce(history.id, await self.thread(history.compact, position, cutoff, poll))
+
+
+def _checkpoint_due(history: History, position: Position) -> bool:
+    try:
+        steps = history.timeline().plan(Origin(history.id, position)).steps
+    except Gap:
+        return True
+    own = [step for step in steps if step.segment.history == history.id and step.segment.time]
+    return bool(own) and (
+        sum(step.through - step.after for step in own) >= CHECKPOINT_ENTRIES
+        or own[0].segment.time < time.time_ns() - CHECKPOINT_S * 1e9
+    )
+
+
+def _last_write(files: ReplicaFiles, after: int) -> int | None:
+    try:
+        for entry in boltdb.between(files.raft_log, after + 1, 1 << 62):
+            if (command := entry.command()) is not None and commands.is_write(command):
+                after = entry.index
+    except (OSError, boltdb.Unreadable):
+        return None
+    return after

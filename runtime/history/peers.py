@@ -1,0 +1,165 @@
+"""Reads the histories of other nodes: their listings, and their segments piece by piece.
+
+Every node of the cluster may read every history, as it may become a member of every database.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Final, Protocol, TypeVar
+
+import msgspec
+import trio
+from attrs import frozen
+
+from runtime.history import segment as segments
+from runtime.history.archiver import Archiver, Progress
+from runtime.history.errors import HistoryError, Unavailable
+from runtime.history.segment import Segment
+from runtime.transport import bounds
+from runtime.transport.rpc import Handler, PeerRejected, PeerUnreachable
+
+T = TypeVar("T")
+
+_PROGRESS, _LIST, _READ = "history progress", "history list", "history read"
+_NAMES: Final = 3000
+"""Names in one response. Each has at most 255 bytes."""
+_PIECE: Final = bounds.REQUEST_BYTES
+_FLUSH_S: Final = 3.0
+"""How long a listing waits for the member's newest writes."""
+_RESPONSE_S: Final = 5.0
+_PIECE_S: Final = 30.0
+_TRANSFERS: Final = 4
+"""Pieces in flight to this node. That leaves half of a peer's requests to others."""
+
+
+class Source(Protocol):
+    """A place that has histories: another node, or the bucket. Raises :class:`HistoryError`."""
+
+    async def segments(self, history: str) -> list[Segment]: ...
+
+    async def download(self, history: str, segment: Segment, path: Path) -> None:
+        """Write the segment's bytes to the new file ``path``. The caller verifies them."""
+
+
+class Network(Protocol):
+    """See :class:`runtime.transport.network.Network`."""
+
+    def serve(self, kind: str, handler: Handler) -> None: ...
+
+    async def request(self, peer: str, kind: str, payload: bytes, within: float) -> bytes: ...
+
+
+class _Request(msgspec.Struct, array_like=True):
+    history: str
+    name: str = ""
+    """The segment to read, or the name after which a listing continues."""
+    offset: int = 0
+
+
+class Peers:
+    """Both sides of the protocol."""
+
+    def __init__(self, network: Network, archiver: Archiver, tasks: trio.Nursery) -> None:
+        self._network, self._archiver, self._tasks = network, archiver, tasks
+        self.transfers: Final = trio.CapacityLimiter(_TRANSFERS)
+        for kind, respond in (
+            (_PROGRESS, self._progress),
+            (_LIST, self._list),
+            (_READ, self._read),
+        ):
+            network.serve(kind, _handler(respond))
+
+    async def request(self, peer: str, kind: str, request: _Request, within: float) -> bytes:
+        try:
+            return await self._network.request(peer, kind, msgspec.msgpack.encode(request), within)
+        except (PeerUnreachable, PeerRejected) as error:
+            raise Unavailable(str(error)) from None
+
+    async def progress(self, peer: str, history: str) -> Progress | None:
+        """See :meth:`Archiver.flush`."""
+        response = await self.request(peer, _PROGRESS, _Request(history), _RESPONSE_S)
+        return _decode(response, tuple[Progress | None])[0]
+
+    async def flush(self, history: str) -> None:
+        """Let this node's history have the newest writes, if that takes only a moment."""
+
+        async def flush() -> None:
+            try:
+                await self._archiver.flush(history)
+            except (HistoryError, OSError):
+                pass  # what it has archived is of use all the same
+            finally:
+                done.set()
+
+        done = trio.Event()
+        self._tasks.start_soon(flush)
+        with trio.move_on_after(_FLUSH_S):
+            await done.wait()
+
+    async def _progress(self, request: _Request) -> bytes:
+        return msgspec.msgpack.encode([await self._archiver.flush(request.history)])
+
+    async def _list(self, request: _Request) -> bytes:
+        history = self._archiver.history(request.history)
+        if not request.name:
+            await self.flush(history.id)
+        names = sorted(one.name for one in await self._archiver.thread(history.segments))
+        return msgspec.msgpack.encode([name for name in names if name > request.name][:_NAMES])
+
+    async def _read(self, request: _Request) -> bytes:
+        path = self._archiver.history(request.history).file(Segment.parse(request.name))
+
+        def read() -> bytes:
+            with path.open("rb", 0) as file:
+                return os.pread(file.fileno(), _PIECE, request.offset)
+
+        return await self._archiver.thread(read)
+
+
+@frozen
+class OtherNode:
+    """Another node as a :class:`Source`."""
+
+    peers: Peers
+    peer: str
+
+    async def segments(self, history: str) -> list[Segment]:
+        names: list[str] = []
+        while True:
+            request = _Request(history, names[-1] if names else "")
+            more = _decode(
+                await self.peers.request(self.peer, _LIST, request, _RESPONSE_S), list[str]
+            )
+            names += more
+            if len(more) < _NAMES:
+                return segments.parse_all(names)
+
+    async def download(self, history: str, segment: Segment, path: Path) -> None:
+        with path.open("xb") as file:
+            while True:
+                request = _Request(history, segment.name, file.tell())
+                async with self.peers.transfers:
+                    piece = await self.peers.request(self.peer, _READ, request, _PIECE_S)
+                await trio.to_thread.run_sync(file.write, piece)
+                if len(piece) < _PIECE:
+                    return
+
+
+def _handler(respond: Callable[[_Request], Awaitable[bytes]]) -> Handler:
+    async def handle(_sender: str, payload: bytes) -> bytes:
+        try:
+            return await respond(msgspec.msgpack.decode(payload, type=_Request))
+        except (HistoryError, OSError, ValueError, msgspec.MsgspecError) as error:
+            raise PeerRejected(str(error)) from None
+
+    return handle
+
+
+def _decode(response: bytes, kind: type[T]) -> T:
+    try:
+        return msgspec.msgpack.decode(response, type=kind)
+    except msgspec.MsgspecError as error:
+        raise Unavailable(f"a node's response cannot be read: {error}") from None

@@ -1,0 +1,240 @@
+"""Deletes the history that is older than ``history.keep``, or for which there is no room.
+
+History never stops a write. If the disk gets short, or an application's histories hold more than
+its databases may, the largest histories lose their oldest parts early, and the status says so.
+Bookmarks and the present state always stay.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Final
+
+import structlog
+import trio
+
+from protocol.cluster import directory
+from protocol.report.advice import Finding
+from protocol.state.node import NodeState
+from protocol.wire.records import Origin, Position
+from runtime.history.archiver import Archiver
+from runtime.history.directory import History
+from runtime.history.errors import Damaged, HistoryError
+from runtime.history.segment import HISTORY_ID, Segment
+from runtime.machine.directories import Directories
+from runtime.machine.reserve import DiskReserve
+
+STAGED: Final = "staged-"
+"""Begins the id of the history of an imported file."""
+OTHERS: Final = ("dropped.json", "aside", "cut-off")
+"""A directory with one of these is not deleted here: it may have the last copy of something."""
+POLL_S: Final = 5.0
+_SWEEP_S: Final = 3600.0
+_UNCLAIMED_S: Final = 86400.0
+"""How long a staged file, or the origin of a creation that has not happened, is kept."""
+_SMALL: Final = 256 << 10
+"""Bytes below which a history does not count, and is never shortened."""
+
+log = structlog.stdlib.get_logger("history")
+
+
+class Retention:
+    """``limit(app)``: bytes that the histories of an application may hold; 0: no limit."""
+
+    def __init__(
+        self,
+        state: NodeState,
+        directories: Directories,
+        archiver: Archiver,
+        reserve: DiskReserve,
+        keep_s: float,
+        limit: Callable[[str], int],
+    ) -> None:
+        self._state, self._directories, self._archiver = state, directories, archiver
+        self._reserve, self._keep_s, self._limit = reserve, keep_s, limit
+        self._changed: set[str] = set()
+        self._usage: dict[str, int] = {}
+        """Bytes of each history that is not small."""
+        self._least: set[str] = set()
+        """Those that cannot be shortened any further, until they change."""
+        self._shortened: dict[str, tuple[int, str]] = {}
+        """History → the cutoff that it was given early, and why."""
+        archiver.on_segment.append(lambda history, _: self._changed.add(history))
+
+    def ids(self) -> list[str]:
+        try:
+            names = os.listdir(self._directories.histories)  # noqa: PTH208
+        except FileNotFoundError:
+            return []
+        return sorted(filter(HISTORY_ID.fullmatch, names))
+
+    def cutoff(self, history: str) -> int:
+        """The beginning of this history's window, in Unix nanoseconds."""
+        return max(self._archiver.cutoff(), self._shortened.get(history, (0, ""))[0])
+
+    def bookmarks(self, history: str) -> list[Position]:
+        record = self._state.records.get(history)
+        return [] if record is None else [*record.bookmarked.values()]
+
+    def problems(self) -> list[Finding]:
+        cutoff, counts = self._archiver.cutoff(), defaultdict[str, int](int)
+        self._shortened = {
+            history: found
+            for history, found in self._shortened.items()
+            if found[0] > cutoff and history in self._state.replicas
+        }
+        for _, because in self._shortened.values():
+            counts[because] += 1
+        return [
+            Finding(
+                "warning",
+                "history-shortened",
+                f"History is shorter than history.keep, because {because}",
+                "The oldest positions of the largest histories were deleted early.",
+                node=self._state.config.peer,
+                databases=count,
+            )
+            for because, count in counts.items()
+        ]
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        due = 0.0
+        while True:
+            await trio.sleep(POLL_S)
+            if self._state.syncing:  # it may not know the newest bookmarks yet
+                continue
+            try:
+                if trio.current_time() >= due:
+                    due = trio.current_time() + min(_SWEEP_S, self._keep_s / 10 or 60.0)
+                    await self.sweep()
+                await self.make_room()
+            except OSError as error:  # it only takes room: no reason to end the node
+                log.warning("history not pruned", because=str(error))
+
+    async def sweep(self) -> None:
+        """Apply the retention to every history of this node."""
+        for history in map(self._archiver.history, await self._archiver.thread(self.ids)):
+            if history.id in self._state.replicas:
+                await self._prune(history, self._archiver.cutoff())
+            else:
+                await self._collect(history)
+
+    async def _collect(self, history: History) -> None:
+        """Delete the history of a database that this node is no member of, after a while."""
+        state, archiver = self._state, self._archiver
+        # Without a record, and without knowing of a drop, this node may have lost its store.
+        known = history.id in state.records
+        with suppress(ValueError):
+            known = known or directory.dropped(state, history.id)
+
+        def expired() -> bool:
+            if any(history.path.joinpath(name).exists() for name in OTHERS):
+                return False
+            own = [one for one in history.segments() if one.history == history.id]
+            age = time.time() - history.path.stat().st_mtime
+            if history.id.startswith(STAGED) or all(one.kind == "pin" for one in own):
+                return age > _UNCLAIMED_S
+            return known and age > max(self._keep_s, _UNCLAIMED_S)
+
+        async with archiver.files_lock(history.id):
+            with suppress(FileNotFoundError):
+                if await archiver.thread(expired) and history.id not in state.replicas:
+                    await archiver.thread(history.erase)
+
+    async def _prune(self, history: History, cutoff: int) -> list[Segment]:
+        archiver = self._archiver
+
+        def prune() -> tuple[list[Segment], Position | None, int]:
+            deleted = history.prune(cutoff, bookmarks)
+            return deleted, _stale_head(history, cutoff), history.usage()
+
+        deleted: list[Segment] = []
+        for again in (True, False):
+            async with archiver.files_lock(history.id):
+                bookmarks = self.bookmarks(history.id)
+                more, head, usage = await archiver.thread(prune)
+            deleted += more
+            self._measured(history.id, usage)
+            if not again or head is None or self._reserve.spare() < 2 * self._size(history.id):
+                break
+            try:
+                await archiver.compact(history, head, cutoff)
+            except (HistoryError, OSError) as error:
+                if isinstance(error, Damaged):
+                    archiver.discard(history, error)
+                log.warning("history not compacted", incarnation=history.id, because=str(error))
+                break
+        return deleted
+
+    def _size(self, history: str) -> int:
+        """Bytes of the database, as far as they are known."""
+        replica = self._state.replicas.get(history)
+        size = replica and self._directories.replica(replica.internal, history).file_bytes
+        return size or self._usage.get(history, 0)
+
+    def _measured(self, history: str, usage: int) -> None:
+        if usage != self._usage.pop(history, None):
+            self._least.discard(history)
+        if usage >= _SMALL:
+            self._usage[history] = usage
+
+    async def make_room(self) -> None:
+        """Shorten the largest histories while the disk or their application has too little room."""
+        replicas, changed, self._changed = self._state.replicas, self._changed, set()
+        for history in map(self._archiver.history, changed):
+            self._measured(history.id, await self._archiver.thread(history.usage))
+        self._usage = {
+            history: size for history, size in self._usage.items() if history in replicas
+        }
+        self._least &= self._usage.keys()
+        apps = defaultdict[str, list[str]](list)
+        for history in self._usage:
+            apps[replicas[history].record.creation.app].append(history)
+        for app, histories in apps.items():
+            if limit := self._limit(app):
+
+                def exceeded(histories: list[str] = histories, limit: int = limit) -> bool:
+                    return sum(self._usage.get(one, 0) for one in histories) > limit
+
+                await self._shorten(histories, exceeded, f"{app} holds as much as its limit allows")
+        # At twice the reserve, so before writes are rejected.
+        await self._shorten(
+            [*self._usage],
+            lambda: self._reserve.spare() < self._reserve.wanted,
+            "the disk is short",
+        )
+
+    async def _shorten(
+        self, histories: Iterable[str], needed: Callable[[], bool], because: str
+    ) -> None:
+        left = {*histories}
+        while (left := (left & self._usage.keys()) - self._least) and needed():
+            history = self._archiver.history(max(left, key=self._usage.__getitem__))
+            floor = self.cutoff(history.id)
+            segments = await self._archiver.thread(history.segments)
+            times = sorted(one.time for one in segments if one.time > floor)
+            cutoff = times[(len(times) - 1) // 2] if times else floor
+            before = self._shortened.get(history.id)
+            self._shortened[history.id] = cutoff, because
+            if await self._prune(history, cutoff):
+                log.warning("history shortened", incarnation=history.id, because=because)
+            elif not times:
+                self._least.add(history.id)
+                if before is None:
+                    self._shortened.pop(history.id, None)
+
+
+def _stale_head(history: History, cutoff: int) -> Position | None:
+    """The head, if the window has passed its last write and it is more than one base. Older pages
+    and writes would keep deleted rows for ever."""
+    timeline = history.timeline()
+    if (head := timeline.head()) is None:
+        return None
+    needed = [one for one in timeline.plan(Origin(history.id, head)).segments if not one.empty]
+    single = [one.kind for one in needed] in ([], ["checkpoint"])
+    return None if single or any(one.time > cutoff for one in needed) else head

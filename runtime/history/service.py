@@ -1,0 +1,518 @@
+"""The node's interface to history. Reads work on any node: it lists the members and the bucket, and
+copies what it needs.
+
+Methods raise :class:`runtime.history.errors.HistoryError`, or OSError if this node's disk fails.
+"""
+
+from __future__ import annotations
+
+import secrets
+import shutil
+import time as clock
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+import structlog
+import trio
+
+from protocol.ids import Peer
+from protocol.state.node import NodeState
+from protocol.wire.records import Generation, LogEnd, Origin, Position, Record
+from runtime.history import search
+from runtime.history.archiver import Archiver, Progress
+from runtime.history.directory import History
+from runtime.history.errors import Damaged, Gap, HistoryError, NotYet, Unavailable, Unsettled
+from runtime.history.peers import Network, OtherNode, Peers, Source
+from runtime.history.retention import STAGED, Retention
+from runtime.history.search import Entry, Page
+from runtime.history.segment import Segment, Write
+from runtime.history.timeline import Timeline, ended
+from runtime.history.transfer import Transfer, each
+from runtime.machine.directories import Directories
+from runtime.machine.reserve import DiskReserve
+from runtime.rqlited.running import Run
+
+__all__ = ["Entry", "Histories", "Page", "Source"]
+
+INCOMPLETE: Final = "incomplete"
+"""An empty file in a history that may lack what other members have."""
+_SCRATCH: Final = ".scratch"
+_SETTLE_S: Final = 5.0
+_SETTLE_POLL_S: Final = 0.02
+_FILL_S: Final = 2.0
+_FILL_AGAIN_S: Final = 300.0
+_CLOCKS_NS: Final = 5 * 10**9
+"""A time may be so far ahead of this node's clock, and still mean the present."""
+
+log = structlog.stdlib.get_logger("history")
+
+
+class Histories:
+    """All histories of this node, and access to those of others. It belongs to one trio thread.
+
+    Args:
+        state: The engine's. It is only read.
+        run_of: The rqlited of an incarnation, if it starts or runs.
+        tasks: A nursery that outlives all callers.
+        live: The nodes that are live.
+        keep_s: The retention.
+        limit: Bytes that the histories of an application may hold; 0: no limit.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        directories: Directories,
+        network: Network,
+        reserve: DiskReserve,
+        *,
+        run_of: Callable[[str], Run | None],
+        tasks: trio.Nursery,
+        live: Callable[[], set[str]],
+        keep_s: float,
+        limit: Callable[[str], int],
+    ) -> None:
+        self._state, self._directories, self._reserve = state, directories, reserve
+        self._live, self._keep_s = live, keep_s
+        self.archiver: Final = Archiver(state, directories, reserve, run_of, tasks, keep_s)
+        self.retention: Final = Retention(state, directories, self.archiver, reserve, keep_s, limit)
+        self._peers = Peers(network, self.archiver, tasks)
+        self._incomplete: dict[str, float] = {}
+        """History → when to fill its gaps, by trio's clock."""
+        self._givers: dict[str, Sequence[Peer]] = {}
+        """Where a newcomer has fetched a history. They may be members no longer."""
+        self.archiver.on_gap = self._mark_incomplete
+        self.sources: list[Source] = []
+        """Tried after the members."""
+        self.on_segment: Final = self.archiver.on_segment
+        """Each gets a history's id and a segment that this node has added to it."""
+        self.wake: Callable[[Record], Awaitable[object]] | None = None
+        """Wakes a database, and returns when that has succeeded or failed."""
+        shutil.rmtree(directories.histories / _SCRATCH, ignore_errors=True)
+
+    async def run(self) -> None:
+        """Until cancelled, apply the retention and fill gaps."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.retention.run)
+            nursery.start_soon(self._fill_gaps)
+
+    def history(self, history: str) -> History:
+        """This node's directory, which may not exist."""
+        return self.archiver.history(history)
+
+    def ids(self) -> list[str]:
+        return self.retention.ids()
+
+    def usage(self, history: str) -> int:
+        """Bytes on this node."""
+        return self.history(history).usage()
+
+    def members(self, history: str) -> tuple[Peer, ...]:
+        """Who should have it. Without a record, as after a drop, any live node may."""
+        record = self._state.records.get(history)
+        return tuple(sorted(self._live())) if record is None else record.peers
+
+    # The engine's effects.
+
+    async def archive(
+        self,
+        internal: str,
+        incarnation: str,
+        generation: int,
+        through: int,
+        checkpoint: bool = False,
+    ) -> Position:
+        """See :class:`protocol.effects.Archive`. The replica may run."""
+        await self.archiver.archive(internal, incarnation, generation, through, checkpoint)
+        return Position(generation, through)
+
+    def begin(self, internal: str, incarnation: str, generation: Generation) -> None:
+        """See :class:`protocol.effects.BeginGeneration`."""
+        self.archiver.begin(internal, incarnation, generation)
+
+    async def log_end(self, internal: str, incarnation: str, generation: int) -> LogEnd | None:
+        """See :class:`protocol.effects.ReadLogEnd`. None: this node has no entry of it."""
+        return await self.archiver.log_end(internal, incarnation, generation)
+
+    async def fetch(
+        self, incarnation: str, generation: Generation, sources: Sequence[Peer] = ()
+    ) -> None:
+        """See :class:`protocol.effects.Fetch`."""
+        history, origins = self.history(incarnation), [generation.origin]
+        if (end := generation.end) is not None:
+            origins.append(Origin(incarnation, end.position, end.term))
+            self._givers[incarnation] = sources
+        async with self.archiver.files_lock(incarnation):
+            await self.archiver.thread(history.pin, generation)
+            for origin in origins:
+                await self._obtain(history, origin, sources)
+            await self.archiver.thread(history.sync)
+
+    # Transfers.
+
+    def _others(self, peers: Iterable[Peer]) -> tuple[list[Source], list[Peer]]:
+        """The other nodes among these: the live ones, and those that are down."""
+        live, others = self._live(), sorted({*peers} - {self._state.config.peer})
+        up: list[Source] = [OtherNode(self._peers, peer) for peer in others if peer in live]
+        return up, [peer for peer in others if peer not in live]
+
+    async def _locate(
+        self, transfer: Transfer, origin: Origin, sources: Sequence[Peer] = ()
+    ) -> None:
+        """List ever more distant places, until they have ``origin`` or none is left."""
+        ids = [*dict.fromkeys((origin.history, transfer.into.id))]
+
+        def found() -> bool:
+            return transfer.holds(origin)
+
+        await transfer.list_local(source := self.history(origin.history))
+        if not found() and origin.history in self._state.replicas:
+            await self._peers.flush(origin.history)
+            await transfer.list_local(source)
+        if not found():
+            records = [self._state.records[one] for one in ids if one in self._state.records]
+            known = [*sources, *(peer for record in records for peer in record.peers)]
+            nodes, down = self._others(known or self._live())
+            await transfer.list_remote([(node, one) for node in nodes for one in ids], found)
+            if down and not found():
+                transfer.errors.append(Unavailable("a node that may have it is down"))
+        if not found():
+            await transfer.list_remote([(each, one) for each in self.sources for one in ids], found)
+
+    async def _obtain(self, into: History, origin: Origin, sources: Sequence[Peer]) -> None:
+        if not origin.history:
+            return
+        transfer = Transfer(self.archiver, into)
+        await self._locate(transfer, origin, sources)
+        try:
+            await transfer.obtain(origin)
+        except HistoryError:
+            if not transfer.lost:
+                raise
+            # The places that were not needed at first may have what was damaged or deleted.
+            await self._list_all(transfer, origin.history, sources)
+            await transfer.obtain(origin)
+
+    async def _list_all(
+        self, transfer: Transfer, history: str, sources: Sequence[Peer] = (), *, bucket: bool = True
+    ) -> None:
+        ids = dict.fromkeys((history, transfer.into.id))
+        nodes, _ = self._others((*sources, *(peer for one in ids for peer in self.members(one))))
+        places = [*nodes, *(self.sources if bucket else ())]
+        await transfer.list_remote([(place, one) for place in places for one in ids])
+
+    @asynccontextmanager
+    async def _scratch(self, history: str) -> AsyncGenerator[History]:
+        """A directory for the segments that one read needs."""
+        place = self._directories.histories / _SCRATCH / secrets.token_hex(8)
+        try:
+            yield History(place / self.history(history).id)
+        finally:
+            if place.exists():
+                with trio.CancelScope(shield=True):
+                    await self.archiver.thread(shutil.rmtree, place, True)
+
+    # Reads.
+
+    async def materialize(
+        self,
+        history: str,
+        position: Position,
+        path: Path,
+        *,
+        term: int = 0,
+        sources: Sequence[Peer] = (),
+    ) -> None:
+        """Write the database at exactly this position (H3) to ``path``, durably and atomically: a
+        SQLite file as rqlited had it, in WAL mode and with Torpor's own tables. ``term``: see
+        :class:`Origin`. The first position of a generation has the contents of its origin."""
+        origin, own = Origin(history, position, term), self.history(history)
+        poll = trio.from_thread.check_cancelled
+        damaged: list[Damaged] = []
+        with suppress(Gap, FileNotFoundError):
+            try:
+                return await self.archiver.thread(own.materialize, origin, path, poll)
+            except Damaged as error:
+                damaged.append(error)
+                self.archiver.discard(own, error)
+        while True:
+            async with self._scratch(history) as scratch:
+                try:
+                    await self._obtain(scratch, origin, sources)
+                except Gap as gap:
+                    raise (Gap(f"{gap}; {damaged[0]}") if damaged else gap) from None
+                try:
+                    return await self.archiver.thread(scratch.materialize, origin, path, poll)
+                except Damaged as error:  # downloads are verified, so it is a link to our own
+                    if not own.path.joinpath(error.segment).exists():
+                        raise
+                    damaged.append(error)
+                    self.archiver.discard(own, error)
+
+    async def committed(self, incarnation: str, after: Position) -> tuple[list[Write], Position]:
+        """The writes after a position that this member knows to be committed, up to a few MiB, and
+        the position that they reach. A position of an earlier generation means the beginning of
+        the present one. Raises :class:`Gap` if this node lacks the first of them."""
+        return await self.archiver.committed(incarnation, after)
+
+    @asynccontextmanager
+    async def _everything(self, history: str, *, bucket: bool) -> AsyncGenerator[Transfer]:
+        """What the members have. The bucket is listed too if they have nothing."""
+        async with self._scratch(history) as scratch:
+            transfer = Transfer(self.archiver, scratch)
+            await self._peers.flush(history)
+            await transfer.list_local(self.history(history))
+            await self._list_all(transfer, history, bucket=False)
+            record = self._state.records.get(history)
+            evicted = record is not None and record.generation.evicted
+            if bucket or evicted or transfer.timeline(history).head() is None:
+                await transfer.list_remote([(source, history) for source in self.sources])
+            yield transfer
+
+    async def entries(
+        self, history: str, *, grep: str = "", before: Position | None = None, limit: int = 100
+    ) -> Page:
+        """The newest writes before a position, in whose statements ``grep`` occurs in any case. A
+        page may have fewer than ``limit`` although more follow. A fork lists only its own."""
+        if before is None and history in self._state.records:
+            with suppress(Unavailable):  # a minority still shows what it has
+                await self._now(history)
+        async with self._everything(history, bucket=False) as transfer:
+            if transfer.errors and not transfer.timeline(history).segments:
+                raise Unavailable(f"no member has responded: {transfer.errors[0]}")
+            return await search.entries(transfer, history, grep, before, max(1, limit))
+
+    async def resolve(
+        self,
+        history: str,
+        *,
+        time: int | None = None,
+        before: Position | None = None,
+        at: Position | None = None,
+    ) -> Position:
+        """A position that can be materialized.
+
+        Args:
+            time: Unix nanoseconds. The last write before the first one that is later.
+            before: The position just before this one. Before a restore, that is its undo.
+            at: This position itself.
+
+        Without any of these it is now: a position that includes every acknowledged write. That
+        wakes a database only if it has stopped with writes that are not known to be committed.
+
+        Raises:
+            Gap: History does not have it. :class:`Expired` and :class:`NotYet` say why.
+            Unavailable: Too few members have responded.
+        """
+        if time is not None:
+            return await self._at_time(history, time)
+        if (position := before or at) is None:
+            return await self._now(history)
+        if before is not None:
+            position = await self._before(history, before)
+        await self._check(history, position)
+        return position
+
+    async def _check(self, history: str, position: Position) -> None:
+        origin = Origin(history, position)
+        for again in (True, False):
+            async with self._scratch(history) as scratch:
+                transfer = Transfer(self.archiver, scratch)
+                await self._locate(transfer, origin)
+            try:
+                transfer.timeline(history).plan(origin)
+            except NotYet as gap:
+                if not again or history not in self._state.records:
+                    raise transfer.explain(gap) from None
+                if position > await self._now(history):
+                    raise
+            except Gap as gap:
+                raise transfer.explain(gap) from None
+            else:
+                return
+
+    async def _before(self, history: str, position: Position) -> Position:
+        async with self._everything(history, bucket=False) as transfer:
+            timeline = transfer.timeline(history)
+        link = timeline.link(position.generation)
+        if link is not None and link.position == position:
+            if (end := ended(link)) is None:
+                raise Gap(f"nothing is before {position}: the database began there")
+            return end.position
+        if not timeline.covers(position.generation, position.index - 1, position.index):
+            await self._check(history, position)
+        return Position(position.generation, position.index - 1)
+
+    async def _at_time(self, history: str, time: int) -> Position:
+        if time > clock.time_ns() + _CLOCKS_NS:
+            raise NotYet("that time is in the future")
+        settled, bucket = history not in self._state.records, False
+        while True:
+            async with self._everything(history, bucket=bucket) as transfer:
+                try:
+                    position, later = await search.at_time(transfer, history, time)
+                    transfer.timeline(history).plan(Origin(history, position))
+                except Gap as gap:
+                    if bucket or not self.sources:
+                        raise transfer.explain(gap) from None
+                    bucket = True
+                    continue
+            if later or settled:
+                return position
+            await self._now(history)  # a write before that time may not be archived yet
+            settled = True
+
+    async def _now(self, history: str) -> Position:
+        try:
+            return await self._settle(history)
+        except Unsettled:
+            if self.wake is None or (record := self._state.records.get(history)) is None:
+                raise
+            await self.wake(record)
+        return await self._settle(history)
+
+    async def _settle(self, history: str) -> Position:
+        """An acknowledged write is in the log of one member of any majority. So an archived
+        position includes all of them if a majority has no write after it. That needs no strong
+        read, which would cost a database its seal."""
+        reports: dict[Peer, Progress] = {}
+        last_writes: dict[tuple[int, Peer], int] = {}
+        """The lowest that each has reported, so that new writes do not put the result off."""
+
+        def reached(record: Record) -> Position | None:
+            number = record.generation.number
+            if any(one.generation > number for one in reports.values()):
+                return None
+            own = (one.archived for one in reports.values() if one.generation == number)
+            index = max(own, default=record.generation.index)
+            done = [
+                last_writes.get((number, one.peer), index + 1) <= index for one in record.joined
+            ]
+            return Position(number, index) if sum(done) >= record.quorum else None
+
+        async def poll(peer: Peer) -> bool:
+            assert record is not None
+            local = peer == self._state.config.peer
+            flush = self.archiver.flush(history) if local else self._peers.progress(peer, history)
+            if (report := await flush) is not None:
+                reports[peer] = report
+                if report.last_write is not None:
+                    key = report.generation, peer
+                    last_writes[key] = min(report.last_write, last_writes.get(key, 1 << 64))
+            return reached(record) is not None
+
+        deadline, pause = trio.current_time() + _SETTLE_S, _SETTLE_POLL_S
+        while (record := self._state.records.get(history)) is not None:
+            live = self._live() | {self._state.config.peer}
+            errors = await each([peer for peer in record.peers if peer in live], poll)
+            if (position := reached(record)) is not None:
+                return position
+            counted = sum((record.generation.number, peer) in last_writes for peer in record.peers)
+            if counted >= record.quorum and not any(one.running for one in reports.values()):
+                raise Unsettled("the database has stopped uncleanly, and has not woken since")
+            if trio.current_time() > deadline:
+                because = f": {errors[0]}" if errors else ""
+                raise Unavailable(f"no majority of the members confirms the newest write{because}")
+            await trio.sleep(pause)
+            pause = min(2 * pause, 0.5)
+        raise Gap("the database does not exist")
+
+    # Whole histories.
+
+    async def stage(self, file: Path) -> Origin:
+        """Make a history on this node from a checked SQLite file without a write-ahead log. It is
+        deleted after a day."""
+        history, position = self.history(f"{STAGED}{secrets.token_hex(16)}"), Position(1, 1)
+        try:
+            await self.archiver.thread(history.store, file, position, clock.time_ns())
+            await self.archiver.thread(history.sync)
+        except BaseException as error:
+            shutil.rmtree(history.path, ignore_errors=True)
+            if isinstance(error, ValueError):
+                raise HistoryError(f"the file cannot be staged: {error}") from None
+            raise
+        return Origin(history.id, position)
+
+    async def erase(self, history: str) -> None:
+        """Durably delete this node's directory."""
+        self._incomplete.pop(history, None)
+        self._givers.pop(history, None)
+        async with self.archiver.files_lock(history), self.archiver.log_lock(history):
+            await self.archiver.thread(self.history(history).erase)
+
+    # Gaps (H2).
+
+    def _mark_incomplete(self, history: str) -> None:
+        if self._keep_s and history in self._state.replicas:
+            self._incomplete[history] = trio.current_time() + _FILL_S
+            with suppress(OSError):
+                self.history(history).path.joinpath(INCOMPLETE).touch()
+
+    async def _fill_gaps(self) -> None:
+        def marked() -> list[str]:
+            return [one for one in self.ids() if (self.history(one).path / INCOMPLETE).exists()]
+
+        await trio.sleep(_FILL_S)
+        with suppress(OSError):
+            self._incomplete |= dict.fromkeys(await self.archiver.thread(marked), 0.0)
+        while True:
+            await trio.sleep(_FILL_S)
+            now = trio.current_time()
+            for history in [one for one, due in self._incomplete.items() if due <= now]:
+                if self._incomplete.pop(history, None) is None:
+                    continue
+                try:
+                    await self.fill(history)
+                except (HistoryError, OSError) as error:
+                    log.info("history not completed", incarnation=history, because=str(error))
+                    self._incomplete.setdefault(history, trio.current_time() + _FILL_AGAIN_S)
+
+    async def fill(self, incarnation: str) -> None:
+        """Copy what the other members have within the window, and this member lacks."""
+        history, archiver = self.history(incarnation), self.archiver
+        if incarnation not in self._state.replicas or not history.path.exists():
+            self._givers.pop(incarnation, None)
+            return
+        transfer, givers = Transfer(archiver, history), self._givers.get(incarnation, ())
+        await transfer.list_local()
+        await self._list_all(transfer, incarnation, givers, bucket=False)
+        cutoff, bookmarks = (
+            self.retention.cutoff(incarnation),
+            self.retention.bookmarks(incarnation),
+        )
+
+        def lacking() -> tuple[list[Segment], list[Position]]:
+            whole, own = transfer.timeline(incarnation), history.timeline()
+            kept = Timeline(
+                incarnation, {*whole.published()} - {*whole.needless(cutoff, bookmarks)}
+            )
+            segments, starts = list[Segment](), [*bookmarks]
+            for number in kept.generations():
+                link, reached = kept.link(number), None
+                segments += [link] if link is not None and own.link(number) is None else []
+                for one, after, through in kept.steps(number):
+                    segments += [] if own.covers(number, after, through) else [one]
+                    starts += [] if after == reached else [Position(number, after)]
+                    reached = through
+                starts.append(Position(number, kept.archived(number)))
+            return segments, [one for one in starts if kept.holds(Origin(incarnation, one))]
+
+        segments, starts = await archiver.thread(lacking)
+        # One at a time, so that a reconfiguration does not wait for all of it.
+        for wanted in (*segments, *starts):
+            if self._reserve.spare() < self._reserve.wanted:
+                raise Unavailable("the disk is short")
+            async with archiver.files_lock(incarnation):
+                if not history.path.exists():
+                    return
+                if isinstance(wanted, Segment):
+                    await transfer.store([wanted])
+                else:
+                    await transfer.obtain(Origin(incarnation, wanted))
+        if transfer.errors or self._others(self.members(incarnation))[1]:
+            raise Unavailable("a member has not responded")
+        self._givers.pop(incarnation, None)
+        if incarnation not in self._incomplete:
+            history.path.joinpath(INCOMPLETE).unlink(missing_ok=True)

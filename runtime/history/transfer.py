@@ -1,0 +1,175 @@
+"""Brings segments into one directory from wherever they are.
+
+Members cut their segments at different indexes, so a file often has one holder only. If that fails,
+or its copy is damaged, the position is planned again without it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Final, TypeVar
+
+import structlog
+import trio
+
+from protocol.wire.records import Origin
+from runtime.history import segment as segments
+from runtime.history.archiver import Archiver
+from runtime.history.directory import History
+from runtime.history.errors import Damaged, Gap, HistoryError, Unavailable
+from runtime.history.peers import Source
+from runtime.history.segment import Segment
+from runtime.history.timeline import Timeline
+
+T = TypeVar("T")
+
+_DOWNLOADS: Final = 4
+
+log = structlog.stdlib.get_logger("history")
+
+
+async def each(
+    items: Iterable[T], work: Callable[[T], Awaitable[bool | None]]
+) -> list[HistoryError | OSError]:
+    """Run ``work`` for all items at once, until one returns True. Returns the errors."""
+    errors: list[HistoryError | OSError] = []
+
+    async def one(item: T) -> None:
+        try:
+            if await work(item):
+                nursery.cancel_scope.cancel()
+        except (HistoryError, OSError) as error:
+            errors.append(error)
+
+    async with trio.open_nursery() as nursery:
+        for item in items:
+            nursery.start_soon(one, item)
+    return errors
+
+
+class Transfer:
+    """What the places that were listed have, for one operation. Segments are stored in ``into``."""
+
+    def __init__(self, archiver: Archiver, into: History) -> None:
+        self._archiver, self.into = archiver, into
+        self._here: set[Segment] = set()
+        self._local: dict[Segment, History] = {}
+        self._remote = defaultdict[Segment, list[tuple[Source, str]]](list)
+        self._downloads = trio.CapacityLimiter(_DOWNLOADS)
+        self.errors: list[HistoryError | OSError] = []
+        """Why a place was not listed, or a segment not received."""
+        self.lost = False
+        """A segment that was listed could not be had."""
+
+    async def list_local(self, *histories: History) -> None:
+        """Take note of what is in ``into``, and in these other directories of this node."""
+
+        def listed() -> list[tuple[History, list[Segment]]]:
+            return [(one, one.segments()) for one in (self.into, *histories)]
+
+        (_, here), *others = await self._archiver.thread(listed)
+        self._here = set(here)
+        self._local = {one: history for history, found in others for one in found}
+
+    async def list_remote(
+        self, places: Sequence[tuple[Source, str]], enough: Callable[[], bool] = lambda: False
+    ) -> None:
+        """List these histories of these sources, all at once, until ``enough()``."""
+
+        async def one(place: tuple[Source, str]) -> bool:
+            for segment in await place[0].segments(place[1]):
+                self._remote[segment].append(place)
+            return enough()
+
+        self.errors += await each(places, one)
+
+    def timeline(self, history: str) -> Timeline:
+        return Timeline(history, (*self._here, *self._local, *self._remote))
+
+    def holds(self, origin: Origin) -> bool:
+        return self.timeline(origin.history).holds(origin)
+
+    def explain(self, gap: Gap) -> HistoryError:
+        """A gap is certain only if every place has responded."""
+        for error in self.errors:
+            if isinstance(error, Damaged):
+                return Gap(f"{gap}; {error}")
+        return Unavailable(f"{gap}; {self.errors[0]}") if self.errors else gap
+
+    async def obtain(self, origin: Origin) -> None:
+        """Store all that ``origin`` needs. Raises :class:`HistoryError` and OSError."""
+        while True:
+            try:
+                missing = self._missing(origin)
+            except Gap as gap:
+                raise self.explain(gap) from None
+            if await self.store(missing):
+                return
+
+    def _missing(self, origin: Origin) -> list[Segment]:
+        near = {*self._here, *self._local}
+        # A few more writes are less to copy than the checkpoints of another member.
+        writes = [one for one in self._remote if one.kind != "checkpoint"]
+        choices = [self._here, near]
+        if any(one.kind == "checkpoint" for one in near):
+            choices.append({*near, *writes})
+        timelines = (Timeline(origin.history, choice) for choice in choices)
+        best = next((one for one in timelines if one.holds(origin)), None)
+        plan = (best or self.timeline(origin.history)).plan(origin)
+        return [one for one in plan.segments if one not in self._here]
+
+    async def store(self, wanted: Iterable[Segment]) -> bool:
+        """Returns False if one of them could not be had. That one is then forgotten. Raises OSError
+        if this node's disk fails."""
+        wanted = [one for one in wanted if one not in self._here]
+
+        def adopt() -> None:
+            self.into.create()
+            for one in wanted:
+                if one.empty or one in self._local:
+                    try:
+                        self.into.adopt(self._local.get(one, self.into), [one])
+                        self._here.add(one)
+                    except FileNotFoundError:  # retention has just deleted it
+                        del self._local[one]
+
+        if wanted:
+            await self._archiver.thread(adopt)
+        if errors := await each([one for one in wanted if one not in self._here], self._download):
+            raise errors[0]
+        complete = self._here.issuperset(wanted)
+        self.lost = self.lost or not complete
+        return complete
+
+    async def _download(self, segment: Segment) -> None:
+        async with self._downloads:
+            for source, history in self._remote.pop(segment, []):
+                with segments.draft(self.into.path) as path:
+                    try:
+                        await source.download(history, segment, path)
+                        await self._archiver.thread(segments.verify, path, segment)
+                    except HistoryError as error:
+                        log.warning("segment not fetched", segment=segment.name, because=str(error))
+                        self.errors.append(error)
+                        continue
+                    await self._archiver.thread(segments.publish, path, segment)
+                self._here.add(segment)
+                return
+
+    async def read(self, segment: Segment, reader: Callable[[History], T]) -> T | None:
+        """The result of ``reader``, in a thread, on a directory that has this segment. None if it
+        cannot be had intact. It is then forgotten."""
+        local = self._local.get(segment)
+        if local is None and not await self.store([segment]):
+            return None
+        history = local or self.into
+        try:
+            return await self._archiver.thread(reader, history)
+        except (Damaged, FileNotFoundError) as error:
+            if isinstance(error, Damaged):
+                self._archiver.discard(history, error)
+                self.errors.append(error)
+            self._local.pop(segment, None)
+            self._here.discard(segment)
+            return None

@@ -1,0 +1,131 @@
+"""History on real nodes: each position has what plain SQLite had after the same statements."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any, TypeVar
+
+import apsw
+import pytest
+
+from protocol.wire.records import Origin, Position
+from runtime.history import commands
+from runtime.history.directory import History
+from runtime.machine.directories import Directories, ReplicaFiles
+from runtime.rqlited.snapshot_files import snapshot_index
+from tests.cluster.cluster_world import SharedCluster, shared_cluster
+from tests.node.node_world import APP
+from tests.sql.database import Database, Problem, Step, contents, plain, query
+
+pytestmark = [pytest.mark.real, pytest.mark.slow]
+
+T = TypeVar("T")
+
+STEPS: list[Step] = [
+    "CREATE TABLE parent (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT UNIQUE, v CHECK (v > 0))",
+    "CREATE TABLE child (p REFERENCES parent ON DELETE CASCADE, k, b, PRIMARY KEY (p, k)) WITHOUT ROWID",
+    "CREATE VIRTUAL TABLE search USING fts5(name)",
+    "CREATE TRIGGER found AFTER INSERT ON parent BEGIN INSERT INTO search VALUES (new.name); END",
+    "INSERT INTO parent (name, v) VALUES ('ada', 1.1), ('grace', 9223372036854775807), ('', 9e999)",
+    ("INSERT INTO child VALUES (1, ?, ?), (2, ?, ?)", ["ü\0x", bytes(range(256)), -(2**63), b""]),
+    "INSERT INTO parent (name) VALUES ('ada')",
+    "ALTER TABLE parent ADD COLUMN twice AS (v * 2)",
+    "CREATE INDEX by_name ON parent (lower(name)) WHERE v < 5",
+    "CREATE TABLE many AS WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n WHERE i < 3000) SELECT i, i / 7.0 AS r FROM n",
+    "DELETE FROM parent WHERE id = 1",
+    "UPDATE many SET r = NULL WHERE i % 3 = 0",
+    "ALTER TABLE many RENAME TO few",
+    "DELETE FROM few WHERE i % 50",
+    "VACUUM",
+    "PRAGMA user_version = 7",
+    "ALTER TABLE few DROP COLUMN r",
+    "DROP TRIGGER found",
+    "INSERT INTO parent (name, v) VALUES ('last', 2)",
+    "DROP TABLE search",
+    "CREATE TABLE times (at, day AS (date(at)) STORED)",
+]
+
+
+@pytest.fixture(scope="module")
+def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[SharedCluster]:
+    with shared_cluster(tmp_path_factory.mktemp("history"), logging={"level": "info"}) as running:
+        yield running
+
+
+@pytest.fixture
+def db(three: SharedCluster) -> Iterator[Database]:
+    with closing(Database(three.nodes, f"d{secrets.token_hex(4)}")) as database:
+        database.must("database/create")
+        yield database
+
+
+def until(found: Callable[[], T]) -> T:
+    deadline = time.monotonic() + 40
+    while not (result := found()):
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+    return result
+
+
+def replicas(db: Database) -> list[tuple[ReplicaFiles, History]]:
+    until(lambda: len(db.files()) == 3)
+    places = [Directories(file.parents[3]) for file in db.files()]
+    incarnation = db.files()[0].parents[1].name
+    return [
+        (one.replica(f"{APP}_{db.name}", incarnation), History(one.histories / incarnation))
+        for one in places
+    ]
+
+
+def snapshot(db: Database) -> None:
+    """Write so much that each member takes a snapshot, and archives."""
+    before = [snapshot_index(files) for files, _ in replicas(db)]
+    db.run("CREATE TABLE ballast AS SELECT zeroblob(9000000) AS b", "DROP TABLE ballast")
+    for (files, history), index in zip(replicas(db), before, strict=True):
+        until(lambda f=files, h=history, i=index: i < snapshot_index(f) <= h.timeline().archived(1))
+
+
+def materialized(history: History, index: int, file: Path) -> dict[str, Any]:
+    history.materialize(Origin(history.id, Position(1, index)), file)
+    with closing(plain(str(file))) as connection:
+        return contents(connection)
+
+
+def test_H3_each_position_has_what_sqlite_had(db: Database, tmp_path: Path) -> None:
+    expected: dict[str, dict[str, Any]] = {}
+    with closing(plain()) as oracle:
+        for number, step in enumerate(STEPS):
+            sql, args = (step, ()) if isinstance(step, str) else step
+            with suppress(apsw.ConstraintError):
+                oracle.execute(sql, args).fetchall()
+                for _ in range(2):
+                    db.must("database/sql", {"Idempotency-Key": f"key-{number}"}, **query(step))
+                expected[sql] = contents(oracle)
+        # rqlited's SQLite computes another date. The one that replays would accept it (F405).
+        with pytest.raises(Problem, match="another value"):
+            db.run("INSERT INTO times VALUES ('2024-12-31 23:59:59.999999')")
+        db.run(last := "INSERT INTO few VALUES (0)")
+        oracle.execute(last)
+        expected[last] = contents(oracle)
+    snapshot(db)
+
+    members = [history for _, history in replicas(db)]
+    first = members[0]
+    writes = [*commands.effective(first.between(1, 1, first.timeline().archived(1)))]
+    assert all(abs(one.time / 1e9 - time.time()) < 600 for one in writes)
+    indexes = {
+        text: write.index
+        for write in writes
+        for origin in commands.origins(write.command)
+        for text in origin["sql"]
+    }
+    assert not [text for text in indexes if "INTO times" in text]
+    for number, (sql, wanted) in enumerate(expected.items()):
+        index = next(index for text, index in indexes.items() if sql.startswith(text))
+        assert materialized(members[number % 3], index, tmp_path / str(number)) == wanted, sql
+    with closing(plain(str(tmp_path / str(len(expected) - 1)))) as restored:
+        assert restored.execute("SELECT count(*) FROM sqlite_torpor_keys").get == len(expected) - 1
