@@ -95,7 +95,7 @@ def materialized(history: History, index: int, file: Path) -> dict[str, Any]:
         return contents(connection)
 
 
-def test_H3_each_position_has_what_sqlite_had(db: Database, tmp_path: Path) -> None:
+def test_H3_F405_each_position_has_what_sqlite_had(db: Database, tmp_path: Path) -> None:
     expected: dict[str, dict[str, Any]] = {}
     with closing(plain()) as oracle:
         for number, step in enumerate(STEPS):

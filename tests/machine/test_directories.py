@@ -35,6 +35,7 @@ def test_R50_the_layout_is_name_incarnation_rqlite(directories: Directories) -> 
         "format": 1,
         "incarnation": INCARNATION,
         "node_id": NODE,
+        "generation": 1,
     }
 
 
