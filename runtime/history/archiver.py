@@ -137,7 +137,7 @@ class Archiver:
     def _linked(self, incarnation: str, link: Segment | None) -> None:
         self.announce(incarnation, link)
         if link is not None and link.end is not None and link.origin.history:
-            self.on_gap(incarnation)  # a newcomer has fetched only the origin and the end
+            self.on_gap(incarnation)  # a new member has fetched only the origin and the end
 
     async def log_end(self, internal: str, incarnation: str, generation: int) -> LogEnd | None:
         await self.link(incarnation)

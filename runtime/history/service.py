@@ -82,7 +82,7 @@ class Histories:
         self._incomplete: dict[str, float] = {}
         """History → when to fill its gaps, by trio's clock."""
         self._givers: dict[str, Sequence[Peer]] = {}
-        """Where a newcomer has fetched a history. They may be members no longer."""
+        """Where a new member has fetched a history. They may be members no longer."""
         self.archiver.on_gap = self._mark_incomplete
         self.sources: list[Source] = []
         """Tried after the members."""
