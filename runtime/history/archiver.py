@@ -34,7 +34,8 @@ from runtime.rqlited.snapshot_files import snapshot_index
 
 T = TypeVar("T")
 
-THREADS: Final = 16
+THREADS: Final = 8
+"""For short work, and as many for work on whole databases."""
 CHECKPOINT_ENTRIES: Final = 50_000
 CHECKPOINT_S: Final = 300.0
 """An awake database gets a checkpoint at its first snapshot after so many entries, or after so long
@@ -75,6 +76,7 @@ class Archiver:
         self._state, self._directories, self._reserve = state, directories, reserve
         self._run_of, self._tasks, self._keep_s = run_of, tasks, keep_s
         self._threads = trio.CapacityLimiter(THREADS)
+        self._long_threads = trio.CapacityLimiter(THREADS)
         self.log_lock: Final = Locks()
         """Held while the log is copied."""
         self.files_lock: Final = Locks()
@@ -93,6 +95,10 @@ class Archiver:
     async def thread(self, work: Callable[..., T], *arguments: object) -> T:
         """A cancellation waits for it, so a lock that the caller holds covers all of the work."""
         return await trio.to_thread.run_sync(work, *arguments, limiter=self._threads)
+
+    async def long_thread(self, work: Callable[..., T], *arguments: object) -> T:
+        """The same for work that grows with the database. It never holds up a snapshot."""
+        return await trio.to_thread.run_sync(work, *arguments, limiter=self._long_threads)
 
     def cutoff(self) -> int:
         """The beginning of the retention window, in Unix nanoseconds."""
@@ -180,7 +186,7 @@ class Archiver:
         store = self.history(files.incarnation).checkpoint
         async with self.files_lock(files.incarnation):
             self.announce(
-                files.incarnation, await self.thread(store, files, generation, self.cutoff())
+                files.incarnation, await self.long_thread(store, files, generation, self.cutoff())
             )
 
     def archive_all(self, internal: str, incarnation: str, generation: int) -> None:
@@ -308,7 +314,7 @@ class Archiver:
         """Make a checkpoint from history itself; see :meth:`History.compact`."""
         async with self.files_lock(history.id):
             poll = trio.from_thread.check_cancelled
-            self.announce(history.id, await self.thread(history.compact, position, cutoff, poll))
+            self.announce(history.id, await self.long_thread(history.compact, position, cutoff, poll))
 
 
 def _checkpoint_due(history: History, position: Position) -> bool:

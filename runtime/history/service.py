@@ -233,7 +233,7 @@ class Histories:
         damaged: list[Damaged] = []
         with suppress(Gap, FileNotFoundError):
             try:
-                return await self.archiver.thread(own.materialize, origin, path, poll)
+                return await self.archiver.long_thread(own.materialize, origin, path, poll)
             except Damaged as error:
                 damaged.append(error)
                 self.archiver.discard(own, error)
@@ -244,7 +244,7 @@ class Histories:
                 except Gap as gap:
                     raise (Gap(f"{gap}; {damaged[0]}") if damaged else gap) from None
                 try:
-                    return await self.archiver.thread(scratch.materialize, origin, path, poll)
+                    return await self.archiver.long_thread(scratch.materialize, origin, path, poll)
                 except Damaged as error:  # downloads are verified, so it is a link to our own
                     if not own.path.joinpath(error.segment).exists():
                         raise
@@ -426,7 +426,7 @@ class Histories:
         deleted after a day."""
         history, position = self.history(f"{STAGED}{secrets.token_hex(16)}"), Position(1, 1)
         try:
-            await self.archiver.thread(history.store, file, position, clock.time_ns())
+            await self.archiver.long_thread(history.store, file, position, clock.time_ns())
             await self.archiver.thread(history.sync)
         except BaseException as error:
             shutil.rmtree(history.path, ignore_errors=True)

@@ -129,8 +129,12 @@ class Timeline:
         return next(filter(self._has, reversed(self._edges())), None)
 
     def oldest(self) -> Position | None:
-        """The oldest position that can be materialized."""
-        return next(filter(self._has, self._edges()), None)
+        """The oldest position that can be materialized. The empty database always can, so it counts
+        only with the writes after it."""
+        edges, link = self._edges(), self.link(1)
+        if link is not None and not link.origin.history and len(edges) > 1:
+            edges = edges if self.covers(1, link.through, link.through + 1) else edges[1:]
+        return next(filter(self._has, edges), None)
 
     def _edges(self) -> list[Position]:
         own = (one for one in self.segments if one.history == self.history and one.kind != "pin")

@@ -148,7 +148,7 @@ class Transfer:
                 with segments.draft(self.into.path) as path:
                     try:
                         await source.download(history, segment, path)
-                        await self._archiver.thread(segments.verify, path, segment)
+                        await self._archiver.long_thread(segments.verify, path, segment)
                     except HistoryError as error:
                         log.warning("segment not fetched", segment=segment.name, because=str(error))
                         self.errors.append(error)
@@ -165,7 +165,7 @@ class Transfer:
             return None
         history = local or self.into
         try:
-            return await self._archiver.thread(reader, history)
+            return await self._archiver.long_thread(reader, history)
         except (Damaged, FileNotFoundError) as error:
             if isinstance(error, Damaged):
                 self._archiver.discard(history, error)

@@ -14,10 +14,11 @@ import pytest
 
 from protocol.wire.records import Origin, Position
 from runtime.history import commands
-from runtime.history.directory import History
+from runtime.history.directory import History, log_writes
+from runtime.history.errors import Gap
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.rqlited.snapshot_files import snapshot_index
-from tests.cluster.cluster_world import SharedCluster, shared_cluster
+from tests.cluster.cluster_world import SharedCluster, die, shared_cluster
 from tests.node.node_world import APP
 from tests.sql.database import Database, Problem, Step, contents, plain, query
 
@@ -129,3 +130,33 @@ def test_H3_F405_each_position_has_what_sqlite_had(db: Database, tmp_path: Path)
         assert materialized(members[number % 3], index, tmp_path / str(number)) == wanted, sql
     with closing(plain(str(tmp_path / str(len(expected) - 1)))) as restored:
         assert restored.execute("SELECT count(*) FROM sqlite_torpor_keys").get == len(expected) - 1
+
+
+@pytest.mark.long
+def test_H2_a_cut_log_is_archived_and_a_member_that_missed_it_fetches_its_gap(
+    three: SharedCluster, db: Database, tmp_path: Path
+) -> None:
+    def write_until_cut(members: list[tuple[ReplicaFiles, History]]) -> None:
+        """A snapshot keeps only the last few of such large entries."""
+        before = max(snapshot_index(files) for files, _ in members)
+        for _ in range(5):
+            db.run("INSERT INTO t VALUES (randomblob(2500000))")
+        until(lambda: all(snapshot_index(files) > before for files, _ in members))
+
+    db.run("CREATE TABLE t (b)")
+    *others, away = replicas(db)
+    three.run(die, three.nodes[-1])
+    with closing(Database(three.nodes[:-1], db.name)) as db:  # noqa: PLR1704
+        for _ in range(2):
+            write_until_cut(others)
+        files, history = others[0]
+        with pytest.raises(Gap):
+            next(log_writes(files, 3, 4))
+        missed = snapshot_index(files)
+        until(lambda: history.timeline().covers(1, 1, missed))
+        three.run(three.nodes[-1].start)
+        until(lambda: snapshot_index(away[0]) >= missed)
+        write_until_cut([away])
+    until(lambda: away[1].timeline().covers(1, 1, missed))
+    early = [*history.between(1, 1, missed)][3].index
+    assert materialized(away[1], early, tmp_path / "a") == materialized(history, early, tmp_path / "b")

@@ -1,0 +1,349 @@
+"""Transfers, searches and retention, on the directories of three nodes in one process.
+
+The segments are made here, with chosen times. ``test_members.py`` has those of real rqlited.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import sqlite3
+import time
+from collections.abc import AsyncIterator, Iterable
+from contextlib import closing
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+import trio
+from attrs import define, evolve, field
+
+from protocol.node import Config, Node
+from protocol.state.replica import Replica
+from protocol.wire.records import (
+    Attempt,
+    Bookmark,
+    Creation,
+    Generation,
+    LogEnd,
+    Member,
+    Origin,
+    Position,
+    Record,
+    initial_record,
+)
+from runtime.history import segment as segments
+from runtime.history.directory import History
+from runtime.history.errors import Expired, Gap, NotYet, Unavailable
+from runtime.history.segment import Segment, Write
+from runtime.history.service import Histories
+from runtime.machine.directories import Directories
+from runtime.machine.reserve import DiskReserve
+from runtime.transport import bounds
+from runtime.transport.rpc import Handler, PeerUnreachable
+
+ID, FORK = "s1-1-aa", "s1-2-bb"
+PEERS = ("a", "b", "c")
+HOUR = 3600 * 10**9
+START = time.time_ns() - 100 * HOUR
+"""The write with index n happens n hours after this."""
+
+
+def _field(number: int, data: bytes) -> bytes:
+    size = bytes([len(data) & 127 | 128, len(data) >> 7]) if len(data) > 127 else bytes([len(data)])
+    return bytes([number << 3 | 2]) + size + data
+
+
+def write(index: int) -> Write:
+    """A batch that inserts its own index."""
+    origins = json.dumps([{"request": f"r{index}", "key": "k", "sql": [f"INSERT number {index};"]}])
+    args = (_field(2, one) for one in (b"\x08\x02", b"\x08\x02", _field(5, origins.encode())))
+    fence = _field(1, b"SELECT ?, ?, ?") + b"".join(args)
+    insert = _field(1, f"CREATE TABLE IF NOT EXISTS t (n); INSERT INTO t VALUES ({index})".encode())
+    request = b"\x08\x01" + _field(2, fence) + _field(2, insert)
+    return Write(index, START + index * HOUR, b"\x08\x02" + _field(2, _field(1, request)))
+
+
+@define
+class Place:
+    """One node, and its end of the network."""
+
+    peer: str
+    cluster: Cluster
+    handlers: dict[str, Handler] = field(factory=dict[str, Handler])
+    histories: Histories = field(init=False)
+    engine: Node = field(init=False)
+
+    def serve(self, kind: str, handler: Handler) -> None:
+        self.handlers[kind] = handler
+
+    async def request(self, peer: str, kind: str, payload: bytes, within: float) -> bytes:
+        if peer in self.cluster.down:
+            raise PeerUnreachable(f"{peer} is down")
+        response = await self.cluster.places[peer].handlers[kind](self.peer, payload)
+        assert len(response) <= bounds.REQUEST_BYTES
+        return response
+
+    @property
+    def own(self) -> History:
+        return self.histories.history(ID)
+
+    def archive(self, *cuts: int, term: int = 0, generation: int = 1) -> list[Segment]:
+        """A segment between each two of these indexes."""
+        self.own.create()
+        if generation == 1:
+            self.own.file(Segment(ID, 1, 1, 1, "link", START + HOUR)).touch()
+        return [
+            segments.write_entries(
+                self.own.path, ID, generation, a, b, map(write, range(a + 1, b + 1)), term
+            )
+            for a, b in zip(cuts, cuts[1:], strict=False)  # noqa: RUF007
+        ]
+
+    async def rows(self, index: int, generation: int = 1, history: str = ID) -> list[int]:
+        file = self.cluster.directory / "materialized"
+        await self.histories.materialize(history, Position(generation, index), file)
+        with closing(sqlite3.connect(file)) as db:
+            return [n for (n,) in db.execute("SELECT n FROM t")]
+
+
+@define
+class Cluster:
+    """``a`` and ``b`` are the members of one database. ``c`` only has its record."""
+
+    directory: Path
+    places: dict[str, Place] = field(factory=dict[str, Place])
+    down: set[str] = field(factory=set[str])
+    limit: int = 0
+
+    def publish(self, **changes: Any) -> Record:
+        members = tuple(Member(peer, "localhost", 1) for peer in PEERS[:2])
+        creation = Creation(ID, "shop", "users", 2, members, Attempt(1, "a"))
+        record = evolve(initial_record(creation), **changes)
+        for peer, place in self.places.items():
+            place.engine.state.records[ID] = record
+            if record.member(peer):
+                place.engine.state.replicas[ID] = Replica(record, "hibernating", 0, cast("Any", None))
+        return record
+
+
+@pytest.fixture
+async def cluster(tmp_path: Path, nursery: trio.Nursery) -> AsyncIterator[Cluster]:
+    made = Cluster(tmp_path)
+    for peer in PEERS:
+        place = made.places[peer] = Place(peer, made)
+        place.engine = Node(Config(peer=peer, host="localhost", known=PEERS))
+        place.histories = Histories(
+            place.engine.state,
+            Directories(tmp_path / peer),
+            place,
+            DiskReserve(tmp_path, 0),
+            run_of=lambda _: None,
+            tasks=nursery,
+            live=lambda: {*PEERS},
+            keep_s=80 * 3600.0,
+            limit=lambda _: made.limit,
+        )
+    made.publish()
+    yield made  # noqa: PT022
+
+
+def upto(last: int, more: Iterable[int] = ()) -> list[int]:
+    return [*range(2, last + 1), *more]
+
+
+def damage(file: Path) -> None:
+    with file.open("r+b") as opened:
+        opened.seek(40)
+        opened.write(b"damage")
+
+
+async def test_any_node_materializes_from_what_the_members_have_together(cluster: Cluster) -> None:
+    a, b, c = cluster.places.values()
+    a.archive(1, 5)
+    b.archive(4, 9)
+    assert await c.rows(8) == upto(8)
+    assert c.histories.ids() == []
+    cluster.down.add("b")
+    with pytest.raises(Unavailable, match="b is down"):
+        await c.rows(8)
+
+
+async def test_F406_a_damaged_segment_is_replaced_from_another_member(cluster: Cluster) -> None:
+    a, b, c = cluster.places.values()
+    damage(a.own.file(a.archive(1, 9)[0]))
+    second = b.archive(1, 4, 9)[1]
+    assert await c.rows(9) == upto(9)
+    assert await a.rows(9) == upto(9)
+    await a.histories.fill(ID)
+    damage(b.own.file(second))
+    assert await b.rows(9) == upto(9)
+    damage(a.own.file(second))
+    with pytest.raises(Gap, match="is damaged"):
+        await a.rows(9)
+    assert await a.rows(4) == upto(4)
+
+
+async def test_H6_a_fork_needs_nothing_of_its_source_once_it_is_fetched(cluster: Cluster) -> None:
+    a, b, c = cluster.places.values()
+    first, _ = a.archive(1, 5, 9)
+    generation = Generation(origin=Origin(ID, Position(1, 4)))
+    for place in (a, c):
+        await place.histories.fetch(FORK, generation, ("a", "b"))
+        place.histories.begin("shop_fork", FORK, generation)
+    assert a.own.file(first).samefile(a.histories.history(FORK).file(first))
+    await a.histories.erase(ID)
+    await b.histories.fetch(FORK, generation, ("c",))  # a member that comes late
+    b.histories.begin("shop_fork", FORK, generation)
+    cluster.down.update(PEERS)
+    for place in (a, b, c):
+        assert await place.rows(1, history=FORK) == upto(4)
+    assert (await a.histories.entries(FORK)).entries == ()
+
+
+async def test_a_staged_file_of_many_pieces_reaches_another_node(cluster: Cluster) -> None:
+    a, _, c = cluster.places.values()
+    with closing(sqlite3.connect(file := cluster.directory / "import")) as db:
+        db.executescript("CREATE TABLE t AS SELECT 7 AS n, randomblob(3500000) AS b")
+    generation = Generation(origin=await a.histories.stage(file))
+    await c.histories.fetch(FORK, generation, ("a",))
+    c.histories.begin("shop_fork", FORK, generation)
+    cluster.down.add("a")
+    assert await c.rows(1, history=FORK) == [7]
+    assert c.histories.history(FORK).size(generation.origin) == file.stat().st_size
+
+
+async def restored(cluster: Cluster) -> None:
+    """Generation 1 ends at 12, with a tail that only ``b`` has. Generation 2 begins as 1.4."""
+    a, b, _ = cluster.places.values()
+    a.archive(1, 9)
+    b.archive(1, 6)
+    b.archive(6, 12, term=2)
+    generation = Generation(2, Origin(ID, Position(1, 4)), 12, LogEnd(1, 2, 12))
+    await a.histories.fetch(ID, generation, ("b",))
+    assert a.own.timeline().head() == Position(1, 9)
+    for place in (a, b):
+        link = Segment(ID, 2, 12, 12, "link", START + 25 * HOUR // 2)
+        place.own.file(evolve(link, origin=generation.origin, end=generation.end)).touch()
+        place.histories.begin("shop_users", ID, generation)
+    cluster.publish(generation=generation)
+    a.archive(12, 15, generation=2)
+
+
+async def test_H4_the_end_of_a_generation_stays_in_history(cluster: Cluster) -> None:
+    await restored(cluster)
+    a = cluster.places["a"]
+    cluster.down.add("b")
+    assert await a.rows(14, 2) == upto(4, [13, 14])
+    assert await a.rows(11) == upto(11)
+    assert await a.histories.resolve(ID, before=Position(2, 12)) == Position(1, 12)
+
+
+async def test_entries_are_listed_page_by_page_and_found_by_their_text(cluster: Cluster) -> None:
+    await restored(cluster)
+    histories, found, cursor = cluster.places["c"].histories, list[str](), None
+    while not found or cursor:
+        page = await histories.entries(ID, before=cursor, limit=4)
+        found += [f"{one.position} {one.statements[0]}" for one in page.entries]
+        cursor = page.cursor
+    assert found == [
+        *(f"2.{n} INSERT number {n};" for n in (15, 14, 13)),
+        "2.12 -- restored to 1.4",
+        *(f"1.{n} INSERT number {n};" for n in range(12, 1, -1)),
+    ]
+    (one,) = (await histories.entries(ID, grep="insert NUMBER 7;")).entries
+    assert (one.position, one.time, one.requests) == ((1, 7), START + 7 * HOUR, ("r7",))
+
+
+async def test_a_time_means_the_last_write_before_it(cluster: Cluster) -> None:
+    await restored(cluster)
+    resolve = cluster.places["c"].histories.resolve
+    for hours, expected in [(1.5, "1.1"), (7, "1.7"), (12.2, "1.12"), (12.7, "2.12"), (50, "2.15")]:
+        assert str(await resolve(ID, time=START + round(hours * HOUR))) == expected
+    with pytest.raises(Gap, match="did not exist"):
+        await resolve(ID, time=START)
+    with pytest.raises(NotYet):
+        await resolve(ID, time=START + 101 * HOUR)
+    with pytest.raises(NotYet, match="ended at index 12"):
+        await resolve(ID, at=Position(1, 13))
+
+
+async def test_H3_a_time_in_a_gap_is_not_answered_with_an_earlier_state(cluster: Cluster) -> None:
+    a = cluster.places["a"]
+    a.archive(1, 5)
+    a.archive(8, 12)
+    with pytest.raises(Gap, match="lacks the writes around"):
+        await a.histories.resolve(ID, time=START + 7 * HOUR)
+    assert (await a.histories.entries(ID)).gaps == ("1.6 to 1.8",)
+
+
+async def test_H2_a_member_fills_its_gaps_from_another_one(cluster: Cluster) -> None:
+    a, b, _ = cluster.places.values()
+    a.archive(1, 30, 40, 50)
+    b.archive(1, 25)
+    b.archive(45, 50)
+    await b.histories.fill(ID)
+    cluster.down.add("a")
+    assert await b.rows(42) == upto(42)
+
+
+async def test_retention_keeps_the_window_and_bookmarks_and_in_the_end_one_base(
+    cluster: Cluster,
+) -> None:
+    a = cluster.places["a"]
+    a.archive(1, 5, 10, 15, 30)
+    for index in (10, 15):
+        await a.histories.archiver.compact(a.own, Position(1, index), START + 99 * HOUR)
+    cluster.publish(bookmarks=(Bookmark("kept", 1, 1, 3),))
+    await a.histories.retention.sweep()  # the window begins after write 20
+    assert [await a.rows(index) for index in (3, 20, 30)] == [upto(3), upto(20), upto(30)]
+    with pytest.raises(Gap):
+        await a.rows(12)
+    cluster.publish()
+    await a.histories.retention.sweep()
+    with pytest.raises(Expired, match=r"history begins at 1\.15"):
+        await a.histories.resolve(ID, time=START + 3 * HOUR)
+
+    await a.histories.erase(ID)
+    a.archive(1, 5, 10)
+    await a.histories.retention.sweep()
+    (base,) = [one for one in a.own.segments() if not one.empty]
+    assert (base.kind, base.parent, await a.rows(10)) == ("checkpoint", "", upto(10))
+    assert await a.histories.resolve(ID, time=START + 50 * HOUR) == Position(1, 10)
+
+
+async def test_F407_history_that_outgrows_its_application_is_shortened(cluster: Cluster) -> None:
+    a, file = cluster.places["a"], cluster.directory / "db"
+    for index in range(30, 40):
+        with closing(sqlite3.connect(file)) as db:
+            db.executescript(
+                f"DROP TABLE IF EXISTS t; CREATE TABLE t AS SELECT {index} n, randomblob(300000)"
+            )
+        a.own.store(file, Position(1, index), START + index * HOUR)
+    retention = a.histories.retention
+    await retention.sweep()
+    await retention.make_room()
+    assert (len(a.own.segments()), retention.problems()) == (10, [])
+    for cluster.limit, oldest in ((2_000_000, 35), (1, 39)):  # noqa: B020
+        await retention.make_room()
+        assert a.own.timeline().oldest() == Position(1, oldest)
+    assert await a.rows(39) == [39]
+    assert ["shop holds as much" in one.summary for one in retention.problems()] == [True]
+
+
+async def test_only_what_nobody_can_claim_is_collected(cluster: Cluster) -> None:
+    a, _, c = cluster.places.values()
+    a.archive(1, 5)
+    await c.histories.fetch(FORK, Generation(origin=Origin(ID, Position(1, 4))), ("a",))
+    unknown, dropped = (c.histories.history(one) for one in ("s9-1-cc", "staged-dd"))
+    for history in (unknown, dropped, c.own):
+        shutil.copytree(a.own.path, history.path)
+    unknown.begin(Generation())
+    dropped.path.joinpath("dropped.json").touch()
+    await c.histories.retention.sweep()
+    assert len(c.histories.ids()) == 4
+    for history in c.histories.ids():
+        os.utime(c.histories.history(history).path, (0, 0))
+    await c.histories.retention.sweep()
+    assert c.histories.ids() == [unknown.id, dropped.id]
