@@ -314,7 +314,9 @@ class Archiver:
         """Make a checkpoint from history itself; see :meth:`History.compact`."""
         async with self.files_lock(history.id):
             poll = trio.from_thread.check_cancelled
-            self.announce(history.id, await self.long_thread(history.compact, position, cutoff, poll))
+            self.announce(
+                history.id, await self.long_thread(history.compact, position, cutoff, poll)
+            )
 
 
 def _checkpoint_due(history: History, position: Position) -> bool:

@@ -146,7 +146,7 @@ def test_H2_a_cut_log_is_archived_and_a_member_that_missed_it_fetches_its_gap(
     db.run("CREATE TABLE t (b)")
     *others, away = replicas(db)
     three.run(die, three.nodes[-1])
-    with closing(Database(three.nodes[:-1], db.name)) as db:  # noqa: PLR1704
+    with closing(Database(three.nodes[:-1], db.name)) as db:
         for _ in range(2):
             write_until_cut(others)
         files, history = others[0]
@@ -159,4 +159,6 @@ def test_H2_a_cut_log_is_archived_and_a_member_that_missed_it_fetches_its_gap(
         write_until_cut([away])
     until(lambda: away[1].timeline().covers(1, 1, missed))
     early = [*history.between(1, 1, missed)][3].index
-    assert materialized(away[1], early, tmp_path / "a") == materialized(history, early, tmp_path / "b")
+    assert materialized(away[1], early, tmp_path / "a") == materialized(
+        history, early, tmp_path / "b"
+    )

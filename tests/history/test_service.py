@@ -124,7 +124,9 @@ class Cluster:
         for peer, place in self.places.items():
             place.engine.state.records[ID] = record
             if record.member(peer):
-                place.engine.state.replicas[ID] = Replica(record, "hibernating", 0, cast("Any", None))
+                place.engine.state.replicas[ID] = Replica(
+                    record, "hibernating", 0, cast("Any", None)
+                )
         return record
 
 
@@ -325,7 +327,7 @@ async def test_F407_history_that_outgrows_its_application_is_shortened(cluster: 
     await retention.sweep()
     await retention.make_room()
     assert (len(a.own.segments()), retention.problems()) == (10, [])
-    for cluster.limit, oldest in ((2_000_000, 35), (1, 39)):  # noqa: B020
+    for cluster.limit, oldest in ((2_000_000, 35), (1, 39)):
         await retention.make_room()
         assert a.own.timeline().oldest() == Position(1, oldest)
     assert await a.rows(39) == [39]
