@@ -47,10 +47,11 @@ Problem = Literal[
     "key-refused",
     "members-unheard",
     "no-such-database",
+    "exists",
 ]
 """Why a request is rejected. Each comes with a detail that names the cause (R61)."""
 
-Mode = Literal["found", "join", "restart"]
+Mode = Literal["bootstrap", "join", "restart"]
 
 
 @frozen
@@ -103,10 +104,12 @@ class Start:
     incarnation: str
     run: int
     mode: Mode
-    """``found`` creates the directory and its marker, and bootstraps the Raft group. ``join``
-    creates them too, and joins the members in ``join``. ``restart`` needs the marker and the Raft
-    state, or exits at once with ``data_missing`` (P54); the members in ``join`` learn its new
-    address (P42)."""
+    """``bootstrap`` starts no process. It fetches the origin from ``sources`` as :class:`Fetch`
+    does, begins the generation, durably writes a directory whose snapshot has the origin and
+    ``voters``, and exits with ``bootstrapped``. A directory of this ``node_id`` stays (P12).
+    ``join`` creates an empty directory, and joins the members in ``join``. ``restart`` needs the
+    marker and the Raft state, or exits at once with ``data_missing`` (P54); the members in ``join``
+    learn its new address (P42)."""
     node_id: str
     http: int
     raft: int
@@ -115,7 +118,7 @@ class Start:
     """(node id, Raft address) pairs for a ``peers.json``, under a promised epoch. None: remove any
     existing ``peers.json`` first (P42, F55)."""
     sources: tuple[str, ...] = ()
-    """The other members, from which to fetch the database's TLS identity if it is missing here."""
+    """The other members."""
     yields: bool = False
     """Its election timeout is longer, so it leads only if the others cannot (R68)."""
     votes: bool = True
@@ -308,7 +311,7 @@ class Terminate:
 
 @frozen
 class Trash:
-    """Move the directory of an aborted or dropped incarnation to the trash."""
+    """Move the directory of a dropped incarnation to the trash."""
 
     internal: str
     incarnation: str
@@ -461,6 +464,8 @@ Action = (
     | HoldPort
     | ReleasePorts
     | Start
+    | Fetch
+    | BeginGeneration
     | CheckRestore
     | ExtendWake
     | Probe

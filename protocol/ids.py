@@ -93,10 +93,10 @@ def dot_of(incarnation: str) -> Dot:
     return Dot(store, int(n))
 
 
-def node_id(peer: Peer, incarnation: str, join: int) -> str:
+def node_id(peer: Peer, incarnation: str, generation: int, join: int) -> str:
     """A member's Raft server id. A member that lost its data gets a new ``join`` stamp, so it never
     returns with its old vote (P54). The id omits the address: a new port is not a new identity."""
-    return f"{peer}.{incarnation}.{join}"
+    return f"{peer}.{incarnation}.{generation}.{join}"
 
 
 def derived(seed: bytes, *parts: object, size: int = 8) -> str:

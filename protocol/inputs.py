@@ -21,18 +21,19 @@ from protocol.wire.records import LimitKind, LogEnd, Origin, Position, Scope
 
 Cause = Literal[
     "stopped",
+    "bootstrapped",
     "killed",
     "port_taken",
     "binary_missing",
     "data_missing",
     "data_foreign",
-    "key_missing",
+    "origin_missing",
     "disk",
     "crashed",
 ]
 """Why an rqlited ended. ``stopped``: exit 0 after our SIGTERM. It never started if its data is
-absent (``data_missing``, P54) or from another major version of rqlite (``data_foreign``, F110), or
-if no member supplied the database's TLS identity (``key_missing``)."""
+absent (``data_missing``, P54) or from another major version of rqlite (``data_foreign``, F110). A
+bootstrap ends with ``bootstrapped``, or with ``origin_missing`` if nobody supplied the origin."""
 
 
 @frozen
@@ -561,6 +562,7 @@ Input = (
     | Received
     | PeerConnected
     | DatabaseRequest
+    | CreateFrom
     | Retire
     | Decommission
     | Stopping
@@ -584,6 +586,7 @@ Input = (
     | SealedAck
     | PortsReserved
     | PortsRefused
+    | Fetched
     | ProcessReady
     | StartProgressed
     | RestoreChecked

@@ -39,11 +39,7 @@ def violations(state: NodeState) -> Iterator[str]:
     if not state.awake <= state.replicas.keys():
         yield "a database without a replica here counts against max_databases (F49)"
     for internal, living in state.by_name.items():
-        if (
-            len(living) > 1
-            and sum(state.records[one].phase not in ("creating", "quarantined") for one in living)
-            > 1
-        ):
+        if len(living) > 1 and sum(state.records[one].phase != "quarantined" for one in living) > 1:
             yield f"{internal} has more than one database: {', '.join(living)} (P15)"
     tickets = [replica.ticket for replica in state.replicas.values()] + list(state.leases)
     if len(tickets) != len(set(tickets)):
@@ -96,8 +92,6 @@ def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
         and not replica.sleep.wake_pending
     ):
         yield f"{len(replica.waiters)} clients wait, and no wake is under way (F51)"
-    if replica.creation.deciding is not None and replica.record.phase != "creating":
-        yield "the outcome of a finished creation is being decided (P12)"
     if replica.drop.epoch and (
         replica.gate.open or replica.process.state not in ("none", "stopping")
     ):

@@ -73,7 +73,7 @@ CANDIDATE_TIMEOUT: Final = 60 * SECOND
 """A candidate that sends no join request for this long loses its place to another node."""
 STORE_CREATION_WINDOW: Final = 2 * SECOND
 CREATION_DEADLINE: Final = 9 * SECOND
-"""From the coordinator's first answer to the acknowledged database."""
+"""From the coordinator's first answer to the first record, without the time to fetch an origin."""
 INQUIRIES: Final = 64
 """Concurrent lookups of unknown names for one application (R23)."""
 INQUIRY_AGAIN: Final = 500 * MILLISECOND
@@ -86,21 +86,22 @@ REVOCATION_WINDOW: Final = 3 * SECOND
 REQUEST_DEADLINE: Final = 10 * SECOND
 """How long the clients of a creation wait."""
 OFFER_LEASE: Final = 15 * SECOND
-"""A reservation ends after this if no confirm has reached it (F2)."""
+"""A reservation ends after this if no record has reached it (F2)."""
 CREATION_ATTEMPTS: Final = 3
-"""Attempts for one request, when a port was taken or a lease has expired (F9)."""
+"""Attempts for an operator's creation, while higher attempts hold the name (P10)."""
 CREATION_RETRY: Final = 500 * MILLISECOND
 """The delay, after the others have responded, before syncing nodes get the request again (P10)."""
 REPROBE: Final = 50 * MILLISECOND
-REPROBES: Final = 4
-"""After this many probes the interval doubles each time, up to four times :data:`REPROBE`."""
 
-CONFIRM_REPEAT: Final = 1 * SECOND
-"""A confirm is repeated until all chosen members have reported (F7)."""
+CREATION_REPEAT: Final = 1 * SECOND
+"""The interval at which a node with an offer requests the record (F7), and at which a coordinator
+repeats its request to fetch the origin."""
+ORIGIN_DEADLINE: Final = 3600 * SECOND
+"""How long the members of a new database may take to fetch its origin."""
+ORIGIN_RETRY: Final = 60 * SECOND
+"""A member that has failed to fetch the origin of its generation tries again after this."""
 COORDINATOR_TIMEOUT: Final = 3 * SECOND
-"""A requester that has received no confirm by then tries the next coordinator (F8)."""
-TAKEOVER: Final = 6 * SECOND
-"""If a creation is not acknowledged by then, a member takes it over (F8)."""
+"""A requester that has received no record by then tries the next coordinator (F8)."""
 
 # Heartbeats and directories.
 HEALTH_MISSES: Final = 3

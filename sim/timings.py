@@ -57,6 +57,8 @@ JOIN_ATTEMPTS: Final = 60
 the first ones. A process that has used up its attempts ends."""
 RAFT_RETRY: Final = 50 * MILLISECOND
 """The interval at which a leader without a quorum retries the requests that it holds."""
+BOOTSTRAP: Final[Range] = (2 * MILLISECOND, 8 * MILLISECOND)
+"""Writing and syncing the directory from which a member first starts."""
 EXIT_SEEN: Final[Range] = (200, 2 * MILLISECOND)
 PROBE_TIMEOUT: Final = 2 * SECOND
 

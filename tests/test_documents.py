@@ -184,7 +184,7 @@ def test_the_command_line_reference_is_fresh() -> None:
     [
         ("DATABASE_CREATE_REQUEST", messages.CreateRequest),
         ("DATABASE_CREATE_RESPONSE", messages.CreateResponse),
-        ("DATABASE_CREATE_CONFIRM", messages.CreateConfirm),
+        ("DATABASE_CREATE_CONFIRM", messages.RecordUpdate),
         ("DATABASE_WAKEUP_REQUEST", messages.WakeIntent),
         ("NODE_REPLACEMENT_NEEDED", messages.ReplacementNeeded),
     ],

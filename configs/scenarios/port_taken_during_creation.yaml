@@ -1,18 +1,15 @@
-title: A member does not change its port before the creation is finished (P13, P42)
+title: A member's port is taken before its first start (P12, P42)
 story: |
-  All machines lose power during a creation. Afterwards the Raft port of n5, which is not a voter
-  yet, is taken. n5 waits, because the record of a port change would imply that the creation had
-  finished, with a member that has no data. The creation is aborted instead, and the name is free
-  again.
+  The Raft port of n5 is taken just as a database is created. The other four serve it. n5 has
+  bootstrapped like them, so it moves to another port as any member would, and needs no copy.
 seed: 7
 lasts: 60s
 nodes: {count: 5, replication_factor: 5, hibernation_timeout: 10s}
 workload:
   - {database: shop/orders, at: 11s, node: n5}
 faults:
-  - {steal: raft, at: 10s, node: n5, for: 8s}
-  - {crash: machine, at: 11800ms, node: all}
+  - {steal: raft, at: 10s, node: n5, for: 1m}
 expect:
-  - {seen: start postponed, node: n5}
-  - {never: wake failed}
-  - {never: member readmitted}
+  - {seen: port replaced, node: n5}
+  - {never: copy begun}
+  - {answered: all}

@@ -1,9 +1,8 @@
-title: rqlited fails to start during a creation (F9)
+title: rqlited fails to start after a creation (F9)
 story: |
-  The port of a new database is taken just before rqlited binds it. The creation is retried on
-  another, and the client notices nothing. Then the disk is full, and for another name rqlited
-  cannot be executed. Both creations fail with their cause and leave nothing behind, so the names
-  can be used once the machine works.
+  The port of a new database is taken just before rqlited binds it, and for another one the first
+  start fails. Both start again, and their clients notice nothing. For a third name rqlited cannot
+  be executed. Its client gets the cause at once, and the database serves when the machine works.
 seed: 5
 lasts: 20s
 nodes: {hibernation_timeout: 1m}
@@ -18,11 +17,11 @@ faults:
   - {fail: start, database: myapp/broken, at: 3s, cause: disk}
   - {remove: binary, at: 9s, for: 4s}
 expect:
-  - {seen: creation tried again, database: myapp/stolen}
+  - {seen: rqlited failed, database: myapp/stolen}
   - {answered: 1, database: myapp/stolen}
   - {state: active, database: myapp/stolen, at: 3s}
-  - {error: disk, database: myapp/broken}
+  - {answered: 2, database: myapp/broken}
   - {error: binary_missing, database: myapp/nobinary}
   - {state: active, database: myapp/broken, at: 20s}
   - {state: active, database: myapp/nobinary, at: 20s}
-  - {failed: 2}
+  - {failed: 1}

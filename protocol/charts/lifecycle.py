@@ -1,6 +1,6 @@
 """The lifecycle of a database, as one of its members sees it.
 
-    creating → active ⇄ idle → hibernating → waking → active ⇄ replacing
+    hibernating → waking → active ⇄ idle → hibernating          active ⇄ replacing
 
 
 The state is this node's own view; other nodes learn what they need from messages and records.
@@ -21,8 +21,6 @@ from protocol.charts.compiler import Chart
 class Lifecycle(StateMachine):
     """Of two transitions with the same source and event, the first whose guards hold is taken."""
 
-    creating = State(initial=True)
-
     class serving(State.Compound):  # noqa: N801
         active = State(initial=True)
         idle = State()
@@ -34,21 +32,14 @@ class Lifecycle(StateMachine):
         replaced = replacing.to(active)
         postpone = replacing.to(active)  # the change takes too long, and no client uses it
 
-    hibernating = State()
+    hibernating = State(initial=True)
     waking = State()
     quarantined = State()
     dropping = State()
     dropped = State(final=True)
 
-    # The creation has succeeded. A replica that cannot serve yet continues like one that wakes.
-    acknowledged = creating.to(
-        serving.active, cond=["voters_match", "ready"], on=["open_gate", "answer_waiters"]
-    )
-    created_elsewhere = (
-        creating.to(waking, cond="exit_observed", on="restart")
-        | creating.to(waking, cond="still_running", on="resume")
-        | creating.to(waking, on="set_deadlines")
-    )
+    # An empty database starts as soon as its record is known. That ends no sleep.
+    create = hibernating.to(waking, on="start")
 
     # Hibernation: by its own vote, or after the other members.
     commit = serving.idle.to(hibernating, cond="vote_is_highest_promise", on="snapshot_and_stop")
@@ -78,7 +69,6 @@ class Lifecycle(StateMachine):
     abort_drop = dropping.to(hibernating, cond="exit_observed")
     drop = (
         serving.to(dropped, on=["close_gate", "stop", "discard"])
-        | creating.to(dropped, on=["stop", "discard"])
         | hibernating.to(dropped, on=["stop", "discard"])
         | waking.to(dropped, on=["stop", "discard"])
         | quarantined.to(dropped, on=["stop", "discard"])

@@ -30,7 +30,7 @@ class Process(StateMachine):
         terminate = stopping.from_(starting, ready, snapshotting)
 
     reserve = none.to(reserving)
-    launch = running.starting.from_(reserving, none)  # a creation has leased its ports already
+    launch = running.starting.from_(reserving, none)  # a bootstrap needs no ports
     cancel = none.from_(reserving, running.starting)  # only while the start is queued
     exited = running.to(none)
 

@@ -65,10 +65,9 @@ def notify_workers(turn: Turn, before: Record, after: Record | None) -> None:
 
 
 def _quarantine_duplicates(turn: Turn, internal: str) -> None:
-    """Quarantine all acknowledged databases of a name but one. Every node keeps the same one, in
-    any order of messages (P15). An unacknowledged one has no data yet, and is aborted by other
-    rules."""
-    created = [record for record in turn.state.living(internal) if record.phase != "creating"]
+    """Quarantine all databases of a name but one. Every node keeps the same one, in any order of
+    messages (P15)."""
+    created = list(turn.state.living(internal))
     if len(created) < 2:
         return
     chosen = max(created, key=by_creation)

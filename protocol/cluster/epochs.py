@@ -191,8 +191,8 @@ def _others_serve(replica: Replica, ballot: PromiseRound) -> bool:
 
 def voteless(replica: Replica) -> list[Peer]:
     """The joined members that are not voters in the Raft configuration."""
-    voters, incarnation = replica.process.voters, replica.incarnation
-    return [one.peer for one in replica.record.joined if one.node_id(incarnation) not in voters]
+    voters, record = replica.process.voters, replica.record
+    return [one.peer for one in record.joined if record.node_id(one) not in voters]
 
 
 def _lose(

@@ -73,14 +73,21 @@ def _replicas(state: NodeState, peer: Peer) -> int:
     )
 
 
-def choose(state: NodeState, answers: Collection[CreateResponse], count: int) -> tuple[Member, ...]:
-    """The members of a new database: at most ``count``, the founder first (P12), no node twice
-    (F5). Nodes without room are never more than a minority. The lowest peer id breaks ties."""
+def choose(
+    state: NodeState,
+    answers: Collection[CreateResponse],
+    count: int,
+    sources: Collection[Peer] = (),
+) -> tuple[Member, ...]:
+    """The members of a new database: at most ``count``, no node twice (F5). Nodes without room are
+    never more than a minority. ``sources`` have its origin already, so they are preferred unless
+    room or zones speak against them. The lowest peer id breaks ties."""
     offers = {one.offer.peer: (one.offer, one.room) for one in answers if one.offer is not None}
     chosen: dict[Peer, Member] = {}
     minority = count - majority(count)
     while offers and len(chosen) < count:
-        best, peer = min((rank(state, one, chosen, offers[one][1]), one) for one in offers)
+        ranks = {one: rank(state, one, chosen, room) for one, (_, room) in offers.items()}
+        _, _, best, peer = min((it[:2], one not in sources, it, one) for one, it in ranks.items())
         minority -= best.no_room
         if minority < 0:
             break

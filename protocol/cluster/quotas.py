@@ -41,6 +41,7 @@ def may_create(state: NodeState, app: str, name: str) -> bool:
     if most <= 0 or f"{app}/{name}" in names or f"{app}/{name}" in state.recovering:
         return True
     pending = {one.name for one in state.pending.values() if one.app == app}
+    pending |= {one.name for one in state.creations.values() if one.order and one.app == app}
     new = sum(f"{app}/{one}" not in names for one in pending)
     return name in pending or state.catalog.per_app[app] + new < most
 

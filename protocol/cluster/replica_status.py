@@ -33,9 +33,7 @@ def of(replica: Replica) -> ReplicaStatus:
         state,
         slept,
         replica.process.state == "ready",
-        replica.creation.complete,
         replica.record,
-        replica.creation.outcome,
     )
 
 

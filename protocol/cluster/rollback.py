@@ -22,7 +22,7 @@ from typing import Final
 from protocol import limits
 from protocol.cluster import known_nodes, promises
 from protocol.ids import Peer, derived
-from protocol.replica import endings
+from protocol.replica import bootstrap, endings
 from protocol.serve import gates
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
@@ -131,6 +131,7 @@ def forget(turn: Turn, replica: Replica) -> None:
     """Mark this node's promises for the database as lost."""
     turn.state.forgotten[replica.incarnation] = {}
     gates.distrust_files(replica)  # it may have run since, and forgotten that too
+    bootstrap.forbid(turn, replica)
     turn.write(f"forgotten/{replica.incarnation}", Forgotten(replica.incarnation))
     turn.after("recall", "", 0)
 

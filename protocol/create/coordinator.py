@@ -1,9 +1,10 @@
 """The coordinator's side of a creation: one round of Paxos on the name, among all known nodes.
 
 Every node responds *known*, *denied* or *unsure*, and a denial is a durable promise of the name
-(P10). A majority stores the creation before its founder starts (P11, P12). It succeeds when the
-Raft configuration equals the chosen voters and a strong read has passed (P13). Each creation has
-its own incarnation (P14).
+(P10). The creation is final once a majority has stored it (P11), and its record is published then.
+Nothing aborts it, because a stored creation can always be finished: a majority of its members has
+fetched the origin before (H6), and each bootstraps by itself (P12). Each creation has its own
+incarnation (P14).
 
 Nodes may join meanwhile, so the coordinator may know too few. Each response therefore lists the
 nodes that its sender knows, and the coordinator adds them to the round before the response counts.
@@ -14,37 +15,66 @@ that has since been lost does not count (P62)."""
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import directory, epochs, known_nodes, maintenance, placement
+from protocol.cluster import directory, epochs, known_nodes, maintenance, placement, quotas
 from protocol.cluster.known_nodes import majority
-from protocol.create import orphaned
 from protocol.effects import Problem
-from protocol.ids import DatabaseName, Dot, Peer, derived, incarnation_id
+from protocol.ids import DatabaseName, Dot, InvalidName, Peer, derived, incarnation_id
+from protocol.inputs import CreateFrom
 from protocol.replica import endings
-from protocol.replica.transitions import set_error
 from protocol.state.rounds import CreationRound
 from protocol.turn import Turn
 from protocol.wire.messages import (
-    CreateConfirm,
     CreateFailed,
     CreateRequest,
     CreateResponse,
     CreateSuperseded,
     CreationStored,
     Dropped,
+    FetchOrigin,
+    OriginFetched,
     RecordUpdate,
-    Report,
     StoreCreation,
 )
 from protocol.wire.records import (
+    EMPTY,
     Attempt,
     Creation,
     Member,
     Record,
-    acknowledged,
+    enough,
     initial_record,
     join,
-    voters,
 )
+
+
+def on_order(turn: Turn, order: CreateFrom) -> None:
+    """An operator's creation. This node coordinates it, so only this node knows the origin until
+    the members are chosen."""
+    state, name = turn.state, f"{order.app}/{order.name}"
+    try:
+        internal = DatabaseName.internal_of(order.app, order.name)
+    except InvalidName as error:
+        turn.answer(order.request, "invalid-name", str(error))
+        return
+    if state.living(internal):
+        turn.answer(order.request, "exists", f"{name} exists already")
+    elif order.replicas not in (0, *limits.REPLICA_COUNTS):
+        turn.answer(order.request, "bad-request", f"replicas is one of {limits.REPLICA_COUNTS}")
+    elif state.syncing:
+        turn.answer(order.request, "busy", "this node is still syncing: try again in a moment")
+    elif internal in state.creations or internal in state.pending:
+        turn.answer(order.request, "busy", f"{name} is just being created")
+    elif not quotas.may_create(state, order.app, order.name):
+        detail = f"{order.app} has as many databases as its limit allows"
+        turn.answer(order.request, "max-databases", detail)
+    else:
+        held = state.names.get(internal)
+        attempt = Attempt(held.attempt.n + 1 if held else 1, turn.me)
+        replicas = order.replicas or state.config.replication_factor
+        work = CreationRound(order.app, order.name, internal, attempt, replicas, turn.now)
+        work.order = order
+        _begin(turn, work)
+        turn.broadcast(_request(work))
 
 
 def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
@@ -78,13 +108,14 @@ def _unused(turn: Turn, internal: str, attempt: Attempt) -> Attempt:
     held = turn.state.names.get(internal)
     if held is None or held.attempt < attempt or held.attempt.coordinator != turn.me:
         return attempt
-    if orphaned.living(turn.state, internal):
+    if turn.state.living(internal):
         return attempt  # this node's own response ends the creation at once
     return Attempt(held.attempt.n + 1, turn.me)
 
 
 def _request(work: CreationRound) -> CreateRequest:
-    return CreateRequest(work.attempt, work.app, work.name, work.replication_factor)
+    asleep = work.order is not None and work.order.origin != EMPTY
+    return CreateRequest(work.attempt, work.app, work.name, work.replication_factor, asleep)
 
 
 def _begin(turn: Turn, work: CreationRound) -> None:
@@ -101,7 +132,7 @@ def on_response(turn: Turn, sender: Peer, message: CreateResponse) -> None:
     held, work = turn.state.names.get(internal), turn.state.creations.get(internal)
     early = held is None or held.attempt < message.attempt
     early = early and (work is None or work.attempt < message.attempt)
-    if early and not orphaned.living(turn.state, internal) and not turn.state.syncing:
+    if early and not turn.state.living(internal) and not turn.state.syncing:
         # The response has overtaken the request, or the request was lost.
         turn.send(turn.me, _request(_under_way(turn, message)))
     work = turn.state.creations.get(internal)
@@ -141,7 +172,7 @@ def on_response(turn: Turn, sender: Peer, message: CreateResponse) -> None:
 
 
 def _learn(turn: Turn, record: Record) -> Record:
-    """Merge a response's record: this node may be a member that missed the confirm (F28, F7)."""
+    """Merge a response's record: this node may be a member that missed it (F28, F7)."""
     turn.learn(record)
     known = turn.state.records.get(record.incarnation)
     return record if known is None else join(known, record)
@@ -149,9 +180,24 @@ def _learn(turn: Turn, record: Record) -> Record:
 
 def _exists(turn: Turn, work: CreationRound, record: Record) -> None:
     """The name exists already: create nothing, and send its record to all requesters (P10)."""
-    endings.end_creation(turn, work)
+    _end_with(turn, work, record)
     for requester in sorted(work.requesters):
         turn.send(requester, RecordUpdate(record))
+
+
+def on_record(turn: Turn, record: Record) -> None:
+    """The operator of a creation that another one has overtaken need not wait for its deadline."""
+    work = turn.state.creations.get(record.creation.internal)
+    if work is not None and work.order is not None:
+        _exists(turn, work, record)
+
+
+def _end_with(turn: Turn, work: CreationRound, record: Record) -> None:
+    """The name has this record. Another coordinator may have finished the operator's creation."""
+    if record.incarnation in work.minted:
+        endings.end_creation(turn, work, None, record.incarnation)
+    else:
+        endings.end_creation(turn, work, "exists", f"{work.app}/{work.name} exists already")
 
 
 def living_other(turn: Turn, creation: Creation) -> Record | None:
@@ -159,7 +205,7 @@ def living_other(turn: Turn, creation: Creation) -> Record | None:
     return next(
         (
             one
-            for one in orphaned.living(turn.state, creation.internal)
+            for one in turn.state.living(creation.internal)
             if one.incarnation != creation.incarnation
         ),
         None,
@@ -171,6 +217,10 @@ def _superseded(turn: Turn, work: CreationRound, to: Peer, higher: int) -> None:
     number, so that they can outbid it."""
     because = f"{to} promised the name to attempt {higher}"
     turn.decide("creation superseded", None, because, "P10", database=work.internal)
+    if work.order is not None and work.tries < limits.CREATION_ATTEMPTS:
+        work.tries += 1
+        _next_attempt(turn, work, higher)
+        return
     endings.end_creation(turn, work)
     for requester in sorted(work.requesters):
         turn.send(requester, CreateSuperseded(work.attempt, work.app, work.name, higher))
@@ -189,7 +239,8 @@ def _denials(turn: Turn, work: CreationRound) -> dict[Peer, CreateResponse]:
 def _members(
     turn: Turn, denials: dict[Peer, CreateResponse], work: CreationRound
 ) -> tuple[Member, ...]:
-    return placement.choose(turn.state, denials.values(), work.replication_factor)
+    sources = work.order.sources if work.order else ()
+    return placement.choose(turn.state, denials.values(), work.replication_factor, sources)
 
 
 def _with_absent(
@@ -227,14 +278,10 @@ def _close(turn: Turn, work: CreationRound) -> None:
         )
         _wait_or_fail(turn, work, "insufficient-nodes", detail)
         return
-    if because := orphaned.end(turn, work.internal, denials):
-        _wait_or_fail(turn, work, "insufficient-nodes", because)
-        return
     stored = [
         (one.stored, one.creation)
         for one in denials.values()
         if one.creation and one.stored and one.creation.dot not in turn.state.context
-        if not orphaned.is_orphaned(turn.state, one.creation)
     ]
     if stored:
         _, work.creation = max(stored, key=lambda one: one[0])
@@ -264,6 +311,55 @@ def _close(turn: Turn, work: CreationRound) -> None:
         return
     else:
         work.creation = _mint(turn, work, members)
+        work.minted.add(work.creation.incarnation)
+        if work.creation.origin != EMPTY and not work.creation.evicted:
+            work.phase = "fetching"
+            turn.after("creation", work.internal, limits.ORIGIN_DEADLINE)
+            on_fetch_timer(turn, work.internal)
+            return
+    _store(turn, work)
+
+
+def on_fetch_timer(turn: Turn, internal: str) -> None:
+    """Request the members to fetch the origin, as long as a majority of them may succeed (H6)."""
+    work = turn.state.creations[internal]
+    assert work.creation is not None
+    assert work.order is not None
+    record = initial_record(work.creation)
+    live = epochs.live(turn, record.peers)
+    errors = {peer: work.fetched.get(peer, "" if peer in live else "down") for peer in record.peers}
+    if not enough([peer for peer, error in errors.items() if not error], record):
+        causes = "; ".join(f"{peer}: {error}" for peer, error in errors.items() if error)
+        detail = f"too few members could fetch its contents ({causes})"[: limits.DETAIL]
+        _fail(turn, work, "instance-failed", detail)
+        return
+    turn.after("fetch", internal, limits.CREATION_REPEAT)
+    for member in record.joined:
+        if member.peer not in work.fetched:
+            turn.send(member.peer, FetchOrigin(work.creation, work.order.sources))
+
+
+def on_fetched(turn: Turn, sender: Peer, message: OriginFetched) -> None:
+    work = _of_incarnation(turn, message.incarnation)
+    if work is None or work.phase != "fetching" or sender in work.fetched:
+        return
+    work.fetched[sender] = message.error
+    if message.error:
+        on_fetch_timer(turn, work.internal)
+    elif _origin_held(work):
+        turn.cancel("fetch", work.internal)
+        turn.after("creation", work.internal, limits.CREATION_DEADLINE)
+        _store(turn, work)
+
+
+def _origin_held(work: CreationRound) -> bool:
+    assert work.creation is not None
+    holders = [peer for peer, error in work.fetched.items() if not error]
+    return enough(holders, initial_record(work.creation))
+
+
+def _store(turn: Turn, work: CreationRound) -> None:
+    assert work.creation is not None
     work.phase = "storing"
     for peer in turn.state.known:
         turn.send(peer, StoreCreation(work.creation, work.attempt))
@@ -290,7 +386,7 @@ def _wait_or_fail(turn: Turn, work: CreationRound, problem: Problem, detail: str
 def on_retry(turn: Turn, internal: str) -> None:
     """Begin a new attempt, unless the name exists by now or is promised to a higher one."""
     work, held = turn.state.creations[internal], turn.state.names.get(internal)
-    if living := orphaned.living(turn.state, internal):
+    if living := turn.state.living(internal):
         _exists(turn, work, directory.chosen(turn.state, internal) or living[0])
     elif held is not None and held.attempt > work.attempt:
         _superseded(turn, work, held.attempt.coordinator, held.attempt.n)
@@ -298,19 +394,21 @@ def on_retry(turn: Turn, internal: str) -> None:
         _next_attempt(turn, work)
 
 
-def _next_attempt(turn: Turn, work: CreationRound) -> None:
-    """Begin a higher attempt for the same requesters, within the same deadline."""
+def _next_attempt(turn: Turn, work: CreationRound, above: int = 0) -> None:
+    """Begin a higher attempt for the same requesters. Only a fetch has moved the deadline."""
+    order, work.order = work.order, None
     endings.end_creation(turn, work)
     held = turn.state.names.get(work.internal)
-    attempt = Attempt(max(work.attempt.n, held.attempt.n if held else 0) + 1, turn.me)
+    attempt = Attempt(max(work.attempt.n, held.attempt.n if held else 0, above) + 1, turn.me)
     again = CreationRound(
         work.app,
         work.name,
         work.internal,
         attempt,
         work.replication_factor,
-        work.begun,
+        turn.now if work.fetched else work.begun,
     )
+    again.order, again.minted = order, work.minted
     again.tries, again.requesters, again.short = work.tries, work.requesters, work.short
     _begin(turn, again)
     turn.broadcast(_request(again))
@@ -323,6 +421,7 @@ def _mint(turn: Turn, work: CreationRound, members: tuple[Member, ...]) -> Creat
     state.created += 1
     turn.write_identity()
     nonce = derived(state.entropy, "birth", state.created, work.internal, turn.now, size=4)
+    order = work.order
     return Creation(
         incarnation_id(Dot(state.store, state.created), nonce),
         work.app,
@@ -330,6 +429,7 @@ def _mint(turn: Turn, work: CreationRound, members: tuple[Member, ...]) -> Creat
         work.replication_factor,
         members,
         work.attempt,
+        *((order.origin, order.expires, order.evicted) if order else (EMPTY, 0, False)),
     )
 
 
@@ -356,103 +456,27 @@ def on_stored(turn: Turn, sender: Peer, message: CreationStored) -> None:
         return
     stored = [peer for peer, life in work.stored.items() if known_nodes.counts(turn, peer, life)]
     if len(stored) >= majority(len(turn.state.known)):
-        work.phase = "founding"
-        creation = work.creation
-        assert creation is not None
-        because = f"{creation.founder} founds it, a majority of the known nodes has stored it"
-        turn.decide("creation confirmed", None, because, "P11", database=work.internal)
-        turn.broadcast(CreateConfirm(initial_record(creation), work.attempt))
-        turn.after("confirm", work.internal, limits.CONFIRM_REPEAT)
-
-
-def on_confirm_timer(turn: Turn, internal: str) -> None:
-    """Repeat the confirm to the members that have not reported yet: it may be lost (F7)."""
-    work = turn.state.creations[internal]
-    assert work.creation is not None
-    record = turn.state.records[work.creation.incarnation]
-    if record.phase != "creating":
-        # Another coordinator, or a member, has finished this creation.
-        endings.end_creation(turn, work)
-        return
-    for member in record.members:
-        if member.peer not in work.reports and member.peer != turn.me:
-            turn.send(member.peer, CreateConfirm(record, work.attempt))
-    turn.after("confirm", internal, limits.CONFIRM_REPEAT)
-
-
-def on_report(turn: Turn, sender: Peer, message: Report) -> None:
-    """A chosen member is ready, or has failed."""
-    work = _of_incarnation(turn, message.incarnation)
-    if work is None or work.phase != "founding":
-        return
-    creation = work.creation
-    assert creation is not None
-    if sender not in [member.peer for member in creation.members]:
-        return
-    work.reports[sender] = message
-    if message.state == "failed":
-        # The member itself aborts the creation. What follows then depends on the cause.
-        work.failure = message
-        return
-    chosen = voters(creation.incarnation, creation.members)
-    ready = {peer for peer, report in work.reports.items() if report.voters == chosen}
-    record = turn.state.records[creation.incarnation]
-    if record.phase != "creating":
-        # A member has taken over, or another coordinator has finished it.
-        endings.end_creation(turn, work)
-    elif len(ready) >= majority(len(creation.members)):
-        endings.end_creation(turn, work)
-        turn.broadcast(RecordUpdate(acknowledged(record)))
-        turn.decide(
-            "database created",
-            None,
-            "the Raft configuration equals the chosen voters and a majority of them "
-            "passed a strong read",
-            "P13",
-            database=work.internal,
-            creation_ms=(turn.now - work.begun) // limits.MILLISECOND,
-        )
-
-
-def on_aborted(turn: Turn, incarnation: str) -> None:
-    """The creation was aborted. Retry on other nodes or ports if that can help, or fail (F9,
-    P12)."""
-    work = _of_incarnation(turn, incarnation)
-    if work is None:
-        return
-    failure = work.failure
-    because = (
-        f"{failure.cause}: {failure.detail}"
-        if failure is not None
-        else "abandoned: its members gave it up"
-    )
-    curable = failure is None or failure.cause in ("port_taken", "abandoned")
-    if not curable or work.tries >= limits.CREATION_ATTEMPTS:
-        _fail(turn, work, "instance-failed", because)
-        return
-    turn.decide("creation tried again", None, because, "F9", database=work.internal)
-    work.tries += 1
-    _next_attempt(turn, work)
+        record = initial_record(work.creation)
+        because = "a majority of the known nodes has stored it"
+        turn.decide("database created", None, because, "P11", database=work.internal)
+        turn.broadcast(RecordUpdate(record))
+        _end_with(turn, work, record)
 
 
 def on_creation_deadline(turn: Turn, internal: str) -> None:
     work = turn.state.creations[internal]
     if work.short is not None and work.creation is None:
         _fail(turn, work, *work.short)
-        return
-    detail = f"{work.phase} was not finished within 9 s"
-    if work.failure is not None:
-        detail += f": {work.failure.cause}: {work.failure.detail}"
-    _fail(turn, work, "create-timeout", detail)
-    replica = turn.state.replicas.get(work.creation.incarnation) if work.creation else None
-    if replica is not None and not replica.creation.complete:
-        set_error(turn, replica, "create-timeout", detail)
-        epochs.request_epoch(turn, replica, "create")
+    elif work.phase == "storing":
+        detail = "too few nodes have stored the creation in time; it may still take effect"
+        _fail(turn, work, "create-timeout", detail)
+    else:
+        _fail(turn, work, "create-timeout", f"{work.phase} was not finished in time")
 
 
 def _fail(turn: Turn, work: CreationRound, problem: Problem, detail: str) -> None:
     """Notify the requesters, and the nodes that made offers, so that they release them (F1, F2)."""
-    endings.end_creation(turn, work)
+    endings.end_creation(turn, work, problem, detail)
     turn.decide("creation failed", None, detail, "", database=work.internal, problem=problem)
     for peer in sorted(work.requesters | work.answers.keys()):
         turn.send(peer, CreateFailed(work.attempt, work.app, work.name, problem, detail))

@@ -1,8 +1,8 @@
-"""Every node's side of a creation: it responds, and starts its replica if it is chosen.
+"""Every node's side of a creation: it responds, and gets a replica if it is chosen.
 
 A denial (P10) and a stored creation (P11) are durable before the response is sent. Offered ports
-are leased until the confirm, a failure or a timeout (F2). A late offer does not count in a later
-attempt (F5), offers count against ``max_databases`` (F6), and an existing database gets none
+are leased until the record comes, a failure or a timeout (F2). A late offer does not count in a
+later attempt (F5), offers count against ``max_databases`` (F6), and an existing database gets none
 (F13)."""
 
 from __future__ import annotations
@@ -10,29 +10,30 @@ from __future__ import annotations
 from attrs import evolve
 
 from protocol import limits
-from protocol.cluster import directory, epochs, known_nodes
-from protocol.cluster.promises import holds
-from protocol.create import coordinator, orphaned, requester
-from protocol.effects import ReleasePorts, ReservePorts
+from protocol.cluster import directory, known_nodes, promises
+from protocol.create import coordinator, requester
+from protocol.effects import Fetch, HoldPort, ReleasePorts, ReservePorts
 from protocol.ids import DatabaseName, Peer
-from protocol.replica import admission, process
-from protocol.replica.transitions import Subject, fire, set_error
+from protocol.inputs import Fetched
+from protocol.replica import admission, bootstrap, process
+from protocol.replica.transitions import fire
 from protocol.state.replica import EpochState, Replica
 from protocol.state.rounds import Lease
 from protocol.turn import Turn
 from protocol.wire.messages import (
-    CreateConfirm,
     CreateFailed,
     CreateRequest,
     CreateResponse,
     CreationStored,
     Dropped,
+    FetchOrigin,
+    LookupRequest,
+    OriginFetched,
     RecordUpdate,
-    Report,
     StoreCreation,
 )
-from protocol.wire.records import Attempt, Creation, Member
-from protocol.wire.rows import EpochPromise, NamePromise, ReplicaPorts
+from protocol.wire.records import Attempt, Creation, Member, Record, initial_record
+from protocol.wire.rows import EpochPromise, NamePromise
 
 
 def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
@@ -57,7 +58,7 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
         requester=sender,
         attempt=message.attempt.n,
     )
-    living = orphaned.living(state, internal)
+    living = state.living(internal)
     if living:
         # Never make an offer for a database that exists (F13).
         turn.send(to, evolve(answer, record=directory.chosen(state, internal) or living[0]))
@@ -70,9 +71,6 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
         turn.send(to, evolve(answer, stance="superseded", higher=held.attempt.n))
         return
     creation, stored = (held.creation, held.stored) if held is not None else (None, None)
-    for record in state.living(internal) if creation is None else ():
-        # This creation is orphaned, and the coordinator will abort it.
-        creation, stored = record.creation, record.creation.attempt
     answer = evolve(answer, stance="denied", creation=creation, stored=stored)
     for lease in [one for one in state.leases.values() if one.internal == internal]:
         if lease.attempt == message.attempt:
@@ -84,13 +82,16 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
     if held is None or held.attempt != message.attempt:
         state.names[internal] = NamePromise(internal, message.attempt, creation, stored)
         turn.write(f"name/{internal}", state.names[internal])
-    if error := admission.placement_error(turn, message.app, remote=True):
+    error = admission.placement_error(turn, message.app, remote=True)
+    if error and (state.decommissioning or not message.asleep):
         shortage, detail = error
         turn.send(to, evolve(answer, shortage=shortage, error=detail))
         return
     free = max(1, state.config.max_databases - state.load())
     ticket = next_ticket(turn)
-    state.leases[ticket] = Lease(ticket, message.attempt, internal, to, evolve(answer, room=free))
+    answer = evolve(answer, room=free)
+    state.leases[ticket] = Lease(ticket, message.attempt, internal, to, answer, turn.now)
+    turn.after("outcome", str(ticket), limits.CREATION_REPEAT)
     turn.after("lease", str(ticket), limits.OFFER_LEASE)
     turn.act(ReservePorts(ticket))
 
@@ -103,9 +104,8 @@ def next_ticket(turn: Turn) -> int:
 def on_ports(turn: Turn, lease: Lease, http: int, raft: int) -> None:
     lease.http, lease.raft = http, raft
     free = 0 if admission.disk_short(turn) else lease.answer.room
-    lease.answer = evolve(
-        lease.answer, room=free, offer=Member(turn.me, turn.state.config.host, raft)
-    )
+    offer = Member(turn.me, turn.state.config.host, raft, store=turn.state.store)
+    lease.answer = evolve(lease.answer, room=free, offer=offer)
     turn.send(lease.answer_to, lease.answer)
 
 
@@ -114,15 +114,48 @@ def on_no_ports(turn: Turn, lease: Lease, detail: str) -> None:
     _end_lease(turn, lease, detail)
 
 
+def on_outcome_timer(turn: Turn, ticket: str) -> None:
+    """The record may have been lost, and anti-entropy would bring it only much later (F7)."""
+    lease = turn.state.leases[int(ticket)]
+    turn.after("outcome", ticket, limits.CREATION_REPEAT)
+    if lease.answer_to != turn.me:
+        turn.send(lease.answer_to, LookupRequest("", lease.internal))
+
+
 def on_lease_deadline(turn: Turn, ticket: str) -> None:
-    _end_lease(turn, turn.state.leases[int(ticket)], "no confirm came in time")
+    _end_lease(turn, turn.state.leases[int(ticket)], "no record came in time")
 
 
 def _end_lease(turn: Turn, lease: Lease, because: str) -> None:
-    del turn.state.leases[lease.ticket]
-    turn.cancel("lease", str(lease.ticket))
+    _forget_lease(turn, lease)
     turn.act(ReleasePorts(lease.ticket))
     turn.decide("offer released", None, because, "F2", database=lease.internal)
+
+
+def _forget_lease(turn: Turn, lease: Lease) -> None:
+    del turn.state.leases[lease.ticket]
+    turn.cancel("lease", str(lease.ticket))
+    turn.cancel("outcome", str(lease.ticket))
+
+
+def on_fetch(turn: Turn, sender: Peer, message: FetchOrigin) -> None:
+    """Fetch the origin of a creation that may never be stored. Only the store that made the offer
+    responds, because only that one will bootstrap (H6)."""
+    record, state = initial_record(message.creation), turn.state
+    if not bootstrap.invited(turn, record) or record.incarnation in state.fetching:
+        return
+    state.probes += 1
+    state.fetching[record.incarnation] = state.probes, sender
+    sources = tuple(peer for peer in message.sources if peer != turn.me)
+    internal = message.creation.internal
+    turn.act(Fetch(state.probes, internal, record.incarnation, record.generation, sources))
+
+
+def on_fetched(turn: Turn, fetched: Fetched) -> None:
+    request, to = turn.state.fetching.get(fetched.incarnation, (0, ""))
+    if request == fetched.request:
+        del turn.state.fetching[fetched.incarnation]
+        turn.send(to, OriginFetched(fetched.incarnation, fetched.error[: limits.DETAIL]))
 
 
 def on_store(turn: Turn, sender: Peer, message: StoreCreation) -> None:
@@ -156,105 +189,43 @@ def _store(turn: Turn, creation: Creation, attempt: Attempt) -> bool:
     return True
 
 
-def on_confirm(turn: Turn, _sender: Peer, message: CreateConfirm) -> None:
-    """The founder bootstraps the Raft group, and the other members join. Other leases end (F2)."""
-    creation = message.record.creation
-    here = turn.state.replicas.get(creation.incarnation)
-    if here is not None:
-        here.creation.attempt = max(here.creation.attempt, message.attempt)
-        if here.creation.complete:
-            # The confirm was repeated, so the report was lost (F7).
-            report_ready(turn, here, message.attempt)
-            return
-    # A late confirm does not end an offer that was made to a later attempt (F2, F5).
-    leases = [one for one in turn.state.leases.values() if one.internal == creation.internal]
-    lease = next((one for one in leases if one.attempt <= message.attempt), None)
-    record = directory.merge(turn, message.record)
-    member = record.member(turn.me) if record is not None else None
-    # If so, all its members have a replica by now, or have lost it (P54).
-    created = record is not None and record.phase != "creating"
-    exists = creation.incarnation in turn.state.replicas
-    # A member without a Raft port joins later (R44).
-    if record is None or member is None or not member.raft or created or exists:
-        if lease is not None:
-            _end_lease(turn, lease, "others were chosen")
+def on_record(turn: Turn, record: Record) -> None:
+    """The name exists, and has no replica here. A chosen member gets one. Other offers end (F2)."""
+    state, own = turn.state, record.member(turn.me)
+    chosen = record.generation.number == 1 and bootstrap.invited(turn, record)
+    # Until it has synced, this store may be one that was put back, and has bootstrapped before.
+    chosen = chosen and not state.syncing and record.phase != "quarantined"
+    kept = None
+    for lease in [one for one in state.leases.values() if one.internal == record.creation.internal]:
+        if chosen and lease.answer.offer == own and record.phase == "active":
+            _forget_lease(turn, kept := lease)
+        else:
+            _end_lease(turn, lease, "the database is created")
+    if not chosen or own is None:
         return
-    promise = EpochPromise(creation.incarnation, 1, creation.attempt.coordinator)
-    ticket = lease.ticket if lease else next_ticket(turn)
-    replica = Replica(record, "creating", ticket, EpochState(promise))
-    process.note_request(replica)
-    replica.creation.attempt = message.attempt
-    # After a restart this row shows whether this member may have reported to another coordinator.
-    _store(turn, creation, message.attempt)
-    turn.state.add_replica(replica)
-    turn.state.by_ticket[replica.ticket] = creation.incarnation
-    turn.write(f"promise/{creation.incarnation}", promise)
-    lapsed = lease is None or lease.raft != member.raft
-    if lease is not None:
-        del turn.state.leases[lease.ticket]
-        turn.cancel("lease", str(lease.ticket))
-        process.set_ports(replica, lease.http, lease.raft)
-    turn.write(
-        f"instance/{creation.incarnation}",
-        ReplicaPorts(
-            creation.incarnation, creation.internal, replica.process.http, replica.process.raft
-        ),
-    )
-    turn.after("takeover", creation.incarnation, limits.TAKEOVER)
-    if lapsed:
-        # The lease is gone, so its ports may belong to another database by now.
-        report_failed(turn, replica, "port_taken", "the offer had lapsed")
-        return
-    founder = record.member(creation.founder)
-    assert founder is not None
-    if creation.founder == turn.me:
-        process.launch(turn, replica, "found")
+    promise = EpochPromise(record.incarnation, record.version.epoch, promises.NOBODY)
+    ticket = kept.ticket if kept else next_ticket(turn)
+    replica = Replica(record, "hibernating", ticket, EpochState(promise))
+    process.set_ports(replica, kept.http if kept else 0, own.raft)
+    state.add_replica(replica)
+    state.by_ticket[ticket] = record.incarnation
+    turn.write(f"promise/{record.incarnation}", promise)
+    process.write_ports(turn, replica)
+    bootstrap.allow(turn, replica)
+    if kept is None:
+        turn.act(HoldPort(ticket, own.raft))
+    if record.phase == "active":
+        process.note_request(replica)
+        process.note_creation(replica, kept.begun if kept else turn.now)
+        fire(turn, replica, "create")
     else:
-        process.launch(turn, replica, "join", join=(founder.address,))
+        bootstrap.link(turn, replica)
 
 
-def report_ready(turn: Turn, replica: Replica, to: Attempt) -> None:
-    """Report that this member is ready (P13), unless a higher epoch has fenced the coordinators."""
-    if holds(replica, 1, replica.record.creation.attempt.coordinator):
-        turn.send(
-            to.coordinator,
-            Report(replica.incarnation, 1, "ready", replica.process.voters, replica.process.leader),
-        )
-
-
-UNSTARTED = ("port_taken", "binary_missing", "data_missing")
-"""Causes that show that a start has not joined a group: it bound no ports, or had no Raft state."""
-
-
-def report_failed(turn: Turn, replica: Replica, cause: str, detail: str) -> None:
-    """Report a failed start to the coordinator, and begin a takeover.
-
-    The coordinator never aborts by itself, because others may have finished the creation. That is
-    ruled out only if this member was never a voter, or no majority has ever seen all voters."""
-    set_error(turn, replica, "instance-failed", f"{cause}: {detail}")
-    if cause == "data_missing":
-        replica.creation.complete = replica.creation.joined = False  # so it was never ready
-    replica.creation.joined = replica.creation.joined or cause not in UNSTARTED
-    turn.send(
-        replica.creation.attempt.coordinator,
-        Report(replica.incarnation, 1, "failed", cause=cause, detail=detail[: limits.DETAIL]),
-    )
-    if replica.creation.complete:
-        process.retry_later(turn, replica)
-    elif epochs.rank(turn, replica) == 0:
-        epochs.request_epoch(turn, replica, "create")
-    else:
-        turn.after(
-            "takeover",
-            replica.incarnation,
-            epochs.rank(turn, replica) * limits.RANK_DELAY,
-        )
-
-
-def adopt_waiters(turn: Turn, replica: Replica) -> None:
-    pending = requester.end_wait(turn, replica.internal)
-    if pending is not None:
-        replica.waiters += pending.waiters
+def on_synced(turn: Turn) -> None:
+    replicas = turn.state.replicas
+    for record in [one for key, one in turn.state.records.items() if key not in replicas]:
+        on_record(turn, record)
 
 
 def on_failed(turn: Turn, _sender: Peer, message: CreateFailed) -> None:
@@ -276,38 +247,5 @@ def on_dropped(turn: Turn, _sender: Peer, message: Dropped) -> None:
     directory.drop(turn, message.incarnation)
     replica = turn.state.replicas.get(message.incarnation)
     if replica is not None:
-        if replica.record.phase == "creating":
-            because = replica.error or "its creation was aborted"
-            turn.decide("database dropped", replica, because, "P12")
-        else:
-            turn.decide("replica dropped", replica, "the database was dropped", "R8")
+        turn.decide("replica dropped", replica, "the database was dropped", "R8")
         fire(turn, replica, "drop")
-
-
-def check_voters(turn: Turn, replica: Replica) -> None:
-    """Poll until the Raft configuration equals the chosen voters, then report that (P13). During a
-    creation it only grows, so a configuration that differs has never been complete."""
-    replica.creation.joined = True
-    replica.creation.complete = Subject(turn, replica).voters_match
-    if replica.creation.complete:
-        report_ready(turn, replica, replica.creation.attempt)
-    else:
-        replica.creation.polls += 1
-        pause = limits.REPROBE << min(2, replica.creation.polls // limits.REPROBES)
-        turn.after("reprobe", replica.incarnation, pause)
-
-
-def on_ready(turn: Turn, replica: Replica) -> None:
-    replica.creation.polls = 0
-    check_voters(turn, replica)
-
-
-def resume(turn: Turn, replica: Replica) -> None:
-    """Continue a creation after a restart. The earlier process may have seen all voters."""
-    held = turn.state.names.get(replica.internal)
-    replica.creation.attempt = max(
-        replica.creation.attempt, (held and held.stored) or replica.creation.attempt
-    )
-    replica.creation.complete = replica.creation.joined = True
-    process.begin(turn, replica)
-    turn.after("takeover", replica.incarnation, limits.TAKEOVER)

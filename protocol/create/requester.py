@@ -10,7 +10,6 @@ from typing import Final
 
 from protocol import limits
 from protocol.cluster import epochs
-from protocol.create import orphaned
 from protocol.effects import Problem
 from protocol.ids import DatabaseName, Peer
 from protocol.replica import admission
@@ -18,7 +17,7 @@ from protocol.serve import room
 from protocol.state.node import NodeState, Pending
 from protocol.turn import Turn
 from protocol.wire.messages import CreateRequest, CreateSuperseded
-from protocol.wire.records import Attempt, Record
+from protocol.wire.records import Attempt
 
 _BEHIND: Final = "has waited too long for the creation of other databases"
 
@@ -62,8 +61,12 @@ def begin_next(turn: Turn, _key: str = "") -> None:
         return
     _expire_queued(turn)
     pending = turn.state.pending.values()
+    if not any(one.waits for one in pending):
+        return
     share = limits.CREATION_WAIT if admission.strained(turn.state) else limits.START_SHARE
     begun = sum(not one.waits and turn.now < one.begun + share for one in pending)
+    created = [turn.state.replicas[one].process.created_at for one in turn.state.awake]
+    begun += sum(at != 0 and turn.now < at + share for at in created)  # until they serve
     of_app = Counter(one.app for one in pending)
     waiting = sorted((one for one in pending if one.waits), key=lambda one: of_app[one.app])
     admitted = [one for one in waiting if not admission.overloaded(turn.state, one.app)]
@@ -97,18 +100,6 @@ def needs_slot(state: NodeState, internal: str) -> bool:
     )
 
 
-def wait(turn: Turn, record: Record, request: int) -> None:
-    """Queue a client of a database that is being created, across retries of that creation."""
-    creation = record.creation
-    pending = turn.state.pending.get(creation.internal)
-    if pending is None:
-        pending = Pending(creation.app, creation.name, creation.attempt, turn.now)
-        turn.state.pending[creation.internal] = pending
-        turn.after("request", creation.internal, limits.REQUEST_DEADLINE)
-        turn.after("attempt", creation.internal, limits.COORDINATOR_TIMEOUT)
-    _enqueue(turn, pending, request)
-
-
 def end_wait(turn: Turn, internal: str) -> Pending | None:
     """Stop waiting for this name. The caller must answer the returned clients."""
     turn.cancel("request", internal)
@@ -133,10 +124,6 @@ def _begin(turn: Turn, pending: Pending) -> None:
     """If this node has just made an offer for the name, join that attempt (F3). A higher one would
     only void its offers."""
     internal = DatabaseName.internal_of(pending.app, pending.name)
-    if creations := orphaned.living(turn.state, internal):  # it was confirmed while this one waited
-        pending.attempt = max(record.creation.attempt for record in creations)
-        turn.after("attempt", internal, limits.COORDINATOR_TIMEOUT)
-        return
     under_way = [
         lease.attempt for lease in turn.state.leases.values() if lease.internal == internal
     ]
@@ -169,10 +156,9 @@ def _attempt(turn: Turn, pending: Pending) -> None:
 
 
 def on_attempt_deadline(turn: Turn, internal: str) -> None:
-    """Keep waiting if a creation is known or coordinated here. Otherwise try another
-    coordinator."""
+    """Keep waiting if the creation is coordinated here. Otherwise try another coordinator."""
     pending = turn.state.pending[internal]
-    if orphaned.living(turn.state, internal) or internal in turn.state.creations:
+    if internal in turn.state.creations:
         turn.after("attempt", internal, limits.COORDINATOR_TIMEOUT)
     else:
         because = f"attempt {pending.attempt.n} of {pending.attempt.coordinator} has timed out"
@@ -195,11 +181,6 @@ def on_request_deadline(turn: Turn, internal: str) -> None:
 
 def fail(turn: Turn, pending: Pending, problem: Problem, detail: str) -> None:
     """Reject the clients of a failed creation. If it only lacked a slot, they wait on (F49)."""
-    state = turn.state
-    for record in state.living(DatabaseName.internal_of(pending.app, pending.name)):
-        replica = state.replicas.get(record.incarnation)
-        if problem == "create-timeout" and replica and admission.lacks_slot(state, replica):
-            problem, detail = "max-databases", admission.all_in_use(state)
     if problem == "max-databases":
         room.wait(turn, pending.app, pending.name, pending.waiters, detail, back_off=True)
         return

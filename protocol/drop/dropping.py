@@ -60,9 +60,6 @@ def on_order(turn: Turn, order: DropDatabase) -> None:
     if record is None:
         orphans.trash(turn, order.incarnation)
         turn.answer(order.request, None, DROPPED)
-    elif record.phase == "creating" and not known_nodes.quorum_lost(turn.state, record):
-        detail = f"{record.creation.internal} is just being created: try again in a moment"
-        turn.answer(order.request, "busy", detail)
     else:
         dropping = turn.state.dropping.get(order.incarnation)
         if dropping is None:
@@ -131,7 +128,7 @@ def on_request(turn: Turn, sender: Peer, message: DropRequest) -> None:
     record = turn.state.records.get(message.incarnation) if replica is None else replica.record
     if record is None or (replica is None and not record.only(turn.me)):
         replica_status.send(turn, sender, message.incarnation)
-    elif turn.state.syncing or (replica and replica.discard) or record.phase == "creating":
+    elif turn.state.syncing or (replica and replica.discard):
         return
     elif _stale(turn, message):
         turn.send(sender, DropCheck(message.incarnation, turn.now + limits.DROP_FRESH))
@@ -285,7 +282,6 @@ def on_prepare(turn: Turn, sender: Peer, message: PrepareDrop) -> None:
     if (
         replica is None
         or replica.discard
-        or replica.record.phase == "creating"
         or replica.record.member(sender) is None
         or message.epoch <= replica.record.version.epoch
         or not promises.promise(turn, replica, message.epoch, sender)
@@ -389,7 +385,7 @@ def follow(turn: Turn, replica: Replica) -> None:
 def dropped_here(turn: Turn, incarnation: str) -> list[int]:
     """Take the waiting clients of a dropped database. They want the name, so they get no error."""
     replica = turn.state.replicas.get(incarnation)
-    if replica is None or replica.record.phase == "creating":
+    if replica is None:
         return []
     waiters, replica.waiters = replica.waiters, []
     return waiters

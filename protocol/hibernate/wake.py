@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from protocol import limits
 from protocol.cluster import directory, epochs, promises, replica_status
+from protocol.create import requester
 from protocol.hibernate import machine
 from protocol.ids import Peer
 from protocol.replica import admission, process
@@ -153,14 +154,16 @@ def on_ready(turn: Turn, replica: Replica) -> None:
     took = (turn.now - began) // limits.MILLISECOND
     if not fire(turn, replica, "served"):
         return
-    turn.decide(
-        "woken",
-        replica,
-        "a strong read passed",
-        "P41",
-        wakeup_ms=took,
-        http_port=replica.process.http,
-    )
+    because, port = "a strong read passed", replica.process.http
+    if created := replica.process.created_at:
+        took = (turn.now - created) // limits.MILLISECOND
+        turn.decide(
+            "new database serves", replica, because, "P13", creation_ms=took, http_port=port
+        )
+        process.note_creation(replica, 0)
+        requester.begin_next(turn)
+    else:
+        turn.decide("woken", replica, because, "P41", wakeup_ms=took, http_port=port)
     if replica.record.phase != "active":
         _activate_soon(turn, replica)
 

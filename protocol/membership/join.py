@@ -251,7 +251,7 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bo
     """Note what data is left. An incomplete copy is kept. ``starting``: it was never ready."""
     machine.end(turn, replica)
     process.end_join_requests(turn, replica)
-    several = len(replica.record.members) > 1 and replica.record.phase != "creating"
+    several = len(replica.record.members) > 1
     if exited.cause == "data_missing":
         _forget_copy(turn, replica)
         set_lost(turn, replica, "missing")

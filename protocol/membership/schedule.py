@@ -267,5 +267,5 @@ def _complete(turn: Turn, replica: Replica) -> bool:
 
 
 def _all_vote(replica: Replica) -> bool:
-    named = {member.node_id(replica.incarnation) for member in replica.record.members}
+    named = {replica.record.node_id(member) for member in replica.record.members}
     return named == {*replica.process.voters}

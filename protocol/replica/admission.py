@@ -278,7 +278,7 @@ def _yielding(turn: Turn, young_too: bool) -> list[Replica]:
     found = {one.incarnation: one for one in (*_leaving(turn), *_idle(turn))}
     for one in _awake(turn) if young_too else ():
         young = turn.now < one.process.woken_at + limits.YOUNG and one.process.queued is None
-        if young and one.state != "creating" and one.sleeps_after(turn.state.config):
+        if young and not one.process.created_at and one.sleeps_after(turn.state.config):
             found[one.incarnation] = one
     return list(found.values())
 

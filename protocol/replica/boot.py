@@ -1,7 +1,6 @@
 """Rebuilds a node's state from its stored rows, and resumes its replicas (F24).
 
-An unacknowledged creation is aborted (P12). Votes have died with the process that cast them (P32),
-and each start fences an epoch (P41)."""
+Votes have died with the process that cast them (P32), and each start fences an epoch (P41)."""
 
 from __future__ import annotations
 
@@ -15,9 +14,9 @@ from protocol.effects import HoldPort, Trash
 from protocol.hibernate import machine as hibernation
 from protocol.ids import derived
 from protocol.inputs import Boot
+from protocol.replica import bootstrap
 from protocol.replica.transitions import fire
 from protocol.state.replica import (
-    CreationState,
     DropState,
     EpochState,
     MembershipState,
@@ -27,7 +26,6 @@ from protocol.state.replica import (
 )
 from protocol.turn import Turn
 from protocol.wire import codec
-from protocol.wire.messages import Dropped
 from protocol.wire.records import ApiKey, AppLimit, Record
 from protocol.wire.rows import (
     EpochPromise,
@@ -37,12 +35,12 @@ from protocol.wire.rows import (
     Known,
     Moved,
     NamePromise,
-    Outcome,
     PreparedDrop,
     ProcessMark,
     ReplicaPorts,
     Retired,
     Seen,
+    Unstarted,
 )
 
 
@@ -104,12 +102,12 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
     ports_of = {row.incarnation: row for row in loaded.get(ReplicaPorts, [])}
     joining = {row.incarnation: row.join for row in loaded.get(Joining, [])}
     moved = {row.incarnation: row.raft for row in loaded.get(Moved, [])}
-    outcomes = {row.incarnation: row for row in loaded.get(Outcome, [])}
+    unstarted = {row.incarnation: row for row in loaded.get(Unstarted, [])}
     prepared = {row.incarnation: row.epoch for row in loaded.get(PreparedDrop, [])}
     turn.decide(
         "cluster manager started", None, f"store {turn.state.store}", databases=len(records)
     )
-    counts = {"active": 0, "hibernating": 0, "creating": 0, "quarantined": 0, "dropped": 0}
+    counts = {"active": 0, "hibernating": 0, "quarantined": 0, "dropped": 0}
     found: list[Replica] = []
     for record in records:
         member = record.member(turn.me)
@@ -133,10 +131,11 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
             state,
             ticket,
             EpochState(promise),
-            ProcessState("none", *ports, moved_from=moved.get(key, 0)),
+            ProcessState(
+                "none", *ports, moved_from=moved.get(key, 0), unstarted=unstarted.get(key)
+            ),
             sleep=SleepState(resting=resting),
             membership=MembershipState(lost, joining.get(key, 0)),
-            creation=CreationState(record.creation.attempt, outcome=outcomes.get(key)),
             drop=DropState(prepared.get(key, 0)),
         )
         if resting:
@@ -149,6 +148,7 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
     # Only once every port is held: a start must not take the port of another database (F84).
     for replica in found:
         _resume_one(turn, replica)
+        bootstrap.link(turn, replica)
         dropping.note_promise(turn, replica)  # what an epoch was promised for is not stored
     for incarnation, stored in ports_of.items():
         counts["dropped"] += 1
@@ -158,7 +158,7 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
         "instance": ports_of,
         "moved": moved,
         "joining": joining,
-        "outcome": outcomes,
+        "unstarted": unstarted,
         "withdrawn": prepared,
     }
     for kind, of_kind in by_kind.items():
@@ -178,17 +178,3 @@ def _resume_one(turn: Turn, replica: Replica) -> None:
         fire(turn, replica, "exited")
     elif record.phase == "quarantined":
         quarantine.explain(turn, replica)
-    elif record.phase == "creating" and _unreported(turn, record):
-        turn.broadcast(Dropped(record.incarnation))
-    elif record.phase == "creating":
-        offers.resume(turn, replica)
-
-
-def _unreported(turn: Turn, record: Record) -> bool:
-    """Whether nobody can consider this creation finished. This node minted it, is its only member,
-    and no other coordinator has resumed it. So only this node could have reported success, and it
-    has not. Its store is intact, or it would be syncing (P61)."""
-    creation = record.creation
-    own = creation.attempt.coordinator == turn.me and record.peers == (turn.me,)
-    held = turn.state.names.get(creation.internal)
-    return own and not turn.state.syncing and held is not None and held.attempt == creation.attempt

@@ -43,11 +43,9 @@ def on_leader(turn: Turn, changed: LeaderChanged) -> None:
     if leader:
         replica.process.election = Election(raft_running=True, leader=leader)
         turn.cancel("election", replica.incarnation)
-    elif election.mode != "join":  # one that joins has a leader, and only does not know it yet
+    elif not election.joins:  # one that joins has a leader, and only does not know it yet
         election.raft_running, election.leader = True, ""
-        if election.mode == "found":
-            _campaign(turn, replica, election, "it is the first member")
-        elif started and election.candidate:
+        if started and election.candidate:
             turn.send(
                 election.candidate, PreVoteResponse(replica.incarnation, election.token, True)
             )
@@ -202,7 +200,7 @@ def _has_majority(turn: Turn, replica: Replica, election: Election) -> bool:
 def _campaign(turn: Turn, replica: Replica, election: Election, because: str) -> None:
     """The round keeps its deadline. So if this member loses, its round ends before those of its
     supporters, and it is free to respond when one of them runs."""
-    election.campaigned, election.mode = True, "restart"
+    election.campaigned, election.joins = True, False
     turn.decide("election started", replica, because, "F361")
     deadline = turn.now + limits.PRE_VOTE_WINDOW
     turn.act(Campaign(replica.incarnation, replica.process.run, deadline, election.leader))

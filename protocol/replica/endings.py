@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from protocol.cluster import promises
-from protocol.create import decision
 from protocol.drop import quorum
+from protocol.effects import Problem
 from protocol.hibernate import machine as hibernation
 from protocol.membership import machine as membership
 from protocol.state.replica import Replica
@@ -12,10 +12,17 @@ from protocol.state.rounds import CreationRound
 from protocol.turn import Turn
 
 
-def end_creation(turn: Turn, work: CreationRound) -> None:
-    """End this node's attempt to create a name, whatever its result."""
+def end_creation(
+    turn: Turn,
+    work: CreationRound,
+    problem: Problem | None = "busy",
+    detail: str = "the creation was interrupted, and may still take effect: try again",
+) -> None:
+    """End this node's attempt to create a name, and answer the operator who waits for it."""
+    if work.order is not None:
+        turn.answer(work.order.request, problem, detail)
     turn.state.creations.pop(work.internal, None)
-    for kind in ("offers", "creation", "confirm", "retry"):
+    for kind in ("offers", "creation", "fetch", "retry"):
         turn.cancel(kind, work.internal)
 
 
@@ -30,5 +37,4 @@ def end_all(turn: Turn, replica: Replica) -> None:
     membership.end(turn, replica)
     promises.end_round(turn, replica)
     end_move(turn, replica)
-    decision.end_round(replica)
     quorum.end_round(replica)

@@ -22,6 +22,7 @@ from protocol.cluster import directory, epochs
 from protocol.effects import Trash
 from protocol.ids import dot_of
 from protocol.inputs import DataFound
+from protocol.replica import bootstrap
 from protocol.state.node import NodeState, OrphanedData
 from protocol.turn import Turn
 from protocol.wire.messages import SyncWant
@@ -50,7 +51,12 @@ def on_found(turn: Turn, found: DataFound) -> None:
 
 def _vanished(state: NodeState, found: DataFound) -> set[str]:
     absent = state.replicas.keys() - {incarnation for _, incarnation in found.places} - state.awake
-    return {one for one in absent - state.incomplete if state.replicas[one].state == "hibernating"}
+    replicas = [state.replicas[one] for one in absent - state.incomplete]
+    return {
+        one.incarnation
+        for one in replicas
+        if one.state == "hibernating" and not bootstrap.pending(one)
+    }
 
 
 def _is_incarnation(text: str) -> bool:

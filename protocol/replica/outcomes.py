@@ -21,7 +21,7 @@ from protocol.inputs import (
     VotersRemoved,
 )
 from protocol.membership import change, join, observe, schedule
-from protocol.replica import process, startup
+from protocol.replica import bootstrap, process, startup
 from protocol.replica.transitions import fire, set_error
 from protocol.serve import gates, requests, sealed
 from protocol.state.replica import Replica
@@ -97,15 +97,10 @@ def on_ready(turn: Turn, ready: ProcessReady) -> None:
     if replica.state == "waking":
         wake.on_ready(turn, replica)
         schedule.on_awake(turn, replica)
-    elif replica.state == "creating":
-        offers.on_ready(turn, replica)
 
 
 def on_reprobe(turn: Turn, replica: Replica) -> None:
-    if replica.state == "creating":
-        process.probe(turn, replica, "voters")
-    else:
-        process.probe(turn, replica, "rebuild" if replica.membership.joining else "serve")
+    process.probe(turn, replica, "rebuild" if replica.membership.joining else "serve")
 
 
 def on_probed(turn: Turn, probed: Probed) -> None:
@@ -141,11 +136,9 @@ def on_probed(turn: Turn, probed: Probed) -> None:
             change.on_probe(turn, replica, probed)
             if replica.serving and not replica.closing:  # it has replaced an idle probe
                 voting.on_idle_sample(turn, replica, probed)
-        case "voters" | "serve":
+        case "serve":
             if not probed.ok:
                 turn.after("reprobe", replica.incarnation, limits.REPROBE)
-            elif replica.state == "creating":
-                offers.check_voters(turn, replica)
             else:
                 hibernation.note_counter(replica, probed.counter)
                 wake.on_ready(turn, replica)
@@ -181,6 +174,10 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
         return
     lived = turn.now - replica.process.ready_at if replica.process.state != "starting" else 0
     stopped, starting = replica.process.state == "stopping", replica.process.state == "starting"
+    if exited.cause == "bootstrapped":
+        bootstrap.on_written(turn, replica)
+    elif exited.cause == "origin_missing":
+        bootstrap.on_origin_missing(turn, replica)
     sealed.revoke(turn, replica)  # it may have taken part in a write, even if it was never ready
     process.fire(turn, replica, "exited")
     replica.process.voters, replica.process.leader = (), False
@@ -195,8 +192,8 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
     if replica.sleep.diverged:
         join.set_aside(turn, replica)
     match replica.state:
-        case "creating":
-            offers.report_failed(turn, replica, exited.cause, exited.detail)
+        case "waking" if exited.cause == "bootstrapped":
+            process.begin(turn, replica)
         case "waking":
             startup.on_exit(turn, replica, exited, stopped)
         case "hibernating":

@@ -18,18 +18,18 @@ from protocol.charts.process import PROCESS
 from protocol.cluster import epochs, promises
 from protocol.effects import Mode, Probe, ReleasePorts, ReservePorts, Start, Terminate, Trash
 from protocol.ids import Peer
-from protocol.replica import endings
+from protocol.replica import bootstrap, endings
 from protocol.serve import sealed
 from protocol.state.replica import ProbeFor, Replica
 from protocol.state.rounds import Election, MembersRound, PromiseRound
 from protocol.turn import Turn
 from protocol.wire.messages import MembersStored, RecordUpdate, StoreMembers
-from protocol.wire.records import Member, Phase, Record, Seal, enough
+from protocol.wire.records import EMPTY, Member, Phase, Record, Seal, enough
 from protocol.wire.rows import Moved, ReplicaPorts
 
 TIMERS = (
     *("backoff", "idle", "wake", "quorum", "drain", "votes", "stops", "reach", "doubt", "promise"),
-    *("members", "reprobe", "resolve", "takeover", "activate", "rebuild", "change", "start"),
+    *("members", "reprobe", "resolve", "origin", "activate", "rebuild", "change", "start"),
     *("current", "behind", "prepared"),
 )
 """All deadlines that a database can have on this node."""
@@ -66,6 +66,10 @@ def note_request(replica: Replica) -> None:
     replica.process.failures, replica.process.requested = 0, True
 
 
+def note_creation(replica: Replica, at: int) -> None:
+    replica.process.created_at = at
+
+
 def note_start(turn: Turn, replica: Replica) -> None:
     replica.process.woken_at = turn.now
 
@@ -99,13 +103,16 @@ def others(turn: Turn, replica: Replica) -> tuple[str, ...]:
 
 def begin(turn: Turn, replica: Replica) -> None:
     """Restart on the existing data. First reserve ports, the old ones if they are free (R43,
-    R47)."""
+    R47). A member that has no data yet bootstraps before that (P12)."""
     sealed.suspend(turn, replica)  # now, so that readers end while the ports are reserved
     turn.cancel("backoff", replica.incarnation)  # this start replaces the one that it was for
-    fire(turn, replica, "reserve")
-    if replica.state == "creating":  # no coordinator may be left that would end a start that hangs
-        turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
-    reserve(turn, replica)
+    if not bootstrap.pending(replica):
+        fire(turn, replica, "reserve")
+        reserve(turn, replica)
+    elif turn.state.syncing:  # its permission may be that of a store that was put back (P62)
+        retry_later(turn, replica)
+    else:
+        launch(turn, replica, "bootstrap")
 
 
 def reserve(turn: Turn, replica: Replica) -> None:
@@ -147,14 +154,6 @@ def on_ports(turn: Turn, replica: Replica, http: int, raft: int) -> None:
             replica,
             f"its Raft port {member.raft} is taken, and one of two members cannot get another",
         )
-    elif _being_created(replica):
-        # A member that may never have been a voter keeps its address: a record with a new one would
-        # say that the creation was finished (P13).
-        try_again(
-            turn,
-            replica,
-            f"its Raft port {member.raft} is taken, and the database is not created yet",
-        )
     else:
         because = f"its Raft port {member.raft} is taken by another process"
         if replica.process.moved_from:
@@ -177,10 +176,6 @@ def remember_move(turn: Turn, replica: Replica, before: Record) -> None:
         return  # it did not move, it joins
     replica.process.moved_from = was.raft
     turn.write(f"moved/{replica.incarnation}", Moved(replica.incarnation, was.raft))
-
-
-def _being_created(replica: Replica) -> bool:
-    return replica.record.phase == "creating" and len(replica.record.members) > 1
 
 
 def write_ports(turn: Turn, replica: Replica) -> None:
@@ -236,7 +231,7 @@ def on_members_stored(turn: Turn, sender: Peer, message: MembersStored) -> None:
     write_ports(turn, replica)
     if len(moving.record.joined) == 1:
         (only,) = moving.record.joined
-        launch(turn, replica, "restart", peers=((only.node_id(replica.incarnation), only.address),))
+        launch(turn, replica, "restart", peers=((moving.record.node_id(only), only.address),))
         return
     if moving.back:
         launch(turn, replica, "restart")
@@ -296,14 +291,11 @@ def launch(
     replica.process.run = turn.state.runs
     fire(turn, replica, "launch")
     own = _own(turn, replica)
-    node_id, replica.process.runs_as = own.node_id(replica.incarnation), own.join
-    creation = replica.record.creation
-    sources = tuple(
-        sorted(
-            (peer for peer in replica.record.peers if peer != turn.me),
-            key=lambda peer: peer != creation.founder,
-        )
-    )
+    record, creation = replica.record, replica.record.creation
+    node_id, replica.process.runs_as = record.node_id(own), own.join
+    replica.process.runs_in = record.generation.number
+    sources = tuple(peer for peer in record.peers if peer != turn.me)
+    first = replica.process.unstarted if mode == "bootstrap" else None
     ports = replica.process.http, replica.process.raft
     who = creation.internal, creation.incarnation, replica.process.run
     yields = turn.state.decommissioning  # another member must lead before this one can leave
@@ -319,9 +311,13 @@ def launch(
         yields,
         votes,
         incomplete,
-        replica.record.generation,
+        record.generation,
+        tuple((record.node_id(one), one.address) for one in first.voters) if first else (),
     )
-    replica.process.election = Election("join" if join or incomplete else mode) if votes else None
+    replica.process.election = Election(bool(join) or incomplete) if votes else None
+    if mode == "bootstrap" and record.generation.origin == EMPTY:
+        turn.act(start)  # it takes milliseconds, and a client should not queue twice
+        return
     replica.process.queued = start
     turn.state.queued_starts.add(replica.incarnation)
     if not sealed.revoked(replica):
@@ -405,10 +401,7 @@ def retry_later(turn: Turn, replica: Replica) -> None:
 
 
 def on_backoff(turn: Turn, replica: Replica) -> None:
-    if replica.state == "waking":
-        fence_and_begin(turn, replica)
-    else:  # during a creation, the epochs after the first belong to whoever takes it over
-        begin(turn, replica)
+    fence_and_begin(turn, replica)
 
 
 def remove(turn: Turn, replica: Replica) -> None:
@@ -423,8 +416,7 @@ def remove(turn: Turn, replica: Replica) -> None:
         turn.erase(f"moved/{incarnation}")
     if replica.membership.joining:
         turn.erase(f"joining/{incarnation}")
-    if replica.creation.outcome is not None:
-        turn.erase(f"outcome/{incarnation}")
+    bootstrap.forbid(turn, replica)
     if replica.drop.epoch:
         turn.erase(f"withdrawn/{incarnation}")
     turn.act(ReleasePorts(replica.ticket))

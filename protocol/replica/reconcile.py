@@ -8,19 +8,18 @@
 from __future__ import annotations
 
 from protocol.cluster import directory, directory_sync, epochs, replica_status, rollback
-from protocol.create import decision, offers
+from protocol.create import coordinator, offers
 from protocol.drop import dropping, quarantine
 from protocol.hibernate import machine as hibernation
 from protocol.hibernate import stopping, voting, wake
 from protocol.ids import Peer
 from protocol.membership import change, join, observe, schedule
-from protocol.replica import endings, process
-from protocol.replica.transitions import Subject, fire, reject_waiters, set_error
+from protocol.replica import bootstrap, endings, process
+from protocol.replica.transitions import Subject, fire
 from protocol.serve import gates, requests
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import (
-    CreateConfirm,
     Dropped,
     MembersStored,
     RecordUpdate,
@@ -41,16 +40,15 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
             # The sender does not know yet that this database was dropped (P4, P20).
             turn.send(sender, Dropped(message.record.incarnation))
         return
+    coordinator.on_record(turn, record)
     requests.on_record(turn, record)
     replica = turn.state.replicas.get(record.incarnation)
     if replica is not None and record.member(turn.me) is None:
         requests.retry(turn, record, leave(turn, replica))
     elif replica is not None:
+        bootstrap.follow(turn, replica)
         process.remember_move(turn, replica, before or record)
-        if record.phase != "creating":
-            offers.adopt_waiters(turn, replica)
-            requests.reroute_waiters(turn, replica)
-            decision.forget(turn, replica)
+        requests.reroute_waiters(turn, replica)
         if message.record.version < record.version:
             replica_status.send(turn, sender, record.incarnation)  # the sender is behind (P4)
         dropping.follow(turn, replica)
@@ -62,14 +60,8 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
         if before is None or (before.phase, before.wanted) != (record.phase, record.wanted):
             schedule.on_awake(turn, replica)
             dropping.resolve_later(turn, replica)
-    elif record.phase == "creating":
-        if record.member(turn.me) is not None:
-            offers.on_confirm(
-                turn,
-                record.creation.attempt.coordinator,
-                CreateConfirm(record, record.creation.attempt),
-            )
     else:
+        offers.on_record(turn, record)
         requests.resume(turn, record.creation.internal)
         join.adopt(turn, record)
 
@@ -77,8 +69,6 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
 def _follow(turn: Turn, replica: Replica, before: Record) -> None:
     """Do what the record now says, unless this member has promised a newer epoch."""
     record = replica.record
-    if record.phase != "creating" and replica.state == "creating":
-        _on_created(turn, replica)
     if record.phase == "quarantined":
         requests.retry(turn, record, quarantine.enter(turn, replica))
         return
@@ -111,31 +101,6 @@ def _follow(turn: Turn, replica: Replica, before: Record) -> None:
             wake.insist(turn, replica)
     elif replica.following:
         voting.stay(turn, replica, "the others run it again")
-
-
-def _on_created(turn: Turn, replica: Replica) -> None:
-    """The creation is finished, so all members were voters once. A replica that cannot serve yet
-    continues as in a wake. A member that has started nothing has lost its disk since: the others
-    rebuild its replica, or it has none (P54)."""
-    if replica.record.phase == "active" and fire(turn, replica, "acknowledged"):
-        return
-    if (
-        replica.process.state != "none"
-        or replica.process.run
-        or replica.creation.joined
-        or len(replica.record.members) > 2
-    ):
-        fire(turn, replica, "created_elsewhere")
-        return
-    set_error(turn, replica, "not-a-member", "this node lost its replica")
-    reject_waiters(turn, replica)
-    turn.decide(
-        "replica lost",
-        replica,
-        "the database was created with it, and nothing of it is here",
-        "P54",
-    )
-    process.remove(turn, replica)
 
 
 def on_store_members(turn: Turn, sender: Peer, message: StoreMembers) -> None:

@@ -1,4 +1,4 @@
-"""The deadline of a start, and what follows a failed one, at a wake, a creation or after a crash.
+"""The deadline of a start, and what follows a failed one, at a wake or after a crash.
 
 rqlited copies the whole database from its snapshot at each start. If the deadline ended that, the
 next start would repeat the same work. So it counts from the last progress of any member (F391): one
@@ -21,7 +21,7 @@ from protocol.wire.messages import (
     WakeProgress,
 )
 
-PERMANENT = ("binary_missing", "data_missing", "data_foreign")
+PERMANENT = ("binary_missing", "data_missing", "data_foreign", "origin_missing")
 """Causes of failure that another try within the wake's deadline will not fix."""
 
 
@@ -31,15 +31,7 @@ LATE = "not awake after"
 
 def on_deadline(turn: Turn, replica: Replica) -> None:
     """A start is overdue. A wake ends in ``active`` or in an error that names the cause (F46). A
-    crashed database is restarted indefinitely, but its waiting clients get their error now. A
-    creation may have lost its coordinator, so a hung start is ended here, and retried on its
-    exit."""
-    if replica.state == "creating":
-        if replica.process.queued is not None:
-            turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
-        elif replica.process.state == "starting":
-            process.stop(turn, replica)
-        return
+    crashed database is restarted indefinitely, but its waiting clients get their error now."""
     if replica.requests_copy:
         _keep_requesting(turn, replica)
         return
@@ -136,8 +128,10 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, stopped: bool) 
     turn.decide("rqlited failed", replica, replica.error, "F46", attempt=replica.process.failures)
     if exited.cause in PERMANENT and replica.record.phase == "hibernating":
         give_up(turn, replica)
-    else:
-        process.retry_later(turn, replica)
+        return
+    if exited.cause in PERMANENT and replica.process.created_at:
+        reject_waiters(turn, replica)  # the database stays, and its next start may succeed (F9)
+    process.retry_later(turn, replica)
 
 
 def on_progressed(turn: Turn, progressed: StartProgressed) -> None:

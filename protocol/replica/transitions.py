@@ -17,13 +17,11 @@ from protocol.replica import process
 from protocol.serve import gates
 from protocol.state.replica import SERVING, Replica
 from protocol.turn import Turn
-from protocol.wire.records import voters
 
 TIMER_STATES: Final[dict[str, tuple[str, ...]]] = {
-    "wake": ("creating", "waking"),
+    "wake": ("waking",),
     "quorum": ("waking",),
-    "takeover": ("creating",),
-    "reprobe": ("creating", "waking"),
+    "reprobe": ("waking",),
     "activate": SERVING,
     "reach": ("idle",),
     "behind": ("hibernating",),
@@ -40,12 +38,6 @@ class Subject:
     epoch: int = 0
 
     # Guards.
-
-    @property
-    def voters_match(self) -> bool:
-        """Raft's configuration equals the chosen voters (P13)."""
-        record = self.replica.record
-        return self.replica.process.voters == voters(record.incarnation, record.members)
 
     @property
     def ready(self) -> bool:
@@ -123,6 +115,10 @@ class Subject:
             process.retry_later(self.turn, self.replica)
         else:
             process.fence_and_begin(self.turn, self.replica)
+        self.set_deadlines()
+
+    def start(self) -> None:
+        process.begin(self.turn, self.replica)
         self.set_deadlines()
 
     def resume(self) -> None:

@@ -95,8 +95,7 @@ def of_node(turn: Turn) -> list[Finding]:
 
 def _lost(state: NodeState) -> Iterator[Finding]:
     """Databases that only an operator can bring back (F67)."""
-    beyond = [group for group in state.catalog.groups() if quorum_lost(state, group.example)]
-    if lost := [group for group in beyond if group.example.phase != "creating"]:
+    if lost := [group for group in state.catalog.groups() if quorum_lost(state, group.example)]:
         first = max((one.example for one in lost), key=lambda it: bool({*it.peers} - state.retired))
         left, count = " or ".join(sorted({*first.peers} - state.retired)), size_of(lost)
         summary = f"{_have(count)} lost {'most' if left else 'all'} replicas for good"
@@ -107,10 +106,6 @@ def _lost(state: NodeState) -> Iterator[Finding]:
             else then
         )
         yield Finding("critical", "replicas-lost", summary, then, databases=count)
-    for group in beyond:
-        for name in map(_name, group.records.values() if group.example.phase == "creating" else ()):
-            summary = f"The creation of {name} has lost most of its nodes"
-            yield Finding("critical", "creation-lost", summary, f"Run: torpor drop {name}")
 
 
 def _replication(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
@@ -384,8 +379,7 @@ def _outnumbered(turn: Turn, replica: Replica) -> Finding | None:
     since, record = turn.now - 2 * limits.REBUILD_REPEAT_MAX, replica.record
     requesting = {peer for peer, at in replica.membership.requested_at.items() if at > since}
     without = tuple((replica.membership.absent | requesting) - {turn.me})
-    created = record.phase != "creating" and not replica.needs_copy
-    if not (without and created and quorum_lost(turn.state, record, without)):
+    if replica.needs_copy or not (without and quorum_lost(turn.state, record, without)):
         return None
     summary, then = (
         f"Most members of {_name(record)} have no replica",

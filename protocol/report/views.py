@@ -186,10 +186,9 @@ def page(state: NodeState, prefix: str, cursor: str, limit: int) -> tuple[list[R
 def names(
     state: NodeState, app: str, prefix: str = "", cursor: str = "", limit: int = limits.BOUNDLESS
 ) -> tuple[tuple[str, ...], str]:
-    """A :func:`page` of one application's names, without ``app/`` (R35). A database appears once
-    its creation is acknowledged, so a page may be short although it is not the last."""
+    """A :func:`page` of one application's names, without ``app/`` (R35)."""
     records, after = page(state, f"{app}/{prefix}", f"{app}/{cursor}", limit)
-    created = dict.fromkeys(one.creation.name for one in records if one.phase != "creating")
+    created = dict.fromkeys(one.creation.name for one in records)
     return tuple(created), after.removeprefix(f"{app}/")
 
 

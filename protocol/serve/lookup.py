@@ -9,7 +9,6 @@ from __future__ import annotations
 from protocol import limits
 from protocol.cluster import directory, epochs
 from protocol.cluster.known_nodes import majority
-from protocol.create import orphaned
 from protocol.effects import Described
 from protocol.ids import DatabaseName, Peer
 from protocol.inputs import DatabaseRequest, DescribeDatabase
@@ -31,7 +30,7 @@ def on_describe(turn: Turn, query: DescribeDatabase) -> None:
         turn.act(Described(query.request, query.incarnation, None))
     elif may_be_behind(state):
         turn.answer(query.request, "busy", "this node is still syncing: retry, or use another")
-    elif not orphaned.living(state, internal):
+    elif not state.living(internal):
         begin(turn, query, internal)
     elif (record := directory.chosen(state, internal)) is None:
         detail = f"{internal} is quarantined until an operator decides"
@@ -81,7 +80,7 @@ def on_timer(turn: Turn, token: str) -> None:
 
 def on_request(turn: Turn, sender: Peer, message: LookupRequest) -> None:
     state = turn.state
-    living = orphaned.living(state, message.internal)
+    living = state.living(message.internal)
     for record in living:
         turn.send(sender, RecordUpdate(record))
     if not living and not state.syncing:
@@ -107,7 +106,7 @@ def found(turn: Turn, internal: str) -> list[int]:
     """A record of this name has arrived. The caller must retry the returned requests."""
     tokens = [token for token, one in turn.state.inquiries.items() if one.internal == internal]
     waiting: list[int] = []
-    for token in tokens if tokens and orphaned.living(turn.state, internal) else ():
+    for token in tokens if tokens and turn.state.living(internal) else ():
         one, request = turn.state.inquiries[token], _end(turn, token)
         if one.describes:
             on_describe(turn, DescribeDatabase(turn.now, request, one.app, one.name))

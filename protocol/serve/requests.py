@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from protocol import limits
 from protocol.cluster import directory, quotas
-from protocol.create import orphaned, requester
+from protocol.create import offers, requester
 from protocol.hibernate import stopping, voting, wake
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import DatabaseRequest, GateAck, Used
@@ -30,7 +30,7 @@ def on_request(turn: Turn, query: DatabaseRequest) -> None:
         turn.state.forwarded.add(query.request)
     if not (query.creates and quotas.may_create(turn.state, query.app, query.name)):
         turn.state.lookups.add(query.request)
-    living = orphaned.living(turn.state, internal)
+    living = turn.state.living(internal)
     if not living and query.forwarded:
         turn.answer(query.request, "not-a-member", f"this node knows of no {internal}")
         return
@@ -50,9 +50,7 @@ def on_request(turn: Turn, query: DatabaseRequest) -> None:
         )
         return
     replica = turn.state.replicas.get(record.incarnation)
-    if record.phase == "creating" and (replica is not None or not query.forwarded):
-        requester.wait(turn, record, query.request)
-    elif replica is None or _lost(replica) or (query.elsewhere and routing.serves(turn, record)):
+    if replica is None or _lost(replica) or (query.elsewhere and routing.serves(turn, record)):
         routing.route(turn, record, query.request)
     elif replica.serving and replica.process.state == "ready":
         voting.used(turn, replica, "a query arrived")
@@ -66,7 +64,7 @@ def on_request(turn: Turn, query: DatabaseRequest) -> None:
 
 
 def resume(turn: Turn, internal: str) -> None:
-    """The name exists after all: retry the requests that wait for its creation."""
+    """The name exists now: retry the requests that wait for its creation."""
     pending = requester.end_wait(turn, internal)
     if pending is not None:
         _retry(turn, pending.app, pending.name, pending.waiters)
@@ -118,7 +116,7 @@ def _blocked(turn: Turn, one: RoomWait, full: dict[str, bool]) -> bool:
     woken or created its database. If the CPU is the limit, it is not held back: admission control
     rejects it (F129). ``full`` caches the answer for each application."""
     state, internal = turn.state, DatabaseName.internal_of(one.app, one.name)
-    if orphaned.living(state, internal):
+    if state.living(internal):
         record = directory.chosen(state, internal)
         replica = record and state.replicas.get(record.incarnation)
         if not replica or replica.awake:
@@ -161,6 +159,7 @@ def reroute_waiters(turn: Turn, replica: Replica) -> None:
 def on_synced(turn: Turn, _key: str) -> None:
     """This node has finished syncing. Resume the work that had to wait for that."""
     requester.begin_next(turn)
+    offers.on_synced(turn)
     join.on_synced(turn)
     stopping.on_synced(turn)
     orphans.request_records(turn)

@@ -56,7 +56,7 @@ def _of_replica(replica: Replica) -> Iterator[tuple[str, Any]]:
         yield f"moved/{incarnation}", Moved(incarnation, replica.process.moved_from)
     if replica.membership.joining:
         yield f"joining/{incarnation}", Joining(incarnation, replica.membership.joining)
-    if replica.creation.outcome is not None:
-        yield f"outcome/{incarnation}", replica.creation.outcome
+    if replica.process.unstarted is not None:
+        yield f"unstarted/{incarnation}", replica.process.unstarted
     if replica.drop_stored:
         yield f"withdrawn/{incarnation}", PreparedDrop(incarnation, replica.drop.epoch)

@@ -198,6 +198,8 @@ class NodeState:
     inquiries: dict[str, Inquiry] = Factory(dict[str, Inquiry])
     creations: dict[str, CreationRound] = Factory(dict[str, CreationRound])
     leases: dict[int, Lease] = Factory(dict[int, Lease])
+    fetching: dict[str, tuple[int, Peer]] = Factory(dict[str, tuple[int, Peer]])
+    """The incarnation of a creation → the request that fetches its origin, and its coordinator."""
     timers: Timers = Factory(Timers)
     by_ticket: dict[int, str] = Factory(dict[int, str])
     """Port ticket → the incarnation that holds it."""

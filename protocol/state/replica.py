@@ -17,13 +17,13 @@ from protocol.config import Config
 from protocol.effects import Decision, Problem, Start
 from protocol.ids import Peer
 from protocol.state import rounds
-from protocol.wire.records import Attempt, Record, Seal
-from protocol.wire.rows import EpochPromise, Outcome
+from protocol.wire.records import Record, Seal
+from protocol.wire.rows import EpochPromise, Unstarted
 
 SERVING: Final = ("active", "idle", "replacing")
 
 Lost = Literal["", "missing", "damaged", "foreign", "no room"]
-ProbeFor = Literal["idle", "vote", "seal", "reach", "voters", "serve", "rebuild", "replace"]
+ProbeFor = Literal["idle", "vote", "seal", "reach", "serve", "rebuild", "replace"]
 
 
 @define
@@ -59,7 +59,8 @@ class ProcessState:
     requested: bool = False
     """A client has requested the start, so it has priority."""
     runs_as: int = 0
-    """The join stamp under which it was started."""
+    runs_in: int = 0
+    """The join stamp under which it was started, and the generation."""
     progressed_at: int = 0
     """When its rqlited was spawned, or a member last reported progress (F391)."""
     woken_at: int = 0
@@ -69,6 +70,12 @@ class ProcessState:
     leader: bool = False
     size: int = 0
     """As of the last probe: Raft's node ids, whether it leads, and the bytes of file and WAL."""
+    unstarted: Unstarted | None = None
+    """Its permission to bootstrap (P12). Durable."""
+    fetch: int = 0
+    """Identifies the last request to fetch the origin."""
+    created_at: int = 0
+    """When its creation reached this node, until it first serves. Otherwise 0."""
     election: rounds.Election | None = None
     """None without a process, or without a vote."""
     moved_from: int = 0
@@ -233,23 +240,6 @@ class MembershipState:
 
 
 @define
-class CreationState:
-    """Written in :mod:`protocol.create`. It matters only until the creation is decided."""
-
-    attempt: Attempt
-    """The highest attempt that was confirmed here. Reports go to its coordinator (P11)."""
-    joined: bool = False
-    """It may be a Raft voter."""
-    complete: bool = False
-    """It may have seen all chosen voters, so others may rely on the creation's success (P13)."""
-    polls: int = 0
-    """How often it has checked for that since the start."""
-    outcome: Outcome | None = None
-    """Durable, until the record contains it (P12)."""
-    deciding: rounds.OutcomeRound | None = None
-
-
-@define
 class DropState:
     """Written in :mod:`protocol.drop`."""
 
@@ -285,9 +275,6 @@ class Replica:
     gate: GateState = Factory(GateState)
     sleep: SleepState = Factory(SleepState)
     membership: MembershipState = Factory(MembershipState)
-    creation: CreationState = Factory(
-        lambda self: CreationState(self.record.creation.attempt), takes_self=True
-    )
     drop: DropState = Factory(DropState)
     waiters: list[int] = Factory(list[int])
     """Requests that wait until it serves."""
@@ -367,11 +354,7 @@ class Replica:
         stamps, joining = [one.join for one in self.record.joined], self.membership.joining
         begun = joining != 0 and joining in stamps and not self.membership.copied
         alone = len(self.record.members) == 1 or (begun and len(stamps) == 2)
-        return (
-            self.membership.lost in ("missing", "damaged")
-            and self.state != "creating"
-            and not alone
-        )
+        return self.membership.lost in ("missing", "damaged") and not alone
 
     @property
     def requests_copy(self) -> bool:

@@ -1,7 +1,7 @@
 """A coordinator's requests in flight, and the responses so far.
 
 A decision takes effect, and is announced, only after a majority has stored it durably: of the
-members under a promised epoch (P6, P12), or of the known nodes under an attempt (P11). So all
+members under a promised epoch (P6), or of the known nodes under an attempt (P11). So all
 rounds can be volatile: a successor takes a higher epoch or attempt.
 """
 
@@ -11,23 +11,24 @@ from typing import Literal
 
 from attrs import Factory, define
 
-from protocol.effects import Mode, Problem
+from protocol.effects import Problem
 from protocol.ids import Peer
+from protocol.inputs import CreateFrom
 from protocol.membership.plan import Step
 from protocol.wire import messages
 from protocol.wire.records import Attempt, Creation, Member, Record
-from protocol.wire.rows import Outcome
 
 
 @define
 class Lease:
-    """Ports that are reserved for an offer, until the confirm, a failure, or a timeout (F2)."""
+    """Ports that are reserved for an offer, until the record, a failure, or a timeout (F2)."""
 
     ticket: int
     attempt: Attempt
     internal: str
     answer_to: Peer
     answer: messages.CreateResponse
+    begun: int = 0
     http: int = 0
     raft: int = 0
 
@@ -36,8 +37,8 @@ class Lease:
 class Election:
     """What one run knows of its leader, and its pre-vote (:mod:`protocol.replica.election`)."""
 
-    mode: Mode = "restart"
-    """How it has started, until it has campaigned or known a leader."""
+    joins: bool = False
+    """It has started by joining, and has not known a leader yet."""
     raft_running: bool = False
     leader: Peer = ""
     """The member that it follows, or itself. Empty: it knows no leader."""
@@ -165,15 +166,6 @@ class DropRound:
 
 
 @define
-class OutcomeRound:
-    """A creation's outcome and its reason, until a majority of the members has stored it (P12)."""
-
-    outcome: Outcome
-    because: str
-    stored: set[Peer] = Factory(set[Peer])
-
-
-@define
 class CreationRound:
     """A coordinator's attempt to create a name (P10)."""
 
@@ -184,7 +176,7 @@ class CreationRound:
     replication_factor: int
     begun: int
     tries: int = 1
-    phase: Literal["gathering", "waiting", "storing", "founding"] = "gathering"
+    phase: Literal["gathering", "waiting", "fetching", "storing"] = "gathering"
     requesters: set[Peer] = Factory(set[Peer])
     answers: dict[Peer, messages.CreateResponse] = Factory(dict[Peer, messages.CreateResponse])
     creation: Creation | None = None
@@ -192,7 +184,11 @@ class CreationRound:
     """Nodes that the responses have made known, and that got the request too (P11)."""
     stored: dict[Peer, int] = Factory(dict[Peer, int])
     """Who has stored the creation → the life of that store."""
-    reports: dict[Peer, messages.Report] = Factory(dict[Peer, messages.Report])
-    failure: messages.Report | None = None
+    order: CreateFrom | None = None
+    """The operator's command, until it is answered."""
+    minted: set[str] = Factory(set[str])
+    """The incarnations that its attempts have proposed for that command."""
+    fetched: dict[Peer, str] = Factory(dict[Peer, str])
+    """Members that have tried to fetch the origin → their error, or nothing."""
     short: tuple[Problem, str] | None = None
     """The shortage of the last try, which is repeated because some nodes were still syncing."""

@@ -24,10 +24,8 @@ VERSION: Final = 1
 TAGS: Final[dict[int, type]] = {
     1: messages.CreateRequest,
     3: messages.StoreCreation,
-    5: messages.CreateConfirm,
     6: messages.CreateFailed,
     7: messages.Dropped,
-    8: messages.Report,
     9: messages.RecordUpdate,
     10: messages.PromiseRequest,
     11: messages.PromiseResponse,
@@ -49,8 +47,6 @@ TAGS: Final[dict[int, type]] = {
     34: messages.MembersStored,
     35: messages.Twin,
     36: messages.CreateSuperseded,
-    37: messages.StoreOutcome,
-    38: messages.OutcomeStored,
     45: messages.DecommissionOrder,
     46: messages.CurrentRequest,
     47: messages.CurrentResponse,
@@ -83,6 +79,8 @@ TAGS: Final[dict[int, type]] = {
     160: messages.WakeProgress,
     190: messages.PreVoteRequest,
     191: messages.PreVoteResponse,
+    200: messages.FetchOrigin,
+    201: messages.OriginFetched,
     # Durable rows are never on the wire. They have the same encoding, so that tools that read
     # messages can read a store too.
     65: rows.NamePromise,
@@ -93,13 +91,13 @@ TAGS: Final[dict[int, type]] = {
     71: rows.Retired,
     72: rows.Forgotten,
     75: rows.Moved,
-    76: rows.Outcome,
     77: rows.Joining,
     78: rows.Identity,
     80: rows.PreparedDrop,
     83: records.ApiKey,
     90: records.AppLimit,
     91: records.Record,
+    100: rows.Unstarted,
 }
 """Wire tags. A tag never gets another meaning. A class whose shape changes gets a new tag."""
 

@@ -12,11 +12,11 @@ from typing import Final, Literal, NamedTuple
 from attrs import frozen
 
 from protocol.wire.records import ApiKey, AppLimit, Attempt, Creation, Member, Record, Stamp
-from protocol.wire.rows import NamePromise, Outcome, ProcessMark
+from protocol.wire.rows import NamePromise, ProcessMark
 
 Stance = Literal["known", "denied", "unsure", "superseded"]
 Shortage = Literal["busy", "max-databases", "no-ports"]
-Purpose = Literal["create", "sleep", "wake", "address", "rebuild", "replace", "rest", "drop"]
+Purpose = Literal["sleep", "wake", "address", "rebuild", "replace", "rest", "drop"]
 
 # --- nodes and their directories ------------------------------------------------------------------
 
@@ -296,6 +296,8 @@ class CreateRequest:
     app: str
     name: str
     replication_factor: int
+    asleep: bool = False
+    """It will hibernate at first, so it needs no slot of ``max_databases``."""
 
 
 @frozen
@@ -341,15 +343,6 @@ class CreateSuperseded:
 
 
 @frozen
-class CreateConfirm:
-    """Broadcast: the chosen members start, and report to this attempt's coordinator. All other
-    nodes end their leases (F2). It is repeated until the members have reported (F7)."""
-
-    record: Record
-    attempt: Attempt
-
-
-@frozen
 class CreateFailed:
     """Direct, to the requesters: this attempt has failed, and the name is free again (F9)."""
 
@@ -361,10 +354,26 @@ class CreateFailed:
 
 
 @frozen
+class FetchOrigin:
+    """Direct, to the chosen members: fetch this creation's origin from ``sources``, or from the
+    bucket. It is repeated until they have responded (H6)."""
+
+    creation: Creation
+    sources: tuple[str, ...]
+
+
+@frozen
+class OriginFetched:
+    """Direct: the sender holds the origin durably, unless there is an ``error``."""
+
+    incarnation: str
+    error: str = ""
+
+
+@frozen
 class StoreCreation:
-    """Direct, to every known node: store this creation durably. A majority does before the founder
-    starts (P11). ``attempt`` is the creation's own, unless another coordinator has taken it
-    over."""
+    """Direct, to every known node: store this creation durably. It is final once a majority has
+    (P11). ``attempt`` is the creation's own, unless another coordinator has resumed it."""
 
     creation: Creation
     attempt: Attempt
@@ -381,23 +390,6 @@ class CreationStored:
     higher: int = 0
     life: int = 1
     known: tuple[KnownNode, ...] = ()
-
-
-@frozen
-class StoreOutcome:
-    """Direct, to each member, from the one that takes over a creation: promise the outcome's epoch
-    and store the outcome, unless a newer epoch is promised. No other node learns of it before a
-    majority has (P12)."""
-
-    outcome: Outcome
-
-
-@frozen
-class OutcomeStored:
-    """Direct: the outcome is stored. A member that rejects it sends its `ReplicaStatus` (P4)."""
-
-    incarnation: str
-    epoch: int
 
 
 @frozen
@@ -479,20 +471,6 @@ class Dropped:
 
 
 @frozen
-class Report:
-    """Direct, to the coordinator: the state of the sender's replica. No other node reports it
-    (F23)."""
-
-    incarnation: str
-    epoch: int
-    state: str
-    voters: tuple[str, ...] = ()
-    leader: bool = False
-    cause: str = ""
-    detail: str = ""
-
-
-@frozen
 class RecordUpdate:
     """Broadcast: the new version of a record."""
 
@@ -510,8 +488,7 @@ class ReplicaStatus:
     - ``promised``: its highest promised epoch. ``record``: the newest that it has.
     - ``state``: its lifecycle state, or ``absent`` if it has no replica and can have none.
     - ``slept``: the epoch of its current sleep or prepared drop (R8); 0 when awake.
-    - ``ready``: it has passed a strong read. ``complete``: it may have seen all chosen voters.
-    - ``outcome``: the stored outcome of the creation, until a record contains it (P12).
+    - ``ready``: it has passed a strong read.
     """
 
     incarnation: str
@@ -519,9 +496,7 @@ class ReplicaStatus:
     state: str
     slept: int = 0
     ready: bool = False
-    complete: bool = False
     record: Record | None = None
-    outcome: Outcome | None = None
 
 
 @frozen
@@ -793,7 +768,8 @@ Message = (
     | CreateSuperseded
     | StoreCreation
     | CreationStored
-    | CreateConfirm
+    | FetchOrigin
+    | OriginFetched
     | CreateFailed
     | LookupRequest
     | LookupMiss
@@ -803,7 +779,6 @@ Message = (
     | PrepareDrop
     | DropPrepared
     | Dropped
-    | Report
     | RecordUpdate
     | ReplicaStatus
     | ReplicaStatusRequest
@@ -811,8 +786,6 @@ Message = (
     | PromiseResponse
     | StoreMembers
     | MembersStored
-    | StoreOutcome
-    | OutcomeStored
     | JoinRequest
     | CurrentRequest
     | CurrentResponse

@@ -16,7 +16,7 @@ from attrs import evolve, frozen
 from protocol import limits
 from protocol.ids import DatabaseName, Dot, Peer, check_pattern, dot_of, node_id
 
-Phase = Literal["creating", "active", "hibernating", "quarantined"]
+Phase = Literal["active", "hibernating", "quarantined"]
 """The phase on which all nodes agree. Finer states (idle, waking, …) are each member's own view:
 ``protocol.charts.lifecycle``."""
 
@@ -176,18 +176,15 @@ class Member:
     host: str
     raft: int
     join: int = 0
+    store: str = ""
+    """The store that offered to be among the first members of the generation (P12)."""
 
     @property
     def address(self) -> str:
         return f"[{self.host}]:{self.raft}" if ":" in self.host else f"{self.host}:{self.raft}"
 
-    def node_id(self, incarnation: str) -> str:
-        return node_id(self.peer, incarnation, self.join)
-
-
-def voters(incarnation: str, members: tuple[Member, ...]) -> tuple[str, ...]:
-    """The node ids of the Raft configuration. A member without a Raft port has not joined (R44)."""
-    return tuple(sorted(one.node_id(incarnation) for one in members if one.raft))
+    def node_id(self, incarnation: str, generation: int = 1) -> str:
+        return node_id(self.peer, incarnation, generation, self.join)
 
 
 @frozen
@@ -205,10 +202,8 @@ class Creation:
     """The contents of its first generation."""
     expires: int = 0
     """When a temporary fork is dropped, in Unix seconds. 0: never."""
-
-    @property
-    def founder(self) -> Peer:
-        return self.members[0].peer
+    evicted: bool = False
+    """The bucket has the origin, and no member fetches it before the first use."""
 
     @property
     def internal(self) -> str:
@@ -249,6 +244,9 @@ class Record:
 
     def member(self, peer: Peer) -> Member | None:
         return next((member for member in self.members if member.peer == peer), None)
+
+    def node_id(self, member: Member) -> str:
+        return member.node_id(self.incarnation, self.generation.number)
 
     def counts(self, peer: Peer) -> bool:
         """Whether the peer counts for quorums. A candidate, with no Raft port yet, does not
@@ -313,16 +311,16 @@ def enough(peers: Iterable[Peer], record: Record) -> bool:
 
 
 def initial_record(creation: Creation) -> Record:
-    """The first record. The writer of epoch 1 is the creation itself, so every node that takes the
-    creation over writes exactly this record (P5)."""
-    version, first = Version(1, 1, 0, creation.dot.store), Generation(origin=creation.origin)
-    return Record(creation, version, "creating", creation.members, Stamp(1, 0, 0), generation=first)
-
-
-def acknowledged(record: Record) -> Record:
-    """The second record of epoch 1: the creation is committed (P13). Equal on all nodes too
-    (P5)."""
-    return record.at(Version(1, 1, 1, record.creation.dot.store), "active")
+    """The first record. The writer of epoch 1 is the creation itself, so every node that finishes
+    the creation writes exactly this record (P5). Only an empty database begins awake."""
+    return Record(
+        creation,
+        Version(1, 1, 0, creation.dot.store),
+        "active" if creation.origin == EMPTY else "hibernating",
+        creation.members,
+        Stamp(1, 0, 0),
+        generation=Generation(origin=creation.origin, evicted=creation.evicted),
+    )
 
 
 def quarantined(record: Record) -> Record:

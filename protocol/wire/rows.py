@@ -5,7 +5,7 @@ are ``identity``, ``name/<internal>``, ``promise/<incarnation>``, ``instance/<in
 ``record/<incarnation>`` (a :class:`protocol.wire.records.Record`), ``key/<sha256>`` (a
 :class:`protocol.wire.records.ApiKey`), ``limit/<app>/<kind>``, ``seen/<store id>``,
 ``known/<peer>``, ``retired/<peer>``, ``forgotten/<incarnation>``, ``moved/<incarnation>``,
-``joining/<incarnation>``, ``outcome/<incarnation>`` and ``withdrawn/<incarnation>``.
+``joining/<incarnation>``, ``unstarted/<incarnation>`` and ``withdrawn/<incarnation>``.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from attrs import frozen
 
-from protocol.wire.records import Attempt, Creation
+from protocol.wire.records import Attempt, Creation, Member
 
 
 class ProcessMark(NamedTuple):
@@ -54,7 +54,7 @@ class NamePromise:
     attempt: Attempt
     creation: Creation | None = None
     stored: Attempt | None = None
-    """The attempt under which ``creation`` was last stored. It is higher after a takeover (P11)."""
+    """The attempt under which ``creation`` was last stored. It is higher once resumed (P11)."""
 
 
 @frozen
@@ -96,13 +96,13 @@ class Joining:
 
 
 @frozen
-class Outcome:
-    """Whether the holder of this epoch committed or aborted a creation. The highest epoch wins. The
-    row is kept until the record shows the commit, or is dropped (P12)."""
+class Unstarted:
+    """This replica may bootstrap this generation, whose first Raft configuration is ``voters``. The
+    row is erased before its rqlited first starts, so it bootstraps only once (P12)."""
 
     incarnation: str
-    epoch: int
-    finished: bool
+    generation: int
+    voters: tuple[Member, ...]
 
 
 @frozen

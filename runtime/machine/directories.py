@@ -381,12 +381,11 @@ def _private(path: str, flags: int) -> int:
 
 
 def make_durable(files: ReplicaFiles) -> None:
-    """Force a replica's marker, its TLS identity and the names that lead to them to the disk.
+    """Force a replica's marker and the names that lead to it to the disk.
     Otherwise a power cut could leave acknowledged writes in a directory that may not start, because
     its marker is missing (P54)."""
-    for path in (files.marker, files.tls):
-        with path.open("rb") as file:
-            os.fsync(file.fileno())
+    with files.marker.open("rb") as file:
+        os.fsync(file.fileno())
     for directory in (files.path, files.path.parent, files.path.parent.parent):
         sync_directory(directory)
 

@@ -307,7 +307,7 @@ class Monitor:
         node does not respond. A member that was down may stay behind for long, because a
         hibernating database is not woken to update it."""
         for record in list(self._state.records.values()):
-            if peer not in record.peers or record.phase == "creating":
+            if peer not in record.peers:
                 continue
             query = partial(self.log_ends, record.creation.internal, record.incarnation)
             if (last := (ends := await query()).get(peer)) is None:

@@ -90,7 +90,7 @@ class Usage:
     def decided(self, decision: Decision) -> None:
         """Count a decision of the engine."""
         event, internal, now = decision.event, decision.database, self._engine.now
-        if event == "database created":
+        if event == "new database serves":
             self._durations["create"].observe(_seconds(decision, "creation_ms"))
         elif event == "woken":
             self._woken(decision)

@@ -55,7 +55,6 @@ from runtime.node.recorder import Recorder
 from runtime.node.recoveries import Recoveries
 from runtime.node.store import Store
 from runtime.node_names import name_of
-from runtime.rqlited import tls as database_keys
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import ConfinementStatus
 from runtime.rqlited.monitors.bounds import BoundsMonitor
@@ -67,13 +66,12 @@ from runtime.rqlited.monitors.stall import StallMonitor
 from runtime.rqlited.monitors.stuck import StuckMonitor
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.supervisor import StartSpec, Supervisor, Timers
-from runtime.rqlited.tls import KeyService
 from runtime.settings.load import Settings
 from runtime.settings.sections import GatewaySettings
 from runtime.transport.addresses import PeerAddress, advertised, advertised_host
 from runtime.transport.book import FILE, AddressBook
 from runtime.transport.identity import DIRECTORY, Identity
-from runtime.transport.network import Network, PeerRejected, PeerUnreachable
+from runtime.transport.network import Network
 
 WAKE_BEHIND: Final = 1.0
 """Seconds from a read that was answered from a sealed replica to the wake of its database. A client
@@ -229,7 +227,6 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         max_connections=settings.node.max_connections,
         discovery_interval=settings.discovery.discovery_interval,
     )
-    network.serve(database_keys.PROTOCOL, KeyService(means.directories, _member(engine)).answer)
     reserve = DiskReserve(data_dir, settings.node.disk_reserve)
     relay = Relay(processes)
     supervisor = Supervisor(
@@ -238,7 +235,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         heartbeat_timeout=settings.rqlite.heartbeat_timeout,
         reserve=reserve,
         confine=means.walls.confine,
-        fetch=database_keys.fetcher(network.request, (PeerUnreachable, PeerRejected)),
+        secret=means.identity.secret,
         on_line=log_line,
         on_leader=leader_changed,
         relay=relay,
@@ -434,21 +431,6 @@ def _ports(settings: Settings, raft_host: str, relay: Relay) -> Ports:
         raft_host=raft_host,
         relay_ports=relay.ports,
     )
-
-
-def _member(engine: Node) -> Callable[[str, str], str | None]:
-    """A function that returns the internal name of an incarnation if a peer is one of its members
-    by this node's records, else None."""
-
-    def member(peer: str, incarnation: str) -> str | None:
-        record = engine.state.records.get(incarnation)
-        return (
-            record.creation.internal
-            if record is not None and record.member(peer) is not None
-            else None
-        )
-
-    return member
 
 
 def _about(

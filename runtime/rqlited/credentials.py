@@ -2,7 +2,7 @@
 its API keys (F126).
 
 All members of a database need the same password, because followers forward it to the leader. It is
-derived from the database's TLS identity, which exactly the members have, so it needs no storage,
+derived from the database's TLS identity, which all members have, so it needs no storage,
 exchange or rotation of its own."""
 
 from __future__ import annotations

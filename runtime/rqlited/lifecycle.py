@@ -1,6 +1,6 @@
 """Runs one rqlited process, from preparing its files to reaping it.
 
-- It is ready only after a strong read has passed (F12), and its marker and identity are durable.
+- It is ready only after a strong read has passed (F12), and its marker is durable.
 - Cancellation kills and reaps the process before it propagates.
 - No rqlited starts without its database's TLS identity (:mod:`runtime.rqlited.tls`).
 
@@ -20,12 +20,12 @@ from contextlib import ExitStack, suppress
 from typing import Final
 
 import trio
-from attrs import frozen
+from attrs import field, frozen
 
 from runtime.machine import confined_start, priority, processes
 from runtime.machine.directories import Directories, make_durable
 from runtime.machine.reserve import DiskReserve
-from runtime.rqlited import credentials, orphans
+from runtime.rqlited import bootstrap, credentials, orphans
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import confinement
 from runtime.rqlited.http import RqliteError, Store
@@ -45,7 +45,7 @@ from runtime.rqlited.preparation import (
 from runtime.rqlited.raft import TooFewMembers, await_quorum
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.running import Run
-from runtime.rqlited.tls import Fetch, KeyMissing, server_name
+from runtime.rqlited.tls import server_name
 
 _POLL: Final = 0.1
 """Seconds between strong reads that no log line triggered. With 20 ms, three members waking on a
@@ -91,7 +91,7 @@ class ProcessConfig:
     reserve: DiskReserve
     long_log: int
     confine: bool
-    fetch: Fetch | None
+    secret: bytes = field(repr=False)
     on_line: Callable[[str, str], None] | None
     on_leader: Callable[[StartSpec, str], None] | None
     relay: Relay | None
@@ -124,6 +124,28 @@ async def supervise(
                 taken = f"cannot listen at {spec.raft_address}: {error.strerror}"
                 return Exit(spec.run, None, "port_taken", taken, wal_empty=False)
         return await _supervise(run, config, on_ready, on_progress)
+
+
+async def write_directory(
+    run: Run, config: ProcessConfig, materialize: bootstrap.Materialize | None
+) -> Exit:
+    """Run a ``bootstrap``, which has no process. A stop interrupts only the wait for the origin."""
+    cause: Cause = "killed"
+    detail = ""
+    try:
+        if shortage := config.reserve.shortage():
+            cause, detail = "disk", shortage
+        elif others := orphans.running(run.files):
+            cause, detail = "crashed", f"refused: process {others[0].pid} runs on this directory"
+        else:
+            with run.preparing:
+                await bootstrap.write(config.directories, run.spec, materialize)
+                cause = "bootstrapped"
+    except bootstrap.OriginMissing as error:
+        cause, detail = "origin_missing", str(error)
+    except OSError as error:
+        cause, detail = "disk", _describe(error)
+    return Exit(run.spec.run, None, cause, detail[:DETAIL], wal_empty=False)
 
 
 async def _supervise(
@@ -197,9 +219,9 @@ async def _prepare(run: Run, config: ProcessConfig) -> None:
                 "crashed", f"refused: process {others[0].pid} already runs on this directory"
             )
         prepare(config.directories, spec)
+        identify(files, spec, config.secret)
+        run.http.password = credentials.admit(files)
         with run.preparing:
-            run.new_files = await identify(files, spec, config.fetch)
-            run.http.password = credentials.admit(files)
             if spec.join and spec.mode == "restart":
                 await await_quorum(
                     spec.join, files.tls, server_name(spec.incarnation), QUORUM_WITHIN
@@ -209,8 +231,6 @@ async def _prepare(run: Run, config: ProcessConfig) -> None:
         orphans.record(files, spec.run, str(config.binary.path), None)
     except DataMissing as error:
         raise _NotStarted(error.cause, str(error)) from error
-    except KeyMissing as error:
-        raise _NotStarted("key_missing", str(error)) from error
     except TooFewMembers as error:
         raise _NotStarted("crashed", str(error)) from error
     except OSError as error:
@@ -314,7 +334,7 @@ async def _await_ready(run: Run, config: ProcessConfig, on_ready: Callable[[Read
     assert run.process is not None
     spec, files = run.spec, run.files
     async with trio.open_nursery() as nursery:
-        if spec.mode != "restart" or run.new_files:
+        if spec.mode == "join":
             nursery.start_soon(_sync_files, run)
         eager = 0
         with trio.move_on_after(_POLL):

@@ -78,7 +78,7 @@ class Exit:
     cause: Cause
     """``stopped``: exit 0 after our SIGTERM. ``killed``: a SIGKILL, from this node or another
     process, or a SIGTERM before rqlited could handle it. ``data_foreign``: another major of rqlite
-    wrote the data. ``key_missing``: no member gave the database's TLS identity."""
+    wrote the data. ``bootstrapped`` and ``origin_missing`` end a bootstrap."""
     detail: str
     """The last lines of stderr, bounded."""
     wal_empty: bool

@@ -2,7 +2,7 @@
 
 - A directory without marker and Raft state never starts by itself (P54, F54), and one that another
   major of rqlite has written is not touched (F110).
-- Only ``found`` founds a group. rqlited does it whenever its log is blank and it has nobody to
+- No rqlited founds a group. It would whenever its log is blank and it has nobody to
   join, and that empty group may displace the real one (F306).
 - Any ``peers.json`` that this start did not write is removed first. One that a crash left could be
   used by a much later start, and make a second leader (P42, F55).
@@ -20,6 +20,7 @@ import json
 import os
 import shutil
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import ClassVar, Final, Literal
 
@@ -32,7 +33,6 @@ from runtime.rqlited.binary import Binary
 from runtime.rqlited.credentials import USER
 from runtime.rqlited.outcomes import Cause
 from runtime.rqlited.snapshot_files import repair
-from runtime.rqlited.tls import Fetch, InvalidIdentity, KeyMissing, obtain
 
 LOOPBACK: Final = "127.0.0.1"
 """The address that rqlited's HTTP port binds to, whatever host its Raft port has: only this node
@@ -41,13 +41,9 @@ BEHIND_RELAY: Final = "127.255.0.1"
 """The loopback address at which a relayed rqlited listens for Raft. It uses the number of its HTTP
 port there, so it needs no further port."""
 JOIN_INTERVAL: Final = 0.01
-"""Seconds between two attempts to join. At a creation, a client waits for this."""
+"""Seconds between two attempts to join."""
 JOIN_WITHIN: Final = 10.0
-"""Seconds that a start has to join, the wait for the TLS identity included: no member tries for
-ever (P52)."""
-KEY_WITHIN: Final = 5.0
-"""Seconds in which another member has to give the TLS identity: half of the time that a joining
-member has in all."""
+"""Seconds that a start has to join: no member tries for ever (P52)."""
 QUORUM_WITHIN: Final = 3.0
 """Seconds in which a quorum of the others has to listen before a member starts at a new address."""
 
@@ -70,8 +66,8 @@ its snapshots in the second."""
 
 
 class DataMissing(Exception):
-    """A restart without marker or Raft state. The replica must join or be founded anew, and never
-    starts as it is (P54)."""
+    """A restart without marker or Raft state. The replica must join, and never starts as it is
+    (P54)."""
 
     cause: ClassVar[Cause] = "data_missing"
 
@@ -118,16 +114,20 @@ class StartSpec:
     raft_port: int
     raft_host: str = LOOPBACK
     """The IP address that the Raft port binds to and is advertised at."""
-    mode: Literal["found", "join", "restart"] = "restart"
-    """``found`` makes the directory and founds a Raft group, ``join`` makes it and joins a group,
-    ``restart`` uses what is there."""
+    mode: Literal["bootstrap", "join", "restart"] = "restart"
+    """``bootstrap`` only writes the directory (:mod:`runtime.rqlited.bootstrap`), ``join`` makes an
+    empty one and joins a group, ``restart`` uses what is there."""
+    generation: int = 1
+    index: int = 1
+    voters: tuple[tuple[str, str], ...] = ()
+    """For ``bootstrap``: the Raft index of the first snapshot, and its (node id, address) pairs."""
     join: tuple[str, ...] = ()
     """Raft addresses of members to join. On a restart, these members learn the changed address,
     under the same node id (P42)."""
     peers: tuple[tuple[str, str], ...] | None = None
     """(node id, Raft address) pairs for a ``peers.json`` of this start; None for no such file."""
     sources: tuple[str, ...] = ()
-    """Peers that may have the TLS identity, in the order to try them."""
+    """The peers of the other members."""
     yields: bool = False
     """It stands for election later than the others, so it leads only if they cannot."""
     votes: bool = True
@@ -158,16 +158,9 @@ class StartSpec:
         """It neither joins nor founds a group: it waits for the one that has taken it in."""
         return self.incomplete and not self.join
 
-    @property
-    def makes_identity(self) -> bool:
-        """The founder makes the TLS identity, once. A lone replica that lost it makes a new one,
-        since no other member needs to know it. If there were other members that this start does not
-        know, they would reject the new identity, so this replica could never speak for them."""
-        return self.mode == "found" or (self.mode == "restart" and not self.sources)
-
 
 def prepare(directories: Directories, spec: StartSpec) -> ReplicaFiles:
-    """Prepare the files for this start. If a ``found`` or ``join`` finds other data, it moves
+    """Prepare the files for this start. If a ``join`` finds other data, it moves
     it to the trash. The caller still has to call
     :func:`runtime.machine.directories.make_durable` for the marker. Raises :class:`DataMissing`,
     OSError (disk), ValueError (names)."""
@@ -186,13 +179,8 @@ def prepare(directories: Directories, spec: StartSpec) -> ReplicaFiles:
                 f"{files.path} has no intact marker and Raft state of {spec.node_id}: "
                 "it does not start by itself"
             )
-        # A member that failed to found or join before its first log entry comes here again too.
-        # Only the identity is worth keeping, since joining members may have it by now.
-        identity = identity_of(files)
         directories.to_trash(files)
-        directories.create(spec.name, spec.incarnation, spec.node_id)
-        if identity is not None:
-            write_atomic(files.tls, identity, private=True)
+        directories.create(spec.name, spec.incarnation, spec.node_id, spec.generation)
     repair(files)
     if spec.mode == "restart" and not (spec.join or spec.waits) and raft_log.is_blank(files):
         raise DataMissing(f"the Raft log in {files.path} is blank: it does not start by itself")
@@ -202,34 +190,13 @@ def prepare(directories: Directories, spec: StartSpec) -> ReplicaFiles:
     return files
 
 
-async def identify(files: ReplicaFiles, spec: StartSpec, fetch: Fetch | None) -> bool:
-    """Get or make the TLS identity for this start. ``fetch`` requests it from a member; it is None
-    if this node knows no other. Returns whether the identity had to be written. Raises OSError
-    (disk) and :class:`KeyMissing`."""
-    if identity_of(files) is not None:
-        return False
-    if spec.makes_identity:
-        identity = database_tls.mint(spec.incarnation)
-    elif fetch is None:
-        raise KeyMissing(
-            f"the TLS identity of {spec.incarnation} is not here, and this node knows "
-            "no member that has it"
-        )
-    else:
-        identity = await obtain(fetch, spec.sources, spec.incarnation, KEY_WITHIN)
+def identify(files: ReplicaFiles, spec: StartSpec, secret: bytes) -> None:
+    """Write the TLS identity of this start, unless the file has it. Raises OSError."""
+    identity = database_tls.derive(secret, spec.incarnation, spec.generation)
+    with suppress(FileNotFoundError):
+        if files.tls.read_bytes() == identity:
+            return
     write_atomic(files.tls, identity, private=True)
-    return True
-
-
-def identity_of(files: ReplicaFiles) -> bytes | None:
-    """The TLS identity in a directory. Returns None if there is no valid one: an invalid one
-    counts as lost. Raises OSError (disk)."""
-    try:
-        identity = files.tls.read_bytes()
-        database_tls.check(identity, files.incarnation)
-    except (FileNotFoundError, NotADirectoryError, InvalidIdentity):
-        return None
-    return identity
 
 
 def write_peers(files: ReplicaFiles, peers: tuple[tuple[str, str], ...] | None) -> None:

@@ -64,8 +64,6 @@ class Run:
     """Requests of this node that rqlited has counted."""
     terminated: bool = False
     killed: bool = False
-    new_files: bool = False
-    """Its new files must be forced to the disk before readiness is reported."""
     abort_reason: tuple[Cause, str] | None = None
     """Why this node ended the run by itself."""
     kill_timer: trio.CancelScope = field(factory=trio.CancelScope)

@@ -18,6 +18,7 @@ from runtime.machine.reserve import DiskReserve
 from runtime.rqlited import lifecycle, raft
 from runtime.rqlited import orphans as rqlited_orphans
 from runtime.rqlited.binary import Binary
+from runtime.rqlited.bootstrap import Materialize
 from runtime.rqlited.http import RqliteHttp
 from runtime.rqlited.lifecycle import ProcessConfig
 from runtime.rqlited.orphans import Orphan
@@ -26,7 +27,6 @@ from runtime.rqlited.preparation import LOOPBACK, StartSpec, Timers
 from runtime.rqlited.raft import Removal, remove
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.running import Archiver, Reads, Run
-from runtime.rqlited.tls import Fetch
 
 __all__ = ["Exit", "Orphan", "Probe", "Ready", "Snapshot", "StartSpec", "Supervisor", "Timers"]
 
@@ -37,12 +37,12 @@ LONG_LOG: Final = 8 << 20
 class Supervisor:
     """Starts, monitors and stops rqlited processes. All methods belong to one trio thread.
 
+    - ``secret``: the cluster's, from which TLS identities are derived.
     - ``heartbeat_timeout``: Raft's, in seconds, if a start names no other.
     - ``extra_environment``: GOMAXPROCS, GOMEMLIMIT and the like.
     - ``reserve``: of the disk that the processes write to.
     - ``long_log``: bytes of a write-ahead log that is due for a snapshot.
     - ``confine``: limit each process to its own directories (:mod:`runtime.rqlited.confinement`).
-    - ``fetch``: requests a TLS identity from a peer; None if there is no other node.
     - ``on_line``: gets each line of a child's stderr, with its incarnation.
     - ``on_leader``: gets the node id of each leader that a child reports, or an empty string when
       it has started or is left without one.
@@ -53,12 +53,12 @@ class Supervisor:
         binary: Binary,
         directories: Directories,
         *,
+        secret: bytes,
         heartbeat_timeout: float = 1.0,
         extra_environment: Mapping[str, str] | None = None,
         reserve: DiskReserve | None = None,
         long_log: int = LONG_LOG,
         confine: bool = False,
-        fetch: Fetch | None = None,
         on_line: Callable[[str, str], None] | None = None,
         on_leader: Callable[[StartSpec, str], None] | None = None,
         relay: Relay | None = None,
@@ -73,7 +73,7 @@ class Supervisor:
             reserve=self._reserve,
             long_log=long_log,
             confine=confine,
-            fetch=fetch,
+            secret=secret,
             on_line=on_line,
             on_leader=on_leader,
             relay=relay,
@@ -92,10 +92,12 @@ class Supervisor:
         spec: StartSpec,
         on_ready: Callable[[Ready], None],
         on_progress: Callable[[], None] = lambda: None,
+        materialize: Materialize | None = None,
     ) -> Exit:
         """Start an rqlited, and return its exit once it is reaped. A failed start is an exit too.
         ``on_ready`` is called at most once; ``on_progress`` whenever a long start advances before
-        that. Cancellation kills and reaps the process first."""
+        that. Cancellation kills and reaps the process first. ``materialize`` gives a
+        ``bootstrap`` its origin; without it the database is empty."""
         if spec.incarnation in self._runs:
             reason = (
                 f"refused: run {self._runs[spec.incarnation].spec.run} of this directory "
@@ -109,6 +111,8 @@ class Supervisor:
             self.archiver,
         )
         try:
+            if spec.mode == "bootstrap":
+                return await lifecycle.write_directory(run, self._config, materialize)
             return await lifecycle.supervise(run, self._config, on_ready, on_progress)
         finally:
             del self._runs[spec.incarnation]

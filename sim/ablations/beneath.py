@@ -1,7 +1,7 @@
 """Ablations of the engine's second lines of defence, which no scenario reaches.
 
 Some are behind other guards of promises, records, names and votes. Some cover what the simulator
-does not model: the loss of one replica without its disk (F54), or a retirement (P12). Others need a
+does not model: the loss of one replica without its disk (F54). Others need a
 message or disk to be lost at one exact moment. ``tests/protocol/test_ablations.py`` tests each.
 """
 
@@ -19,7 +19,7 @@ from protocol.cluster import (
     replica_status,
     rollback,
 )
-from protocol.create import coordinator, orphaned
+from protocol.create import coordinator
 from protocol.hibernate import voting, wake
 from protocol.ids import Peer
 from protocol.serve import requests, sealed
@@ -84,9 +84,9 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         replaced(coordinator, "_unused", as_requested),
     ),
     Ablation(
-        "P12",
-        "a creation whose members are retired keeps its name",
-        replaced(orphaned, "is_orphaned", never),
+        "H6",
+        "a creation is stored before a majority holds its origin",
+        replaced(coordinator, "_origin_held", always),
     ),
     Ablation(
         "P61",

@@ -28,7 +28,7 @@ from protocol.inputs import (
     Snapshotted,
     Tick,
 )
-from protocol.replica import boot, process, startup
+from protocol.replica import process, startup
 from protocol.replica.transitions import Subject, fire
 from protocol.serve import routing, sealed
 from protocol.state.node import NodeState, Seeking
@@ -36,12 +36,12 @@ from protocol.state.replica import Replica
 from protocol.timers import Name, Timers
 from protocol.turn import Turn
 from protocol.wire.messages import (
-    CreateConfirm,
     CreateRequest,
     CreateSuperseded,
     Message,
     PromiseRequest,
     Purpose,
+    RecordUpdate,
     SleepReport,
     SleepVote,
     StoreCreation,
@@ -124,25 +124,12 @@ def coordinator_writes() -> Switch:
     broadcast = Turn.broadcast
 
     def signed(turn: Turn, message: Message) -> None:
-        if isinstance(message, CreateConfirm):
+        if isinstance(message, RecordUpdate) and message.record.version.epoch == 1:
             version = message.record.version._replace(writer=turn.state.store)
-            message = CreateConfirm(evolve(message.record, version=version), message.attempt)
+            message = RecordUpdate(evolve(message.record, version=version))
         broadcast(turn, message)
 
     return patch.object(Turn, "broadcast", signed)
-
-
-def resume_unacknowledged() -> Switch:
-    resume = boot._resume  # pyright: ignore[reportPrivateUsage]
-
-    def careless(turn: Turn, records: list[Record], *rest: Any) -> None:
-        resume(
-            turn,
-            [record.at(record.version._replace(sequence=9), "active") for record in records],
-            *rest,
-        )
-
-    return patch.object(boot, "_resume", careless)
 
 
 def any_counter() -> Switch:
@@ -436,10 +423,6 @@ def no_bytes(*_: object) -> bytes:
 
 def give_way_to_nobody(attempt: Attempt, app: str, name: str, _higher: int) -> CreateSuperseded:
     return CreateSuperseded(attempt, app, name, 0)
-
-
-def acknowledge_only(turn: Turn, replica: Replica) -> None:
-    fire(turn, replica, "acknowledged")
 
 
 @contextmanager

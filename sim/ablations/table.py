@@ -24,11 +24,11 @@ from protocol.cluster import (
     quotas,
     replica_status,
 )
-from protocol.create import coordinator, decision
+from protocol.create import coordinator
 from protocol.hibernate import machine as hibernation
 from protocol.hibernate import stopping, voting
 from protocol.membership import join
-from protocol.replica import outcomes, process, reconcile
+from protocol.replica import bootstrap, outcomes, process
 from protocol.replica.transitions import Subject
 from protocol.serve import current, gates, routing, sealed
 from protocol.state.clocks import Context
@@ -45,7 +45,7 @@ from protocol.wire.messages import (
 )
 from sim.ablations import switches as off
 from sim.ablations.ablation import Ablation, Twin
-from sim.ablations.creation import count_nobody
+from sim.ablations.creation import count_nobody, named_as_member
 from sim.ablations.dropping import DROPPING
 from sim.ablations.election import ELECTION
 from sim.ablations.gateway import GATEWAY
@@ -141,7 +141,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P11",
-        "the founder starts before the creation is durable",
+        "the members start before the creation is durable",
         off.write_nothing("name/"),
         ("creation_survives_power_loss",),
     ),
@@ -153,27 +153,15 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P12",
-        "an unacknowledged creation is resumed",
-        off.resume_unacknowledged,
-        ("moved_and_then_a_member_is_lost",),
+        "a member that has lost its store bootstraps again",
+        off.replaced(bootstrap, "invited", named_as_member),
+        ("bootstrapped_and_wiped",),
     ),
     Ablation(
         "P12",
-        "a creation's outcome is announced before a majority has stored it",
-        off.replaced(decision, "enough", off.always),
-        ("creation_aborted_and_finished",),
-    ),
-    Ablation(
-        "P12",
-        "the outcome of a creation is decided twice",
-        off.replaced(decision, "stored_before", off.nothing),
-        ("creation_aborted_and_finished",),
-    ),
-    Ablation(
-        "P13",
-        "every chosen member is waited for",
-        off.replaced(coordinator, "majority", off.all_of),
-        ("create_coordinator_dies", "stale_directory_first_access"),
+        "a member keeps its permission to bootstrap",
+        off.replaced(bootstrap, "on_written", off.nothing),
+        ("bootstrapped_and_wiped",),
     ),
     Ablation(
         "P15",
@@ -229,12 +217,6 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "a superseded coordinator does not name the higher attempt",
         off.replaced(coordinator, "CreateSuperseded", off.give_way_to_nobody),
         ("outbid_creation",),
-    ),
-    Ablation(
-        "P13",
-        "a replica that cannot serve when the creation finishes waits for ever",
-        off.replaced(reconcile, "_on_created", off.acknowledge_only),
-        ("created_while_member_has_no_quorum", "concurrent_create"),
     ),
     Ablation(
         "P30",

@@ -29,7 +29,7 @@ from protocol.effects import (
 from protocol.state import durable
 from protocol.state.node import NodeState
 from protocol.wire.records import ApiKey, AppLimit, Attempt, Record, Version, quarantined
-from protocol.wire.rows import EpochPromise, NamePromise, Outcome, PreparedDrop
+from protocol.wire.rows import EpochPromise, NamePromise, PreparedDrop
 from sim.checks import quiet
 from sim.checks.client_history import History
 from sim.checks.quorums import Quorums
@@ -70,7 +70,8 @@ class Checks:
         self._versions: dict[tuple[str, Version], tuple[Record, set[str]]] = {}
         """(incarnation, version) → the record, and the machines that have ever stored it.
         ``members`` is not compared: it is a register of its own."""
-        self._founded: set[str] = set()
+        self._ran: set[str] = set()
+        """The node ids under which an rqlited was started."""
         self._token_generations: dict[str, int] = {}
         """Incarnation → the highest that any node has stored, and so may have put into a token."""
         self._limits: dict[tuple[str, str], tuple[int, str]] = {}
@@ -85,7 +86,6 @@ class Checks:
             "record": (Record, self._record),
             "key": (ApiKey, self._key),
             "limit": (AppLimit, self._limit),
-            "outcome": (Outcome, lambda machine, row: self.quorums.outcome(machine.peer, row)),
             "withdrawn": (
                 PreparedDrop,
                 lambda machine, row: self.quorums.prepared_drop(machine.peer, row),
@@ -264,15 +264,13 @@ class Checks:
     ) -> None:
         """A start uses two ports that this node has reserved for one ticket (F84). It follows the
         observed exit of its predecessor (P41) and the end of all readers (P34)."""
-        if start.mode == "found":
-            if start.incarnation in self._founded:
-                raise Violation(
-                    "P12", f"{machine.name} bootstraps {start.internal} again ({start.incarnation})"
-                )
-            self._founded.add(start.incarnation)
+        if start.mode == "bootstrap":
+            self._bootstraps(machine, start)
+        else:
+            self._ran.add(start.node_id)
         promised = self._promised.get((machine.name, start.incarnation), 0)
         self.quorums.starts(machine.peer, store, start, promised)
-        if not ports.reserved(start.http, start.raft):
+        if start.mode != "bootstrap" and not ports.reserved(start.http, start.raft):
             raise Violation(
                 "F84",
                 f"{start.internal} starts on ports {start.http}, {start.raft}, which "
@@ -289,10 +287,17 @@ class Checks:
                 "predecessor is seen",
             )
 
+    def _bootstraps(self, machine: Site, start: Start) -> None:
+        """A member that has run never begins again with a blank log (P12), unless its store was put
+        back and no other node can tell (P62)."""
+        if start.node_id in self._ran and not self.quorums.unnoticed_rollback(machine):
+            what = f"{start.internal} again ({start.incarnation})"
+            raise Violation("P12", f"{machine.name} bootstraps {what}")
+
     def stops(self, state: NodeState, rqlited: Rqlited, inside: int) -> None:
         """SIGTERM for a sleep comes only when no worker has a query inside (P30)."""
         replica = state.replicas.get(rqlited.start.incarnation)
-        if replica is None or replica.state != ASLEEP or replica.record.phase == "creating":
+        if replica is None or replica.state != ASLEEP:
             return
         if inside:
             raise Violation("P30", f"{replica.internal} is stopped with {inside} queries in flight")

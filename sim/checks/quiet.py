@@ -27,10 +27,7 @@ ONCE: Final = frozenset(
         "epoch not granted",
         "port replaced",
         "creation resumed",
-        "creation finished",
-        "creation aborted",
         "database dropped",
-        "creation tried again",
         "creation superseded",
         "creation requested again",
     )

@@ -1,6 +1,6 @@
 """Checks that every decision of several nodes has a majority of the right set, in the right epoch.
 
-This covers P2, P6, P11, P12, P13, P31 and P33. Majorities are counted from what each node has
+This covers P2, P6, P11, P31 and P33. Majorities are counted from what each node has
 stored or sent, never from the deciding node's own tally. An engine that counts a late response or
 the wrong set rarely causes harm in the same run, but is still reported here.
 """
@@ -17,16 +17,13 @@ from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import (
-    CreateConfirm,
     CreateResponse,
     CreationStored,
     Dropped,
     MembersStored,
-    OutcomeStored,
     PrepareDrop,
     PromiseResponse,
     RecordUpdate,
-    Report,
     SealRequest,
     SealResponse,
     SleepCommit,
@@ -34,10 +31,9 @@ from protocol.wire.messages import (
     SleepReport,
     SleepVote,
     StoreMembers,
-    StoreOutcome,
 )
 from protocol.wire.records import Record
-from protocol.wire.rows import EpochPromise, NamePromise, Outcome, PreparedDrop
+from protocol.wire.rows import EpochPromise, NamePromise, PreparedDrop
 from sim.violation import Violation
 from sim.world.site import Site
 
@@ -60,14 +56,10 @@ class Quorums:
     def __init__(self) -> None:
         self._promised: Owners = defaultdict(set)
         """(incarnation, epoch, holder)."""
-        self._creations: Owners = defaultdict(set)
-        """(incarnation, attempt)."""
-        self._outcomes: Owners = defaultdict(set)
-        """(incarnation, epoch, finished)."""
+        self._creations = defaultdict[str, Owners](lambda: defaultdict(set))
+        """By incarnation, then by attempt."""
         self._addresses: Owners = defaultdict(set)
         """(incarnation, peer, Raft port)."""
-        self._complete: Owners = defaultdict(set)
-        """Incarnation → the members that reported seeing all chosen voters."""
         self._votes: Owners = defaultdict(set)
         self._absent: Owners = defaultdict(set)
         self._stopped: Owners = defaultdict(set)
@@ -94,8 +86,6 @@ class Quorums:
         """(peer, incarnation) → the record that this node has stored last."""
         self._joined: dict[tuple[str, str, int], int] = {}
         """(incarnation, peer, join stamp) → the epoch since which this member has a vote."""
-        self._created: set[str] = set()
-        """Incarnations whose creation some node knows to be finished."""
         self._confirmed: Owners = defaultdict(set)
         """(cluster, internal name) → the incarnations that were confirmed and not dropped since."""
         self._dropped = set[str]()
@@ -105,18 +95,15 @@ class Quorums:
             SealResponse: self._seal_response,
             SleepCommit: self._commit,
             SleepReport: self._report_stop,
-            Report: self._report_ready,
             StoreMembers: self._move,
-            StoreOutcome: self._decide,
             PrepareDrop: self._prepare_drop,
             **dict.fromkeys(
-                (CreateResponse, CreationStored, MembersStored, OutcomeStored),
+                (CreateResponse, CreationStored, MembersStored),
                 self._not_syncing,
             ),
             PromiseResponse: self._promise,
         }
         self._to_all: Final[MessageChecks] = {
-            CreateConfirm: self._confirm,
             Dropped: self._drop,
             RecordUpdate: self._write,
         }
@@ -133,10 +120,7 @@ class Quorums:
 
     def name(self, peer: str, row: NamePromise) -> None:
         if row.creation is not None:
-            self._creations[row.creation.incarnation, row.stored].add(peer)
-
-    def outcome(self, peer: str, row: Outcome) -> None:
-        self._outcomes[row.incarnation, row.epoch, row.finished].add(peer)
+            self._creations[row.creation.incarnation][row.stored].add(peer)
 
     def prepared_drop(self, peer: str, row: PreparedDrop) -> None:
         self._prepared[row.incarnation, row.epoch].add(peer)
@@ -152,8 +136,6 @@ class Quorums:
         for one in row.joined:
             who = (row.incarnation, one.peer, one.join)
             self._joined[who] = min(row.stamp.epoch, self._joined.get(who, row.stamp.epoch))
-        if row.phase != "creating":
-            self._created.add(row.incarnation)
         if row.stamp.epoch:
             for member in row.members:
                 self._addresses[row.incarnation, member.peer, member.raft].add(peer)
@@ -168,6 +150,11 @@ class Quorums:
 
     def roll_back(self, peer: str, witnesses: set[str]) -> None:
         self._witnesses[peer] = witnesses
+
+    def unnoticed_rollback(self, machine: Site) -> bool:
+        """Whether its store was put back, and a majority of the nodes cannot tell (P62)."""
+        witnesses = self._witnesses.get(machine.peer)
+        return witnesses is not None and 2 * len(witnesses) < len(machine.sites)
 
     def promised_twice_undetectably(self, incarnation: str, epoch: int) -> bool:
         """Whether a rolled-back store has promised this epoch again, in a majority without a
@@ -290,10 +277,6 @@ class Quorums:
                 "P61", f"{state.config.peer} is syncing, but grants a request: {answer}"
             )
 
-    def _report_ready(self, _machine: Site, state: NodeState, report: Report) -> None:
-        if report.state == "ready":
-            self._complete[report.incarnation].add(state.config.peer)
-
     def _report_stop(self, _machine: Site, state: NodeState, report: SleepReport) -> None:
         self._stopped[report.incarnation, report.epoch].add(state.config.peer)
 
@@ -302,18 +285,13 @@ class Quorums:
             state, message.record.incarnation, message.record.version.epoch, "changes the members"
         )
 
-    def _decide(self, _machine: Site, state: NodeState, message: StoreOutcome) -> None:
-        self._require_epoch(
-            state, message.outcome.incarnation, message.outcome.epoch, "decides a creation"
-        )
-
-    def _confirm(self, _machine: Site, state: NodeState, message: CreateConfirm) -> None:
-        """A majority of the known nodes has stored a confirmed creation under this attempt (P11),
+    def _confirm(self, state: NodeState, record: Record) -> None:
+        """A majority of the known nodes has stored a published creation under one attempt (P11),
         and no other database of that name exists (P10)."""
-        record, me = message.record, state.config.peer
-        given = self._creations[record.incarnation, message.attempt]
-        if not _more_than_half(given, state.known):
-            what = f"{record.creation.internal}, stored only by {sorted(given)} of {state.known}"
+        me = state.config.peer
+        given = list(self._creations[record.incarnation].values())
+        if not any(_more_than_half(peers, state.known) for peers in given):
+            what = f"{record.creation.internal}, stored only by {given} of {state.known}"
             raise Violation("P11", f"{me} confirms {what}")
         living = self._confirmed[state.config.cluster, record.creation.internal]
         living.add(record.incarnation)
@@ -330,18 +308,8 @@ class Quorums:
         self._dropped.add(message.incarnation)
         if record is None or len(record.members) == 1:
             return
-        me, internal = state.config.peer, record.creation.internal
-        if message.incarnation in self._created:
-            self._prepared_last(machine, state, record)
-            self._drop_created(state, self._newest[message.incarnation])
-            return
-        stored = [
-            peers
-            for key, peers in self._outcomes.items()
-            if key[::2] == (message.incarnation, False)
-        ]
-        if not any(_decide(peers, record) for peers in stored):
-            raise Violation("P12", f"{me} drops {internal}, and no majority has stored that")
+        self._prepared_last(machine, state, record)
+        self._drop_created(state, self._newest[message.incarnation])
 
     def _prepared_last(self, machine: Site, state: NodeState, record: Record) -> None:
         """If the rqlited of a drop's coordinator exits last, the coordinator prepares and commits
@@ -379,22 +347,15 @@ class Quorums:
         """Check a record that this node wrote itself, when it is sent for the first time."""
         record, me = update.record, state.config.peer
         version, key = record.version, (record.incarnation, record.version)
+        if version[:2] == (1, 1) and key not in self._written:
+            self._written.add(key)
+            self._confirm(state, record)
         if version.writer != state.store or key in self._written:
             return
         self._written.add(key)
         if len(record.members) == 1:
             return
-        if version.epoch == 1:
-            self._finish(state, record)
-            return
         self._require_epoch(state, record.incarnation, version.epoch, f"writes {record.phase}")
-        if record.incarnation not in self._created:
-            given = self._outcomes[record.incarnation, version.epoch, True]
-            if not _decide(given, record):
-                raise Violation(
-                    "P12",
-                    f"{me} finishes {record.creation.internal}; only {sorted(given)} stored it",
-                )
         if record.phase == "hibernating":
             stopped = self._stopped[record.incarnation, version.epoch] | {me}
             if not _decide(stopped, record):
@@ -403,17 +364,6 @@ class Quorums:
                     f"{me} records a sleep of {record.creation.internal}; the stopped members are "
                     f"{sorted(stopped)}",
                 )
-
-    def _finish(self, state: NodeState, record: Record) -> None:
-        """A creation succeeds once a majority of the members has reported that the Raft
-        configuration is the chosen one (P13)."""
-        replica = state.replicas.get(record.incarnation)
-        ready = set(self._complete[record.incarnation])
-        if replica is not None and replica.creation.complete:
-            ready.add(state.config.peer)
-        if record.phase == "active" and not _decide(ready, record):
-            what = f"{record.creation.internal}, of which only {sorted(ready)} saw all voters"
-            raise Violation("P13", f"{state.config.peer} acknowledges {what}")
 
     # What a step does.
 

@@ -66,13 +66,21 @@ class Group:
     def names(self) -> tuple[str, ...]:
         return tuple(sorted(self.ids[voter] for voter in self.voters))
 
-    def start(self, node: int, run: int, node_id: str, found: bool) -> Group:
+    def bootstrap(self, node: int, ids: dict[int, str]) -> Group:
+        """Its directory is written, unless it has one. ``ids``: the first voters, by their node."""
+        first = not any(self.ids)
+        return evolve(
+            self,
+            ids=tuple(ids.get(at, "") for at in range(len(self.ids))) if first else self.ids,
+            voters=frozenset(ids) if first else self.voters,
+            applied=_put(self.applied, node, max(self.applied[node], 0)),
+        )
+
+    def start(self, node: int, run: int, node_id: str) -> Group:
         return evolve(
             self,
             runs=_put(self.runs, node, run),
             ids=_put(self.ids, node, node_id),
-            voters=frozenset({node}) if found else self.voters,
-            applied=_put(self.applied, node, 0) if found else self.applied,
             folded=_put(self.folded, node, NOTHING),
             rested=_put(self.rested, node, AWAKE),
             counters=_put(self.counters, node, 0),

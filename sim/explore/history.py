@@ -4,7 +4,7 @@ They depend on earlier events that no node has to remember, so the history is pa
 
 - P1: only one node acts in an epoch.
 - P10, P11, F14: a name has one creation, and so has an attempt.
-- P12: an acknowledged creation is not aborted.
+- R8: only an operator drops a database.
 - P31: there is no commit after a veto.
 - P34: a seal describes all replicas correctly.
 - P35: a copy that is declared current has every write acknowledged before the read.
@@ -31,7 +31,8 @@ class History(NamedTuple):
     acknowledged: frozenset[tuple[str, str]] = frozenset()
     dropped: frozenset[str] = frozenset()
     drop_requested: frozenset[str] = frozenset()
-    founded: frozenset[str] = frozenset()
+    ran: frozenset[str] = frozenset()
+    """The node ids under which an rqlited was started."""
     proposed: frozenset[tuple[str, Attempt, str]] = frozenset()
     """(name, attempt, the incarnation that was proposed for it)."""
     wanted: frozenset[tuple[int, int]] = frozenset()
@@ -85,7 +86,7 @@ def record_event(
                 and incarnation not in history.dropped | history.drop_requested
             ):
                 raise Violation(
-                    "P12", f"{me} drops {incarnation}, which was acknowledged, as if it never was"
+                    "R8", f"{me} drops {incarnation}, and no operator has requested that"
                 )
             history = history._replace(dropped=history.dropped | {incarnation})
         case "left":

@@ -20,7 +20,6 @@ from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import (
-    CreateConfirm,
     Dropped,
     Message,
     RecordUpdate,
@@ -112,19 +111,21 @@ def check_step(
         )
     for message in effects.broadcasts:
         events += _creation_events(message)
+    for action in effects.actions:  # clients may write from now on
+        if isinstance(action, fx.Gate) and action.open:
+            name = state.records[action.incarnation].creation.internal
+            events.append(Event("acknowledged", action.incarnation, name=name))
     return events
 
 
 def _creation_events(message: Message) -> list[Event]:
-    """The events in a broadcast about a creation. Stored records cannot be used: a node that takes
-    a creation over writes the same ones."""
+    """The events in a broadcast about a creation. Stored records cannot be used: a node that
+    resumes a creation writes the same ones."""
     match message:
         case Dropped():
             return [Event("dropped", message.incarnation)]
-        case CreateConfirm(record):
+        case RecordUpdate(record) if record.version[:2] == (1, 1):
             return [Event("chosen", record.incarnation, 1, name=record.creation.internal)]
-        case RecordUpdate(record) if record.version.epoch == 1 and record.phase == "active":
-            return [Event("acknowledged", record.incarnation, 1, name=record.creation.internal)]
         case _:
             return []
 

@@ -296,7 +296,11 @@ class _Plain:
             assert expired is not None
             kind, key = expired
             order.append(
-                (at - self.now, kind, self.tickets.get(int(key)) if kind == "lease" else key)
+                (
+                    at - self.now,
+                    kind,
+                    self.tickets.get(int(key)) if kind in ("lease", "outcome") else key,
+                )
             )
         return tuple(order)
 
@@ -306,6 +310,8 @@ class _Plain:
         if name in TIMES:
             return value - self.now
         match name:
+            case "created_at":
+                return value and value - self.now
             case "probe":
                 return value[1]
             case "ticket":

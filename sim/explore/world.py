@@ -36,6 +36,7 @@ NAME: Final = "users"
 FOUNDS: Final = "founds"
 """Marks a boot whose process bootstraps the cluster (P60)."""
 _FAILED: Final[dict[str, ip.Cause]] = {
+    "bootstrap": "disk",
     "ready": "crashed",
     "exit": "killed",
     "missing": "data_missing",
@@ -74,6 +75,8 @@ class Due(NamedTuple):
     """A start that makes it a voter."""
     removal: tuple[int, tuple[str, ...]] = (0, ())
     """The epoch of a removal, and its voters."""
+    voters: tuple[str, ...] = ()
+    """The node ids that a bootstrap writes."""
 
 
 class Outside(NamedTuple):
@@ -329,23 +332,17 @@ class World:
             raise Violation("F45", f"two rqlited of {start.incarnation} on {self.peers[node]}")
         if start.mode == "restart" and group.applied[node] == NOTHING:
             return self._owe(outside, Due(node, "missing", start.incarnation, start.run))
-        if start.mode == "found":
-            outside = self._founded(outside, node, start)
-        outside = self._grouped(
-            outside, group.start(node, start.run, start.node_id, start.mode == "found")
-        )
+        history = outside.history
+        if start.mode == "bootstrap":
+            if start.node_id in history.ran:
+                raise Violation("P12", f"{self.peers[node]} bootstraps {start.incarnation} again")
+            ids = tuple(node_id for node_id, _address in start.voters)
+            due = Due(node, "bootstrap", start.incarnation, start.run, voters=ids)
+            return self._owe(outside, due)
+        outside = outside._replace(history=history._replace(ran=history.ran | {start.node_id}))
+        outside = self._grouped(outside, group.start(node, start.run, start.node_id))
         return self._owe(
             outside, Due(node, "ready", start.incarnation, start.run, bool(start.join))
-        )
-
-    def _founded(self, outside: Outside, node: int, start: fx.Start) -> Outside:
-        history = outside.history
-        if start.incarnation in history.founded:
-            raise Violation(
-                "P12", f"{self.peers[node]} bootstraps the Raft group of {start.incarnation} again"
-            )
-        return outside._replace(
-            history=history._replace(founded=history.founded | {start.incarnation})
         )
 
     def _outcome(self, state: State, outside: Outside, due: Due, well: bool) -> State:
@@ -363,6 +360,10 @@ class World:
                     group.counters[node],
                 )
                 given = ip.ProcessReady(0, incarnation, run, *facts)
+            case "bootstrap" if well:
+                ids = {self.peers.index(one.partition(".")[0]): one for one in due.voters}
+                group = group.bootstrap(node, ids)
+                given = ip.ProcessExited(0, incarnation, run, None, "bootstrapped")
             case "snapshot":
                 group = group.fold(node) if well else group
                 given = ip.Snapshotted(0, incarnation, run, well, group.applied[node])

@@ -235,7 +235,7 @@ def _fault_somewhere(rng: Random, machines: Machines) -> Fault:
     at: int | Moment = FORMED + rng.randrange(0, 55_000) * MS
     if rng.random() < 0.5 and verb not in ("disturb", "slow"):
         at = Moment(
-            rng.choice((*MOMENTS, "creation confirmed")),
+            rng.choice((*MOMENTS, "new database serves")),
             rng.randrange(1, 6),
             rng.choice((0, 0, 5, 400)) * MS,
         )

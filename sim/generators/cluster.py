@@ -51,7 +51,7 @@ KINDS: Final[dict[str, tuple[tuple[str, str], ...]]] = {
 }
 """The kinds of faults that a seed may enable. ``room``: all machines at once."""
 
-LOCAL: Final = ("creation confirmed", "commit ignored", "rqlited failed", *MOMENTS)
+LOCAL: Final = ("new database serves", "commit ignored", "rqlited failed", *MOMENTS)
 """Moments of the protocol for which a fault may wait."""
 
 

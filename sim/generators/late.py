@@ -21,7 +21,7 @@ DECISIONS: Final = (
     "Snapshot",
     "wakeup request received",
     "Terminate",
-    *("creation confirmed", "sleep vetoed", "epoch lost", "Start"),
+    *("new database serves", "sleep vetoed", "epoch lost", "Start"),
 )
 LASTS: Final = 90 * limits.SECOND
 

@@ -15,6 +15,7 @@ from typing import Final
 
 from attrs import Factory, define
 
+from protocol.effects import Start
 from protocol.limits import MILLISECOND, SECOND
 from sim import timings
 from sim.rqlite.disk import Directory
@@ -46,6 +47,10 @@ class Groups:
     bound: dict[tuple[str, str], Member] = Factory(dict[tuple[str, str], Member])
     """(Raft address, incarnation) → the process that listens there."""
     all: list[Group] = Factory(list["Group"])
+    first: dict[tuple[str, int], tuple[Group, dict[str, str]]] = Factory(
+        dict[tuple[str, int], tuple["Group", dict[str, str]]]
+    )
+    """(incarnation, generation) → its group, and the voters of its first snapshot."""
     ledgers: dict[tuple[str, int], Writes] = Factory(dict[tuple[str, int], Writes])
     """(incarnation, generation) → every write that it has committed. Only checks read them."""
 
@@ -63,10 +68,16 @@ class Groups:
         """The group to which the directory's Raft state belongs."""
         return None if directory.group is None else self.all[directory.group]
 
-    def found(self, founder: Member) -> Group:
-        group = Group(self, len(self.all))
-        group.voters[founder.start.node_id] = founder.address
-        self.all.append(group)
+    def bootstrap(self, start: Start) -> Group:
+        """The group that this member's first snapshot describes. Raises Violation if that is
+        another one than the other members' (P12)."""
+        key, voters = (start.incarnation, start.generation.number), dict(start.voters)
+        if key not in self.first:
+            self.all.append(Group(self, len(self.all), dict(voters), index=start.generation.index))
+            self.first[key] = self.all[-1], voters
+        group, first = self.first[key]
+        if voters != first or start.node_id not in voters:
+            raise Violation("P12", f"{start.node_id} bootstraps with {voters}, others with {first}")
         return group
 
     def disturbed(self) -> None:

@@ -28,6 +28,25 @@ _READ_FROM: Final = timings.WEAK_READ[0]
 _READ_SPAN: Final = timings.WEAK_READ[1] - timings.WEAK_READ[0]
 
 
+def bootstrap(groups: Groups, host: Host, start: Start) -> tuple[Cause, str]:
+    """Write the directory from which a member first starts. Returns how that run ends."""
+    disk, found = host.disk, host.disk.directory(start.incarnation)
+    if found is not None and found.pid:
+        raise Violation("F45", f"{start.internal} is bootstrapped under pid {found.pid}")
+    if found is not None and found.raft and found.marker == start.node_id:
+        return "bootstrapped", ""
+    if disk.full:
+        return "disk", "no space left on device"
+    if (rows := disk.origin_rows(start.incarnation, start.generation)) is None:
+        return "origin_missing", f"history lacks {start.generation.origin}"
+    disk.move_to_trash(start.incarnation)
+    directory = disk.make(start.internal, start.incarnation)
+    directory.bootstrap(start.generation, rows)
+    directory.marker, directory.raft = start.node_id, True
+    directory.group = groups.bootstrap(start).number
+    return "bootstrapped", ""
+
+
 class Rqlited(Member):
     """One process.
 
@@ -103,8 +122,8 @@ class Rqlited(Member):
     def _may_restart(self, found: Directory) -> bool:
         """The supervisor's checks (P54, F306)."""
         start = self.start
-        founds = found.group is None and not start.join and not start.incomplete
-        return found.raft and found.marker == start.node_id and not founds
+        blank = found.group is None and not start.join and not start.incomplete
+        return found.raft and found.marker == start.node_id and not blank
 
     def _begin(self, host: Host) -> None:
         fault = host.take_start_fault(self.start.internal)
@@ -134,9 +153,7 @@ class Rqlited(Member):
         groups.bound[self.address, start.incarnation] = self
         directory.raft = True
         if directory.group is None and not start.join:
-            if start.incomplete:
-                return  # no leader knows it, so it waits for ever
-            directory.group = groups.found(self).number
+            return  # no leader knows it, so it waits for ever
         self.group = group = groups.of(directory)
         moved = group is not None and group.voters.get(start.node_id) != self.address
         if group is None or (moved and start.join):

@@ -398,7 +398,7 @@ def _check_voters(world: World, cluster: list[Machine], queried: set[str]) -> No
             group = None if directory is None else world.groups.of(directory)
             if group is None or one.internal not in queried or one.record.phase != "hibernating":
                 continue
-            named = {member.node_id(one.incarnation) for member in one.record.members}
+            named = {one.record.node_id(member) for member in one.record.members}
             if strays := group.voters.keys() - named:
                 what = f"{one.internal} has the voters {sorted(strays)}"
                 raise Violation("P52", f"{what} beside {sorted(named)}")

@@ -65,7 +65,7 @@ def _store_replicas(world: World, hosts: list[Machine], record: Record) -> None:
         _write(
             machine, f"instance/{incarnation}", ReplicaPorts(incarnation, internal, 0, member.raft)
         )
-        node_id = member.node_id(incarnation)
+        node_id = record.node_id(member)
         group.voters[node_id] = member.address
         directory = machine.disk.make(internal, incarnation)
         directory.marker, directory.raft, directory.group = node_id, True, group.number

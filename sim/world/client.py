@@ -64,12 +64,10 @@ class Client:
         return query
 
     def send_directly(self, writes: bool) -> Query:
-        """Send one query straight to rqlited's HTTP port, bypassing the gate (F40). This fails
-        until the creation is acknowledged: nobody can know the port while it may still be aborted
-        (P12)."""
+        """Send one query straight to rqlited's HTTP port, bypassing the gate (F40)."""
         query = self._query(writes, False, 0)
         rqlited = self.gateway.running(self.internal)
-        if rqlited is None or not self._created(rqlited.start.incarnation):
+        if rqlited is None:
             query.end("problem", "connection refused", NO_ROWS, 0)
             return query
         query.incarnation = rqlited.start.incarnation
@@ -78,17 +76,6 @@ class Client:
         else:
             rqlited.read(self._answered_directly, query)
         return query
-
-    def _created(self, incarnation: str) -> bool:
-        """Whether some node knows that this incarnation's creation was acknowledged. An aborted one
-        may still run on a member that is cut off."""
-        states = [
-            one.node.engine.state
-            for one in self._cluster
-            if one.node is not None and one.node.alive
-        ]
-        records = [state.records[incarnation] for state in states if incarnation in state.records]
-        return any(record.phase != "creating" for record in records)
 
     def _answered_directly(
         self, query: Query, outcome: Outcome, rows: list[int], count: int

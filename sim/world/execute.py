@@ -16,7 +16,7 @@ from protocol.inputs import Cause
 from sim import timings
 from sim.rqlite.host import Full, Ports
 from sim.rqlite.member import Member, Outcome
-from sim.rqlite.rqlited import Rqlited
+from sim.rqlite.rqlited import Rqlited, bootstrap
 from sim.streams import between
 from sim.violation import Violation
 from sim.world.histories import Histories
@@ -62,6 +62,7 @@ class Executor:
         self._removals: set[tuple[str, int]] = set()
         self._snapshots: set[int] = set()
         self._taken = 0
+        self._bootstraps: dict[str, Start] = {}
         self._files = SealedFiles(machine, node)
         self.histories = Histories(machine, node)
 
@@ -95,7 +96,14 @@ class Executor:
             if worker.alive
         )
         store, runs = self._node.engine.state.store, action.incarnation in self.runs
+        runs = runs or action.incarnation in self._bootstraps
         self.machine.checks.starts(self.machine, store, action, self.ports, readers, runs)
+        if action.mode == "bootstrap":
+            self._bootstraps[action.incarnation] = action
+            took = between(self._rng, timings.BOOTSTRAP) * self.machine.disk.slowness
+            took += between(self._rng, timings.FETCH) if action.generation.origin.history else 0
+            self._schedule.after(took, self._bootstrap, action)
+            return
         self.histories.begin(action.internal, action.incarnation, action.generation)
         retained = self._files.begins(action.incarnation)
         rqlited = self.machine.spawn(action, self._ready, self._exited)
@@ -106,6 +114,23 @@ class Executor:
             rqlited.directory.retained = retained
         if rqlited.restores_until and action.mode == "restart" and not action.incomplete:
             self._schedule.after(timings.PROGRESS, self._progress, rqlited)
+
+    def _bootstrap(self, start: Start) -> None:
+        """This runs inside the node, which may die before the engine learns of the directory."""
+        if not self._node.alive or self._bootstraps.get(start.incarnation) is not start:
+            return
+        who = start.internal, start.incarnation, start.generation
+        if start.generation.origin.history:
+            self.histories.fetch_now(effects.Fetch(0, *who, start.sources))
+        self.histories.begin(*who)
+        cause, detail = bootstrap(self.machine.world.groups, self.machine.host, start)
+        took = between(self._rng, timings.EXIT_SEEN)
+        self._schedule.after(took, self._bootstrap_ended, start, cause, detail)
+
+    def _bootstrap_ended(self, start: Start, cause: Cause, detail: str = "") -> None:
+        if self._bootstraps.get(start.incarnation) is start:
+            del self._bootstraps[start.incarnation]
+            self._feed(inputs.ProcessExited, start.incarnation, start.run, None, cause, detail)
 
     def _progress(self, rqlited: Rqlited) -> None:
         if self._node.alive and rqlited.alive and self._schedule.now <= rqlited.restores_until:
@@ -316,6 +341,9 @@ class Executor:
         self._files.keep(action)
 
     def terminate(self, action: effects.Terminate) -> None:
+        if (start := self._bootstraps.get(action.incarnation)) and start.run == action.run:
+            took = between(self._rng, timings.EXIT_SEEN)
+            self._schedule.after(took, self._bootstrap_ended, start, "killed")
         rqlited = self._run(action.incarnation, action.run)
         if rqlited is None:
             return

@@ -49,13 +49,17 @@ class Histories:
         self._later(timings.FETCH, self._fetch, action)
 
     def _fetch(self, action: effects.Fetch) -> None:
-        error = FULL if self._disk.full else ""
-        if not error:
-            try:
-                self._copy(action, self._gather)
-            except Gap as gap:
-                error = str(gap)
-        self._node.feed(inputs.Fetched, action.request, action.incarnation, error)
+        self._node.feed(inputs.Fetched, action.request, action.incarnation, self.fetch_now(action))
+
+    def fetch_now(self, action: effects.Fetch) -> str:
+        """The end of a transfer. Returns its error, or nothing."""
+        if self._disk.full:
+            return FULL
+        try:
+            self._copy(action, self._gather)
+        except Gap as gap:
+            return str(gap)
+        return ""
 
     def _copy(self, action: effects.Fetch, gather: Callable[[str, Iterable[str]], History]) -> None:
         """Store the origin and the end, or raise Gap and change nothing."""

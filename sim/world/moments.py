@@ -13,8 +13,21 @@ from attrs import define
 
 from protocol import effects, inputs
 
-EFFECTS: Final = frozenset({kind.__name__ for kind in effects.Action.__args__} | {"Write"})
-INPUTS: Final = frozenset(kind.__name__ for kind in inputs.Input.__args__)
+EFFECTS: Final = frozenset(
+    {kind.__name__ for kind in effects.Action.__args__} | {"Write", "Bootstrap"}
+)
+INPUTS: Final = frozenset(kind.__name__ for kind in inputs.Input.__args__) | {"Bootstrapped"}
+
+
+def name_of(event: object) -> str:
+    """``Start`` and ``ProcessExited`` mean an rqlited, so a bootstrap has moments of its own."""
+    match event:
+        case effects.Start(mode="bootstrap"):
+            return "Bootstrap"
+        case inputs.ProcessExited(cause="bootstrapped"):
+            return "Bootstrapped"
+        case _:
+            return type(event).__name__
 
 
 @define

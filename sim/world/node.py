@@ -19,6 +19,7 @@ from sim import timings
 from sim.streams import between
 from sim.world import paths
 from sim.world.execute import HANDLERS, Executor
+from sim.world.moments import name_of
 from sim.world.network import Network
 from sim.world.site import Site
 from sim.world.worker import Worker
@@ -154,7 +155,7 @@ class NodeProcess:
 
     def _step(self, given: inputs.Input, fields: tuple[Any, ...]) -> Effects:
         machine = self.machine
-        if (kind := type(given).__name__) in machine.moments.names:
+        if (kind := name_of(given)) in machine.moments.names:
             machine.moments.seen(machine.name, kind, machine.database_of(given))
             if not self.alive:
                 return NOTHING
@@ -229,7 +230,7 @@ class NodeProcess:
         moments = machine.moments
         for number, step in enumerate(batch):
             for action in step.actions:
-                if (kind := type(action).__name__) in moments.names:
+                if moments.names and (kind := name_of(action)) in moments.names:
                     moments.seen(machine.name, kind, machine.database_of(action))
                 if not self.alive:
                     return

@@ -43,7 +43,6 @@ async def test_R40_R42_R43_R63_lifecycle_counts_the_messages_of_real_nodes(tmp_p
     figures = report["figures"]
     assert figures["create_broadcasts"]["broadcast"] == {
         "CreateRequest": 1,
-        "CreateConfirm": 1,
         "RecordUpdate": 1,
     }
     assert figures["hibernation_broadcasts"]["broadcast"] == {"RecordUpdate": 1}

@@ -60,7 +60,7 @@ async def test_F8_F15_the_coordinator_dies_right_after_the_confirm_and_another_n
                 struck.set()
 
         for node in nodes:
-            node.trap(event("creation confirmed"), functools.partial(strike, node))
+            node.trap(event("database created"), functools.partial(strike, node))
         # The lowest node coordinates, and a client of its own would lose its gateway.
         highest_first = sorted(nodes, key=lambda node: node.peer, reverse=True)
         await in_the_end(highest_first, "CREATE TABLE IF NOT EXISTS t (n INT)")
@@ -96,7 +96,7 @@ async def test_F16_F34_the_first_node_loses_its_disk_right_after_a_creation_and_
             line["because"]
             for node in nodes
             for line in node.lines
-            if line.get("event") == "creation confirmed"
+            if line.get("event") == "database created"
         ]
         assert founded[0].startswith(first.peer)  # the founder, of the cluster and of the database
         await others[1].execute("users", "INSERT INTO t VALUES (7)")

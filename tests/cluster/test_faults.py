@@ -209,7 +209,7 @@ async def test_F54_P54_a_sleeper_whose_disk_was_wiped_receives_the_wake_first_an
         (incarnation,) = (wiped.data / "shop_users").iterdir()
         shutil.rmtree(incarnation)
         rows = await served([wiped, nodes[0], nodes[2]], 1, [0])
-        assert wiped.count(action("Start", mode="found")) <= 1, "none but its creation's"
+        assert wiped.count(action("Start", mode="bootstrap")) <= 1, "none but its creation's"
         await until_asleep(nodes)  # it may be rebuilt by then, or sleep without a replica
         await served([wiped, nodes[0], nodes[2]], 10, rows)
 

@@ -11,9 +11,6 @@ from protocol.config import Config
 from protocol.limits import LATE, SECOND
 from protocol.report import views
 from protocol.state.replica import Replica
-from protocol.wire.messages import (
-    Report,
-)
 from protocol.wire.records import Record
 from tests.protocol.several import Several
 from tests.protocol.solo import Solo
@@ -85,30 +82,8 @@ def port_of(world: Several, peer: str) -> int:
     return member.raft
 
 
-def being_created(world: Several) -> str:
-    """All three members run, and each of them knows it; none of their reports has come to p1, which
-    coordinates."""
-    world.lose = lambda _s, _t, message: isinstance(message, Report)
-    world.query("p1")
-    world.run(2 * SECOND)
-    (incarnation,) = world.incarnations()
-    assert world.phases() == {"creating"}
-    return incarnation
-
-
 def here(world: Several, peer: str, incarnation: str) -> Replica:
     return world.state(peer).replicas[incarnation]
-
-
-def dies_unseen(world: Several, peer: str, incarnation: str) -> None:
-    """Its rqlited ends before its node has looked at the voters for the last time: a voter once,
-    for all that it knows."""
-    replica = here(world, peer, incarnation)
-    replica.creation.complete = False
-    group = world.groups[incarnation]
-    group.running = {one: where for one, where in group.running.items() if where[0] != peer}
-    end = {"code": -9, "cause": "crashed", "wal_empty": False}
-    world.step(peer, ip.ProcessExited, incarnation=incarnation, run=replica.process.run, **end)
 
 
 def slept_and_woken(world: Several) -> None:

@@ -45,6 +45,8 @@ class Group:
     addresses: dict[str, int] = field(factory=dict)
     """Node id → the Raft port that the configuration names: elsewhere it takes part only once it
     has joined again."""
+    first: set[str] = field(factory=set)
+    """Node ids of its first voters that have never run."""
     applied: int = 3
     moved_at: int = 0
     yields: set[str] = field(factory=set)
@@ -160,6 +162,8 @@ class Several:
         """Peers that have their store, and no data of any database."""
         self.trash: set[tuple[str, str]] = set()
         """(peer, incarnation) whose data was thrown away or set aside."""
+        self.without_origin: set[str] = set()
+        """Peers that fail to fetch an origin."""
         self.foreign: set[str] = set()
         self.damaged: set[str] = set()
         """Peers on whose data an rqlited of another major has worked."""
@@ -296,6 +300,17 @@ class Several:
                 back(MILLISECOND, ip.PortsReserved, **fields)
             case fx.Trash():
                 self.trash.add((peer, action.incarnation))
+            case fx.Fetch(request, _, incarnation):
+                error = "history lacks it" if peer in self.without_origin else ""
+                back(START, ip.Fetched, request=request, incarnation=incarnation, error=error)
+            case fx.Start(mode="bootstrap"):
+                if action.incarnation not in self.groups:
+                    ports = {one: int(at.rpartition(":")[2]) for one, at in action.voters}
+                    self.groups[action.incarnation] = Group(
+                        set(ports), addresses=ports, first=set(ports)
+                    )
+                ended = {"code": None, "cause": "bootstrapped", "run": action.run}
+                back(MILLISECOND, ip.ProcessExited, incarnation=action.incarnation, **ended)
             case fx.Start(mode="restart") if (peer, action.incarnation) in self.trash:
                 dead = {"code": None, "cause": "data_missing", "wal_empty": False}
                 back(
@@ -320,9 +335,6 @@ class Several:
                     self.wiped.discard(peer)
                     self.damaged.discard(peer)
                     self.trash.discard((peer, action.incarnation))
-                if action.mode == "found":
-                    group.voters.add(action.node_id)
-                    group.addresses[action.node_id] = action.raft
                 self.later(START, lambda: self.up(machine, node, action))
             case fx.Probe():
                 group = self.groups[action.incarnation]
@@ -446,7 +458,11 @@ class Several:
         (group.yields.add if start.yields else group.yields.discard)(start.node_id)
         if start.mode != "restart" or start.peers is not None:
             group.addresses[start.node_id] = start.raft
-        self.until_ready(machine, node, start)
+        if start.node_id in group.first:  # the first members come up together
+            group.first.discard(start.node_id)
+            self.later(2 * MILLISECOND, lambda: self.until_ready(machine, node, start))
+        else:
+            self.until_ready(machine, node, start)
 
     def until_ready(self, machine: Machine, node: Any, start: fx.Start) -> None:
         group = self.groups[start.incarnation]

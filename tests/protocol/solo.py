@@ -15,7 +15,7 @@ from protocol.invariants import violations
 from protocol.limits import SECOND
 from protocol.node import Config, Node
 from protocol.wire import messages as ms
-from protocol.wire.records import voters
+from tests.protocol.values import voters
 
 CONFIG = Config("p1", replication_factor=1, hibernation_timeout=2 * SECOND)
 
@@ -38,6 +38,8 @@ class Solo:
     size: int = 0
     requests: int = 0
     workers: tuple[int, ...] = (1,)
+    bootstraps: bool = True
+    """A bootstrap succeeds at once, and is not logged. Otherwise it is a start like any other."""
     node: Node = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -76,6 +78,9 @@ class Solo:
             if isinstance(action, fx.Answer):
                 assert action.request not in self.answers, "a request is answered exactly once"
                 self.answers[action.request] = action
+            elif isinstance(action, fx.Start) and action.mode == "bootstrap" and self.bootstraps:
+                self.log.remove(action)
+                self.exited(action.incarnation, action.run, "bootstrapped")
             elif type(action) in self.hold:
                 self.held.append(action)
             else:
@@ -153,7 +158,9 @@ class Solo:
     def voters(self, incarnation: str) -> tuple[str, ...]:
         """Every member of the record has its vote."""
         replica = self.node.state.replicas.get(incarnation)
-        return voters(incarnation, replica.record.members) if replica else (f"p1.{incarnation}.0",)
+        return (
+            voters(incarnation, replica.record.members) if replica else (f"p1.{incarnation}.1.0",)
+        )
 
     def ready(self, start: fx.Start) -> Effects:
         return self.step(

@@ -20,8 +20,8 @@ from sim.scenario.play import play
 from tests.protocol import (
     test_absent,
     test_admission,
+    test_bootstrap,
     test_creation,
-    test_creation_outcome,
     test_directory,
     test_dropping,
     test_dropping_half_way,
@@ -211,14 +211,8 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "P7 messages are handled before deadlines": (
         test_lifecycle.test_P7_deadlines_expire_before_the_input_is_looked_at
     ),
-    "P11 the founder starts before the creation is durable": (
+    "P11 the members start before the creation is durable": (
         test_lifecycle.test_P11_creation_promise_and_record_are_durable_before_the_founder_starts
-    ),
-    "P12 an unacknowledged creation is resumed": (
-        test_lifecycle.test_P12_an_unacknowledged_creation_is_dropped_at_boot
-    ),
-    "P12 a creation's outcome is announced before a majority has stored it": (
-        test_creation_outcome.test_P12_a_drop_that_no_majority_has_stored_is_not_one
     ),
     "P11 a coordinator ignores the nodes that responses name": (
         test_creation.test_F104_P11_nodes_that_join_between_a_denial_and_the_creation_are_counted
@@ -229,19 +223,11 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "P11 a coordinator that lost its disk reuses an attempt": (
         test_creation.test_F105_P11_a_coordinator_that_lost_its_disk_uses_no_attempt_twice
     ),
-    "P12 a creation whose members are retired keeps its name": (
-        lambda: test_creation.test_F106_P12_a_creation_whose_members_are_retired_releases_its_name(
-            1
-        )
-    ),
     "P61 a node that got a sync response does not count as joined": (
         test_creation.test_F104_P61_who_joins_counts_those_that_may_have_joined_and_were_not_heard_to_say_so
     ),
     "P61 the first round counts as the whole directory": (
         test_many_databases.test_P61_a_directory_counts_after_its_last_round_and_only_whole_stores_move_the_cursor
-    ),
-    "P12 the outcome of a creation is decided twice": (
-        test_creation_outcome.test_P12_a_drop_that_nobody_has_heard_of_is_carried_on
     ),
     "P15 two databases of one name both go on": (
         test_quarantine.test_F11_P15_of_two_databases_one_is_chosen_and_the_other_is_stopped_and_kept
@@ -279,8 +265,10 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F87 a worker that joins is sent no keys": test_keys.test_F87_a_worker_that_joins_is_told_of_every_key,
     "P20 the context is forgotten": (test_directory.test_F26_F31_what_was_dropped_never_comes_back),
     "P10 a superseded coordinator does not name the higher attempt": story("outbid_creation"),
-    "P13 a replica that cannot serve when the creation finishes waits for ever": story(
-        "concurrent_create"
+    "P12 a member that has lost its store bootstraps again": story("bootstrapped_and_wiped"),
+    "P12 a member keeps its permission to bootstrap": story("bootstrapped_and_wiped"),
+    "H6 a creation is stored before a majority holds its origin": (
+        test_bootstrap.test_H6_a_creation_whose_origin_only_a_minority_gets_leaves_nothing
     ),
     "P30 the vote does not wait for the workers": (
         test_lifecycle.test_P30_F56_no_vote_before_every_worker_acknowledged_this_generation
@@ -310,9 +298,6 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     ),
     "P10 a drop that was overtaken by a request costs an answer": (
         test_several.test_F9_P10_a_request_that_overtakes_a_drop_is_made_again
-    ),
-    "P13 every chosen member is waited for": (
-        test_several.test_P13_F16_a_majority_that_sees_all_chosen_voters_is_success
     ),
     "P31 a live member is not waited for": (
         test_several_sleep.test_P31_a_heard_member_that_does_not_vote_keeps_the_others_awake
@@ -431,7 +416,7 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
         "restart_of_a_full_node"
     ),
     "F156 a member that has not joined yet is waited for": (
-        test_creation_outcome.test_F156_a_member_that_has_no_copy_yet_is_not_waited_for
+        test_creation.test_F156_a_member_that_has_no_copy_yet_is_not_waited_for
     ),
     "F111 a deadline outlives its sleep": (
         test_endings.test_F111_the_deadline_of_a_sleep_that_a_rollback_ended_ends_no_other_one

@@ -12,7 +12,6 @@ import pytest
 from protocol.limits import SECOND
 from protocol.turn import Turn
 from protocol.wire.messages import (
-    CreateConfirm,
     Dropped,
     Heartbeat,
     JoinRequest,
@@ -26,7 +25,6 @@ from protocol.wire.messages import (
 )
 from tests.protocol.setups import (
     asleep,
-    being_created,
     created,
     formed,
     lose,
@@ -37,7 +35,7 @@ from tests.protocol.setups import (
 from tests.protocol.several import Several
 
 OTHERS_ALONE = (
-    *(ReplicaStatus, ReplicaStatusRequest, WakeIntent, JoinRequest, CreateConfirm, Dropped),
+    *(ReplicaStatus, ReplicaStatusRequest, WakeIntent, JoinRequest, Dropped),
     *(Heartbeat, SyncRequest, RollbackNotice, LostPromisesRequest, LostPromisesResponse),
 )
 """What a node asks others, or tells them, because they may know what it does not. Broadcasts reach
@@ -63,7 +61,6 @@ def test_R40_R42_R43_the_messages_of_each_operation_are_counted() -> None:
         "CreateResponse",
         "StoreCreation",
         "CreationStored",
-        "CreateConfirm",
     )
     directories = {
         "SyncRequest": 2,
@@ -72,7 +69,6 @@ def test_R40_R42_R43_the_messages_of_each_operation_are_counted() -> None:
     assert counted(world) == {
         **dict.fromkeys(new_database, 3),
         "RecordUpdate": 3,
-        "Report": 2,
         **directories,
     }
     until(world, "hibernated")
@@ -126,7 +122,8 @@ def test_P4_nobody_asks_itself_what_only_others_know() -> None:
         world.crash("p2")
         world.run(20 * SECOND)
         world = formed(4)
-        being_created(world)
+        world.query("p1")
+        until(world, "database created")
         world.crash("p1")
         world.run(20 * SECOND)
     assert message_with

@@ -5,41 +5,32 @@ itself."""
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
-
-from attrs import evolve
 
 from protocol import inputs as ip
 from protocol.hibernate import machine as hibernation
 from protocol.limits import DOUBT, MILLISECOND, SECOND
 from protocol.turn import Turn
 from protocol.wire.messages import (
-    CreateConfirm,
     CreateRequest,
     HighestPromise,
     LostPromisesResponse,
-    OutcomeStored,
     PromiseRequest,
     RecordUpdate,
     ReplicaStatus,
-    Report,
     SleepReport,
     SleepVote,
     StoreCreation,
-    StoreOutcome,
     SyncDone,
     SyncNames,
     SyncRecords,
     WakeIntent,
 )
-from protocol.wire.records import Attempt, Creation, Member, Stamp, Version, initial_record
-from protocol.wire.rows import NamePromise, Outcome
+from protocol.wire.records import Attempt, Creation, Member, Stamp, Version
+from protocol.wire.rows import NamePromise
 from tests.protocol.setups import (
     all_asleep,
     asleep,
-    being_created,
     created,
-    dies_unseen,
     formed,
     here,
     nothing,
@@ -141,37 +132,6 @@ def test_P61_names_that_come_last_end_an_exchange() -> None:
 
 
 # --- promises that were forgotten -----------------------------------------------------------------
-
-
-def test_P62_P12_who_may_have_promised_above_stores_no_outcome() -> None:
-    """p3 had promised epoch 7 before its store was put back. Under epoch 5 it may decide nothing:
-    who holds 7 may have decided the opposite."""
-    world = formed(4)
-    incarnation = being_created(world)
-    copy = dict(world.machines["p3"].rows)
-    world.step(
-        "p3",
-        ip.Received,
-        sender="p2",
-        message=PromiseRequest(incarnation, 7, "create", Stamp(1, 0, 0)),
-    )
-    world.run(1500 * MILLISECOND)
-    world.cut = {("p3", "p2"), ("p2", "p3")}
-    message_with: list[Any] = []
-
-    def lose(sender: str, _to: str, message: object) -> bool:
-        if sender == "p3" and isinstance(message, OutcomeStored):
-            message_with.append(message)
-        return isinstance(message, Report)
-
-    world.lose = lose
-    restored(world, "p3", copy)
-    when(world, lambda: not world.syncing() and bool(world.events("store rolled back")))
-    assert incarnation in world.state("p3").forgotten
-    assert here(world, "p3", incarnation).record.phase == "creating"
-    world.step("p3", ip.Received, sender="p1", message=StoreOutcome(Outcome(incarnation, 5, False)))
-    assert here(world, "p3", incarnation).creation.outcome is None
-    assert not message_with
 
 
 def test_P62_every_other_member_has_to_tell_and_the_highest_that_is_told_is_spent() -> None:
@@ -321,68 +281,6 @@ def test_P11_the_creation_that_was_stored_under_the_highest_attempt_is_resumed()
     assert carried == {first.incarnation}, world.story()
 
 
-def test_P11_the_progress_of_a_creation_is_reported_to_its_highest_attempt() -> None:
-    """p4 carries on what p1 began; a repeated confirm of p1 comes late, and then p2's copy
-    fails."""
-    world = formed(4)
-    incarnation = being_created(world)
-    replica = here(world, "p2", incarnation)
-    replica.creation.complete = False
-    for attempt in (Attempt(3, "p4"), Attempt(1, "p1")):
-        world.step(
-            "p2",
-            ip.Received,
-            sender=attempt.coordinator,
-            message=CreateConfirm(replica.record, attempt),
-        )
-    receivers: list[str] = []
-
-    def lose(sender: str, to: str, message: object) -> bool:
-        if sender == "p2" and isinstance(message, Report):
-            receivers.append(to)
-        return isinstance(message, Report)
-
-    world.lose = lose
-    dies_unseen(world, "p2", incarnation)
-    assert receivers == ["p4"]
-
-
-def test_P12_a_member_that_has_not_seen_all_voters_drops_nothing_that_others_have_seen_complete() -> (
-    None
-):
-    """p1 and p2 have seen them, so a client may have been notified of success. p3, which has not,
-    takes over the creation."""
-    world = formed(4)
-    incarnation = being_created(world)
-    assert here(world, "p1", incarnation).creation.complete
-    assert here(world, "p2", incarnation).creation.complete
-    dies_unseen(world, "p3", incarnation)
-    world.run(5 * SECOND)
-    assert not world.events("creation aborted"), world.story()
-
-
-def test_P13_P12_a_member_that_restarts_during_a_creation_may_have_seen_it_complete() -> None:
-    """p1 has acknowledged it on the reports of p2 and p3, and is gone before they hear so. Both
-    restart, and cannot start their copies yet."""
-    world = formed(4)
-    world.lose = only(RecordUpdate)
-    world.query("p1")
-    until(world, "database created")
-    (incarnation,) = world.incarnations()
-    for peer in ("p1", "p2", "p3"):
-        world.crash(peer)
-    world.foreign |= {"p2", "p3"}
-    world.boot("p2")
-    world.boot("p3")
-    world.run(20 * SECOND)
-    assert not world.events("creation aborted"), world.story()
-    world.foreign.clear()
-    world.lose = nothing
-    world.boot("p1")
-    world.run(20 * SECOND)
-    assert world.incarnations() == {incarnation}
-
-
 # --- reports --------------------------------------------------------------------------------------
 
 
@@ -416,19 +314,7 @@ def test_P33_an_answer_that_comes_after_the_record_of_a_sleep_wakes_nobody() -> 
     replica = here(world, "p2", incarnation)
     when(world, lambda: replica.sleep.doubt != "")
     recorded = here(world, "p1", incarnation).record
-    late = ReplicaStatus(incarnation, replica.stopping, "idle", 0, True, True)
+    late = ReplicaStatus(incarnation, replica.stopping, "idle", 0, True)
     for message in (RecordUpdate(recorded), late):
         world.step("p2", ip.Received, sender="p1", message=message)
     assert not world.events("started after the others"), world.story()
-
-
-def test_P11_a_member_that_restarts_reports_to_the_last_coordinator_of_its_creation() -> None:
-    """p4 carried on what p2 had begun."""
-    world = formed(4)
-    members = (Member("p2", "hp2", 7009), Member("p3", "hp3", 7010))
-    creation = evolve(new_database(1), members=members, replication_factor=2)
-    confirm = CreateConfirm(initial_record(creation), Attempt(3, "p4"))
-    world.step("p2", ip.Received, sender="p4", message=confirm)
-    world.crash("p2")
-    world.boot("p2")
-    assert here(world, "p2", creation.incarnation).creation.attempt == Attempt(3, "p4")

@@ -4,18 +4,22 @@ from __future__ import annotations
 
 from typing import Any
 
-import pytest
 from attrs import evolve
 
 from protocol import inputs as ip
+from protocol.cluster import liveness, replica_status
 from protocol.limits import MILLISECOND, SECOND
+from protocol.turn import Turn
 from protocol.wire.messages import (
-    CreateConfirm,
     CreateRequest,
+    CreationStored,
+    Dropped,
     Heartbeat,
-    RecordUpdate,
+    PromiseRequest,
     StoreCreation,
 )
+from protocol.wire.records import Attempt
+from tests.protocol.setups import created, formed, here, until
 from tests.protocol.several import Several
 
 PEERS = ("p1", "p2", "p3", "p4", "p5")
@@ -84,7 +88,7 @@ def test_F104_P11_nodes_that_join_between_a_denial_and_the_creation_are_counted(
             world.step(new, ip.PeerConnected, peer=old)
     world.run(20 * MILLISECOND)
     assert not world.syncing()
-    assert not world.events("creation confirmed")
+    assert not world.events("database created")
     world.cut = away | between(("p2",), ("p3", "p4", "p5"))
     second = world.query("p3")
     world.run(9 * SECOND)
@@ -199,93 +203,89 @@ def test_F105_P11_a_coordinator_that_lost_its_disk_uses_no_attempt_twice() -> No
     assert len({attempt for attempt, _ in creations}) == 2, creations
 
 
-# --- whose members are gone for good --------------------------------------------------------------
+# --- who stores a creation, and who does not ------------------------------------------------------
 
 
-def founder_dies(rf: int) -> Several:
-    """p3, which has the most room, is to found a database; its machine dies before it has heard
-    so."""
-    world = Several(5, rf, up=())
-    for peer, machine in world.machines.items():
-        machine.config = evolve(machine.config, max_databases=10 if peer == "p3" else 5)
-        world.boot(peer)
-    world.run(3 * SECOND)
-
-    def lose(_sender: str, _to: str, message: object) -> bool:
-        if isinstance(message, CreateConfirm) and world.machines["p3"].node is not None:
-            world.crash("p3")
-        return False
-
-    world.lose = lose
-    world.query("p2")
-    world.run(11 * SECOND)
-    return world
-
-
-@pytest.mark.parametrize("rf", [1, 2])
-def test_F106_P12_a_creation_whose_members_are_retired_releases_its_name(rf: int) -> None:
-    world = founder_dies(rf)
-    request = world.query("p2")
-    world.run(11 * SECOND)
-    assert world.problem(request) == "create-timeout", "p3 may come back"
-    world.retire("p1", "p3")
-    world.run(2 * SECOND)
-    request = world.query("p2")
-    world.run(11 * SECOND)
-    assert world.problem(request) in (None, "not-a-member"), world.story()
-    assert world.events("creation aborted")
-    assert len(world.incarnations()) == 1
-
-
-def test_F106_P12_a_node_that_may_know_of_its_success_is_waited_for() -> None:
-    world = founder_dies(1)
-    world.retire("p1", "p3")
-    world.run(2 * SECOND)
-    world.crash("p5")
-    request = world.query("p2")
-    world.run(11 * SECOND)
-    answer = world.answers[request]
-    assert world.problem(request) == "insufficient-nodes"
-    assert "p5 may know" in str(answer)
-    world.boot("p5")
-    world.run(5 * SECOND)
-    request = world.query("p2")
-    world.run(11 * SECOND)
-    assert world.problem(request) in (None, "not-a-member")
-
-
-@pytest.mark.parametrize("rf", [1, 2, 3])
-def test_F106_P13_what_was_acknowledged_is_not_dropped_when_its_members_are_retired(
-    rf: int,
-) -> None:
-    """Only its coordinator and its members know of the success, and a majority of these is gone for
-    good."""
-    world = Several(5, rf, up=())
-    for peer, machine in world.machines.items():
-        machine.config = evolve(machine.config, max_databases=5 if peer in ("p1", "p5") else 10)
-        world.boot(peer)
-    world.run(3 * SECOND)
-    world.lose = lambda _sender, to, message: isinstance(message, RecordUpdate) and to == "p5"
-    request = world.query("p1")
-    while not world.events("database created"):
-        world.run(MILLISECOND)
-    world.run(5 * MILLISECOND)
-    assert world.problem(request) in (None, "not-a-member")
+def test_F26_no_node_stores_a_creation_that_was_dropped() -> None:
+    world = created()
     (incarnation,) = world.incarnations()
-    assert world.state("p5").records[incarnation].phase == "creating"
-    world.cut = between(("p5",), PEERS[:4])
-    members = world.state("p1").records[incarnation].peers
-    dead = members[: rf // 2 + 1]
-    for peer in dead:
-        world.crash(peer)
-    for peer in dead:
-        world.retire("p5", peer)
-    world.cut = between(("p5",), ("p1",))
-    world.query("p5")
-    world.run(11 * SECOND)
-    world.cut = set()
-    world.run(3 * SECOND)
-    world.query("p5")
-    world.run(11 * SECOND)
-    assert not world.events("creation aborted"), world.story()
-    assert world.incarnations() == {incarnation}
+    creation = here(world, "p3", incarnation).record.creation
+    world.step("p3", ip.Received, sender="p1", message=Dropped(incarnation))
+    assert incarnation not in world.state("p3").records
+    world.step("p3", ip.Received, sender="p1", message=StoreCreation(creation, Attempt(9, "p1")))
+    held = world.state("p3").names.get(creation.internal)
+    assert held is None or held.stored != Attempt(9, "p1")
+
+
+def test_P61_a_syncing_node_stores_no_creation() -> None:
+    world = created()
+    (incarnation,) = world.incarnations()
+    creation = here(world, "p2", incarnation).record.creation
+    world.crash("p3")
+    world.machines["p3"].rows.clear()
+    world.partition("p3")
+    world.boot("p3")
+    beat = liveness.heartbeat(Turn(world.state("p1"), world.now))
+    world.step("p3", ip.Received, sender="p1", message=beat)
+    world.step("p3", ip.Received, sender="p1", message=StoreCreation(creation, Attempt(9, "p1")))
+    assert not world.state("p3").names
+
+
+def test_P11_only_a_node_that_does_not_store_a_creation_names_a_higher_attempt() -> None:
+    world = formed()
+    notified: list[CreationStored] = []
+    world.lose = lambda _s, _to, m: isinstance(m, CreationStored) and not notified.append(m)  # type: ignore[func-returns-value]
+    world.query("p1")
+    world.run(SECOND)
+    creation = world.state("p1").creations["myapp_users"].creation
+    assert creation is not None
+    requested = CreateRequest(Attempt(5, "p2"), "myapp", "users", 3)
+    world.step("p3", ip.Received, sender="p2", message=requested)
+    world.step("p3", ip.Received, sender="p1", message=StoreCreation(creation, creation.attempt))
+    assert [(one.stored, one.higher) for one in notified] == [(True, 0), (True, 0), (False, 5)]
+
+
+def test_P61_a_node_that_listens_promises_no_epoch() -> None:
+    world = created()
+    (incarnation,) = world.incarnations()
+    world.crash("p3")
+    world.partition("p3")
+    world.boot("p3")
+    assert world.syncing() == {"p3"}
+    replica = here(world, "p3", incarnation)
+    before, requested = (
+        replica.epochs.promise,
+        PromiseRequest(incarnation, 9, "sleep", replica.record.stamp),
+    )
+    world.step("p3", ip.Received, sender="p1", message=requested)
+    assert replica.epochs.promise == before
+
+
+def test_P61_a_node_that_listens_does_not_say_that_it_has_nothing_of_a_database() -> None:
+    """It may have been a member before its store was lost."""
+    world = created(4)
+    (incarnation,) = world.incarnations()
+    world.crash("p4")
+    world.partition("p4")
+    world.boot("p4")
+    assert world.syncing() == {"p4"}
+    turn = Turn(world.state("p4"), world.now)
+    replica_status.send(turn, "p1", incarnation)
+    assert not turn.sends
+    turn.state.syncing = False
+    replica_status.send(turn, "p1", incarnation)
+    assert turn.sends
+
+
+def test_F156_a_member_that_has_no_copy_yet_is_not_waited_for() -> None:
+    """p1 is away during the creation, and back before it has a copy."""
+    world = formed()
+    world.crash("p1")
+    world.run(5 * SECOND)
+    world.query("p3")
+    until(world, "database created")
+    world.crash("p2")
+    world.boot("p1")
+    world.boot("p2")
+    world.run(30 * SECOND)
+    assert world.phases() == {"hibernating"}, world.story()

@@ -23,7 +23,6 @@ from protocol.wire.records import (
     Seal,
     Stamp,
     Version,
-    acknowledged,
     initial_record,
     join,
 )
@@ -126,4 +125,3 @@ def test_P5_P11_the_first_two_records_of_a_creation_do_not_depend_on_their_write
     """Another version of Torpor may resume the creation, so these numbers may never change."""
     created = initial_record(CREATION)
     assert (created.version, created.stamp) == (Version(1, 1, 0, "aa"), Stamp(1, 0, 0))
-    assert acknowledged(created).version == Version(1, 1, 1, "aa")

@@ -25,10 +25,8 @@ from protocol.wire.messages import (
     IdleUpdate,
     JoinRequest,
     MembersStored,
-    OutcomeStored,
     PromiseRequest,
     PromiseResponse,
-    Report,
     SealRequest,
     SealResponse,
     SleepAbort,
@@ -44,7 +42,7 @@ from protocol.wire.messages import (
     SyncWant,
 )
 from protocol.wire.records import Stamp
-from tests.protocol.setups import being_created, formed, here, lose, port_of, until
+from tests.protocol.setups import formed, lose, port_of, until
 from tests.protocol.several import Several
 from tests.protocol.solo import Solo
 
@@ -58,9 +56,9 @@ OF_MEMBERS = (
         SleepAbort,
         SleepReport,
     ),
-    *(Report, MembersStored, OutcomeStored, JoinRequest),
+    *(MembersStored, JoinRequest),
 )
-"""Messages that only members send, to each other or to the coordinator of their creation."""
+"""Messages that only members send."""
 OUTSIDE = "p5"
 
 
@@ -104,7 +102,6 @@ def test_P8_who_is_no_member_counts_for_nothing_in_a_databases_life() -> None:
     world.run(4 * SECOND)
     assert set(world.states().values()) == {"active"}, world.story()
     wanted = {
-        "Report",
         "PromiseResponse",
         "SleepProposal",
         "SleepVote",
@@ -113,16 +110,6 @@ def test_P8_who_is_no_member_counts_for_nothing_in_a_databases_life() -> None:
         "SleepReport",
     }
     assert seen >= wanted | {"MembersStored"}
-
-
-def test_P8_P12_a_non_member_does_not_count_in_the_outcome_of_a_creation() -> None:
-    world = formed(5)
-    incarnation = being_created(world)
-    seen = interfere(world)
-    world.crash("p1")
-    world.run(20 * SECOND)
-    assert "OutcomeStored" in seen
-    assert here(world, "p2", incarnation).record.phase != "creating"
 
 
 def test_P8_P54_nobody_but_a_member_is_taken_in_anew() -> None:

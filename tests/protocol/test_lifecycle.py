@@ -12,8 +12,6 @@ from protocol import limits
 from protocol.cluster import liveness
 from protocol.limits import (
     COORDINATOR_TIMEOUT,
-    CREATION_ATTEMPTS,
-    CREATION_DEADLINE,
     DRAIN_WINDOW,
     MEMBERS,
     OFFER_LEASE,
@@ -107,43 +105,39 @@ def test_F8_a_coordinator_that_is_silent_is_followed_by_the_next() -> None:
 
 
 @pytest.mark.parametrize("cause", ["binary_missing", "disk", "crashed"])
-def test_F9_a_failed_start_names_its_cause_and_the_name_is_free_again(cause: str) -> None:
+def test_F9_R38_a_failed_first_start_names_its_cause_and_the_database_serves_later(
+    cause: str,
+) -> None:
     solo = Solo(hold={fx.Start})
-    request = solo.query()
-    start = solo.release(fx.Start)
-    solo.exited(start.incarnation, start.run, cause, "no space left on device")
-    assert solo.answers[request].problem == "instance-failed"
-    assert cause in solo.answers[request].detail
-    assert "no space left" in solo.answers[request].detail
-    assert not solo.node.view()
-    assert solo.actions(fx.Trash)
-    assert solo.actions(fx.ReleasePorts)
+    requests = solo.query(), solo.query()
+    incarnation, waited = solo.db.incarnation, 0
+    while requests[0] not in solo.answers:
+        for start in [solo.release(fx.Start) for _ in solo.held[:]]:
+            solo.exited(start.incarnation, start.run, cause, "no space left on device")
+        solo.wait(SECOND)
+        waited += 1
+    assert (waited == 1) == (cause == "binary_missing")
+    for answer in (solo.answers[request] for request in requests):
+        assert answer.problem == "instance-failed"
+        assert f"{cause}: no space left" in answer.detail
     solo.hold.clear()
-    again = solo.query()
-    assert solo.answers[again].problem is None
-    assert solo.db.incarnation != start.incarnation, "F10: a fresh incarnation"
+    for start in solo.held:
+        solo.ready(start)
+    solo.wait(60 * SECOND)
+    assert solo.answers[solo.query()].problem is None
+    assert solo.db.incarnation == incarnation
 
 
-def test_F9_a_stolen_port_is_replaced_within_the_same_request() -> None:
+def test_F9_a_port_that_is_stolen_before_the_first_start_costs_no_request() -> None:
     solo = Solo(hold={fx.Start})
     request = solo.query()
     first = solo.release(fx.Start)
+    solo.hold = {fx.ReservePorts}
     solo.exited(first.incarnation, first.run, "port_taken", "address already in use")
-    second = solo.release(fx.Start)
-    assert second.incarnation != first.incarnation
-    solo.ready(second)
+    solo.wait(SECOND)
+    solo.execute(evolve(solo.release(fx.ReservePorts), raft=7999))
     assert solo.answers[request].problem is None
-    assert solo.node.state.names["myapp_users"].attempt == Attempt(2, "p1")
-
-
-def test_R40_creation_that_takes_too_long_is_given_up_and_leaves_nothing() -> None:
-    solo = Solo(hold={fx.Start})
-    request = solo.query()
-    start = solo.release(fx.Start)
-    solo.wait(CREATION_DEADLINE + SECOND)
-    assert solo.answers[request].problem == "create-timeout"
-    assert any(one.run == start.run for one in solo.actions(fx.Terminate))
-    assert not solo.node.view()
+    assert solo.actions(fx.Start)[-1].peers == ((first.node_id, "127.0.0.1:7999"),)
 
 
 def test_F6_offers_in_flight_count_against_max_databases() -> None:
@@ -292,7 +286,7 @@ def test_F41_P32_a_query_before_sigterm_cancels_the_stop() -> None:
     request = solo.query()
     assert solo.answers[request].problem is None, "the same run serves on"
     assert replica.epochs.promise.epoch == slept + 1, "P41: the epoch after that sleep is spent"
-    assert solo.db.run == 1
+    assert len(solo.actions(fx.Start)) == 1
     assert solo.db.state == "active"
     assert not solo.actions(fx.Terminate)
     snapshot = solo.release(fx.Snapshot)
@@ -443,7 +437,7 @@ def test_F60_a_crash_is_restarted_at_once_and_waiters_are_served() -> None:
     request = solo.query()
     solo.ready(solo.release(fx.Start))
     assert solo.answers[request].problem is None
-    assert solo.db.run == 2
+    assert len(solo.actions(fx.Start)) == 2
 
 
 def test_F60_one_that_keeps_dying_waits_longer_each_time() -> None:
@@ -484,15 +478,6 @@ def test_F46_F60_a_restart_that_hangs_is_ended_and_tried_again() -> None:
     solo.exited(stop.incarnation, stop.run, "killed")
     solo.wait(5 * SECOND)
     assert solo.actions(fx.Start)[-1].run > hung.run, "tried again"
-
-
-def test_R38_clients_that_wait_for_a_creation_are_notified_when_it_fails() -> None:
-    solo = Solo(hold={fx.Start})
-    first = solo.query()
-    start = solo.release(fx.Start)
-    second = solo.query()
-    solo.exited(start.incarnation, start.run, "disk", "no space left on device")
-    assert {solo.answers[request].problem for request in (first, second)} == {"instance-failed"}
 
 
 def test_F114_a_start_that_takes_long_is_given_twice_the_time_at_each_try() -> None:
@@ -559,19 +544,6 @@ def test_F84_a_new_process_holds_every_raft_port_before_it_looks_for_one() -> No
     assert kinds == [fx.HoldPort, fx.HoldPort, fx.ReservePorts, fx.ReservePorts]
 
 
-def test_P12_an_unacknowledged_creation_is_dropped_at_boot() -> None:
-    solo = Solo(hold={fx.Start})
-    solo.query()
-    start = solo.release(fx.Start)
-    solo.hold.clear()
-    solo.boot()
-    assert not solo.node.view()
-    assert solo.actions(fx.Trash)[-1].incarnation == start.incarnation
-    assert not any(key.startswith(("record/", "promise/", "instance/")) for key in solo.rows)
-    assert solo.answers[solo.query()].problem is None
-    assert solo.db.incarnation != start.incarnation, "P14: a creation's number never repeats"
-
-
 def test_P32_a_vote_dies_with_its_process() -> None:
     solo = Solo(hold={fx.Snapshot}).awake()
     solo.wait(3 * SECOND)
@@ -614,14 +586,6 @@ def test_R35_databases_are_listed_by_application() -> None:
     solo.query("a", "other")
     solo.query("books", "myapp")
     assert solo.node.databases("myapp") == ("books", "users")
-
-
-def test_R35_a_database_that_is_being_created_is_not_listed() -> None:
-    solo = Solo(hold={fx.Start})
-    solo.query()
-    assert solo.node.databases("myapp") == ()
-    solo.ready(solo.release(fx.Start))
-    assert solo.node.databases("myapp") == ("users",)
 
 
 def test_R60_the_events_of_the_guide_are_there() -> None:
@@ -723,16 +687,6 @@ def test_F24_P20_what_a_drop_had_left_when_the_node_died_is_cleared_away() -> No
     assert solo.actions(fx.Trash) == [fx.Trash("myapp_users", incarnation)]
 
 
-def test_F9_a_creation_fails_after_three_tries_if_its_port_is_always_taken() -> None:
-    solo = Solo(hold={fx.Start})
-    request, creations = solo.query(), 0
-    while request not in solo.answers:
-        start, creations = solo.release(fx.Start), creations + 1
-        solo.exited(start.incarnation, start.run, "port_taken", "address already in use")
-    assert creations == CREATION_ATTEMPTS
-    assert solo.answers[request].problem == "instance-failed"
-
-
 def test_P30_what_a_worker_says_after_it_has_left_keeps_nothing_awake() -> None:
     solo = Solo().awake()
     solo.step(ip.WorkerLeft, worker=1)
@@ -761,7 +715,7 @@ def test_F132_who_is_wanted_while_it_stops_has_no_long_time_left() -> None:
     solo.wait(3 * SECOND)
     solo.query()
     first, second = solo.actions(fx.Terminate)
-    assert (first.run, second.run) == (1, 1)
+    assert first.run == second.run
     assert first.kill_after > 3 * SECOND > SECOND > second.kill_after > 0
 
 
@@ -807,5 +761,5 @@ def test_F24_R61_a_new_process_says_what_it_has_found() -> None:
     solo.log.clear()
     solo.boot()
     (found,) = [one for one in solo.log if getattr(one, "event", "") == "reconciliation results"]
-    wanted = {"active": 1, "hibernating": 1, "creating": 0, "quarantined": 0, "dropped": 0}
+    wanted = {"active": 1, "hibernating": 1, "quarantined": 0, "dropped": 0}
     assert dict(found.fields) == wanted

@@ -67,7 +67,8 @@ def test_P14_an_incarnation_carries_its_dot_and_its_nonce() -> None:
 
 
 def test_P54_a_member_that_joins_again_is_another_raft_server() -> None:
-    assert node_id("p1", "ab-1-cd", 0) != node_id("p1", "ab-1-cd", 1)
+    assert node_id("p1", "ab-1-cd", 1, 0) != node_id("p1", "ab-1-cd", 1, 1)
+    assert node_id("p1", "ab-1-cd", 1, 0) != node_id("p1", "ab-1-cd", 2, 0)
 
 
 def test_derived_text_depends_on_every_part() -> None:

@@ -201,15 +201,6 @@ def test_P15_a_node_that_has_both_reopens_the_gate_of_the_chosen_one() -> None:
     assert (last.incarnation, last.open) == (first, True)
 
 
-def test_P15_an_unacknowledged_creation_is_no_second_database() -> None:
-    world = created(4)
-    (mine,) = world.incarnations()
-    notify(world, evolve(other(LATE), phase="creating", version=Version(1, 1, 0, "ff")), "p4")
-    world.run(SECOND)
-    assert phase(world, mine) == {"active"}
-    assert world.events("conflict") == []
-
-
 # --- the choice -----------------------------------------------------------------------------------
 
 

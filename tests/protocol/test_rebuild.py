@@ -17,7 +17,7 @@ from protocol.membership import change, join
 from protocol.turn import Turn
 from protocol.wire.messages import JoinOrder, JoinRequest, RecordUpdate, SealRequest, StoreMembers
 from protocol.wire.records import Stamp
-from tests.protocol.setups import created, die, formed, lose, record, until
+from tests.protocol.setups import created, die, lose, record, until
 from tests.protocol.several import Group, Several, only
 
 COPYING = ("starting", "ready")
@@ -175,23 +175,6 @@ def test_F119_a_copy_that_the_others_need_is_tried_again() -> None:
     until(world, "woken", len(world.events("woken")) + 1)
     assert group.leader is not None
     assert not world.events("member readmitted")
-
-
-def test_F70_P12_a_member_that_lost_its_disk_during_a_creation_finishes_it_and_is_rebuilt() -> None:
-    """All were voters, and p1, which coordinates, dies before it tells anybody. Two others have the
-    data: p3 does not bury the replica."""
-    world = formed(3)
-    world.query("p1")
-    until(world, "instance started", 3)
-    world.crash("p1")
-    world.crash("p3")
-    world.machines["p3"].rows.clear()
-    world.wiped.add("p3")
-    world.boot("p3")
-    world.run(3 * SECOND)
-    world.boot("p1")
-    until(world, "copy complete")
-    assert not world.events("replica lost")
 
 
 def test_F70_voters_that_left_after_their_round_are_no_reason_to_take_anybody_in() -> None:

@@ -127,6 +127,7 @@ def test_P62_P6_nothing_rests_on_a_promise_that_was_put_back() -> None:
     Neither a proposal of p1 nor new members that p1 would have stored get anything from p3 before
     the others have told."""
     world = created(count=5)
+    slept_and_woken(world)
     copy = dict(world.machines["p3"].rows)
     held = world.state("p3").replicas[next(iter(world.incarnations()))]
     assert held.epochs.promise.holder == "p1"

@@ -10,7 +10,6 @@ from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import MILLISECOND, SECOND
 from protocol.wire.messages import Heartbeat, JoinRequest, ReplicaStatus, WakeIntent
-from tests.protocol.setups import being_created, formed, lose
 from tests.protocol.several import Several, only
 
 OUTSIDE = "p5"
@@ -279,24 +278,6 @@ def test_F54_P54_a_member_without_its_data_sends_its_clients_to_the_others(phase
         assert sorted(world.hops(request)) == others
     forwarded = world.query(lost, forwarded=True)
     assert world.problem(forwarded) == "not-a-member"
-
-
-def test_F54_P54_a_client_that_awaits_a_creation_at_a_member_that_loses_its_data_is_rerouted() -> (
-    None
-):
-    """The member learns only later that the database was created without it."""
-    world = formed()
-    being_created(world)
-    world.partition("p3")
-    lose(world, "p3")
-    world.lose = only(JoinRequest)
-    world.run(SECOND // 2)
-    request = world.query("p3")
-    world.run(SECOND)
-    assert request not in world.answers
-    world.cut.clear()
-    world.run(5 * SECOND)
-    assert sorted(world.hops(request)) == ["p1", "p2"]
 
 
 def test_F54_P54_a_lone_replica_without_its_data_says_so() -> None:

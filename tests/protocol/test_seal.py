@@ -23,7 +23,7 @@ def test_F103_P38_a_copy_that_differs_applies_its_log_again_and_the_next_sleep_i
     until(world, "sleep sealed")
     assert world.events("log replayed") == ["p2"]
     assert world.state("p2").runs == first + 1
-    assert [world.state(peer).runs for peer in ("p1", "p3")] == [1, 1], (
+    assert [world.state(peer).runs for peer in ("p1", "p3")] == [2, 2], (
         "the others served meanwhile"
     )
     world.run(SECOND)

@@ -7,18 +7,14 @@ import random
 
 import pytest
 
-from protocol import effects as fx
 from protocol import inputs as ip
 from protocol.limits import MILLISECOND, SECOND
 from protocol.wire.messages import (
-    CreateConfirm,
     CreateRequest,
     CreateResponse,
     Dropped,
     Heartbeat,
-    PromiseRequest,
     RecordUpdate,
-    Report,
     SleepCommit,
     SleepVote,
     SyncRequest,
@@ -26,7 +22,6 @@ from protocol.wire.messages import (
 )
 from protocol.wire.records import Attempt
 from tests.protocol.setups import agreed, asleep, created, formed, until
-from tests.protocol.several import Machine, Several
 
 
 def test_R40_P13_creation_makes_all_chosen_members_voters_and_then_answers() -> None:
@@ -70,24 +65,24 @@ def test_F3_two_clients_on_two_nodes_make_one_database() -> None:
     assert len(world.groups) == 1
 
 
-def test_F7_a_lost_confirm_is_repeated() -> None:
+def test_F7_a_lost_record_is_requested() -> None:
     world = formed()
     lost = [0]
 
     def lose(_sender: str, to: str, message: object) -> bool:
-        if isinstance(message, CreateConfirm) and to == "p3" and lost[0] < 2:
+        if isinstance(message, RecordUpdate) and to == "p3" and lost[0] < 2:
             lost[0] += 1
             return True
         return (
             isinstance(message, SyncRequest) and lost[0] < 2
-        )  # a difference of directories would tell p3 before the repeated confirm
+        )  # a difference of directories would tell p3 sooner
 
     world.lose = lose
     request = world.query("p1")
     world.run(6 * SECOND)
     assert lost[0] == 2
     assert world.problem(request) is None
-    assert len(next(iter(world.groups.values())).voters) == 3
+    assert world.states()["p3"] == "active"
 
 
 def test_F28_F7_a_chosen_member_that_learns_of_its_creation_from_a_response_takes_part() -> None:
@@ -106,29 +101,6 @@ def test_F28_F7_a_chosen_member_that_learns_of_its_creation_from_a_response_take
         world.deliver("p3", peer, CreateRequest(Attempt(2, "p2"), "myapp", "users", 2))
     world.run(5 * MILLISECOND)
     assert creation.incarnation in world.state("p2").replicas, world.story()
-
-
-def test_F7_a_lost_report_is_asked_for_again() -> None:
-    world = formed()
-    lost: list[object] = []
-    world.lose = lambda _s, _t, m: isinstance(m, Report) and len(lost) < 2 and not lost.append(m)  # type: ignore[func-returns-value]
-    request = world.query("p2")
-    world.run(6 * SECOND)
-    assert len(lost) == 2
-    assert world.problem(request) is None
-
-
-def test_P13_F16_a_majority_that_sees_all_chosen_voters_is_success() -> None:
-    """p3 is a voter, and its rqlited dies before it can say so: nobody waits for it, and it comes
-    after."""
-    world = formed()
-    world.lose = lambda sender, _to, message: sender == "p3" and isinstance(message, Report)
-    request = world.query("p1")
-    world.run(SECOND)
-    assert world.problem(request) is None
-    (group,) = world.groups.values()
-    assert len(group.voters) == 3
-    assert set(world.states().values()) == {"active"}
 
 
 def test_F5_an_answer_that_overtakes_its_request_counts() -> None:
@@ -470,29 +442,6 @@ def test_random_faults_end_in_agreement(seed: int) -> None:
     assert world.phases() == {"hibernating"}, (seed, world.story()[-9000:])
 
 
-def test_P42_a_start_names_who_may_have_the_databases_TLS_identity_the_founder_first() -> None:
-    world = Several(3)
-    starts: list[tuple[str, fx.Start]] = []
-    execute = world.execute
-
-    def intercept(machine: Machine, action: object) -> None:
-        if isinstance(action, fx.Start):
-            starts.append((machine.peer, action))
-        execute(machine, action)
-
-    world.execute = intercept  # type: ignore[method-assign]
-    world.run(2 * SECOND)
-    world.query("p1")
-    world.run(12 * SECOND)
-    world.query("p1")
-    world.run(2 * SECOND)
-    founder = next(peer for peer, start in starts if start.mode == "found")
-    assert len(starts) == 6, "created, and woken"
-    for peer, start in starts:
-        assert sorted(start.sources) == sorted({"p1", "p2", "p3"} - {peer})
-        assert peer == founder or start.sources[0] == founder
-
-
 def test_F14_P10_who_asks_for_a_name_that_exists_is_told_at_once() -> None:
     """p4 has missed all news of the database, and its exchange of directories hangs."""
     world = formed(4)
@@ -504,22 +453,3 @@ def test_F14_P10_who_asks_for_a_name_that_exists_is_told_at_once() -> None:
     late = world.query("p4")
     world.run(20 * MILLISECOND)
     assert world.hops(late), world.story()
-
-
-def test_P12_F8_only_the_first_of_the_members_takes_over_a_creation() -> None:
-    """Two that ask for the same epoch may each keep the other from a majority."""
-    world = formed(4)
-    world.lose = lambda _sender, _to, message: isinstance(message, Report)
-    world.query("p1")
-    world.run(2 * SECOND)
-    requested = set[str]()
-
-    def intercept(sender: str, _to: str, message: object) -> bool:
-        if isinstance(message, PromiseRequest):
-            requested.add(sender)
-        return False
-
-    world.lose = intercept
-    world.crash("p1")
-    world.run(10 * SECOND)
-    assert requested == {"p2"}

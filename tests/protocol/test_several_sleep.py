@@ -387,13 +387,13 @@ def test_P6_an_address_that_no_majority_has_stored_is_not_used() -> None:
 
 @pytest.mark.parametrize("rf", [1, 2, 3, 5])
 def test_R40_R42_R43_broadcasts_of_each_operation_are_counted(rf: int) -> None:
-    """A create: request, confirm, record. A wake: intent, record. A sleep: record. An idle
+    """A create: request, record. A wake: intent, record. A sleep: record. An idle
     database: none."""
     world = formed(5, rf)
     request = world.query("p1")
     world.run(2 * SECOND)
     assert world.problem(request) is None
-    assert world.broadcasts == 3
+    assert world.broadcasts == 2
     world.broadcasts = 0
     until(world, "hibernated")
     world.run(SECOND)

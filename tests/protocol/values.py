@@ -9,7 +9,7 @@ import attrs
 from hypothesis import strategies as st
 
 from protocol.wire import codec
-from protocol.wire.records import SCOPES, ApiKey
+from protocol.wire.records import SCOPES, ApiKey, Member
 
 API_KEYS = st.builds(
     ApiKey,
@@ -49,3 +49,8 @@ def values(hint: Any) -> st.SearchStrategy[Any]:
         bool: st.booleans(),
         bytes: st.binary(max_size=20),
     }[hint]
+
+
+def voters(incarnation: str, members: tuple[Member, ...]) -> tuple[str, ...]:
+    """The node ids of these members in the first generation, as Raft's configuration has them."""
+    return tuple(sorted(one.node_id(incarnation) for one in members if one.raft))

@@ -1,5 +1,5 @@
 """Several real members of one database, each on a node of its own: data directory, supervisor and
-ports, and the question for the TLS identity going straight from one node to the other."""
+ports."""
 
 from __future__ import annotations
 
@@ -12,10 +12,8 @@ from pathlib import Path
 import trio
 from attrs import define, evolve, field
 
-from runtime.machine.directories import Directories
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.supervisor import Exit, Ready, StartSpec
-from runtime.rqlited.tls import KeyService, fetcher
 from tests.rqlited.rqlited_world import INCARNATION, NAME, SPEED, Run, World, free_ports, world
 
 WITHIN = 30.0
@@ -59,11 +57,10 @@ class Group:
         return run
 
     async def create(self) -> list[Ready]:
-        """Found and join at once; returns when each is ready and every member's own configuration
-        has all of them."""
-        self.launch(0, "found")
-        for member in range(1, len(self.worlds)):
-            self.launch(member, "join", join=(self.address(0),))
+        """Bootstrap all members; returns when each is ready."""
+        voters = tuple((spec.node_id, spec.raft_address) for spec in self.specs)
+        for member in range(len(self.worlds)):
+            self.launch(member, "bootstrap", voters=voters)
         ready = [await run.until_ready() for run in self.runs]
         for member in range(len(self.worlds)):
             await self.until_voters(member, self.voters)
@@ -143,28 +140,15 @@ class Group:
 async def group(
     data: Path, n: int = 3, *, incarnation: str = INCARNATION, heartbeat: float = SPEED
 ) -> AsyncIterator[Group]:
-    services: dict[str, KeyService] = {}
-
-    def requester(asker: str):
-        async def request(peer: str, _kind: str, question: bytes, _within: float) -> bytes:
-            return await services[peer].answer(asker, question)
-
-        return request
-
     async with AsyncExitStack() as stack:
         lines: list[list[str]] = [[] for _ in range(n)]
         worlds: list[World] = []
         for k in range(n):
             directory = data / f"n{k}"
-            services[f"n{k}"] = KeyService(
-                Directories(directory),
-                lambda asker, of: NAME if asker in services and of == incarnation else None,
-            )
             heard = lines[k].append
             one = world(
                 directory,
                 heartbeat,
-                fetch=fetcher(requester(f"n{k}")),
                 on_line=lambda _, line, heard=heard: heard(line),
             )
             worlds.append(await stack.enter_async_context(one))

@@ -11,7 +11,7 @@ from functools import cache
 from pathlib import Path
 
 import trio
-from attrs import define, field
+from attrs import define, evolve, field
 
 from runtime.machine import processes
 from runtime.machine.directories import Directories, ReplicaFiles
@@ -22,9 +22,9 @@ from runtime.rqlited.binary import Binary, find_binary
 from runtime.rqlited.confinement import ConfinementStatus, choose
 from runtime.rqlited.http import RqliteHttp
 from runtime.rqlited.supervisor import LONG_LOG, Exit, Ready, StartSpec, Supervisor
-from runtime.rqlited.tls import Fetch
 
 NAME, INCARNATION, NODE_ID = "app_users", "s1-1-abcd", "QmPeer.s1-1-abcd.1"
+SECRET = b"s" * 32
 SPEED = 0.05
 """Heartbeat timeout of the tests: a lone voter elects itself within 100 ms."""
 
@@ -103,7 +103,7 @@ class World:
     nursery: trio.Nursery
     runs: int = 0
 
-    def spec(self, mode: str = "found", **changes: object) -> StartSpec:
+    def spec(self, mode: str = "bootstrap", **changes: object) -> StartSpec:
         self.runs += 1
         http, raft = self.ports.reserve(1)
         given = {"http_port": http, "raft_port": raft, "mode": mode, "run": self.runs} | changes
@@ -114,7 +114,7 @@ class World:
         self.nursery.start_soon(self._follow, run)
         return run
 
-    async def start(self, mode: str = "found", **changes: object) -> Run:
+    async def start(self, mode: str = "bootstrap", **changes: object) -> Run:
         run = self.launch(self.spec(mode, **changes))
         await run.until_ready()
         return run
@@ -125,7 +125,13 @@ class World:
             run.ready = ready
             run.heard.set()
 
-        run.exit = await self.supervisor.run(run.spec, on_ready)
+        if run.spec.mode == "bootstrap":  # as the engine does: the directory, then a restart
+            voters = run.spec.voters or ((run.spec.node_id, run.spec.raft_address),)
+            run.exit = await self.supervisor.run(evolve(run.spec, voters=voters), on_ready)
+        if run.exit is None or run.exit.cause == "bootstrapped":
+            mode = "join" if run.spec.mode == "join" else "restart"
+            run.exit = None
+            run.exit = await self.supervisor.run(evolve(run.spec, mode=mode), on_ready)
         run.ended.set()
 
 
@@ -135,7 +141,6 @@ async def world(
     heartbeat: float = SPEED,
     of: Binary | None = None,
     *,
-    fetch: Fetch | None = None,
     on_line: Callable[[str, str], None] | None = None,
     reserve: DiskReserve | None = None,
     long_log: int = LONG_LOG,
@@ -148,7 +153,7 @@ async def world(
         directories,
         heartbeat_timeout=heartbeat,
         confine=confinement_status().confine if confine is None else confine,
-        fetch=fetch,
+        secret=SECRET,
         on_line=on_line,
         reserve=reserve,
         long_log=long_log,

@@ -38,7 +38,7 @@ async def test_F101_P37_a_member_ends_before_the_disk_is_full_and_starts_when_th
     disk, advice = Disk(tmp_path, RESERVE), list[str]()
     async with world(tmp_path, reserve=disk) as w:
         monitor = BoundsMonitor(w.supervisor, disk, 1 << 40, advice.append)
-        run = await w.start("found", sources=("QmOther",))
+        run = await w.start("bootstrap", sources=("QmOther",))
         await run.insert(1)
         monitor.check()
         assert advice == []
@@ -85,8 +85,8 @@ async def test_F146_the_process_that_takes_the_disk_ends_alone_and_leaves_nothin
     disk, advice = Disk(tmp_path, 40 << 20), list[str]()
     async with world(tmp_path, reserve=disk) as w:
         monitor = BoundsMonitor(w.supervisor, disk, 1 << 40, advice.append)
-        calm = await w.start("found", sources=("QmOther",), incarnation="s1-2-abcd")
-        run = await w.start("found", sources=("QmOther",))
+        calm = await w.start("bootstrap", sources=("QmOther",), incarnation="s1-2-abcd")
+        run = await w.start("bootstrap", sources=("QmOther",))
         await run.insert(1)
         assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
         await run.insert(2)
@@ -115,7 +115,7 @@ async def test_F101_P37_no_snapshot_is_taken_where_a_statement_may_have_failed(
     """The monitor checks a few times a second, and a sleep may come between."""
     Disk.left = 1 << 30
     async with world(tmp_path, reserve=Disk(tmp_path, RESERVE)) as w:
-        run = await w.start("found", sources=("QmOther",))
+        run = await w.start("bootstrap", sources=("QmOther",))
         Disk.left = 0
         assert not (await w.supervisor.snapshot(INCARNATION, 10)).ok
         assert (await run.until_ended()).cause == "disk"
@@ -125,7 +125,7 @@ async def test_P37_the_only_replica_goes_on_to_be_read(tmp_path: Path) -> None:
     Disk.left = 1 << 30
     disk = Disk(tmp_path, RESERVE)
     async with world(tmp_path, reserve=disk) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await run.insert(1)
         Disk.left = 0
         BoundsMonitor(w.supervisor, disk, 1 << 40, lambda _short: None).check()
@@ -143,7 +143,7 @@ async def test_F329_room_that_the_next_snapshot_needs_is_not_spare(tmp_path: Pat
         )
         monitor.check()
         monitor.check()
-        run = await w.start("found", sources=("QmOther",))
+        run = await w.start("bootstrap", sources=("QmOther",))
         for n in range(10):
             await run.insert(n)
         monitor.check()

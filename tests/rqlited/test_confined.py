@@ -54,7 +54,7 @@ async def test_F85_no_SQL_writes_or_reads_a_file_outside_its_directory(
         neighbour.execute("INSERT INTO secrets VALUES ('theirs')")
     neighbour.close()
     async with world(tmp_path / "data", confine=confine) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         async with run.client() as client:
             await client.execute("CREATE TABLE t (v)", within=5)
         refused = [
@@ -78,7 +78,7 @@ async def test_F85_a_confined_rqlited_does_all_that_its_node_needs(tmp_path: Pat
     """Sort and index more than fits in memory, snapshot, sleep, wake, give a backup and take
     one."""
     async with world(tmp_path, confine=True) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         assert run.ready is not None
         async with run.client() as client:
             await client.execute("CREATE TABLE t (n INTEGER PRIMARY KEY, v)", within=5)
@@ -121,7 +121,7 @@ async def test_F85_a_confined_rqlited_does_all_that_its_node_needs(tmp_path: Pat
 
 async def test_the_confinement_is_the_child_s_alone(tmp_path: Path) -> None:
     async with world(tmp_path / "data", confine=True) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         assert run.ready is not None
         assert no_new_privs(Path(f"/proc/{run.ready.pid}/status"))
         assert not any(no_new_privs(thread / "status") for thread in threads())
@@ -210,13 +210,13 @@ async def test_what_cannot_be_confined_is_not_started(
 ) -> None:
     async with world(tmp_path, confine=True) as w:
         monkeypatch.setattr(landlock, "_RESTRICT_SELF", 2**20)  # no such call
-        run = w.launch(w.spec("found"))
+        run = w.launch(w.spec("bootstrap"))
         ended = await run.until_ended()
         assert "Landlock: Function not implemented" in ended.detail
         assert ended.code is None
         assert w.supervisor.pids() == {}
         monkeypatch.undo()
-        again = await w.start("found", run=7)
+        again = await w.start("bootstrap", run=7)
         assert (await again.stop()).cause == "stopped"
 
 

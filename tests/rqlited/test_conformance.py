@@ -158,7 +158,7 @@ async def test_a_client_sees_the_same_of_the_model_and_of_real_rqlited(
     tmp_path: Path, script: Script
 ) -> None:
     async with world(tmp_path) as w:
-        real = await Real(w, w.spec("found")).play(script)
+        real = await Real(w, w.spec("bootstrap")).play(script)
     assert real == Stage(1).play(script)
     assert real == script.outcomes
 

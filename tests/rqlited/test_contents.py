@@ -132,7 +132,7 @@ async def test_P34_a_live_file_is_read_without_disturbing_its_rqlited(tmp_path: 
 
     chance = Random(7)
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         for _ in range(4):
             async with run.client() as client:
                 for statement in (*SCHEMA, *chance.choices(STATEMENTS, k=4)):

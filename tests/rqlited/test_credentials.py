@@ -42,7 +42,7 @@ async def statuses(run: Run, **options: object) -> set[int]:
 
 async def test_F126_whoever_has_no_password_gets_nothing_from_rqlited(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         password = credentials.password_of(run.files)
         assert await statuses(run) == {401}
         assert await statuses(run, auth=(credentials.USER, "wrong")) == {401}
@@ -53,7 +53,7 @@ async def test_F126_whoever_has_no_password_gets_nothing_from_rqlited(tmp_path: 
 
 async def test_F126_the_password_is_seen_by_its_owner_alone(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         assert run.ready is not None
         password = credentials.password_of(run.files)
         process = psutil.Process(run.ready.pid)
@@ -66,7 +66,7 @@ async def test_F126_the_password_is_seen_by_its_owner_alone(tmp_path: Path) -> N
 async def test_F126_the_file_with_the_password_is_made_anew_at_each_start(tmp_path: Path) -> None:
     """It may be missing, as in a directory from before there were passwords, or unreadable."""
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await run.insert(1)
         await run.stop()
         run.files.users.unlink()

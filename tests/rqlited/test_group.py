@@ -218,7 +218,7 @@ async def said(g: Group, member: int, words: str) -> None:
 
 async def test_F306_a_member_with_a_blank_log_founds_no_group(tmp_path: Path) -> None:
     async with group(tmp_path, 2) as g:
-        await g.launch(0, "found").until_ready()
+        await g.launch(0, "bootstrap").until_ready()
         await blank(g, 1)
         assert (await g.launch(1).until_ended()).cause == "data_missing"
         waiting = g.launch(1, incomplete=True)
@@ -232,7 +232,7 @@ async def test_F306_without_the_check_it_serves_an_empty_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with group(tmp_path, 2) as g:
-        await g.launch(0, "found").until_ready()
+        await g.launch(0, "bootstrap").until_ready()
         await blank(g, 1)
         monkeypatch.setattr(raft_log, "is_blank", lambda _place: False)
         assert (await g.launch(1).until_ready()).voters == (g.specs[1].node_id,)
@@ -350,7 +350,7 @@ async def test_F309_a_repaired_snapshot_has_the_voters_that_have_joined_since_th
         return made
 
     async with group(tmp_path) as g:
-        await g.launch(0, "found").until_ready()
+        await g.launch(0, "bootstrap").until_ready()
         await g.insert(1)
         before = await snapshot()
         shutil.copytree(before.parent, tmp_path / "before")

@@ -21,7 +21,7 @@ async def test_F12_ready_means_that_a_strong_read_passed_and_data_outlives_resta
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         assert run.ready is not None
         assert run.ready.voters == (NODE_ID,)
         assert run.ready.leader
@@ -49,7 +49,7 @@ async def test_P34_snapshot_then_SIGTERM_leaves_exit_0_an_empty_WAL_and_the_whol
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         async with run.client() as client:
             await client.execute("CREATE TABLE t (n, text)", within=5)
             for n in range(20):
@@ -75,7 +75,7 @@ async def test_P34_snapshot_then_SIGTERM_leaves_exit_0_an_empty_WAL_and_the_whol
 
 async def test_P34_a_second_snapshot_with_nothing_new_is_well(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         for _ in range(3):
             taken = await w.supervisor.snapshot(run.spec.incarnation, 5)
             assert taken.ok, taken.error
@@ -84,7 +84,7 @@ async def test_P34_a_second_snapshot_with_nothing_new_is_well(tmp_path: Path) ->
 
 async def test_F60_a_killed_rqlited_is_noticed_at_once_and_leaves_no_zombie(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         assert run.ready is not None
         psutil.Process(run.ready.pid).send_signal(signal.SIGKILL)
         with trio.fail_after(10):
@@ -102,7 +102,7 @@ async def test_F60_an_unexpected_exit_is_a_crash_even_with_status_0(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         assert run.ready is not None
         psutil.Process(run.ready.pid).terminate()
         ended = await run.until_ended()
@@ -112,7 +112,7 @@ async def test_F60_an_unexpected_exit_is_a_crash_even_with_status_0(
 
 async def test_F60_cancelling_the_supervisor_kills_and_reaps(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         assert run.ready is not None
         w.nursery.cancel_scope.cancel()
     assert not psutil.pid_exists(run.ready.pid)
@@ -123,7 +123,7 @@ async def test_P32_a_stop_of_another_run_changes_nothing_and_the_same_stop_twice
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         key, number = run.spec.incarnation, run.spec.run
         w.supervisor.terminate(key, number + 1, 0)
         w.supervisor.kill(key, number - 1)
@@ -138,7 +138,7 @@ async def test_P32_a_stop_of_another_run_changes_nothing_and_the_same_stop_twice
 
 async def test_P32_a_stop_that_comes_before_the_process_is_up_ends_it(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
-        run = w.launch(w.spec("found"))
+        run = w.launch(w.spec("bootstrap"))
         await trio.testing.wait_all_tasks_blocked()
         w.supervisor.terminate(run.spec.incarnation, run.spec.run, 5)
         ended = await run.until_ended()
@@ -150,7 +150,7 @@ async def test_F90_a_write_that_never_ends_blocks_SIGTERM_and_SIGKILL_after_the_
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         endless = (
             "INSERT INTO t WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) "
             "SELECT x FROM c WHERE x < 0"
@@ -171,7 +171,7 @@ async def test_F40_the_counter_sees_direct_clients_and_not_our_own_probes_and_go
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         key = run.spec.incarnation
 
         async def counter(*, strong: bool = False) -> int:
@@ -204,7 +204,7 @@ async def test_F40_the_counter_sees_direct_clients_and_not_our_own_probes_and_go
 
 async def test_R62_pids_and_resources_of_what_runs(tmp_path: Path) -> None:
     async with world(tmp_path, SPEED) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         assert run.ready is not None
         assert w.supervisor.pids() == {run.spec.incarnation: run.ready.pid}
         assert w.supervisor.resources()[run.spec.incarnation].rss > 10_000_000

@@ -45,7 +45,7 @@ async def report(run: Run, seconds: float, ended: trio.Event | None = None) -> N
 
 async def test_F393_no_snapshot_begins_while_the_files_are_being_compared(tmp_path: Path) -> None:
     async with world(tmp_path, long_log=LONG) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await write(run, 3)
         (running,), monitor = w.supervisor.running(), LogMonitor(w.supervisor)
         async with w.supervisor.no_snapshot(running.spec.incarnation):
@@ -59,7 +59,7 @@ async def test_P36_a_long_log_is_folded_in_and_rqlited_does_not_do_it_by_itself(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path, long_log=LONG) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await write(run, 3)
         assert run.files.wal_bytes > LONG
         assert snapshot_index(run.files) == 0
@@ -76,7 +76,7 @@ async def test_P36_a_long_log_is_folded_in_and_rqlited_does_not_do_it_by_itself(
 
 async def test_F100_P36_the_snapshot_waits_for_a_moment_without_a_long_read(tmp_path: Path) -> None:
     async with world(tmp_path, long_log=LONG) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await write(run, 2)
         monitor, ended = LogMonitor(w.supervisor), trio.Event()
         w.nursery.start_soon(report, run, 3.0, ended)
@@ -96,7 +96,7 @@ async def test_F100_P36_where_long_reads_never_end_they_give_way(
     monkeypatch.setattr(rqlited_logs, "READER_WAIT_S", 0.5)
     monkeypatch.setattr(rqlited_logs, "TOO_LONG", 2)
     async with world(tmp_path, long_log=LONG) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await write(run)
         w.nursery.start_soon(report, run, 20.0)
         await trio.sleep(0.5)
@@ -114,7 +114,7 @@ async def test_F103_P38_what_may_have_been_refused_here_alone_stays_in_the_log_f
 ) -> None:
     """With a snapshot nothing but the other replicas could repair it."""
     async with world(tmp_path, long_log=LONG) as w:
-        run = await w.start("found", sources=("QmOther",))
+        run = await w.start("bootstrap", sources=("QmOther",))
         await write(run)
         async with run.client() as client:
             with pytest.raises(RqliteError):
@@ -137,7 +137,7 @@ async def test_F173_statements_that_change_nothing_do_not_fill_the_disk(
 ) -> None:
     """They are in Raft's log alone, whether SQLite carries them out or refuses them."""
     async with world(tmp_path, long_log=LONG) as w:
-        run = await w.start("found", sources=("QmOther",))
+        run = await w.start("bootstrap", sources=("QmOther",))
         await write(run)
         monitor = LogMonitor(w.supervisor)
         await monitor.check()

@@ -38,7 +38,7 @@ async def test_F85_P37_a_read_that_needs_too_much_memory_ends_its_process_and_no
     tmp_path: Path,
 ) -> None:
     async with bounded(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await run.insert(1)
         async with run.client() as client:
             together = ", ".join([HUNGRY] * 20)  # long enough to be seen
@@ -56,7 +56,7 @@ async def test_F102_P37_a_write_that_takes_too_much_once_is_there_after_the_proc
     """It stands in the log: with the limit in force while that is applied, the database would never
     come back."""
     async with bounded(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await run.insert(1)
         async with run.client() as client:
             with pytest.raises(RqliteError):

@@ -25,14 +25,16 @@ pytestmark = pytest.mark.real
 
 NODE = """
 import sys, trio
+from attrs import evolve
 from pathlib import Path
 from runtime.machine.directories import Directories
 from runtime.rqlited.supervisor import StartSpec, Supervisor
 from runtime.rqlited.binary import find_binary
 
 async def main(data, name, incarnation, node_id, http, raft, heartbeat):
-    supervisor = Supervisor(find_binary(), Directories(data), heartbeat_timeout=float(heartbeat))
-    spec = StartSpec(name, incarnation, 1, node_id, int(http), int(raft), mode="found")
+    supervisor = Supervisor(find_binary(), Directories(data), secret=b"s" * 32, heartbeat_timeout=float(heartbeat))
+    spec = StartSpec(name, incarnation, 1, node_id, int(http), int(raft))
+    await supervisor.run(evolve(spec, mode="bootstrap", voters=((node_id, spec.raft_address),)), print)
     await supervisor.run(spec, lambda ready: print(ready.pid, flush=True))
 
 trio.run(main, *sys.argv[1:])
@@ -112,7 +114,7 @@ async def test_F61_no_second_rqlited_on_a_directory_whose_process_lives(tmp_path
 
 async def test_F45_two_starts_of_one_directory_are_one_process(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
-        first = w.launch(w.spec("found"))
+        first = w.launch(w.spec("bootstrap"))
         await trio.testing.wait_all_tasks_blocked()  # trio begins its tasks in no fixed order
         second = w.launch(attrs.evolve(first.spec, run=99))
         refused = await second.until_ended()

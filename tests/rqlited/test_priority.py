@@ -29,7 +29,7 @@ def bounded(wanted: int) -> set[int]:
 
 async def test_F175_all_threads_of_an_rqlited_are_behind_its_node(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
-        assert steps(await w.start("found")) == bounded(priority.RQLITED)
+        assert steps(await w.start("bootstrap")) == bounded(priority.RQLITED)
 
 
 def behind(run: Run, wanted: int = priority.HEAVY) -> bool:
@@ -56,7 +56,7 @@ async def test_F278_a_cpu_heavy_application_is_lowered_and_restored(
         monitor = cpu_share.CpuShareMonitor(
             w.supervisor, lambda incarnation: incarnation, lambda: False
         )
-        busy = await w.start("found")
+        busy = await w.start("bootstrap")
         await monitor.check()
         await compute()
         assert not behind(busy), "it is alone"
@@ -77,7 +77,7 @@ async def test_F284_all_databases_of_an_overloaded_node_are_lowered(
 ) -> None:
     monkeypatch.setattr(cpu_share, "HEAVY_CORES", 0)  # one stands for fifty
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         monitor = cpu_share.CpuShareMonitor(w.supervisor, lambda _incarnation: "only", lambda: True)
         with trio.fail_after(60):
             while not behind(run, priority.OVERLOADED):

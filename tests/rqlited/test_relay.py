@@ -24,7 +24,7 @@ FIRST, SECOND = "s1-1-aaaa", "s1-2-bbbb"
 def context(directory: Path, incarnation: str, purpose: ssl.Purpose) -> ssl.SSLContext:
     identity = directory / incarnation
     if not identity.exists():
-        identity.write_bytes(tls.mint(incarnation))
+        identity.write_bytes(tls.derive(b"secret", incarnation, 1))
     made = ssl.create_default_context(purpose, cafile=identity)
     made.load_cert_chain(identity)
     return made

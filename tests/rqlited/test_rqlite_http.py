@@ -14,7 +14,7 @@ from tests.rqlited.rqlited_world import NODE_ID, world
 @pytest.mark.real
 async def test_errors_with_HTTP_200_are_errors(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         async with run.client() as client:
             with pytest.raises(RqliteError, match="no such table: missing") as caught:
                 await client.query("SELECT * FROM missing", 5)
@@ -34,7 +34,7 @@ async def test_a_kept_connection_that_died_with_its_rqlited_is_replaced_unseen(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         async with run.client() as client:
             await client.strong_read(5)
             await run.stop()
@@ -50,7 +50,7 @@ async def test_F89_a_client_that_keeps_its_connection_does_not_hold_up_a_stop(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         async with run.client() as client:
             await client.strong_read(5)
             w.supervisor.terminate(run.spec.incarnation, run.spec.run, 30)

@@ -51,7 +51,7 @@ async def write(run: Run, *statements: str) -> None:
 
 async def test_F144_the_size_is_that_of_the_pages_in_use(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         async with run.client() as client:
             for statement in (
                 "CREATE TABLE t (id INTEGER PRIMARY KEY, b)",
@@ -82,7 +82,7 @@ async def test_F144_a_database_is_full_until_rows_are_deleted_and_also_while_it_
 ) -> None:
     reports: list[Full] = []
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         it = monitor(w, replicas(INCARNATION), reports, one=3 * MIB // 2)
         await write(run, "CREATE TABLE t (id INTEGER PRIMARY KEY, b)", ROWS.format(1_000))
         await it.check()
@@ -106,10 +106,10 @@ async def test_F144_a_database_is_full_until_rows_are_deleted_and_also_while_it_
 async def test_F144_all_databases_of_an_application_count_together(tmp_path: Path) -> None:
     reports: list[Full] = []
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await write(run, "CREATE TABLE t (id INTEGER PRIMARY KEY, b)", ROWS.format(1_000))
         await run.stop()
-        await w.start("found", incarnation=OTHER)
+        await w.start("bootstrap", incarnation=OTHER)
         here, most = replicas(INCARNATION, OTHER), size(run.files) + MIN_BYTES
         apart = replicas(INCARNATION) | replicas(OTHER, app="another")
         await monitor(w, apart, reports, app=most).check()
@@ -126,7 +126,7 @@ async def test_F144_all_databases_of_an_application_count_together(tmp_path: Pat
 async def test_F151_deletes_pass_until_triggers_make_the_database_larger(tmp_path: Path) -> None:
     reports: list[Full] = []
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         it = monitor(w, replicas(INCARNATION), reports, one=MIB)
         await write(
             run,
@@ -158,7 +158,7 @@ async def test_F144_the_log_of_a_small_database_stays_small(
     text = random.Random(0).randbytes(50_000).hex()
     taken: list[int] = []
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         async with run.client() as client:
             await client.execute("CREATE TABLE t (b)", within=5)
             for n in range(100):
@@ -176,7 +176,7 @@ async def test_F310_no_entries_are_kept_that_a_slow_link_could_not_carry_at_once
     monkeypatch.setattr(raft_log, "LARGE_BATCH", 400_000)
     large = json.dumps([["INSERT INTO t VALUES (?)", random.Random(0).randbytes(50_000).hex()]])
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         async with run.client() as client:
             await client.execute("CREATE TABLE t (b)", within=5)
             for _ in range(20):

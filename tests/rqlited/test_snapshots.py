@@ -36,7 +36,7 @@ async def test_F46_a_snapshot_that_was_cut_off_is_repaired_and_no_row_is_lost(
     tmp_path: Path, which: str, half: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await run.insert(1)
         made = await snapshot(w, run)
         if which == "next":
@@ -95,7 +95,7 @@ async def test_F100_P36_after_a_snapshot_that_failed_the_next_one_lacks_nothing(
 ) -> None:
     """And without the mark rows are lost: the hazard is real in the rqlited that runs here."""
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         async with run.client() as client:
             await client.execute("CREATE TABLE t (n)", *ROWS, within=10)
             await snapshot(w, run)
@@ -125,7 +125,7 @@ async def test_P36_a_snapshot_that_cannot_be_followed_by_a_whole_one_ends_the_pr
 
     monkeypatch.setattr(rqlited_live, "require_full_snapshot", full)
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await run.insert(1)
         monkeypatch.setattr(RqliteHttp, "snapshot", refused)
         assert not (await w.supervisor.snapshot(INCARNATION, 10)).ok

@@ -42,8 +42,8 @@ async def test_F161_an_rqlited_that_stands_still_ends_and_a_busy_one_goes_on(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w, trio.open_nursery() as nursery:
-        still: Run = await w.start("found")
-        busy: Run = await w.start("found", name="app_other", incarnation="s1-2-abcd")
+        still: Run = await w.start("bootstrap")
+        busy: Run = await w.start("bootstrap", name="app_other", incarnation="s1-2-abcd")
         monitor = StallMonitor(w.supervisor)
         nursery.start_soon(monitor.run)
         for _ in range(4):
@@ -74,7 +74,7 @@ async def test_F161_one_that_answers_strong_reads_is_only_reported(
     wait = processes.BlockedThread(1, 1)
     monkeypatch.setattr(processes, "blocked_threads", lambda _pid: frozenset([wait]))
     async with world(tmp_path) as w, trio.open_nursery() as nursery:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         monitor = StallMonitor(w.supervisor)
         nursery.start_soon(monitor.run)
         with trio.fail_after(30):

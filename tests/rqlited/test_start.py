@@ -41,12 +41,12 @@ async def test_F9_a_port_taken_by_another_process_is_reported_and_the_next_start
     tmp_path: Path, which: str
 ) -> None:
     async with world(tmp_path) as w:
-        spec = w.spec("found")
+        spec = w.spec("bootstrap")
         with listener(getattr(spec, which)):
             ended = await w.launch(spec).until_ended()
             assert ended.cause == "port_taken"
             assert str(getattr(spec, which)) in ended.detail
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await run.stop()
 
 
@@ -54,7 +54,7 @@ async def test_F47_a_changed_Raft_port_with_peers_json_keeps_the_data_of_a_lone_
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await run.insert(1)
         await run.stop()
         with listener(run.spec.raft_port):
@@ -79,7 +79,7 @@ async def test_F55_a_peers_json_that_this_start_did_not_write_is_removed_and_nev
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await run.insert(1)
         await run.stop()
         stale = [{"id": "QmForeign.s1-1-abcd.1", "address": "127.0.0.1:1", "non_voter": False}]
@@ -95,7 +95,7 @@ async def test_F55_a_peers_json_that_this_start_did_not_write_is_removed_and_nev
 @pytest.mark.parametrize("lost", ["marker", "raft.db", "everything", "another node id"])
 async def test_F54_a_wiped_directory_never_starts_by_itself(tmp_path: Path, lost: str) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await run.insert(1)
         await run.stop()
         spec = w.spec("restart")
@@ -116,12 +116,12 @@ async def test_F54_a_wiped_directory_never_starts_by_itself(tmp_path: Path, lost
 
 
 @pytest.mark.parametrize("left", ["clean_snapshot", "wsnapshots"])
-@pytest.mark.parametrize("mode", ["restart", "found"])
+@pytest.mark.parametrize("mode", ["restart", "bootstrap"])
 async def test_F110_a_directory_that_another_major_wrote_is_refused_untouched(
     tmp_path: Path, left: str, mode: str
 ) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await run.insert(1)
         await run.stop()
         run.files.rqlite.joinpath(left).mkdir()
@@ -143,11 +143,11 @@ async def test_P54_a_founder_never_builds_on_foreign_remains_and_deletes_nothing
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await run.insert(1)
         await run.stop()
         run.files.marker.unlink()
-        again = await w.start("found")
+        again = await w.start("bootstrap")
         async with again.client() as client:
             assert await client.query("SELECT count(*) FROM sqlite_master", 5, "strong") == [[0]]
         await again.stop()
@@ -159,10 +159,10 @@ async def test_F7_a_repeated_founding_of_the_very_same_replica_keeps_its_data(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await run.insert(1)
         await run.stop()
-        again = await w.start("found")
+        again = await w.start("bootstrap")
         assert await again.rows() == [[1]]
         await again.stop()
 
@@ -174,7 +174,7 @@ async def test_R61_a_binary_that_vanished_or_is_no_program_is_reported(tmp_path:
             path.write_text(make)
             path.chmod(path.stat().st_mode | stat.S_IXUSR)
         async with world(tmp_path / "data", of=Binary(path, "8", binary().flags)) as w:
-            run = w.launch(w.spec("found"))
+            run = w.launch(w.spec("bootstrap"))
             ended = await run.until_ended()
             assert (ended.cause, ended.code) == ("binary_missing", None)
             assert str(path) in ended.detail
@@ -184,7 +184,7 @@ async def test_R61_a_binary_that_vanished_or_is_no_program_is_reported(tmp_path:
 async def test_F9_a_directory_that_cannot_be_made_is_a_fault_of_the_disk(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         (tmp_path / NAME).write_text("a file where a directory has to be")
-        ended = await w.launch(w.spec("found")).until_ended()
+        ended = await w.launch(w.spec("bootstrap")).until_ended()
         assert (ended.cause, ended.code) == ("disk", None)
         assert NAME in ended.detail
 
@@ -193,7 +193,7 @@ async def test_F9_a_directory_that_rqlited_cannot_use_is_a_fault_of_the_disk(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         await run.stop()
         snapshots = run.files.rqlite / "rsnapshots"
         for each in sorted(snapshots.rglob("*"), reverse=True):
@@ -264,7 +264,7 @@ def test_F123_members_on_different_machines_never_have_the_same_name() -> None:
     binary = Binary(Path("/rqlited"), "8.26.8", frozenset())
     names: set[str] = set()
     for host in ("10.0.0.1", "10.0.0.2", "::1"):
-        spec = StartSpec("n", "i", 1, "id", 5001, 7001, mode="found", raft_host=host)
+        spec = StartSpec("n", "i", 1, "id", 5001, 7001, mode="bootstrap", raft_host=host)
         line = arguments(binary, spec, Timers(0.25), Path("/d"), None)
         names |= {one for one in line if one.startswith("-http-adv-addr=")}
     assert names == {f"-http-adv-addr={host}:5001" for host in ("10.0.0.1", "10.0.0.2", "[::1]")}

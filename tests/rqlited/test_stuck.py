@@ -62,7 +62,7 @@ async def test_F393_a_process_that_is_about_to_hibernate_gets_no_entry_in_its_lo
 ) -> None:
     monkeypatch.setattr(rqlited_stuck, "CORES", 0)
     async with world(tmp_path) as w:
-        await w.start("found")
+        await w.start("bootstrap")
         monitor = StuckMonitor(w.supervisor)
         for quiet in (True, False):
             w.supervisor.keep_quiet(INCARNATION, quiet=quiet)
@@ -77,8 +77,8 @@ async def test_F90_a_write_without_end_is_reported_after_a_restart_too_and_a_bus
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w, trio.open_nursery() as nursery:
-        run = await w.start("found")
-        other: Run = await w.start("found", name="app_other", incarnation="s1-2-abcd")
+        run = await w.start("bootstrap")
+        other: Run = await w.start("bootstrap", name="app_other", incarnation="s1-2-abcd")
         assert run.ready is not None
         monitor = StuckMonitor(w.supervisor)
         nursery.start_soon(monitor.run)
@@ -121,7 +121,7 @@ async def busy(run: Run) -> None:
 @pytest.mark.usefixtures("soon")
 async def test_F90_a_write_that_ends_after_all_is_reported_no_more(tmp_path: Path) -> None:
     async with world(tmp_path) as w, trio.open_nursery() as nursery:
-        run = await w.start("found")
+        run = await w.start("bootstrap")
         assert run.ready is not None
         async with run.client() as client:
             await client.execute("CREATE TABLE t (n)", within=5)

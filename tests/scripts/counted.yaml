@@ -1,7 +1,7 @@
 title: Requests are counted, probes are not, and a restart counts from zero
 story: What clients ask shows in the counter, reads and writes alike; what the node itself asks does not (F40).
 steps:
-  - [start found, ready]
+  - [start bootstrap, ready]
   - [count, "0"]
   - [write 1, acknowledged]
   - [count, "1"]

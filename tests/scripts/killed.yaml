@@ -1,7 +1,7 @@
 title: SIGKILL loses nothing that was acknowledged
 story: Acknowledged means synced to the log; a restart replays it, whether or not there was ever a snapshot.
 steps:
-  - [start found, ready]
+  - [start bootstrap, ready]
   - [write 1, acknowledged]
   - [write 2, acknowledged]
   - [kill, killed]

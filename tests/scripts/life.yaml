@@ -1,7 +1,7 @@
 title: Start, write, read, stop, restart
 story: Whatever was acknowledged is there after a clean stop, and the next writes come after it.
 steps:
-  - [start found, ready]
+  - [start bootstrap, ready]
   - [read, ""]
   - [write 1, acknowledged]
   - [write 2, acknowledged]

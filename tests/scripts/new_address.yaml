@@ -1,7 +1,7 @@
 title: A lone voter on a new Raft port keeps its data
 story: The port is another, the node id is the same; a peers.json of this start says so.
 steps:
-  - [start found, ready]
+  - [start bootstrap, ready]
   - [write 1, acknowledged]
   - [stop, stopped]
   - [take raft, ""]

@@ -1,7 +1,7 @@
 title: A snapshot waits for a read, and not for ever; the next one lacks nothing
 story: A report of seven seconds is more than rqlited waits for. Whoever asked for the snapshot says that the next one has to be whole, and every row outlives the restart.
 steps:
-  - [start found, ready]
+  - [start bootstrap, ready]
   - [write 1, acknowledged]
   - [snapshot, folded]
   - [write 2, acknowledged]

@@ -2,7 +2,7 @@
 outcome of a step is one short text that means the same on the model and on a
 real process, so that the two lists can be compared.
 
-    start found|restart [as other] [with peers] → ready | the cause of its exit     stop → the cause      kill → the cause
+    start bootstrap|restart [as other] [with peers] → ready | the cause of its exit     stop → the cause      kill → the cause
     write N → acknowledged | refused           read → the rows, in order | refused  snapshot → folded | failed
     count [strong] → requests of clients counted | not running                      sealed → yes | no
     report N: a read begins that lasts N seconds; report over: until it has ended    → nothing to see
@@ -10,7 +10,7 @@ real process, so that the two lists can be compared.
 
 The scripts in ``group/`` are for the members a, b and c of one Raft group, whose timers never expire.
 
-    start a found|join|restart → up, once Raft runs in it      stop a → the cause       call a: TimeoutNow
+    start a bootstrap|join|restart → up, once Raft runs in it      stop a → the cause       call a: TimeoutNow
     leader → the new one, once all follow it     leader soon → the one after half a second | none
     write N → acknowledged                       read → the rows, in order
 """

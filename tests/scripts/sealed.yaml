@@ -1,7 +1,7 @@
 title: A snapshot after the last write, then SIGTERM, leaves a sealed file
 story: Only then is the WAL folded in for certain, and the applied index is the one that the snapshot told.
 steps:
-  - [start found, ready]
+  - [start bootstrap, ready]
   - [write 1, acknowledged]
   - [snapshot, folded]
   - [write 2, acknowledged]

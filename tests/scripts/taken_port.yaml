@@ -2,9 +2,9 @@ title: A taken port ends a start, and hurts nothing
 story: A foreign process has the HTTP port, then the Raft port. Each start says so; once the port is free, all is there.
 steps:
   - [take http, ""]
-  - [start found, port_taken]
+  - [start bootstrap, port_taken]
   - [free http, ""]
-  - [start found, ready]
+  - [start bootstrap, ready]
   - [write 1, acknowledged]
   - [stop, stopped]
   - [take http, ""]

@@ -5,19 +5,21 @@ from __future__ import annotations
 
 from random import Random
 
+from attrs import evolve
+
 from protocol.effects import Start
 from protocol.limits import SECOND
 from sim.rqlite.disk import Disk
 from sim.rqlite.host import Host
 from sim.rqlite.member import Outcome
 from sim.rqlite.raft import Groups
-from sim.rqlite.rqlited import Rqlited
+from sim.rqlite.rqlited import Rqlited, bootstrap
 from sim.schedule import Schedule
 from sim.world.network import links
 
 
 class Three:
-    """Three machines, one founder, two joiners."""
+    """Three machines, of which one bootstraps and two join."""
 
     def __init__(self, seed: int = 1) -> None:
         self.schedule, self.groups = Schedule(), Groups()
@@ -31,7 +33,7 @@ class Three:
         self.run(5)
 
     def start(self, name: str, run: int) -> Rqlited:
-        mode = "restart" if run > 1 else "found" if name == "a" else "join"
+        mode = "restart" if run > 1 or name == "a" else "join"
         start = Start(
             "app_users",
             "s-1-x",
@@ -42,6 +44,10 @@ class Three:
             7001,
             () if name == "a" else ("a:7001",),
         )
+        if (name, run) == ("a", 1):
+            bootstrap(
+                self.groups, self.hosts[name], evolve(start, voters=((start.node_id, "a:7001"),))
+            )
         return Rqlited(
             self.groups,
             self.hosts[name],

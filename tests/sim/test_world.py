@@ -4,7 +4,6 @@ clients."""
 from __future__ import annotations
 
 from random import Random
-from typing import Any, cast
 
 import pytest
 
@@ -14,7 +13,7 @@ from sim.checks.client_history import History
 from sim.rqlite.disk import Disk
 from sim.rqlite.host import Full, Host, Ports, StartFault
 from sim.rqlite.raft import Groups
-from sim.rqlite.rqlited import Rqlited
+from sim.rqlite.rqlited import Rqlited, bootstrap
 from sim.schedule import Schedule
 from sim.streams import Streams
 from sim.violation import Violation
@@ -61,13 +60,13 @@ def test_F24_a_crash_keeps_whole_transactions_up_to_some_point_and_everything_sy
     assert kept == {("a1", "b1"), ("a1", "b2", "c2"), ("b2", "c2")}
 
 
-GROUPS = Groups()
-"""Each of these databases is a group by itself."""
-
-
-def rqlited(host: Host, mode: str = "found", run: int = 1) -> Rqlited:
-    start = Start("app_users", "s-1-x", run, cast("Any", mode), "n.s-1-x.0", 5001, 7001)
-    return Rqlited(GROUPS, host, start, lambda _: None, lambda *_: None)
+def rqlited(host: Host, run: int = 1) -> Rqlited:
+    """The only member of a new database."""
+    groups, voters = Groups(), (("n.s-1-x.0", ":7001"),)
+    start = Start("app_users", "s-1-x", run, "restart", "n.s-1-x.0", 5001, 7001, voters=voters)
+    if run == 1:
+        bootstrap(groups, host, start)
+    return Rqlited(groups, host, start, lambda _: None, lambda *_: None)
 
 
 def host(seed: int = 1) -> Host:
@@ -115,7 +114,7 @@ def test_F45_a_second_rqlited_on_a_directory_is_a_violation() -> None:
     machine = host()
     rqlited(machine)
     with pytest.raises(Violation, match="F45"):
-        rqlited(machine, "found", 2)
+        rqlited(machine, 2)
 
 
 def test_a_stop_waits_for_the_statements_in_flight_and_a_kill_does_not() -> None:

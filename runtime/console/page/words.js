@@ -9,7 +9,7 @@ export const KINDS = {
   unavailable: "cannot answer",
   quarantined: "quarantined",
 };
-const PHASES = { active: "awake", idle: "awake", hibernating: "asleep", creating: "new" };
+const PHASES = { active: "awake", idle: "awake", hibernating: "asleep" };
 
 export const phaseOf = (phase) => PHASES[phase] ?? phase;
 /** What is wrong with a database matters more than whether it sleeps. */

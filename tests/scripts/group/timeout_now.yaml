@@ -4,7 +4,7 @@ story: |
   log is long enough. It deposes a live leader, which is why the nodes hold a pre-vote first. A
   member that is a candidate already ignores the call.
 steps:
-  - [start a found, up]
+  - [start a bootstrap, up]
   - [leader soon, none]
   - [call a, ""]
   - [leader, a]

@@ -8,12 +8,12 @@ from typing import Any
 from attrs import evolve
 
 from protocol.wire import messages as ms
-from protocol.wire.records import Attempt, Creation, Member, Record, acknowledged, initial_record
+from protocol.wire.records import Attempt, Creation, Member, Record, initial_record
 from protocol.wire.rows import NamePromise
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import comes
 from tests.protocol.rules.members.steps import at
-from tests.protocol.rules.moments import Change, Moment, Trial, both, each, node
+from tests.protocol.rules.moments import Change, Moment, Trial, each, node
 
 NAME = "myapp_users"
 EARLIER, FIRST, LATER = Attempt(0, "p1"), Attempt(1, "p1"), Attempt(5, "p1")
@@ -27,8 +27,8 @@ def creation_on(*peers: str, attempt: Attempt = EARLIER, store: str = "aaaa") ->
     return Creation(f"{store}-1-00", "myapp", "users", len(peers), members, attempt)
 
 
-OTHER, ORPHANED = creation_on("p3", "p4", "p5"), creation_on("p9", store="ffff")
-EXISTING = acknowledged(initial_record(OTHER))
+OTHER, THIRD = creation_on("p3", "p4", "p5"), creation_on("p9", store="ffff")
+EXISTING = initial_record(OTHER)
 
 
 def moment(member: str, effect: str = "", on: type = object) -> Moment:
@@ -59,7 +59,6 @@ def knows(record: Record) -> Change:
     return received(ms.RecordUpdate(record))
 
 
-ABORTED_CREATION = both(node(retired={"p9"}), knows(initial_record(ORPHANED)))
 OTHER_DROPPED = received(ms.Dropped(OTHER.incarnation))
 
 

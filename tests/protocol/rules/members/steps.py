@@ -13,9 +13,10 @@ from protocol import inputs as ip
 from protocol.state.replica import Replica
 from protocol.wire import codec
 from protocol.wire import messages as ms
-from protocol.wire.records import Member, Version, voters
+from protocol.wire.records import Member, Version
 from tests.protocol.rules.circumstances import comes, instead, passes, recorded
 from tests.protocol.rules.moments import Change, Moment, Trial, both, but, update
+from tests.protocol.values import voters
 
 at = cache(Moment)
 """Many tests begin at the same moment."""

@@ -3,29 +3,24 @@
 from __future__ import annotations
 
 import pytest
-from attrs import evolve
 
 from protocol import effects as fx
 from protocol import limits
 from protocol.wire import messages as ms
 from protocol.wire.messages import KnownNode
-from protocol.wire.records import Attempt, Member
+from protocol.wire.records import Attempt
 from tests.protocol.rules.circumstances import (
     DECOMMISSIONING,
     FULL,
-    OUTBID,
     SYNCING,
     UNKNOWN,
     comes,
-    down,
     passes,
-    recorded,
 )
 from tests.protocol.rules.members.creations import EARLIER, LATER, creation, moment, promised
 from tests.protocol.rules.moments import (
     both,
     but,
-    database,
     each,
     given,
     message_with,
@@ -124,70 +119,27 @@ def test_P11_a_creation_is_confirmed_when_a_majority_has_stored_it() -> None:
     ):
         answer = answers.when(why).first(ms.CreationStored)
         assert (answer.stored, answer.higher) == expected
-    confirms = moment("p1", "CreateConfirm")
+    confirms = moment("p1", "database created")
     confirms.unless(
         UNKNOWN,
         message_with(attempt=EARLIER),
         message_with(stored=False),
         message_with(life=0),
         given(sender="p2"),
-        creation(phase="founding"),
+        creation(phase="fetching"),
     )
-    assert confirms.when().take(passes("confirm")).recipients(ms.CreateConfirm) == ["p2", "p3"]
+    assert not confirms.when().state.creations
 
 
 def test_F2_a_chosen_member_starts_on_the_ports_of_its_offer() -> None:
     starts = moment("p2", "Start")
-    starts.unless(message_with(record=but(phase="active")))
-    for lapsed in (node(leases={}), node(leases=each(raft=1)), node(leases=each(attempt=LATER))):
-        assert starts.when(lapsed).first(ms.Report).cause == "port_taken"
-    assert starts.when().replica.process.requested
-    assert not starts.when().take().emitted
-    moment("p4", "ReleasePorts").unless(node(leases=each(attempt=LATER)))
-
-
-def test_P13_a_creation_is_finished_when_most_members_have_seen_all_voters() -> None:
-    moment("p3", "Report").unless(OUTBID, given(voters=lambda _, old: old[1:]))
-    finishes = moment("p1", "database created")
-    finishes.unless(creation(phase="storing"), creation(reports={}), node(creations={}))
-    assert not finishes.when(recorded(phase="active")).state.creations
-
-
-def test_F9_a_creation_is_tried_three_times() -> None:
-    confirms = moment("p1", "CreateConfirm")
-    dropped = comes("p2", ms.Dropped(confirms.when().replica.incarnation))
-    again = confirms.when().take(dropped, creation(tries=2))
-    assert again.first(ms.CreateRequest).attempt == (2, "p1")
-    assert [one.tries for one in again.state.creations.values()] == [3]
-    assert "creation failed" in confirms.when().take(dropped, creation(tries=3)).emitted
-    outbid = confirms.when().take(dropped, promised(LATER))
-    assert outbid.first(ms.CreateRequest).attempt == (6, "p1")
-
-
-def test_F8_a_member_takes_over_a_creation_if_it_is_the_first_or_has_failed() -> None:
-    starts = moment("p2", "Start")
-    for why, polls in (
-        (both(), False),
-        (down("p1"), True),
-        (database(process__state="none"), True),
-        (database(process__state="none", complete=True), False),
-    ):
-        assert ("PromiseRequest" in starts.when().take(passes("takeover"), why).emitted) == polls
-    assert not moment("p1", "Start").when().take(passes("takeover")).emitted
-
-
-def test_P12_an_orphaned_creation_is_aborted_only_when_all_nodes_have_responded() -> None:
-    stores = moment("p1", "StoreCreation")
-    old = evolve(
-        stores.when().first(ms.StoreCreation).creation,
-        incarnation="aaaa-1-00",
-        members=(Member("p9", "", 1),),
-    )
-    known = both(node(retired={"p9"}), creation(answers=each(creation=old, stored=EARLIER)))
-    assert stores.when(known).emitted >= {"creation aborted", "Dropped", "StoreCreation"}
-    early = stores.when(known, passes("offers"))
-    assert "Dropped" not in early.emitted
-    assert "p5 may know" in early.first(fx.Answer).detail
+    starts.unless(SYNCING, node(store="another"), message_with(record=but(phase="hibernating")))
+    starts.even_if(node(leases=each(internal="myapp_other")))
+    trial = starts.when()
+    assert (trial.replica.process.http, trial.replica.process.raft) == (5001, 7001)
+    assert (trial.replica.process.requested, trial.due("lease")) == (True, None)
+    assert not trial.take().emitted
+    assert moment("p4", "ReleasePorts").when().state.load() == 0
 
 
 def test_F5_an_answer_begins_a_creation_only_if_it_has_overtaken_its_request() -> None:
@@ -208,26 +160,3 @@ def test_P11_nodes_that_an_answer_names_are_asked_too() -> None:
         "p8",
         "p9",
     ]
-
-
-def test_P8_only_reports_of_members_finish_a_creation() -> None:
-    reported = moment("p1", on=ms.Report)
-    for second, counts in (("p2", True), ("p4", False)):
-        trial = reported.when(creation(reports={}), given(sender="p3")).take(given(sender=second))
-        assert ("database created" in trial.emitted) == counts
-
-
-@pytest.mark.parametrize(("life", "finished"), [(1, False), (2, True)])
-def test_P12_a_member_that_never_was_a_voter_aborts_a_creation_unless_it_lost_a_store(
-    life: int, finished: bool
-) -> None:
-    trial = moment("p2", "Start").when().take(passes("takeover"), database(process__state="none"))
-    solicit = trial.first(ms.PromiseRequest)
-    serves = ms.ReplicaStatus(
-        solicit.incarnation, solicit.epoch, "creating", ready=True, complete=True
-    )
-    trial.take(
-        comes("p3", ms.PromiseResponse(solicit.incarnation, solicit.epoch, True, serves)),
-        node(life=life),
-    )
-    assert trial.first(ms.StoreOutcome).outcome.finished == finished

@@ -33,19 +33,11 @@ from tests.protocol.rules.moments import (
     plus,
 )
 
-NOT_TO_BE_DROPPED = (SYNCING, UNKNOWN, DISCARDED, recorded(phase="creating"))
-
-
-def test_F322_a_creation_is_dropped_when_most_of_its_members_are_retired() -> None:
-    queries = Moment(stories.dropped, "p4", "DropRequest")
-    creating = recorded(phase="creating")
-    assert queries.when(creating, node(retired={"p2"})).first(fx.Answer).problem == "busy"
-    assert queries.when(creating, node(retired={"p2", "p3"})).first(ms.Dropped)
+NOT_TO_BE_DROPPED = (SYNCING, UNKNOWN, DISCARDED)
 
 
 def test_R8_one_member_after_the_other_is_asked() -> None:
     queries = Moment(stories.dropped, "p4", "DropRequest")
-    assert queries.when(recorded(phase="creating")).first(fx.Answer).problem == "busy"
     assert queries.when(down("p1")).recipients(ms.DropRequest) == ["p2"]
     queries.even_if(both(down("p1"), down("p2"), down("p3")))
     trial = queries.when()

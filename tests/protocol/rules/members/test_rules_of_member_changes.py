@@ -168,7 +168,7 @@ def test_P54_only_a_begun_copy_at_its_listed_address_keeps_its_node_id(
     listed: int, raft: int, join: int, stamp: int
 ) -> None:
     trial = join_requested_by(
-        "p3", member("p3", join=listed), voteless("p3", 0), raft=raft, join=join
+        "p3", member("p3", join=listed, store=""), voteless("p3", 0), raft=raft, join=join
     )
     assert len(trial.take(serves("p2")).first(fx.RemoveVoters).node_ids) == (stamp != listed)
     assert trial.take(removed).replica.record.member("p3") == Member("p3", "hp3", raft, stamp)

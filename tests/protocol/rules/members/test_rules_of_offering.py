@@ -8,35 +8,32 @@ from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.wire import messages as ms
-from protocol.wire.records import Attempt, Member, acknowledged, initial_record, quarantined
+from protocol.wire.records import Attempt, Member, initial_record, quarantined
 from protocol.wire.rows import NamePromise
 from tests.protocol.rules import stories
-from tests.protocol.rules.circumstances import FULL, OUTBID, SYNCING, comes, exits
+from tests.protocol.rules.circumstances import DECOMMISSIONING, FULL, SYNCING, comes
 from tests.protocol.rules.members.creations import (
-    ABORTED_CREATION,
     EARLIER,
     EXISTING,
     FIRST,
     LATER,
     NAME,
-    ORPHANED,
     OTHER,
     OTHER_DROPPED,
     RIVAL,
+    THIRD,
     knows,
     moment,
     promised,
     received,
     requests,
 )
-from tests.protocol.rules.members.steps import answers, at, expires, happens, reserved, rows
+from tests.protocol.rules.members.steps import at, expires, happens, reserved, rows
 from tests.protocol.rules.moments import (
     Change,
     Trial,
     both,
     but,
-    database,
-    each,
     given,
     message_with,
     node,
@@ -49,10 +46,6 @@ def reserving(*changes: Change) -> Trial:
 
 def offered(*changes: Change) -> Trial:
     return reserving(*changes).take(reserved)
-
-
-def confirmed(attempt: Attempt) -> Change:
-    return lambda trial: comes("p5", ms.CreateConfirm(trial.replica.record, attempt))(trial)
 
 
 def test_P10_the_coordinator_gets_the_answer_whoever_has_asked() -> None:
@@ -86,10 +79,9 @@ def test_P11_a_stored_creation_outlives_higher_promises_and_is_in_every_denial()
     held = both(promised(FIRST, OTHER, stored), message_with(attempt=RIVAL))
     assert rows(reserving(held))["name"] == NamePromise(NAME, RIVAL, OTHER, stored)
     repeated = offered().take(promised(FIRST, OTHER, stored), requests("p1"))
-    for trial in (offered(held), offered(held, ABORTED_CREATION), reserving(held, FULL), repeated):
+    for trial in (offered(held), reserving(held, FULL), repeated):
         answer = trial.first(ms.CreateResponse)
         assert (answer.creation, answer.stored) == (OTHER, stored)
-    assert offered(ABORTED_CREATION).first(ms.CreateResponse).creation == ORPHANED
 
 
 def test_F6_an_offer_says_how_much_room_is_left_beside_other_offers() -> None:
@@ -97,7 +89,7 @@ def test_F6_an_offer_says_how_much_room_is_left_beside_other_offers() -> None:
     assert offered(another).state.load() == 2
     assert offered(another).first(ms.CreateResponse).room == 99
     assert offered().take(requests("p1")).first(ms.CreateResponse).offer == Member(
-        "p2", "hp2", 7001
+        "p2", "hp2", 7001, store=offered().state.store
     )
 
 
@@ -115,71 +107,26 @@ def test_P11_one_attempt_stores_one_creation_durably() -> None:
     def requested(why: Change) -> Trial:
         return reserving(why, comes("p1", ms.StoreCreation(OTHER, FIRST)))
 
-    for why in (promised(EARLIER), promised(FIRST, ORPHANED, EARLIER), ABORTED_CREATION):
+    for why in (promised(EARLIER), promised(FIRST, THIRD, EARLIER)):
         assert rows(requested(why))["name"] == NamePromise(NAME, FIRST, OTHER, FIRST)
     again = requested(promised(FIRST, OTHER, FIRST)).first(ms.CreationStored)
     assert (again.stored, again.attempt) == (True, FIRST)
-    for why in (promised(RIVAL), promised(FIRST, ORPHANED, FIRST), OTHER_DROPPED):
+    for why in (promised(RIVAL), promised(FIRST, THIRD, FIRST), OTHER_DROPPED):
         trial = requested(why)
         assert (trial.first(ms.CreationStored).stored, rows(trial)) == (False, {})
-    assert requested(knows(initial_record(ORPHANED))).emitted == {"RecordUpdate"}
+    assert requested(knows(initial_record(THIRD))).emitted == {"RecordUpdate"}
 
 
-def test_P12_only_the_founder_bootstraps_whichever_node_confirmed_the_creation() -> None:
-    attempt = Attempt(5, "p2")
-    trial = moment("p2", "Start").when(message_with(attempt=attempt))
-    start, row = trial.first(fx.Start), rows(trial)
-    assert (start.mode, start.join) == ("join", ("hp1:7001",))
-    assert (row["name"].stored, row["promise"].epoch, row["promise"].holder) == (attempt, 1, "p1")
-    assert (row["instance"].http, row["instance"].raft) == (start.http, start.raft) == (5001, 7001)
-    assert (trial.due("takeover"), trial.due("lease")) == (limits.TAKEOVER, None)
-    assert trial.state.load() == 1
-    assert trial.replica.ticket == reserving().first(fx.ReservePorts).ticket
+def test_F7_a_node_with_an_offer_requests_the_record_until_it_comes() -> None:
+    trial = offered().take(expires("outcome"))
+    assert trial.recipients(ms.LookupRequest) == ["p1"]
+    assert trial.due("outcome") == limits.CREATION_REPEAT
+    assert trial.take(comes("p1", ms.RecordUpdate(EXISTING))).due("outcome") is None
 
 
-def test_P54_a_confirm_starts_nothing_after_the_creation_or_on_an_absent_member() -> None:
-    starts = moment("p2", "Start")
-    record = starts.when().replica.record
-    absent = (record.members[0], Member("p2", "", 0), record.members[2])
-    for why in (
-        knows(evolve(acknowledged(record), phase="hibernating")),
-        received(ms.Dropped(record.incarnation)),
-        message_with(record=but(members=absent)),
-    ):
-        assert starts.when(why).emitted == {"ReleasePorts", "offer released"}
-    starts.unless(node(leases=each(internal="myapp_other")), node(leases={}))
-
-
-def test_F7_a_ready_member_reports_to_every_coordinator_until_it_promises_an_epoch() -> None:
-    trial = moment("p3", "Report").when()
-    for attempt in (RIVAL, FIRST):
-        assert trial.take(confirmed(attempt)).recipients(ms.Report) == [attempt.coordinator]
-    assert not trial.take(OUTBID).emitted
-
-
-def test_P11_a_failure_is_reported_to_the_highest_coordinator_and_fits_a_message() -> None:
-    starts = moment("p2", "Start")
-    for trial in (starts.when(message_with(attempt=RIVAL)), starts.when().take(confirmed(RIVAL))):
-        trial.take(confirmed(FIRST)).take(exits(), given(detail="x" * limits.MESSAGE_BYTES))
-        assert trial.recipients(ms.Report) == ["p4"]
-        assert "crashed" in trial.replica.error
-        assert len(trial.first(ms.Report).detail) == limits.DETAIL
-
-
-def test_F8_members_that_have_failed_take_over_the_creation_in_their_order() -> None:
-    assert "PromiseRequest" in moment("p1", "Start").when().take(exits()).emitted
-    third = moment("p3", "Start").when().take(exits())
-    assert (third.emitted, third.due("takeover")) == ({"Report"}, 2 * limits.RANK_DELAY)
-    pause = limits.COORDINATOR_TIMEOUT + 2 * limits.RANK_DELAY
-    assert third.take(expires("takeover"), database(late_answers=1)).due("takeover") == 2 * pause
-    assert moment("p3", "Report").when().take(exits()).due("backoff")
-
-
-def test_R40_the_clients_of_the_name_and_those_of_the_replica_are_all_served() -> None:
-    assert answers(moment("p1", "database created").when(database(waiters=[7]))) == {
-        1: None,
-        7: None,
-    }
+def test_F49_a_database_that_begins_asleep_needs_no_slot() -> None:
+    assert "ReservePorts" in reserving(FULL, message_with(asleep=True)).emitted
+    assert "ReservePorts" not in reserving(DECOMMISSIONING, message_with(asleep=True)).emitted
 
 
 def test_F49_a_full_node_offers_the_room_of_a_database_that_can_sleep() -> None:

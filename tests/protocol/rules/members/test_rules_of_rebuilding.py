@@ -107,7 +107,6 @@ def test_P54_others_serve_for_a_member_whose_disk_is_full() -> None:
     starts = Moment(stories.woken, "p2", on=ip.ProcessReady)
     assert starts.when(exits("disk"), without("p3")).replica.membership.lost == "no room"
     assert not starts.when(exits("disk"), without("p3"), without("p1")).replica.membership.lost
-    assert not starts.when(exits("disk"), recorded(phase="creating")).replica.membership.lost
 
 
 def test_P52_only_a_steady_member_that_does_nothing_else_takes_one_in() -> None:

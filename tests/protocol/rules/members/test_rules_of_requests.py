@@ -9,17 +9,16 @@ from protocol import effects as fx
 from protocol import limits
 from protocol.wire import messages as ms
 from protocol.wire.records import Attempt, initial_record
-from tests.protocol.rules.circumstances import SYNCING, comes, down, passes
+from tests.protocol.rules.circumstances import SYNCING, comes, down
 from tests.protocol.rules.members.creations import (
-    ABORTED_CREATION,
     EARLIER,
     EXISTING,
     FIRST,
     LATER,
     NAME,
-    ORPHANED,
     OTHER,
     OTHER_DROPPED,
+    THIRD,
     knows,
     moment,
     promised,
@@ -54,7 +53,7 @@ def next_attempt(trial: Trial, *changes: Change) -> Attempt:
     )
 
 
-@pytest.mark.parametrize("why", [AS_IT_IS, SYNCING, knows(initial_record(OTHER))])
+@pytest.mark.parametrize("why", [AS_IT_IS, SYNCING])
 def test_R40_all_clients_of_a_creation_are_answered_at_the_deadline(why: Change) -> None:
     trial = requested(why)
     assert trial.due("request") == limits.REQUEST_DEADLINE
@@ -90,19 +89,6 @@ def test_F3_a_node_that_has_made_an_offer_joins_that_attempt() -> None:
     )
     assert trial.due("attempt") == limits.COORDINATOR_TIMEOUT
     assert trial.take(client(8, "other")).effects.broadcasts
-
-
-def test_F8_clients_wait_for_a_known_creation_until_it_is_dropped() -> None:
-    confirmed = knows(initial_record(evolve(OTHER, attempt=LATER)))
-    meanwhile = requested(SYNCING).take(confirmed, node(syncing=False), passes("next"))
-    for trial in (requested(confirmed), meanwhile):
-        assert (trial.emitted, trial.due("attempt")) == (set(), limits.COORDINATOR_TIMEOUT)
-        assert not trial.take(expires("attempt")).emitted
-        assert next_attempt(trial, OTHER_DROPPED) == (6, "p2")
-
-
-def test_F106_no_client_waits_for_an_aborted_creation() -> None:
-    assert next_attempt(requested(ABORTED_CREATION)) == (2, "p2")
 
 
 def test_F8_the_candidates_are_asked_in_a_circle() -> None:
@@ -141,13 +127,13 @@ def test_F203_a_node_is_sure_of_an_unknown_name_only_if_it_stores_no_creation_of
         return moment("p2", "ReservePorts").when(*changes, comes("p1", ms.LookupRequest("t", NAME)))
 
     stored = promised(FIRST, OTHER, FIRST)
-    for why in (promised(FIRST), both(OTHER_DROPPED, stored), ABORTED_CREATION):
+    for why in (promised(FIRST), both(OTHER_DROPPED, stored)):
         assert notified(why).first(ms.LookupMiss).sure
     assert not notified(stored).first(ms.LookupMiss).sure
     assert not notified(SYNCING).emitted
     for record in (EXISTING, initial_record(OTHER)):
         assert notified(knows(record)).emitted == {"RecordUpdate"}
-    two = notified(knows(EXISTING), knows(initial_record(ORPHANED)))
+    two = notified(knows(EXISTING), knows(initial_record(THIRD)))
     assert two.recipients(ms.RecordUpdate) == ["p1", "p1"]
 
 
@@ -195,8 +181,6 @@ def test_F203_the_lookups_of_one_application_do_not_hinder_another() -> None:
 
 def test_F203_a_record_serves_all_that_look_for_its_name_and_nobody_else() -> None:
     trial = looked_up().take(given(request=8)).take(given(request=9, name="other"))
-    ABORTED_CREATION(trial)
-    assert not trial.emitted
     trial.take(
         comes("p3", ms.RecordUpdate(evolve(EXISTING, creation=evolve(OTHER, attempt=LATER))))
     )

@@ -294,12 +294,10 @@ def test_P5_a_write_keeps_the_generation_and_counts_within_its_epoch(
             database(state="idle", process__state="ready"),
             {"state": "idle", "slept": 0, "ready": True},
         ),
-        ((), database(process__state="snapshotting", joined=True), {}),
-        ((), database(complete=True), {"complete": True}),
+        ((), database(process__state="snapshotting"), {}),
         ((), database(lost="foreign"), {"state": "absent"}),
         ((), database(lost="no room"), {"state": "absent"}),
         ((rows.PreparedDrop(ID, 8),), database(lost="missing"), {"state": "withdrawn", "slept": 8}),
-        ((rows.Outcome(ID, 2, False),), both(), {"outcome": rows.Outcome(ID, 2, False)}),
     ],
 )
 def test_P4_a_member_says_how_it_stands(

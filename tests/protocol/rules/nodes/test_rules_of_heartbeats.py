@@ -26,6 +26,7 @@ from tests.protocol.rules.moments import (
 from tests.protocol.rules.nodes.bench import (
     ALL,
     CONFIG,
+    ID,
     IDENTITY,
     Bench,
     known,
@@ -46,8 +47,14 @@ def test_R45_P62_a_heartbeat_and_a_question_describe_the_node_and_its_store() ->
         rows.Retired("p4"),
     )
     bench = Bench(
-        *stored, *replica_rows(phase="creating"), others="2", known=ALL, maintenance=9, **reached
+        *stored,
+        *replica_rows(phase="active"),
+        others="2",
+        known=ALL,
+        maintenance=9,
+        **reached,
     )
+    bench.state.awake.add(ID)
     store: dict[str, Any] = {"store": "s1", "life": 3, "promised": 7, "trail": (("before", 7),)}
     store["process"] = bench.state.process
     solicit = bench.heartbeats("2").first(ms.SyncRequest)

@@ -131,7 +131,6 @@ def test_P5_P62_only_an_own_record_above_the_promise_shows_a_rollback(
     [
         promise_request(9),
         ms.PrepareDrop(ID, 9),
-        ms.StoreOutcome(rows.Outcome(ID, 9, True)),
         ms.StoreMembers(record(version=Version(1, 9, 0, "s2"), stamp=Stamp(1, 9, 0))),
     ],
 )
@@ -216,7 +215,6 @@ def test_P62_F111_F157_nothing_that_a_node_coordinates_outlives_its_store() -> N
         "sleep__round": rounds.SleepRound(6),
         "moving": rounds.MembersRound(record()),
         "drop__round": rounds.DropRound(6, set()),
-        "deciding": rounds.OutcomeRound(rows.Outcome(ID, 6, True), ""),
         "change": rounds.Change(offers={}),
         "idle": {"p2"},
     }

@@ -47,7 +47,6 @@ def test_F111_a_store_that_went_back_ends_every_round_with_its_deadline() -> Non
         (stories.shrunk, "p1", "StoreMembers", "change"),
         (stories.dropped, "p1", "PromiseRequest", "promise"),
         (stories.falls_asleep, "p1", "SleepProposal", "votes"),
-        (stories.created, "p1", "CreateConfirm", "confirm"),
     ):
         trial = Moment(story, who, effect).when()
         assert trial.due(timer)

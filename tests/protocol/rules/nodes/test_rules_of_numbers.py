@@ -65,7 +65,6 @@ def test_F153_of_whom_a_majority_has_to_serve_while_one_joins(
     [
         ("123", 0, "waking", True),
         ("123", 5, "waking", True),
-        ("123", 0, "creating", False),
         ("12", 0, "waking", True),
         ("12", 5, "waking", False),
         ("1", 0, "waking", False),

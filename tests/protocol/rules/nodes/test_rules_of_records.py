@@ -36,7 +36,6 @@ def test_P6_R44_a_candidate_does_not_count_and_has_no_voter() -> None:
     one = record("123+45", replication_factor=5)
     assert records.enough(peers("12"), one)
     assert not records.enough(peers("1459"), one)
-    assert records.voters(ID, members("21+3")) == (f"p1.{ID}.0", f"p2.{ID}.0")
     assert one.wanted == len(one.creation.members)
 
 
@@ -104,19 +103,8 @@ def test_P15_a_quarantine_holds_in_the_step_that_finds_the_conflict() -> None:
     assert directory.merge(bench.turn, OLDER).phase == "quarantined"
 
 
-def test_P15_a_creation_quarantines_another_database_only_when_it_is_acknowledged() -> None:
-    first = records.initial_record(evolve(record().creation, members=members("234")))
-    bench = Bench(OLDER).gets(ms.RecordUpdate(first))
-    assert "conflict" not in bench.emitted
-    assert bench.node.incarnation("myapp", "users") == ID
-    assert "conflict" in bench.gets(ms.RecordUpdate(records.acknowledged(first))).emitted
-
-
 def test_R35_an_application_sees_its_own_acknowledged_databases_once() -> None:
-    hidden = (
-        record("2", "s4-1-00", name="a", app="other"),
-        record("2", "s5-1-00", name="b", phase="creating"),
-    )
+    hidden = (record("2", "s4-1-00", name="a", app="other"),)
     assert Bench(record("234"), OLDER, *hidden).node.databases("myapp") == ("users",)
 
 

@@ -10,13 +10,10 @@ from attrs import evolve
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.cluster import (
-    directory,
-)
 from protocol.node import Node
 from protocol.wire import messages as ms
 from protocol.wire import rows
-from protocol.wire.records import Attempt, Preference
+from protocol.wire.records import Preference
 from tests.protocol.rules.circumstances import (
     HOUR,
 )
@@ -36,7 +33,7 @@ FOUND = ((NAME, ID),)
 MARKS = (
     rows.Moved(ID, 7002),
     rows.Joining(ID, 4),
-    rows.Outcome(ID, 2, True),
+    rows.Unstarted(ID, 1, ()),
     rows.PreparedDrop(ID, 3),
 )
 
@@ -70,7 +67,7 @@ def test_F24_every_row_of_a_replica_is_taken_up() -> None:
         4,
         3,
     )
-    assert replica.creation.outcome in MARKS
+    assert replica.process.unstarted in MARKS
 
 
 @pytest.mark.parametrize(
@@ -107,7 +104,9 @@ def test_F84_P42_the_ports_of_the_last_starts_are_held_before_anything_starts(ra
         *replica_rows("123", "s3-1-00", name="b"),
         rows.ReplicaPorts("s3-1-00", "myapp_b", 0, raft),
     )
-    *held, requested = Bench(*replica_rows(phase="creating"), *other).effects.actions
+    *held, _gate, requested = Bench(
+        *replica_rows(phase="active"), *other, hibernation_timeout=0
+    ).effects.actions
     assert held == [fx.HoldPort(1, 7001), fx.HoldPort(2, raft or 7001)]
     assert (requested.ticket, requested.http, requested.raft) == (1, 5001, 7001)
 
@@ -143,30 +142,6 @@ def test_R8_what_was_withdrawn_starts_nothing_and_is_looked_after(phase: str, st
 
 def test_P15_a_quarantine_is_still_explained() -> None:
     assert "quarantined" in Bench(*replica_rows(phase="quarantined")).replica.error
-
-
-@pytest.mark.parametrize(
-    ("digits", "minter", "promised", "others", "dropped"),
-    [
-        ("1", "p1", 2, "", True),
-        ("12", "p1", 2, "", False),
-        ("1", "p2", 2, "", False),
-        ("1", "p1", 3, "", False),
-        ("1", "p1", 0, "", False),
-        ("1", "p1", 2, "2", False),
-    ],
-)
-def test_P12_P13_a_creation_is_aborted_only_if_no_node_can_consider_it_finished(
-    digits: str, minter: str, promised: int, others: str, dropped: bool
-) -> None:
-    attempt = Attempt(2, minter)
-    stored = replica_rows(digits, phase="creating", attempt=attempt)
-    name = rows.NamePromise(NAME, Attempt(promised, minter), stored[0].creation, attempt)
-    bench = Bench(*stored, *[name] * bool(promised), others=others)
-    assert directory.dropped(bench.state, ID) == dropped
-    if not dropped:
-        assert (bench.replica.creation.complete, bench.replica.creation.joined) == (True, True)
-        assert (bench.replica.creation.attempt, bench.due("takeover")) == (attempt, limits.TAKEOVER)
 
 
 @pytest.mark.parametrize(

@@ -54,8 +54,6 @@ def test_P7_all_deadlines_pass_with_all_that_follows_from_them_before_the_input(
 @pytest.mark.parametrize(
     ("state", "target", "ends", "stays"),
     [
-        ("creating", "waking", "takeover", "wake reprobe"),
-        ("creating", "active", "wake reprobe", ""),
         ("waking", "active", "wake quorum reprobe", ""),
         ("active", "idle", "", "activate"),
         ("idle", "active", "reach", "activate"),
@@ -134,11 +132,6 @@ def test_R8_F10_a_drop_answers_its_operator_and_clients_go_on_with_the_name() ->
     bench.does(ip.DropDatabase, -1, ID).gets(ms.Dropped(ID))
     assert bench.first(fx.Answer).request == -1
     assert "CreateRequest" in bench.emitted
-
-
-def test_P12_a_coordinator_confirms_no_creation_that_was_dropped() -> None:
-    trial = Moment(stories.created, "p1", "CreateConfirm").when()
-    assert trial.take(comes("p2", ms.Dropped(trial.replica.incarnation))).due("confirm") is None
 
 
 def test_R45_a_client_that_waits_for_a_member_is_sent_there_with_its_heartbeat() -> None:

@@ -14,10 +14,11 @@ from attrs import evolve
 from protocol import inputs as ip
 from protocol.wire import codec
 from protocol.wire import messages as ms
-from protocol.wire.records import Member, Preference, Record, voters
+from protocol.wire.records import Member, Preference, Record
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import comes, instead, member, recorded
 from tests.protocol.rules.moments import Change, Moment, Trial, both, but, database, node
+from tests.protocol.values import voters
 
 SLEEP = 2
 """The epoch in which the database falls asleep."""

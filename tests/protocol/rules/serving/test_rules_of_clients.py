@@ -44,7 +44,6 @@ from tests.protocol.rules.serving.situations import (
     actions,
     active,
     asleep,
-    creating,
     gets,
     outside,
     ports,
@@ -99,13 +98,6 @@ def test_F54_clients_that_wait_are_sent_on_when_the_copy_is_missing() -> None:
 def test_F160_a_member_that_stands_still_keeps_its_client_if_nobody_else_serves() -> None:
     assert active(queries(elsewhere=True)).emitted == {"Route"}
     assert active(queries(elsewhere=True), OTHERS_DOWN).first(fx.Answer).problem is None
-
-
-def test_F93_a_forwarded_query_waits_for_a_creation_only_at_a_member() -> None:
-    creation = recorded(phase="creating")
-    assert "Answer" not in creating(queries(forwarded=True)).emitted
-    assert "Answer" not in outside(queries(), creation).emitted
-    assert outside(queries(forwarded=True), creation).first(fx.Answer).problem == "not-a-member"
 
 
 def test_R1_R23_after_a_drop_only_a_writer_of_this_node_creates_the_name_again() -> None:
@@ -219,7 +211,9 @@ def test_R39_the_wake_behind_a_read_calls_all_members_if_there_is_room() -> None
 
 def test_F53_the_age_of_a_copy_counts_from_the_vote_and_that_of_its_sleep_from_the_exit() -> None:
     trial = stopping(exits("stopped"), given(wal_empty=True), database(voted_at=ago(HOUR)))
-    trial.take(record_update("hibernating", SLEEP, seal=Seal(SLEEP, 6))).take(reads())
+    trial.take(
+        record_update("hibernating", SLEEP, seal=Seal(SLEEP, trial.replica.sleep.snapshot_index))
+    ).take(reads())
     assert (
         trial.first(fx.SealedCopy).current_at
         == trial.replica.sleep.slept_at - HOUR
@@ -231,8 +225,6 @@ def test_F93_a_client_is_sent_only_to_members_that_were_heard_and_serve() -> Non
     never_reached = node(peers=lambda _, old: {"p3": old["p3"]})
     hops = outside(queries(), AWAKE_BY_RECORD, never_reached).first(fx.Route).hops
     assert [hop.peer for hop in hops] == ["p3"]
-    trial = creating(exits("data_missing"), AWAITED)
-    assert trial.first(fx.Answer).problem == "instance-failed"
 
 
 def test_P61_what_had_to_wait_while_the_node_listened_is_done_when_that_ends() -> None:

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from protocol import effects as fx
-from protocol import limits
 from protocol.wire import messages as ms
 from protocol.wire.records import Stamp
-from protocol.wire.rows import Outcome
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
     FULL,
@@ -39,7 +37,6 @@ from tests.protocol.rules.serving.situations import (
     active,
     after,
     asleep,
-    creating,
     fenced,
     outside,
     promised,
@@ -62,12 +59,11 @@ def without_me(_trial: Trial, old: tuple[ms.Member, ...]) -> tuple[ms.Member, ..
 
 
 NEWER = Stamp(1, 9, 0)
-CREATED = record_update("active", 2)
 
 
 def test_P4_only_a_sender_that_is_behind_is_answered() -> None:
     same = record_update("active", 1)
-    earlier = message_with(record=but(version=lambda _, old: old._replace(sequence=0)))
+    earlier = message_with(record=but(version=lambda _, old: old._replace(epoch=0)))
     assert active(same, earlier).recipients(ms.ReplicaStatus) == ["p1"]
     assert not active(same).emitted
     assert not active(record_update("active", 9)).emitted
@@ -154,23 +150,6 @@ def test_P42_P62_only_a_forgotten_move_of_one_of_several_voters_is_remembered() 
     assert "moved" not in rows(active(ONLY_VOTER, moved))
 
 
-def test_P13_a_member_that_cannot_serve_when_the_creation_ends_acts_as_in_a_wake() -> None:
-    assert creating(CREATED).due("quorum") == limits.QUORUM_POLL
-    assert creating(ready()).take(CREATED).first(fx.Probe).strong
-    complete = after(stories.created, "p2", "Report")
-    assert complete(CREATED).replica.gate.open
-    assert "Gate" not in complete(record_update("hibernating", SLEEP)).emitted
-
-
-def test_P54_a_replica_is_lost_only_if_nothing_ever_ran_and_nobody_can_rebuild_it() -> None:
-    nothing = database(process__state="none", run=0, joined=False)
-    trial = creating(without("p3"), CREATED, nothing, AWAITED)
-    assert (trial.first(fx.Answer).problem, trial.state.replicas) == ("not-a-member", {})
-    assert creating(CREATED, nothing).replica.state == "waking"
-    for sign in (database(process__state="reserving"), database(run=1), database(joined=True)):
-        assert creating(without("p3"), CREATED, nothing, sign).replica.state == "waking"
-
-
 def test_R44_a_missing_copy_is_looked_for_as_soon_as_member_and_record_are_awake() -> None:
     lacks = both(wanted(4), database(leader=True))
     assert not woken(lacks, record_update("active", 4)).first(fx.Probe).strong
@@ -193,23 +172,6 @@ def test_P4_a_standing_is_told_to_whoever_asks_and_its_record_is_learnt() -> Non
     notified = asleep(sends("p5", ms.ReplicaStatusRequest)).first(ms.ReplicaStatus)
     for situation in (stopped, after(stories.falls_asleep, "p4")):
         assert rows(situation(comes("p5", notified)))["record"] == notified.record
-
-
-def test_P12_only_the_record_of_a_finished_creation_ends_it_and_its_outcome() -> None:
-    stored = database(outcome=Outcome(creating().replica.incarnation, 2, True))
-    trial = creating(record_update("creating", 1), stored)
-    assert (trial.replica.state, rows(trial)) == ("creating", {})
-    assert rows(trial.take(CREATED))["outcome"] is None
-    assert creating(queries()).take(CREATED).take(ready()).first(fx.Answer) == fx.Answer(CLIENT)
-    paused = creating(exits(), database(complete=True))
-    assert paused.due("backoff")
-    assert paused.take(CREATED).due("backoff") is None
-
-
-def test_F28_a_record_starts_a_member_as_the_lost_confirm_would_have() -> None:
-    step(stories.created, "p2", "Start").even_if(
-        comes("p3", ms.RecordUpdate(record_of(creating())))
-    )
 
 
 def test_P52_only_the_joiners_own_promise_shows_that_it_has_obeyed_the_order() -> None:

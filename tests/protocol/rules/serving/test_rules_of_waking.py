@@ -70,7 +70,7 @@ def test_P42_a_member_starts_at_once_only_where_its_group_knows_it() -> None:
     assert not starts.when().effects.writes
     assert starts.when(given(http=5999)).effects.writes
     assert "PromiseRequest" in starts.when(given(raft=7999)).emitted
-    for fixed in (without("p3"), recorded(phase="creating")):
+    for fixed in (without("p3"),):
         put_off = starts.when(given(raft=7999), fixed)
         assert put_off.emitted == {"start postponed"}
         assert put_off.due("backoff") == 2 * limits.RESTART_BACKOFF

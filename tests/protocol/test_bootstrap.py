@@ -1,0 +1,256 @@
+"""Each member starts its Raft group from an origin, once (P12), and a creation with contents counts
+only when a majority holds them (H6)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from protocol import effects as fx
+from protocol import inputs as ip
+from protocol import limits
+from protocol.limits import SECOND
+from protocol.replica import bootstrap
+from protocol.wire.messages import CreationStored, FetchOrigin
+from protocol.wire.records import Origin, Position
+from tests.protocol.setups import drop, formed, nothing, record, restored, until
+from tests.protocol.several import Machine, Several, only
+from tests.protocol.solo import Solo
+
+ORIGIN = Origin("aa-1-00", Position(1, 42))
+ALL = ("p1", "p2", "p3")
+
+
+def watch(world: Several, kind: type) -> list[tuple[str, Any]]:
+    """From now on: each action of this kind, with its node."""
+    seen, execute = list[tuple[str, Any]](), world.execute
+
+    def intercept(machine: Machine, action: object) -> None:
+        if isinstance(action, kind):
+            seen.append((machine.peer, action))
+        execute(machine, action)
+
+    world.execute = intercept  # type: ignore[method-assign]
+    return seen
+
+
+def modes(starts: list[tuple[str, fx.Start]], peer: str) -> list[str]:
+    return [start.mode for who, start in starts if who == peer]
+
+
+def order(world: Several, peer: str = "p1", name: str = "users", **fields: Any) -> int:
+    world.requests += 1
+    given = {"app": "myapp", "name": name, "origin": ORIGIN} | fields
+    world.step(peer, ip.CreateFrom, request=-world.requests, **given)
+    return -world.requests
+
+
+def fork(world: Several, peer: str = "p1", **fields: Any) -> Any:
+    request = order(world, peer, **fields)
+    world.run(2 * SECOND)
+    return world.answers[request]
+
+
+def serves(world: Several, peer: str) -> bool:
+    request = world.query(peer)
+    world.run(3 * SECOND)
+    return request in world.answers and world.problem(request) is None
+
+
+# --- the empty origin -----------------------------------------------------------------------------
+
+
+def test_P12_all_members_bootstrap_with_the_same_voters_and_nobody_joins() -> None:
+    world = formed()
+    starts = watch(world, fx.Start)
+    assert serves(world, "p1")
+    assert [modes(starts, peer) for peer in ALL] == [["bootstrap", "restart"]] * 3
+    listed = tuple((record(world).node_id(one), one.address) for one in record(world).members)
+    assert {start.voters for _, start in starts} == {listed, ()}
+    assert not any(start.join for _, start in starts)
+
+
+@pytest.mark.parametrize("dead", ALL)
+def test_P13_F16_any_majority_serves_a_new_database(dead: str) -> None:
+    world = formed()
+    world.query("p1")
+    until(world, "database created")
+    world.crash(dead)
+    assert serves(world, "p2" if dead == "p1" else "p1")
+    starts = watch(world, fx.Start)
+    world.boot(dead)
+    assert serves(world, dead)
+    assert "join" not in modes(starts, dead)
+
+
+def test_F400_a_member_that_has_lost_its_store_joins_instead() -> None:
+    world = formed()
+    assert serves(world, "p1")
+    starts = watch(world, fx.Start)
+    world.wiped.add("p3")
+    restored(world, "p3", {})
+    until(world, "copy complete")
+    assert "bootstrap" not in modes(starts, "p3")
+
+
+def test_F400_P62_a_store_that_is_put_back_loses_its_permission() -> None:
+    world = formed()
+    fork(world)
+    copy = dict(world.machines["p3"].rows)
+    assert serves(world, "p1")
+    starts = watch(world, fx.Start)
+    restored(world, "p3", copy)
+    world.query("p3")
+    world.run(5 * SECOND)
+    assert world.events("store rolled back")
+    assert "bootstrap" not in modes(starts, "p3")
+
+
+def test_F401_a_crash_during_the_bootstrap_repeats_it_and_a_later_one_does_not() -> None:
+    solo = Solo(hold={fx.Start}, bootstraps=False)
+    solo.query()
+    assert solo.release(fx.Start).mode == "bootstrap"
+    solo.boot()
+    solo.query()
+    again = solo.release(fx.Start)
+    assert again.mode == "bootstrap"
+    solo.exited(again.incarnation, again.run, "bootstrapped")
+    assert solo.release(fx.Start).mode == "restart"
+    solo.boot()
+    solo.query()
+    assert solo.release(fx.Start).mode == "restart"
+
+
+# --- another origin -------------------------------------------------------------------------------
+
+
+def test_H6_a_fork_is_a_sleeper_that_bootstraps_at_its_first_wake() -> None:
+    world = formed()
+    starts, begun = watch(world, fx.Start), watch(world, fx.BeginGeneration)
+    answer = fork(world, "p2", expires=99)
+    assert (answer.problem, answer.detail) == (None, record(world).incarnation)
+    assert (record(world).generation.origin, record(world).creation.expires) == (ORIGIN, 99)
+    assert (world.phases(), set(world.states().values())) == ({"hibernating"}, {"hibernating"})
+    assert (starts, sorted(peer for peer, _ in begun)) == ([], list(ALL))
+    world.step("p3", ip.DataFound, places=())
+    assert not world.state("p3").vanished
+    assert serves(world, "p3")
+    assert [modes(starts, peer) for peer in ALL] == [["bootstrap", "restart"]] * 3
+    assert {start.generation.origin for _, start in starts} == {ORIGIN}
+
+
+def test_H6_a_creation_whose_origin_only_a_minority_gets_leaves_nothing() -> None:
+    world = formed()
+    world.without_origin = {"p2", "p3"}
+    answer = fork(world)
+    assert answer.problem == "instance-failed"
+    assert "p2: history lacks it" in answer.detail
+    assert not world.incarnations()
+    assert [world.state(peer).load() for peer in ALL] == [0, 0, 0]
+    assert serves(world, "p1")
+    assert not record(world).generation.origin.history
+
+
+def test_H6_the_minority_fetches_the_origin_later_also_after_a_restart() -> None:
+    world = formed()
+    world.without_origin = {"p3"}
+    assert fork(world).problem is None
+    world.crash("p3")
+    world.boot("p3")
+    world.run(SECOND)
+    begun = watch(world, fx.BeginGeneration)
+    world.without_origin = set()
+    world.run(limits.ORIGIN_RETRY)
+    assert [peer for peer, _ in begun] == ["p3"]
+
+
+def test_H6_a_slow_fetch_outlasts_the_deadline_and_the_offers() -> None:
+    world = formed()
+    world.lose = only(FetchOrigin)
+    request = order(world)
+    world.run(2 * limits.OFFER_LEASE)
+    assert request not in world.answers
+    world.lose = nothing
+    world.run(2 * SECOND)
+    assert world.problem(request) is None
+    assert serves(world, "p2")
+
+
+def test_H6_a_creation_fails_when_the_members_that_fetch_go_down() -> None:
+    world = formed()
+    world.lose = only(FetchOrigin)
+    request = order(world)
+    world.run(SECOND)
+    world.crash("p2")
+    world.crash("p3")
+    world.run(10 * SECOND)
+    assert "p2: down; p3: down" in world.answers[request].detail  # type: ignore[union-attr]
+
+
+def test_P11_another_node_finishes_a_stored_fork() -> None:
+    world = formed()
+    world.lose = only(CreationStored)
+    order(world)
+    world.run(SECOND)
+    world.crash("p1")
+    world.lose = nothing
+    world.run(limits.OFFER_LEASE)
+    assert serves(world, "p2")
+    assert record(world).generation.origin == ORIGIN
+
+
+def test_P10_a_name_that_exists_is_rejected_also_by_a_node_that_has_missed_it() -> None:
+    world = formed(5)
+    world.partition("p5")
+    world.query("p1")
+    world.run(SECOND // 2)
+    world.cut = set()
+    assert not world.state("p5").records
+    assert [fork(world, peer).problem for peer in ("p5", "p1")] == ["exists", "exists"]
+    assert not record(world).generation.origin.history
+
+
+def test_P10_of_two_forks_to_one_name_one_succeeds() -> None:
+    world = formed()
+    requests = {peer: order(world, peer, expires=int(peer[1])) for peer in ("p1", "p2")}
+    world.run(5 * SECOND)
+    (winner,) = [peer for peer, request in requests.items() if world.problem(request) is None]
+    assert record(world).creation.expires == int(winner[1])
+
+
+@pytest.mark.parametrize(
+    ("fields", "problem"), [({"name": "No"}, "invalid-name"), ({"replicas": 2}, "bad-request")]
+)
+def test_R3_an_invalid_order_is_rejected(fields: dict[str, Any], problem: str) -> None:
+    assert fork(formed(), **fields).problem == problem
+
+
+def test_R69_forks_count_for_the_limit_of_their_application() -> None:
+    world = formed()
+    world.command("p1", ip.SetLimits, app="myapp", values=(("databases", 1),))
+    requests = [order(world, name=name) for name in ("a", "b")]
+    world.run(2 * SECOND)
+    assert [world.problem(request) for request in requests] == [None, "max-databases"]
+
+
+def test_H6_the_nodes_that_have_the_origin_are_preferred() -> None:
+    world = formed(5)
+    fork(world, sources=("p3", "p4", "p5"))
+    assert sorted(record(world).peers) == ["p3", "p4", "p5"]
+
+
+def test_H6_an_evicted_origin_is_not_fetched_before_its_first_use() -> None:
+    world = formed()
+    fetches = watch(world, fx.Fetch)
+    assert fork(world, evicted=True).problem is None
+    assert (fetches, record(world).generation.evicted) == ([], True)
+    assert all(bootstrap.pending(*world.state(peer).replicas.values()) for peer in ALL)
+
+
+def test_R8_a_fork_that_never_ran_is_dropped() -> None:
+    world = formed()
+    fork(world)
+    assert drop(world, "p2") == ""
+    world.run(SECOND)
+    assert not [key for key in world.machines["p1"].rows if key.startswith("unstarted/")]

@@ -1,0 +1,113 @@
+"""A Raft group of real rqlited processes starts from an origin."""
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+import trio
+from attrs import evolve
+
+from runtime.rqlited.bootstrap import Materialize, OriginMissing
+from runtime.rqlited.supervisor import Exit, StartSpec
+from tests.rqlited.rqlited_group import Group, group
+from tests.rqlited.rqlited_world import INCARNATION, NAME, World, world
+
+pytestmark = pytest.mark.real
+
+
+def with_rows(*rows: int) -> Materialize:
+    async def materialize(path: Path) -> None:
+        with closing(sqlite3.connect(path, isolation_level=None)) as file:
+            file.execute("PRAGMA journal_mode = WAL")
+            file.execute("CREATE TABLE t (n)")
+            file.executemany("INSERT INTO t VALUES (?)", [(n,) for n in rows])
+
+    return materialize
+
+
+async def write(w: World, spec: StartSpec, origin: Materialize | None) -> Exit:
+    spec = evolve(
+        spec, mode="bootstrap", voters=spec.voters or ((spec.node_id, spec.raft_address),)
+    )
+    return await w.supervisor.run(spec, lambda _ready: None, materialize=origin)
+
+
+async def begin(g: Group, generation: int, origin: Materialize, *members: int) -> None:
+    for member in members:
+        node_id = f"n{member}.{g.incarnation}.{generation}.0"
+        g.specs[member] = evolve(g.specs[member], node_id=node_id, generation=generation, index=500)
+    voters = tuple((g.specs[member].node_id, g.address(member)) for member in members)
+    for member in members:
+        ended = await write(g.worlds[member], evolve(g.specs[member], voters=voters), origin)
+        assert ended.cause == "bootstrapped"
+
+
+async def test_P12_two_of_three_serve_the_origin_and_the_group_is_an_ordinary_one(
+    tmp_path: Path,
+) -> None:
+    async with group(tmp_path) as g:
+        await begin(g, 1, with_rows(1, 2), 0, 1, 2)
+        await g.start(0, 1)
+        ready = await g.runs[0].until_ready()
+        assert ready.voters == g.voters
+        assert ready.applied_index > 500
+        await g.insert(3)
+        assert (await g.worlds[0].supervisor.snapshot(g.incarnation, 10)).ok
+        await g.start(2)
+        await g.stop()
+        await g.start()
+        assert await g.rows(2) == await g.rows(0, "none") == [1, 2, 3]
+
+
+async def test_F402_members_of_an_earlier_generation_cannot_overwrite_a_later_one(
+    tmp_path: Path,
+) -> None:
+    async with group(tmp_path) as g:
+        await g.create()
+        await g.stop()
+        await begin(g, 2, with_rows(7), 0)
+        g.launch(0, sources=())
+        await g.runs[0].until_ready()
+        await g.start(1, 2)
+        await g.insert(1, 1)
+        with trio.fail_after(30):
+            while not any("certificate" in line for line in g.lines[0]):  # noqa: ASYNC110
+                await trio.sleep(0.02)
+        assert await g.rows(0) == [7]
+        assert g.worlds[0].directories.generation(g.runs[0].files) == 2
+
+
+async def test_F401_a_repeated_bootstrap_keeps_what_the_member_has(tmp_path: Path) -> None:
+    async with world(tmp_path) as w:
+        run = await w.start()
+        await run.insert(1)
+        await run.stop()
+        assert (await write(w, run.spec, with_rows(9))).cause == "bootstrapped"
+        again = w.launch(evolve(run.spec, mode="restart"))
+        await again.until_ready()
+        assert await again.rows() == [[1]]
+
+
+async def test_F401_a_bootstrap_that_fails_or_is_stopped_leaves_nothing_to_start(
+    tmp_path: Path,
+) -> None:
+    async with world(tmp_path) as w:
+        spec = w.spec()
+
+        async def missing(_path: Path) -> None:
+            raise OriginMissing("history lacks 1.7")
+
+        async def stopped(path: Path) -> None:
+            await trio.Path(path).write_bytes(b"half")
+            w.supervisor.terminate(spec.incarnation, spec.run, 10)
+            await trio.sleep_forever()
+
+        ended = await write(w, spec, missing)
+        assert (ended.cause, ended.detail) == ("origin_missing", "history lacks 1.7")
+        assert (await write(w, spec, stopped)).cause == "killed"
+        assert not w.directories.intact(w.directories.replica(NAME, INCARNATION))
+        assert (await write(w, spec, with_rows(4))).cause == "bootstrapped"
+        run = w.launch(evolve(spec, mode="restart"))
+        await run.until_ready()
+        assert await run.rows() == [[4]]
