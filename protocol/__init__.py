@@ -12,6 +12,7 @@ number, so ``runtime`` and ``sim`` run the same code, and any run can be replaye
 - ``serve``: gates, routing, and reads of hibernating databases
 - ``hibernate``: the vote, the seal, the stop and the wake
 - ``membership``: the replacement of lost replicas, rebuilds, decommissioning and resizing
+- ``reconfigure``: the end of a generation, for restores, recoveries and repairs without a wake
 - ``replica``: one rqlited process, its ports, admission and elections
 - ``drop``: the drop of a database, and quarantine
 - ``report``: status, recordings and generated pages

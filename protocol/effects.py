@@ -48,6 +48,7 @@ Problem = Literal[
     "members-unheard",
     "no-such-database",
     "exists",
+    "origin-unavailable",
 ]
 """Why a request is rejected. Each comes with a detail that names the cause (R61)."""
 
@@ -466,6 +467,7 @@ Action = (
     | Start
     | Fetch
     | BeginGeneration
+    | ReadLogEnd
     | CheckRestore
     | ExtendWake
     | Probe

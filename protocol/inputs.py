@@ -113,6 +113,35 @@ class CreateFrom:
 
 
 @frozen
+class Restore:
+    """An operator replaces a database's contents by those of ``origin``, in a new generation (H4).
+    On success this node's record has that generation, and a receipt under ``key``."""
+
+    now: int
+    request: int
+    incarnation: str
+    origin: Origin
+    key: str
+    """If one of the record's receipts has it, nothing is done again (F410)."""
+    sources: tuple[str, ...] = ()
+    """Nodes that have the origin's history, besides the members."""
+
+
+@frozen
+class Recover:
+    """An operator gives up the members that are retired or have lost their data, if those are half
+    or more. The database continues from the newest copy that is left, and may lose writes (P68)."""
+
+    now: int
+    request: int
+    incarnation: str
+    key: str
+    """As for :class:`Restore`."""
+    bucket: Position | None = None
+    """The newest position that the bucket can restore."""
+
+
+@frozen
 class Retire:
     """An operator declares ``peer`` permanently dead (P64)."""
 
@@ -563,6 +592,8 @@ Input = (
     | PeerConnected
     | DatabaseRequest
     | CreateFrom
+    | Restore
+    | Recover
     | Retire
     | Decommission
     | Stopping
@@ -587,6 +618,7 @@ Input = (
     | PortsReserved
     | PortsRefused
     | Fetched
+    | LogEndRead
     | ProcessReady
     | StartProgressed
     | RestoreChecked

@@ -96,6 +96,8 @@ def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
         replica.gate.open or replica.process.state not in ("none", "stopping")
     ):
         yield f"an operator drops it, and its process is {replica.process.state} (R8)"
+    if replica.ended and (replica.gate.open or replica.process.state not in ("none", "stopping")):
+        yield f"its generation has ended, and its process is {replica.process.state} (H5)"
     if replica.state == "idle" and replica.closing and replica.gate.open:
         yield "a sleep is being prepared behind an open gate (P30)"
     incarnation = replica.record.creation.incarnation

@@ -168,6 +168,19 @@ TRASH_GRACE: Final = 3600 * SECOND
 """For so long after an application's size limit has changed, its trash is not bounded (F308)."""
 DROP_TRIES: Final = 6
 """Requests to one member before the next one is tried."""
+RECONFIGURE_REPEAT: Final = 250 * MILLISECOND
+RECONFIGURE_WINDOW: Final = 5 * SECOND
+"""A stage of a reconfiguration fails if no member has reported for so long that it is at work."""
+RECONFIGURE_RETRIES: Final = 2
+"""Further epochs that one coordinator tries."""
+RESTORE_DEADLINE: Final = 20 * SECOND
+"""How long an operator's restore or recovery is retried while no member works on it."""
+RESTORE_KEY: Final = 256
+"""Characters of a restore's idempotency key."""
+RECEIPTS: Final = 8
+"""A record remembers the keys of so many restores (F410)."""
+RECOVERY_GAP: Final = 1000
+"""A recovery raises the generation by this much, like etcd's ``--bump-revision`` (P68)."""
 LEASE: Final = 2 * SECOND
 """The least time that a drop waits for a Raft leader without a majority to step down. It waits
 longer if ``Config.leader_lease`` requires that."""

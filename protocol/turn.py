@@ -19,7 +19,7 @@ from protocol.wire import codec
 from protocol.wire.messages import Message, RecordUpdate
 from protocol.wire.records import Record
 
-PROMISES = ("promise/", "name/", "withdrawn/")
+PROMISES = ("promise/", "name/", "withdrawn/", "accepted/")
 """Rows on which other nodes rely. A step that writes one raises the store's count of promises, by
 which peers notice a rollback (P62)."""
 

@@ -112,6 +112,7 @@ OWNERS = {
     "membership": "membership",
     "creation": "create",
     "drop": "drop",
+    "fence": "reconfigure",
 }
 """A part of :class:`protocol.state.replica.Replica` → the folder that writes it."""
 MUTATORS = {"add", "discard", "remove", "clear", "pop", "update", "append", "setdefault"}
@@ -144,7 +145,8 @@ def test_each_part_of_a_replica_is_written_in_one_folder() -> None:
     assert {part for part, _, _ in writes} == OWNERS.keys()
     assert [f"{p}:{n.lineno}" for part, p, n in writes if p.parent.name != OWNERS[part]] == []
     states = [n for _, _, n in writes if getattr(n, "attr", "") in ("state", "stage")]
-    assert len(states) == len(CHARTS), "only the function that fires a chart assigns its state"
+    of_replica = len(CHARTS) - 1  # a reconfiguration's state belongs to its coordinator's round
+    assert len(states) == of_replica, "only the function that fires a chart assigns its state"
 
 
 def a_life() -> list[str]:

@@ -1,11 +1,12 @@
-"""The engine's four state machines, declared with python-statemachine.
+"""The engine's five state machines, declared with python-statemachine.
 
-Each replica has one of each, and only a transition changes their states:
+Each replica has one of the first four, and only a transition changes their states:
 
 - ``lifecycle``: what the database is doing on this node. Users see this state.
 - ``process``: its rqlited process.
 - ``hibernation``: this member's part in one attempt to hibernate.
 - ``membership``: the change of members that this node runs as the Raft leader.
+- ``reconfiguration``: the end of a generation that this node coordinates.
 
 ``compiler`` turns a declaration into the table that the engine uses.
 """
@@ -16,5 +17,6 @@ from protocol.charts.hibernation import HIBERNATION
 from protocol.charts.lifecycle import LIFECYCLE
 from protocol.charts.membership import MEMBERSHIP
 from protocol.charts.process import PROCESS
+from protocol.charts.reconfiguration import RECONFIGURATION
 
-CHARTS: Final = (LIFECYCLE, PROCESS, HIBERNATION, MEMBERSHIP)
+CHARTS: Final = (LIFECYCLE, PROCESS, HIBERNATION, MEMBERSHIP, RECONFIGURATION)

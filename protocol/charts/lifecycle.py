@@ -34,6 +34,7 @@ class Lifecycle(StateMachine):
 
     hibernating = State(initial=True)
     waking = State()
+    fenced = State()
     quarantined = State()
     dropping = State()
     dropped = State(final=True)
@@ -53,11 +54,20 @@ class Lifecycle(StateMachine):
     wake_failed = waking.to(hibernating, cond="record_hibernates", on=["stop", "reject_waiters"])
     exited = serving.to(waking, on=["close_gate", "restart"])
 
+    # Its generation has ended. It hibernates in the next one (H5).
+    fence = (
+        serving.to(fenced, on=["close_gate", "stop"])
+        | hibernating.to(fenced, on="stop")
+        | waking.to(fenced, on="stop")
+    )
+    renew = fenced.to(hibernating, cond="generation_runs")
+
     # Another database has the same name (P15).
     conflict = (
         serving.to(quarantined, on=["close_gate", "stop"])
         | hibernating.to(quarantined, on="stop")
         | waking.to(quarantined, on="stop")
+        | fenced.to(quarantined)
     )
 
     # A drop has two phases (R8). A member that is replaced deletes its replica in the same way.
@@ -65,12 +75,16 @@ class Lifecycle(StateMachine):
         serving.to(dropping, on=["close_gate", "stop"])
         | hibernating.to(dropping, on="stop")
         | waking.to(dropping, on="stop")
+        | fenced.to(dropping)
     )
-    abort_drop = dropping.to(hibernating, cond="exit_observed")
+    abort_drop = dropping.to(hibernating, cond=["exit_observed", "generation_runs"]) | dropping.to(
+        fenced, cond="exit_observed"
+    )
     drop = (
         serving.to(dropped, on=["close_gate", "stop", "discard"])
         | hibernating.to(dropped, on=["stop", "discard"])
         | waking.to(dropped, on=["stop", "discard"])
+        | fenced.to(dropped, on=["stop", "discard"])
         | quarantined.to(dropped, on=["stop", "discard"])
         | dropping.to(dropped, on=["stop", "discard"])
     )

@@ -79,6 +79,8 @@ def request_epoch(
     ``again`` are as in :class:`protocol.state.rounds.PromiseRound`."""
     if replica.epochs.round is not None:
         return
+    if replica.ended:
+        purpose = "reconfigure"
     epoch = max(replica.epochs.promise.epoch, replica.epochs.reported) + 1
     replica.epochs.round = PromiseRound(epoch, purpose, left, again)
     turn.after("promise", replica.incarnation, timeout(replica))
@@ -101,12 +103,20 @@ def on_promise_request(turn: Turn, sender: Peer, message: PromiseRequest) -> Non
     if replica.record.member(sender) is None:
         replica_status.send(turn, sender, message.incarnation)
         return
-    current = message.stamp >= replica.record.stamp
+    current = message.stamp >= replica.record.stamp and _admits(replica, message)
     granted = current and promises.promise(turn, replica, message.epoch, sender)
     turn.send(
         sender,
         PromiseResponse(message.incarnation, message.epoch, granted, replica_status.of(replica)),
     )
+
+
+def _admits(replica: Replica, request: PromiseRequest) -> bool:
+    """A promise counts for one generation. The successor of a fenced one may be serving already,
+    perhaps on other members. So it is not dropped, and its members do not change (P66)."""
+    if request.stamp.generation > replica.record.generation.number:
+        return False
+    return request.purpose == "reconfigure" or not (replica.ended and replica.record.fenced)
 
 
 def abstain(turn: Turn, sender: Peer, message: PromiseRequest) -> None:

@@ -178,22 +178,28 @@ def on_lost_promises_request(turn: Turn, sender: Peer, message: LostPromisesRequ
             replica is not None
             and may_promise(turn, incarnation)
             and replica.record.member(sender) is not None
+            and _reports(replica)
         ):
-            highest.append(
-                HighestPromise(
-                    incarnation, max(replica.epochs.promise.epoch, replica.record.version.epoch)
-                )
-            )
+            version = replica.record.version
+            epoch = max(replica.epochs.promise.epoch, version.epoch)
+            highest.append(HighestPromise(incarnation, epoch, version.generation))
     if highest:
         turn.send(sender, LostPromisesResponse(tuple(highest)))
 
 
+def _reports(replica: Replica) -> bool:
+    """The requester may have accepted a successor, and no epoch makes up for forgetting that. So
+    the other members finish the reconfiguration without it (F412). Of two, both have accepted."""
+    return not replica.ended or len(replica.record.joined) == 2
+
+
 def on_lost_promises_response(turn: Turn, sender: Peer, message: LostPromisesResponse) -> None:
-    for incarnation, epoch in message.promises:
+    for incarnation, epoch, generation in message.promises:
         replica = turn.state.replicas.get(incarnation)
         if (
             replica is not None
             and incarnation in turn.state.forgotten
+            and generation <= replica.record.version.generation  # else it must learn that first
             and replica.record.member(sender) is not None
         ):
             turn.state.forgotten[incarnation][sender] = epoch

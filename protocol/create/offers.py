@@ -192,7 +192,7 @@ def _store(turn: Turn, creation: Creation, attempt: Attempt) -> bool:
 def on_record(turn: Turn, record: Record) -> None:
     """The name exists, and has no replica here. A chosen member gets one. Other offers end (F2)."""
     state, own = turn.state, record.member(turn.me)
-    chosen = record.generation.number == 1 and bootstrap.invited(turn, record)
+    chosen = record.generation.number == 1 and not record.fenced and bootstrap.invited(turn, record)
     # Until it has synced, this store may be one that was put back, and has bootstrapped before.
     chosen = chosen and not state.syncing and record.phase != "quarantined"
     kept = None

@@ -136,7 +136,7 @@ def on_request(turn: Turn, sender: Peer, message: DropRequest) -> None:
         _drop_alone(turn, record)
     elif replica.drop.round is not None:
         _send_prepares(turn, replica, replica.drop.round)
-    elif replica.epochs.round is None:
+    elif replica.epochs.round is None and not replica.ended:  # else after the reconfiguration
         epochs.request_epoch(turn, replica, "drop")
         if message.until < turn.now + epochs.timeout(replica):
             turn.after("promise", replica.incarnation, message.until - turn.now)
@@ -213,10 +213,10 @@ def on_prepared(turn: Turn, sender: Peer, message: DropPrepared) -> None:
     if work.prepared >= {one.peer for one in replica.record.joined}:
         _announce(turn, replica)
     elif not before and _stopped(replica, work):
-        turn.after("prepared", replica.incarnation, _lease_wait(turn))
+        turn.after("prepared", replica.incarnation, lease_wait(turn))
 
 
-def _lease_wait(turn: Turn) -> int:
+def lease_wait(turn: Turn) -> int:
     """After this time (µs), a leader without a majority answers no read any more (F164)."""
     return max(limits.LEASE, turn.state.config.leader_lease * 3 // 2)
 
@@ -373,7 +373,7 @@ def follow(turn: Turn, replica: Replica) -> None:
     process.reset_backoff(replica)
     turn.erase(f"withdrawn/{replica.incarnation}")
     turn.cancel("prepared", replica.incarnation)
-    if not fire(turn, replica, "abort_drop"):
+    if not fire(turn, replica, "abort_drop") or replica.ended:
         return
     if record.phase == "active":
         hibernation.begin(turn, replica, "assume", epoch)

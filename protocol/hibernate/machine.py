@@ -70,6 +70,12 @@ def forget_divergence(replica: Replica) -> None:
     replica.sleep.diverged = replica.sleep.replayed = False
 
 
+def forget_generation(replica: Replica) -> None:
+    """The replicas of a new generation are built from one origin, so they are equal."""
+    forget_divergence(replica)
+    replica.sleep.conflict = ""
+
+
 def request(turn: Turn, replica: Replica, idle_after: int | None = None) -> None:
     """An eviction or an operator wants it to hibernate, once unused for ``idle_after`` µs."""
     replica.sleep.requested_until = turn.now + limits.WISH

@@ -36,7 +36,7 @@ from protocol.inputs import Probed, ProcessExited
 from protocol.membership import machine, observe
 from protocol.replica import admission, process
 from protocol.serve import gates
-from protocol.state.replica import EpochState, Lost, Replica
+from protocol.state.replica import EpochState, Lost, MembershipState, Replica
 from protocol.state.rounds import Backoff
 from protocol.turn import Turn
 from protocol.wire.messages import JoinOrder, JoinRequest
@@ -63,7 +63,7 @@ def adopt(turn: Turn, record: Record) -> None:
         return  # another node will be named in its place
     if record.phase == "hibernating" and len(record.members) > 1:
         turn.state.unreplicated.setdefault(incarnation, Backoff(turn.now + observe.pause(turn)))
-    if record.phase != "active" or len(record.members) < 2:
+    if record.phase != "active" or record.fenced or len(record.members) < 2:
         return
     promise = EpochPromise(incarnation, record.version.epoch, promises.NOBODY)
     replica = Replica(record, "waking", offers.next_ticket(turn), EpochState(promise))
@@ -236,15 +236,22 @@ def complete(turn: Turn, replica: Replica, applied: int) -> bool:
             "P54",
             join=replica.membership.joining,
         )
-        _forget_copy(turn, replica)
+        forget_copy(turn, replica)
         _send_status(turn, replica)  # until now they count it as one without a copy
     return True
 
 
-def _forget_copy(turn: Turn, replica: Replica) -> None:
+def forget_copy(turn: Turn, replica: Replica) -> None:
     if replica.membership.joining:
         replica.membership.joining = 0
         turn.erase(f"joining/{replica.incarnation}")
+
+
+def begin_anew(turn: Turn, replica: Replica) -> None:
+    """A new generation has begun, so what was known about the old one's replicas is void."""
+    own = replica.record.member(turn.me)
+    replica.membership = MembershipState()
+    set_lost(turn, replica, "" if own is not None and own.raft else "missing")
 
 
 def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bool) -> None:
@@ -253,7 +260,7 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bo
     process.end_join_requests(turn, replica)
     several = len(replica.record.members) > 1
     if exited.cause == "data_missing":
-        _forget_copy(turn, replica)
+        forget_copy(turn, replica)
         set_lost(turn, replica, "missing")
     elif exited.cause == FOREIGN:
         set_lost(turn, replica, "foreign")
@@ -266,7 +273,7 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bo
         turn.decide(
             "replica unusable", replica, f"its rqlited dies at each start: {exited.detail}", "F119"
         )
-        _forget_copy(turn, replica)
+        forget_copy(turn, replica)
         process.reset_backoff(replica)
         set_lost(turn, replica, "damaged")
     elif observe.unreached(turn, replica):
@@ -288,7 +295,7 @@ def set_aside(turn: Turn, replica: Replica) -> None:
         "P38",
     )
     turn.act(Trash(replica.internal, replica.incarnation))
-    _forget_copy(turn, replica)
+    forget_copy(turn, replica)
     set_lost(turn, replica, "missing")
     replica.membership.copies_set_aside += 1
     replica.membership.set_aside_at = turn.now

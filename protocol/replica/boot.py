@@ -14,11 +14,13 @@ from protocol.effects import HoldPort, Trash
 from protocol.hibernate import machine as hibernation
 from protocol.ids import derived
 from protocol.inputs import Boot
+from protocol.reconfigure import fence
 from protocol.replica import bootstrap
 from protocol.replica.transitions import fire
 from protocol.state.replica import (
     DropState,
     EpochState,
+    FenceState,
     MembershipState,
     ProcessState,
     Replica,
@@ -28,6 +30,7 @@ from protocol.turn import Turn
 from protocol.wire import codec
 from protocol.wire.records import ApiKey, AppLimit, Record
 from protocol.wire.rows import (
+    Accepted,
     EpochPromise,
     Forgotten,
     Identity,
@@ -103,6 +106,7 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
     joining = {row.incarnation: row.join for row in loaded.get(Joining, [])}
     moved = {row.incarnation: row.raft for row in loaded.get(Moved, [])}
     unstarted = {row.incarnation: row for row in loaded.get(Unstarted, [])}
+    accepted = {row.incarnation: row for row in loaded.get(Accepted, [])}
     prepared = {row.incarnation: row.epoch for row in loaded.get(PreparedDrop, [])}
     turn.decide(
         "cluster manager started", None, f"store {turn.state.store}", databases=len(records)
@@ -122,6 +126,8 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
         state, resting = record.phase, False
         if key in prepared and state != "quarantined":
             state = "dropping"
+        elif record.fenced and state != "quarantined":
+            state = "fenced"
         elif state == "active" and turn.state.config.sleeps_after(record):
             state, resting = "hibernating", True
         # A new member has no Raft port before it is admitted, and no data either (R44).
@@ -137,6 +143,7 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
             sleep=SleepState(resting=resting),
             membership=MembershipState(lost, joining.get(key, 0)),
             drop=DropState(prepared.get(key, 0)),
+            fence=FenceState(accepted.get(key)),
         )
         if resting:
             hibernation.begin(turn, replica, "assume", record.version.epoch)
@@ -160,6 +167,7 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
         "joining": joining,
         "unstarted": unstarted,
         "withdrawn": prepared,
+        "accepted": accepted,
     }
     for kind, of_kind in by_kind.items():
         for incarnation in sorted(of_kind.keys() - turn.state.replicas.keys()):
@@ -170,8 +178,11 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
 
 def _resume_one(turn: Turn, replica: Replica) -> None:
     record = replica.record
+    fence.follow(turn, replica)
     if replica.drop.epoch:
         turn.after("prepared", record.incarnation, limits.PROMISE_WINDOW)
+    elif replica.ended:
+        return
     elif replica.sleep.resting:
         turn.after("doubt", record.incarnation, 0 if len(record.joined) == 1 else limits.DOUBT)
     elif record.phase == "active":

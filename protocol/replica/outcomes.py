@@ -21,6 +21,7 @@ from protocol.inputs import (
     VotersRemoved,
 )
 from protocol.membership import change, join, observe, schedule
+from protocol.reconfigure import fence, member
 from protocol.replica import bootstrap, process, startup
 from protocol.replica.transitions import fire, set_error
 from protocol.serve import gates, requests, sealed
@@ -29,6 +30,8 @@ from protocol.turn import Turn
 
 
 def on_ports_reserved(turn: Turn, reserved: PortsReserved) -> None:
+    if member.on_ports(turn, reserved):
+        return
     lease = turn.state.leases.get(reserved.ticket)
     if lease is not None:
         offers.on_ports(turn, lease, reserved.http, reserved.raft)
@@ -44,6 +47,8 @@ def on_ports_reserved(turn: Turn, reserved: PortsReserved) -> None:
 
 
 def on_ports_refused(turn: Turn, refused: PortsRefused) -> None:
+    if member.on_ports(turn, refused):
+        return
     lease = turn.state.leases.get(refused.ticket)
     if lease is not None:
         offers.on_no_ports(turn, lease, refused.detail)
@@ -204,6 +209,7 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
             _crashed(turn, replica, exited, lived)
         case _:
             process.free_port(turn, replica)
+    fence.follow(turn, replica)
 
 
 def _crashed(turn: Turn, replica: Replica, exited: ProcessExited, lived: int) -> None:

@@ -417,6 +417,8 @@ def remove(turn: Turn, replica: Replica) -> None:
     if replica.membership.joining:
         turn.erase(f"joining/{incarnation}")
     bootstrap.forbid(turn, replica)
+    if replica.fence.accepted is not None:
+        turn.erase(f"accepted/{incarnation}")
     if replica.drop.epoch:
         turn.erase(f"withdrawn/{incarnation}")
     turn.act(ReleasePorts(replica.ticket))

@@ -14,6 +14,7 @@ from protocol.hibernate import machine as hibernation
 from protocol.hibernate import stopping, voting, wake
 from protocol.ids import Peer
 from protocol.membership import change, join, observe, schedule
+from protocol.reconfigure import coordinator, fence, orders
 from protocol.replica import bootstrap, endings, process
 from protocol.replica.transitions import Subject, fire
 from protocol.serve import gates, requests
@@ -41,6 +42,15 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
             turn.send(sender, Dropped(message.record.incarnation))
         return
     coordinator.on_record(turn, record)
+    orders.on_record(turn, record)
+    replica = turn.state.replicas.get(record.incarnation)
+    if replica is None:
+        fence.adopt(turn, record)
+    elif before is not None and record.member(turn.me) is not None and not replica.discard:
+        if record.version.generation > before.version.generation:
+            fence.on_generation(turn, replica)
+            before = record
+        fence.follow(turn, replica)
     requests.on_record(turn, record)
     replica = turn.state.replicas.get(record.incarnation)
     if replica is not None and record.member(turn.me) is None:
@@ -52,6 +62,7 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
         if message.record.version < record.version:
             replica_status.send(turn, sender, record.incarnation)  # the sender is behind (P4)
         dropping.follow(turn, replica)
+        fence.follow(turn, replica)  # if that has aborted a drop
         _follow(turn, replica, before or record)
         join.follow(turn, replica)
         schedule.update_state(turn, replica)
@@ -138,6 +149,8 @@ def on_status(turn: Turn, sender: Peer, message: ReplicaStatus) -> None:
     replica = turn.state.replicas.get(message.incarnation)
     if replica is None or sender == turn.me or replica.record.member(sender) is None:
         return
+    if message.record is not None and message.record.generation != replica.record.generation:
+        return  # it describes a replica of another Raft group
     epochs.note_reported(replica, message.promised)
     if message.state == replica_status.ABSENT:
         voting.on_absent(turn, replica, sender)

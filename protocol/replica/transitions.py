@@ -65,6 +65,11 @@ class Subject:
         return self.replica.record.phase == "hibernating"
 
     @property
+    def generation_runs(self) -> bool:
+        """Its generation is not fenced, and nothing of an earlier one runs (H5)."""
+        return not self.replica.ended
+
+    @property
     def exit_observed(self) -> bool:
         """The previous process has exited, so the directory never has two (P41, F45)."""
         return self.replica.process.state == "none"

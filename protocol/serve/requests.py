@@ -12,6 +12,7 @@ from protocol.hibernate import stopping, voting, wake
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import DatabaseRequest, GateAck, Used
 from protocol.membership import join
+from protocol.reconfigure import fence
 from protocol.replica import admission, orphans
 from protocol.serve import lookup, room, routing
 from protocol.state.node import RoomWait
@@ -55,7 +56,7 @@ def on_request(turn: Turn, query: DatabaseRequest) -> None:
     elif replica.serving and replica.process.state == "ready":
         voting.used(turn, replica, "a query arrived")
         turn.answer(query.request)
-    elif replica.serving or replica.state in ("waking", "hibernating", "dropping"):
+    elif replica.serving or replica.state in ("waking", "hibernating", "dropping", "fenced"):
         _wait(turn, replica, query.request)
     else:
         turn.answer(
@@ -160,6 +161,7 @@ def on_synced(turn: Turn, _key: str) -> None:
     """This node has finished syncing. Resume the work that had to wait for that."""
     requester.begin_next(turn)
     offers.on_synced(turn)
+    fence.on_synced(turn)
     join.on_synced(turn)
     stopping.on_synced(turn)
     orphans.request_records(turn)

@@ -58,5 +58,7 @@ def _of_replica(replica: Replica) -> Iterator[tuple[str, Any]]:
         yield f"joining/{incarnation}", Joining(incarnation, replica.membership.joining)
     if replica.process.unstarted is not None:
         yield f"unstarted/{incarnation}", replica.process.unstarted
+    if replica.fence.accepted is not None:
+        yield f"accepted/{incarnation}", replica.fence.accepted
     if replica.drop_stored:
         yield f"withdrawn/{incarnation}", PreparedDrop(incarnation, replica.drop.epoch)

@@ -17,7 +17,15 @@ from protocol.ids import Dot, Peer
 from protocol.state.catalog import Catalog, SortedSet
 from protocol.state.clocks import Context
 from protocol.state.replica import Replica
-from protocol.state.rounds import Backoff, CreationRound, Dropping, Lease
+from protocol.state.rounds import (
+    Backoff,
+    CreationRound,
+    Dropping,
+    Lease,
+    ReconfigurationRound,
+    Restoring,
+    Task,
+)
 from protocol.timers import Timers
 from protocol.wire.messages import SYNC_START, SyncCursor
 from protocol.wire.records import ApiKey, AppLimit, Attempt, Membership, Record
@@ -189,6 +197,12 @@ class NodeState:
     """By request, until it is answered (F49)."""
     dropping: dict[str, Dropping] = Factory(dict[str, Dropping])
     """By incarnation."""
+    restoring: dict[str, Restoring] = Factory(dict[str, Restoring])
+    """By ``incarnation/key``."""
+    reconfigurations: dict[str, ReconfigurationRound] = Factory(dict[str, ReconfigurationRound])
+    """Those that this node coordinates, by incarnation. For a recovery it needs no replica."""
+    tasks: dict[int, Task] = Factory(dict[int, Task])
+    """By the ``request`` of their effects."""
     orphans: dict[str, OrphanedData] = Factory(dict[str, OrphanedData])
     """By incarnation (F80)."""
     forwarded: set[int] = Factory(set[int])

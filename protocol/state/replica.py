@@ -18,7 +18,7 @@ from protocol.effects import Decision, Problem, Start
 from protocol.ids import Peer
 from protocol.state import rounds
 from protocol.wire.records import Record, Seal
-from protocol.wire.rows import EpochPromise, Unstarted
+from protocol.wire.rows import Accepted, EpochPromise, Unstarted
 
 SERVING: Final = ("active", "idle", "replacing")
 
@@ -252,6 +252,23 @@ class DropState:
     """The last epoch that it may have promised to another member for a drop (F344)."""
 
 
+@define
+class FenceState:
+    """Written in :mod:`protocol.reconfigure`."""
+
+    accepted: Accepted | None = None
+    """Durable."""
+    superseded: bool = False
+    """The record has a new generation, and the process of the old one may still run."""
+    holds: bool = False
+    """It has fetched the origin of that generation."""
+    unreadable: bool = False
+    """Its log could not be read for the last fence."""
+    waits_since: int = 0
+    failure: str = ""
+    """Since when it is fenced, and why its last attempt to finish has failed."""
+
+
 @frozen
 class Decided:
     """A decision, and when it was made (µs on the node's clock)."""
@@ -276,6 +293,7 @@ class Replica:
     sleep: SleepState = Factory(SleepState)
     membership: MembershipState = Factory(MembershipState)
     drop: DropState = Factory(DropState)
+    fence: FenceState = Factory(FenceState)
     waiters: list[int] = Factory(list[int])
     """Requests that wait until it serves."""
     problem: Problem = "instance-failed"
@@ -302,6 +320,7 @@ class Replica:
             "hibernating",
             "quarantined",
             "dropping",
+            "fenced",
         )
 
     @property
@@ -309,6 +328,12 @@ class Replica:
         """It serves, and no sleep is being prepared."""
         busy = self.closing or self.following or self.sleep.round is not None
         return self.serving and self.process.state == "ready" and not busy
+
+    @property
+    def ended(self) -> bool:
+        """The generation that it belongs to must not run any more (H5). A quarantine stops it
+        anyway, and must not keep it from being dropped."""
+        return (self.record.fenced or self.fence.superseded) and self.record.phase != "quarantined"
 
     @property
     def discard(self) -> bool:

@@ -155,6 +155,59 @@ class Dropping:
 
 
 @define
+class Restoring:
+    """A restore or recovery that operators have requested at this node."""
+
+    incarnation: str
+    goal: messages.Goal
+    deadline: int
+    attempts: int = 0
+    waiters: list[int] = Factory(list[int])
+
+
+@define
+class ReconfigurationRound:
+    """A coordinator's attempt to end the generation of ``record`` (H4)."""
+
+    record: Record
+    goal: messages.Goal
+    requester: Peer
+    """The node at which an operator waits, or empty."""
+    until: int
+    """The operator is known to wait until then."""
+    stage: str = "preparing"
+    """A state of :mod:`protocol.charts.reconfiguration`."""
+    token: str = ""
+    deadline: int = 0
+    requests: dict[Peer, messages.Message] = Factory(dict[Peer, messages.Message])
+    responses: dict[Peer, messages.Message] = Factory(dict[Peer, messages.Message])
+    """These four belong to the current stage."""
+    progressed: bool = False
+    """A member has reported that it is at work."""
+    retries: int = 0
+    offers: dict[Peer, Member] = Factory(dict[Peer, Member])
+    epoch: int = 0
+    successor: Record | None = None
+    not_before: int = 0
+    """When the lease of a leader that is not fenced has expired, or 0."""
+
+
+@define
+class Task:
+    """A node's work on one request of a reconfiguration."""
+
+    incarnation: str
+    coordinator: Peer
+    message: messages.PrefetchRequest | messages.FenceRequest | messages.AcceptRequest
+    waits: Literal["ports", "fetch", "generation", "exit", "log"] = "fetch"
+    ticket: int = 0
+    raft: int = 0
+    """The port that it offers, and the ticket under which it was reserved."""
+    number: int = 0
+    """The generation whose origin it fetches."""
+
+
+@define
 class DropRound:
     """The prepare phase of a drop, at the member that coordinates it (R8)."""
 

@@ -11,12 +11,24 @@ from typing import Final, Literal, NamedTuple
 
 from attrs import frozen
 
-from protocol.wire.records import ApiKey, AppLimit, Attempt, Creation, Member, Record, Stamp
-from protocol.wire.rows import NamePromise, ProcessMark
+from protocol.wire.records import (
+    ApiKey,
+    AppLimit,
+    Attempt,
+    Creation,
+    Generation,
+    LogEnd,
+    Member,
+    Origin,
+    Position,
+    Record,
+    Stamp,
+)
+from protocol.wire.rows import Accepted, NamePromise, ProcessMark
 
 Stance = Literal["known", "denied", "unsure", "superseded"]
 Shortage = Literal["busy", "max-databases", "no-ports"]
-Purpose = Literal["sleep", "wake", "address", "rebuild", "replace", "rest", "drop"]
+Purpose = Literal["sleep", "wake", "address", "rebuild", "replace", "rest", "drop", "reconfigure"]
 
 # --- nodes and their directories ------------------------------------------------------------------
 
@@ -116,6 +128,7 @@ class HighestPromise(NamedTuple):
 
     incarnation: str
     epoch: int
+    generation: int = 1
 
 
 @frozen
@@ -762,6 +775,143 @@ class WakeIntent:
     epoch: int
 
 
+# --- reconfiguration ------------------------------------------------------------------------------
+
+
+@frozen
+class Goal:
+    """What the next generation shall be."""
+
+    origin: Origin | None = None
+    """Its contents. None: those at the end of the current generation."""
+    members: tuple[str, ...] = ()
+    """Empty: the members that have joined."""
+    evict: bool = False
+    """Its members keep no files. This is ignored if any has bootstrapped the current one (H7)."""
+    sources: tuple[str, ...] = ()
+    """Nodes that have the origin's history, besides the members."""
+    key: str = ""
+    """An operator's idempotency key, under which the record gets a receipt."""
+    recovers: bool = False
+    """It proceeds without a majority (P68)."""
+    bucket: Position | None = None
+    """For a recovery: the newest position that the bucket has."""
+
+
+@frozen
+class RestoreRequest:
+    """Direct, to the coordinator, repeatedly: an operator waits for this restore or recovery."""
+
+    incarnation: str
+    goal: Goal
+    until: int = 0
+    """From the coordinator's :class:`RestoreCheck`; 0 before it."""
+
+
+@frozen
+class RestoreCheck:
+    """Direct, in response: is the operator still waiting? The response is valid ``until`` then (µs,
+    the sender's clock). ``working``: members are fetching or reading for it."""
+
+    incarnation: str
+    key: str
+    until: int
+    working: bool
+
+
+@frozen
+class RestoreFailed:
+    """Direct, to the operator's node: it cannot be done."""
+
+    incarnation: str
+    key: str
+    problem: str
+    detail: str
+
+
+@frozen
+class PrefetchRequest:
+    """Direct, to old and new members: fetch this generation's origin, if any, from ``sources``, and
+    offer an address. ``token`` identifies one stage of one coordinator, here and below."""
+
+    record: Record
+    token: str
+    generation: Generation | None
+    sources: tuple[str, ...]
+
+
+@frozen
+class PrefetchResponse:
+    """Direct. ``has_log``: the sender would count in the fence. ``awake``: it runs the database."""
+
+    incarnation: str
+    token: str
+    offer: Member | None
+    has_log: bool
+    awake: bool
+    error: str = ""
+
+
+@frozen
+class FenceRequest:
+    """Direct, to each member: store this fenced record, stop, promise ``epoch`` (0: a recovery has
+    none), and report. ``links``: if the generation was never bootstrapped, fetch its origin."""
+
+    record: Record
+    token: str
+    epoch: int
+    links: bool
+
+
+@frozen
+class FenceResponse:
+    """Direct: the sender's rqlited has exited for good, and its log ends at ``end`` (H5).
+
+    ``rejected``: it has promised a later epoch, or knows newer members. ``has_log``: it has lost
+    neither its log nor its promises, so it counts for the majority.
+    """
+
+    incarnation: str
+    token: str
+    rejected: bool
+    has_log: bool
+    end: LogEnd | None
+    promised: int
+    accepted: Accepted | None
+
+
+@frozen
+class AcceptRequest:
+    """Direct, to old and new members: fetch what ``successor`` needs, then accept it (H4)."""
+
+    record: Record
+    token: str
+    epoch: int
+    successor: Record
+    sources: tuple[str, ...]
+
+
+@frozen
+class AcceptResponse:
+    """Direct. ``accepted``: durably. ``holds``: the sender can bootstrap the successor (H6)."""
+
+    incarnation: str
+    token: str
+    rejected: bool
+    accepted: bool
+    holds: bool
+    error: str = ""
+
+
+@frozen
+class Reconfiguring:
+    """Direct: the sender is still at work. From a member it names the request's ``token``. From the
+    coordinator, with an empty one, it keeps the members from taking over."""
+
+    incarnation: str
+    token: str
+
+
 Message = (
     CreateRequest
     | CreateResponse
@@ -802,6 +952,16 @@ Message = (
     | SleepReport
     | SleepRequest
     | WakeIntent
+    | RestoreRequest
+    | RestoreCheck
+    | RestoreFailed
+    | PrefetchRequest
+    | PrefetchResponse
+    | FenceRequest
+    | FenceResponse
+    | AcceptRequest
+    | AcceptResponse
+    | Reconfiguring
     | WakeProgress
     | PreVoteRequest
     | PreVoteResponse

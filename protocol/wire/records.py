@@ -214,6 +214,16 @@ class Creation:
         return dot_of(self.incarnation)
 
 
+class Receipt(NamedTuple):
+    """The result of a restore or recovery with this idempotency ``key``: ``generation`` began with
+    the contents at ``restored``, and the one before it ended at ``undo``."""
+
+    key: str
+    generation: int
+    restored: Position
+    undo: Position
+
+
 @frozen
 class Record:
     """The directory's entry for one incarnation. ``members`` is versioned by ``stamp`` (P22)."""
@@ -232,6 +242,10 @@ class Record:
     generation: Generation = FIRST_GENERATION
     """The current Raft group. It changes only with ``version.generation``."""
     bookmarks: tuple[Bookmark, ...] = ()
+    fenced: bool = False
+    """That group has ended, and no member that knows this starts it again (H5)."""
+    receipts: tuple[Receipt, ...] = ()
+    """Those of the last restores and recoveries, oldest first (F410)."""
 
     @property
     def incarnation(self) -> str:
@@ -247,6 +261,9 @@ class Record:
 
     def node_id(self, member: Member) -> str:
         return member.node_id(self.incarnation, self.generation.number)
+
+    def receipt(self, key: str) -> Receipt | None:
+        return next((one for one in self.receipts if one.key == key), None)
 
     def counts(self, peer: Peer) -> bool:
         """Whether the peer counts for quorums. A candidate, with no Raft port yet, does not
@@ -346,6 +363,8 @@ def join(left: Record, right: Record) -> Record:
     ):
         later = quarantined(later)
     other = right if left.version >= right.version else left
+    if other.fenced and not later.fenced and other.version.generation == later.version.generation:
+        later = evolve(later, fenced=True)
     later = later.with_tokens(other.token_generation, other.token_reserved)
     if left.bookmarks != right.bookmarks:
         later = evolve(later, bookmarks=join_bookmarks(left.bookmarks, right.bookmarks))

@@ -5,7 +5,8 @@ are ``identity``, ``name/<internal>``, ``promise/<incarnation>``, ``instance/<in
 ``record/<incarnation>`` (a :class:`protocol.wire.records.Record`), ``key/<sha256>`` (a
 :class:`protocol.wire.records.ApiKey`), ``limit/<app>/<kind>``, ``seen/<store id>``,
 ``known/<peer>``, ``retired/<peer>``, ``forgotten/<incarnation>``, ``moved/<incarnation>``,
-``joining/<incarnation>``, ``unstarted/<incarnation>`` and ``withdrawn/<incarnation>``.
+``joining/<incarnation>``, ``accepted/<incarnation>``,
+``unstarted/<incarnation>`` and ``withdrawn/<incarnation>``.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from typing import NamedTuple
 
 from attrs import frozen
 
-from protocol.wire.records import Attempt, Creation, Member
+from protocol.wire.records import Attempt, Creation, Member, Record
 
 
 class ProcessMark(NamedTuple):
@@ -112,6 +113,16 @@ class PreparedDrop:
 
     incarnation: str
     epoch: int
+
+
+@frozen
+class Accepted:
+    """This member has accepted ``successor`` in this epoch, as the first record of the next
+    generation. The row is kept until the record has a later generation (H4)."""
+
+    incarnation: str
+    epoch: int
+    successor: Record
 
 
 @frozen

@@ -68,6 +68,7 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "create-timeout": (504, "The database was not created in time"),
     # From the node: an operator's command.
     "rejected": (409, "The node has rejected the operation"),
+    "origin-unavailable": (409, "The members cannot get the contents to begin with"),
     "not-retired": (409, "The node is not retired"),
     "not-drained": (409, "The node is not being decommissioned"),
     "key-refused": (409, "The API key is neither created nor revoked"),

@@ -29,6 +29,7 @@ from sim.ablations.ablation import Ablation
 from sim.ablations.creation import as_requested
 from sim.ablations.dropping import DROPPING_BENEATH
 from sim.ablations.rebuilding import REBUILDING_BENEATH
+from sim.ablations.reconfiguration import RECONFIGURATION_BENEATH
 from sim.ablations.switches import (
     always,
     commit_with_any_promise,
@@ -56,6 +57,7 @@ def done_after_one_round(turn: Turn, sender: Peer, done: SyncDone) -> None:
 BENEATH: Final[tuple[Ablation, ...]] = (
     *REBUILDING_BENEATH,
     *DROPPING_BENEATH,
+    *RECONFIGURATION_BENEATH,
     *TOKENS_BENEATH,
     Ablation(
         "P10",

@@ -63,7 +63,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F164",
         "a drop does not wait until the last leader has lost its lease",
-        replaced(dropping, "_lease_wait", no_time),
+        replaced(dropping, "lease_wait", no_time),
         ("drop_partitioned", "drop_partitioned_long_lease"),
     ),
     Ablation(

@@ -51,6 +51,7 @@ from sim.ablations.election import ELECTION
 from sim.ablations.gateway import GATEWAY
 from sim.ablations.overload import OVERLOAD
 from sim.ablations.rebuilding import REBUILDING, REPLACEMENT
+from sim.ablations.reconfiguration import RECONFIGURATION
 from sim.ablations.sealing import SEALING
 from sim.ablations.tokens import TOKENS
 from sim.rqlite.host import Ports
@@ -346,6 +347,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     *GATEWAY,
     *ELECTION,
     *DROPPING,
+    *RECONFIGURATION,
     *TOKENS,
     Ablation(
         "F156",

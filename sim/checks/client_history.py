@@ -10,6 +10,7 @@ is checked once, not once for each read.
 
 A database that is created after a drop has a table of its own. A query that begins after a drop was
 confirmed must not see the old one (F164), and a failed drop must not take effect later (F165).
+A restore or recovery begins a new table too, with exactly the rows of its position (H3).
 """
 
 from __future__ import annotations
@@ -21,19 +22,21 @@ from typing import Final
 from attrs import define
 
 from protocol.limits import SECOND
+from sim.checks.generations import Generations, Lineage
 from sim.violation import Violation
-from sim.world.answers import Answers
+from sim.world.answers import FIRST, Answers, Source
 
 DROP_GRACE: Final = 15 * SECOND
 """How long a drop may still be in progress after it was reported as failed."""
 
 
 class Table:
-    """The history of one incarnation's table. ``sent``: all values that clients tried to write."""
+    """The history of one table. ``sent``: all values that clients tried to write."""
 
-    def __init__(self, database: str, sent: set[int]) -> None:
+    def __init__(self, database: str, sent: set[int], lineage: Lineage) -> None:
         self.database = database
         self.sent = sent
+        self._lineage = lineage
         self.written_at = -1
         """The time of the last acknowledgement."""
         self._due: deque[tuple[int, int]] = deque()
@@ -63,7 +66,10 @@ class Table:
         """Check a read. See :meth:`sim.world.answers.Answers.saw`."""
         if rows is not self._rows:
             self._another_table(rows)
+        if count < len(self._lineage.rows):
+            self._check_origin(rows, 0, count)
         if count > self._checked:
+            self._check_origin(rows, self._checked, count)
             self._check_rows(count)
         due = self._due
         while due and due[0][0] <= begun:
@@ -84,6 +90,7 @@ class Table:
     def saw_sealed(self, rows: list[int], as_of: int) -> None:
         """A sealed copy must be a prefix of the table, with all writes acknowledged by
         ``as_of``."""
+        self._check_origin(rows, 0, len(rows))
         common = min(len(rows), self._checked)
         if rows[:common] != self._rows[:common]:
             raise Violation(
@@ -126,6 +133,16 @@ class Table:
             )
         if not shown or count > shown[-1][1]:
             shown.append((ended, count))
+
+    def _check_origin(self, rows: list[int], first: int, count: int) -> None:
+        """After a restore, the rows of its position come first, and no other earlier write."""
+        origin, undone = self._lineage.rows, self._lineage.undone
+        if not origin and not undone:
+            return
+        same = count >= len(origin) and tuple(rows[first : len(origin)]) == origin[first:]
+        if not same or not undone.isdisjoint(rows[max(first, len(origin)) : count]):
+            what = f"{self.database}: generation {self._lineage.first} shows {rows[:count]}"
+            raise Violation("H3", f"{what}, and was restored to {list(origin)}")
 
     def _check_rows(self, count: int) -> None:
         rows, where, sent = self._rows, self._where, self.sent
@@ -173,7 +190,7 @@ class Table:
 class DroppedDatabase:
     """A database whose drop was requested, and when the operator got success or failure."""
 
-    table: Table
+    tables: dict[int, Table]
     dropped_at: int | None = None
     failed_at: int | None = None
 
@@ -181,9 +198,11 @@ class DroppedDatabase:
 class History(Answers):
     """The history of one name, across its incarnations."""
 
-    def __init__(self, database: str) -> None:
+    def __init__(self, database: str, generations: Generations | None = None) -> None:
         super().__init__(database)
-        self._table = Table(database, self.sent)
+        self._generations = generations or Generations()
+        self._tables: dict[int, Table] = {}
+        """Those of the living incarnation, by the first generation of their lineage."""
         self._former: dict[str, DroppedDatabase] = {}
         """By incarnation."""
         self._exists = True
@@ -198,8 +217,8 @@ class History(Answers):
 
     def dropping(self, incarnation: str) -> None:
         if incarnation not in self._former:
-            self._former[incarnation] = DroppedDatabase(self._table)
-            self._table = Table(self.database, self.sent)
+            self._former[incarnation] = DroppedDatabase(self._tables)
+            self._tables = {}
         self._former[incarnation].failed_at = None
         self._exists = False
 
@@ -211,45 +230,56 @@ class History(Answers):
         elif former.dropped_at is None:  # another operator's drop may have failed meanwhile
             former.dropped_at, former.failed_at = now, None
 
-    def acknowledge(self, value: int, now: int, source: str = "", begun: int = 0) -> None:
+    def acknowledge(self, value: int, now: int, source: Source = FIRST, begun: int = 0) -> None:
         self.acknowledged += 1
         self._of(source, begun).acknowledge(value, now)
 
     def saw(
-        self, rows: list[int], count: int, begun: int, ended: int | None = None, source: str = ""
+        self,
+        rows: list[int],
+        count: int,
+        begun: int,
+        ended: int | None = None,
+        source: Source = FIRST,
     ) -> None:
         self._of(source, begun).saw(rows, count, begun, ended)
 
-    def saw_sealed(self, rows: list[int], as_of: int, source: str = "") -> None:
+    def saw_sealed(self, rows: list[int], as_of: int, source: Source = FIRST) -> None:
         self.stale += 1
         self._of(source, as_of).saw_sealed(rows, as_of)
 
-    def saw_newest(self, count: int, begun: int, ended: int, source: str = "") -> None:
+    def saw_newest(self, count: int, begun: int, ended: int, source: Source = FIRST) -> None:
         self._of(source, begun).saw_newest(count, begun, ended)
 
-    def _of(self, source: str, at: int) -> Table:
-        """The table of incarnation ``source``. ``at``: the query's start, or a sealed copy's
-        time."""
+    def _of(self, source: Source, at: int) -> Table:
+        """``at``: the query's start, or a sealed copy's time."""
+        tables, lineage = self._tables_of(source[0], at), self._generations.lineage(*source, at)
+        if lineage.first not in tables:
+            tables[lineage.first] = Table(self.database, self.sent, lineage)
+        return tables[lineage.first]
+
+    def _tables_of(self, source: str, at: int) -> dict[int, Table]:
         if not self._former:
-            return self._table
+            return self._tables
         former = self._former.get(source)
         if former is None:
             self._exists = True
             self._check_failed_drops(source)
-            return self._table
+            return self._tables
         if former.dropped_at is not None and at > former.dropped_at:
             what = f"{source} answers a query of {at} µs"
             raise Violation(
                 "F164", f"{self.database}: {what}, and was dropped at {former.dropped_at}"
             )
         self._exists = former.dropped_at is None
-        return former.table
+        return former.tables
 
     def _check_failed_drops(self, source: str) -> None:
         """A new incarnation responds, so the old ones are dropped. None of them may have accepted
         writes long after its drop was reported as failed."""
         for incarnation, former in self._former.items():
-            written, failed = former.table.written_at, former.failed_at
+            written = max((one.written_at for one in former.tables.values()), default=-1)
+            failed = former.failed_at
             if failed is not None and written > failed + DROP_GRACE:
                 what = f"{incarnation} was not dropped at {failed} µs, was written at {written}"
                 raise Violation("F165", f"{self.database}: {what}, and now {source} answers")

@@ -29,9 +29,10 @@ from protocol.effects import (
 from protocol.state import durable
 from protocol.state.node import NodeState
 from protocol.wire.records import ApiKey, AppLimit, Attempt, Record, Version, quarantined
-from protocol.wire.rows import EpochPromise, NamePromise, PreparedDrop
+from protocol.wire.rows import Accepted, EpochPromise, NamePromise, PreparedDrop
 from sim.checks import quiet
 from sim.checks.client_history import History
+from sim.checks.generations import Generations
 from sim.checks.quorums import Quorums
 from sim.rqlite.host import Ports
 from sim.rqlite.rqlited import Rqlited
@@ -56,6 +57,8 @@ class Checks:
 
     def __init__(self) -> None:
         self.quorums = Quorums()
+        self.generations = Generations()
+        self.before, self.restoring = self.generations.before, self.generations.restoring
         self.asleep = False
         """All databases hibernate and all faults are over, so any activity is a violation."""
         self._promised: dict[tuple[str, str], int] = {}
@@ -84,6 +87,7 @@ class Checks:
             "promise": (EpochPromise, self._promise),
             "name": (NamePromise, self._name),
             "record": (Record, self._record),
+            "accepted": (Accepted, self.generations.accepted),
             "key": (ApiKey, self._key),
             "limit": (AppLimit, self._limit),
             "withdrawn": (
@@ -95,7 +99,7 @@ class Checks:
         durable."""
 
     def history(self, database: str) -> History:
-        return History(database)
+        return History(database, self.generations)
 
     # After a step, and after its commit.
 
@@ -125,6 +129,7 @@ class Checks:
                     self.quorums.stops(state, state.replicas[action.incarnation])
         if output.sends or output.broadcasts:
             self.quorums.sent(machine, state, output)
+            self.generations.sent(machine, state, output)
         if self.asleep:
             quiet.check_idle(machine.name, output)
 
@@ -160,6 +165,7 @@ class Checks:
     def _record(self, machine: Site, row: Record) -> None:
         """Each epoch has one writer. Two would produce versions that cannot be ordered (P5)."""
         self.quorums.record(machine.peer, row)
+        self.generations.record(machine, row)
         if row.token_generation > self._token_generations.get(row.incarnation, 0):
             self._token_generations[row.incarnation] = row.token_generation
         version = row.version
@@ -183,6 +189,7 @@ class Checks:
             first,
             members=row.members,
             stamp=row.stamp,
+            fenced=row.fenced,
             preference=row.preference,
             bookmarks=row.bookmarks,
             token_generation=row.token_generation,
@@ -240,6 +247,7 @@ class Checks:
         self._limits = {key: one for key, one in self._limits.items() if key[0] != machine.name}
         self._revoked = {key for key in self._revoked if key[0] != machine.name}
         self.quorums.wiped(machine.peer)
+        self.generations.wiped(machine)
         alone = {machine.name}
         for key in [key for key, (_, stored) in self._versions.items() if stored == alone]:
             kept = machine.disk.rows.get(f"record/{key[0]}")
@@ -270,6 +278,7 @@ class Checks:
             self._ran.add(start.node_id)
         promised = self._promised.get((machine.name, start.incarnation), 0)
         self.quorums.starts(machine.peer, store, start, promised)
+        self.generations.starts(machine, start)
         if start.mode != "bootstrap" and not ports.reserved(start.http, start.raft):
             raise Violation(
                 "F84",
@@ -371,6 +380,7 @@ class Checks:
             for one in cluster
             if one.node is not None and one.node.alive
         }
+        self.generations.rest(cluster, {one for state in nodes.values() for one in state.records})
         roots: dict[bytes, list[str]] = {}
         for name, state in nodes.items():
             roots.setdefault(digest.root(state), []).append(name)

@@ -166,6 +166,8 @@ def _sees_all_live(state: NodeState, now: int, names: frozenset[str]) -> bool:
 def _idle(state: NodeState) -> bool:
     if state.creations or state.pending or state.leases or state.seeking:
         return False
+    if state.restoring or state.reconfigurations or state.tasks:
+        return False
     return all(
         replica.state in STABLE
         and replica.process.state == ("none" if replica.state == "hibernating" else "ready")

@@ -17,6 +17,7 @@ from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import (
+    AcceptRequest,
     CreateResponse,
     CreationStored,
     Dropped,
@@ -55,7 +56,7 @@ def _decide(some: Collection[str], record: Record) -> bool:
 class Quorums:
     def __init__(self) -> None:
         self._promised: Owners = defaultdict(set)
-        """(incarnation, epoch, holder)."""
+        """(incarnation, epoch, holder, generation)."""
         self._creations = defaultdict[str, Owners](lambda: defaultdict(set))
         """By incarnation, then by attempt."""
         self._addresses: Owners = defaultdict(set)
@@ -77,6 +78,8 @@ class Quorums:
         """Incarnation, epoch and holder of each drop that has begun."""
         self._prepared_under: Owners = defaultdict(set)
         """(incarnation, epoch, list of members) → those of them that had stored this list then."""
+        self._successors: set[tuple[str, Any]] = set()
+        """(incarnation, version) of each record that was proposed as a generation's first."""
         self._written: set[tuple[str, Any]] = set()
         self._records: dict[str, Record] = {}
         """The first record of each incarnation."""
@@ -84,12 +87,13 @@ class Quorums:
         """The record of each database with the newest list of members."""
         self._stored: dict[tuple[str, str], Record] = {}
         """(peer, incarnation) → the record that this node has stored last."""
-        self._joined: dict[tuple[str, str, int], int] = {}
-        """(incarnation, peer, join stamp) → the epoch since which this member has a vote."""
+        self._joined: dict[str, int] = {}
+        """Node id → the epoch since which this member has a vote."""
         self._confirmed: Owners = defaultdict(set)
         """(cluster, internal name) → the incarnations that were confirmed and not dropped since."""
         self._dropped = set[str]()
         self._to_one: Final[MessageChecks] = {
+            AcceptRequest: self._successor,
             SleepVote: self._vote,
             SleepProposal: self._propose,
             SealResponse: self._seal_response,
@@ -116,7 +120,9 @@ class Quorums:
     # What nodes have made durable.
 
     def promise(self, peer: str, row: EpochPromise) -> None:
-        self._promised[row.incarnation, row.epoch, row.holder].add(peer)
+        known = self._stored.get((peer, row.incarnation))
+        generation = known.generation.number if known is not None else 1
+        self._promised[row.incarnation, row.epoch, row.holder, generation].add(peer)
 
     def name(self, peer: str, row: NamePromise) -> None:
         if row.creation is not None:
@@ -134,7 +140,7 @@ class Quorums:
         if row.stamp >= self._newest.get(row.incarnation, first).stamp:
             self._newest[row.incarnation] = row
         for one in row.joined:
-            who = (row.incarnation, one.peer, one.join)
+            who = row.node_id(one)
             self._joined[who] = min(row.stamp.epoch, self._joined.get(who, row.stamp.epoch))
         if row.stamp.epoch:
             for member in row.members:
@@ -182,12 +188,12 @@ class Quorums:
     def _require_epoch(self, state: NodeState, incarnation: str, epoch: int, what: str) -> None:
         """Require that a majority of the members has durably promised this epoch to this node."""
         me, record = state.config.peer, self._record(state, incarnation)
-        given = self._promised[incarnation, epoch, me]
+        given = self._promised[incarnation, epoch, me, record.generation.number]
         # A member that joins in this epoch had no vote when it was promised.
         voters = [
             one.peer
             for one in record.joined
-            if self._joined.get((incarnation, one.peer, one.join), epoch) != epoch
+            if self._joined.get(record.node_id(one), epoch) != epoch
         ]
         if len(record.joined) > 1 and not _more_than_half(given, voters):
             raise Violation(
@@ -198,6 +204,10 @@ class Quorums:
 
     def _record(self, state: NodeState, incarnation: str) -> Record:
         return state.records.get(incarnation) or self._records[incarnation]
+
+    def _successor(self, _machine: Site, _state: NodeState, request: AcceptRequest) -> None:
+        record = request.successor
+        self._successors.add((record.incarnation, record.version))
 
     def _vote(self, _machine: Site, state: NodeState, vote: SleepVote) -> None:
         me, key = state.config.peer, (vote.incarnation, vote.epoch)
@@ -355,6 +365,8 @@ class Quorums:
         self._written.add(key)
         if len(record.members) == 1:
             return
+        if key in self._successors:
+            return  # a generation's first record is checked in ``generations``
         self._require_epoch(state, record.incarnation, version.epoch, f"writes {record.phase}")
         if record.phase == "hibernating":
             stopped = self._stopped[record.incarnation, version.epoch] | {me}

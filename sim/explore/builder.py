@@ -6,7 +6,7 @@ have been delivered, except those that the story chooses to keep in flight.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from attrs import evolve
@@ -15,6 +15,7 @@ from protocol import inputs as ip
 from protocol.limits import SECOND
 from protocol.node import Config, Node
 from protocol.wire.messages import Dropped, Heartbeat, Message
+from protocol.wire.records import Origin, Position
 from sim.explore.steps import NEVER
 from sim.explore.world import FOUNDS, Action, Bounds, World
 
@@ -158,6 +159,23 @@ class Builder:
 
     def wipe(self, node: int) -> None:
         self.state = self.world.wiped(self.state, node)
+
+    def backup(self, node: int) -> Mapping[str, bytes]:
+        return self.world.cache.all[self.state.nodes[node]].rows
+
+    def roll_back(self, node: int, backup: Mapping[str, bytes]) -> None:
+        self.state = self.world.rolled_back(self.state, node, backup)
+
+    def settle_except(self, held: Lost) -> None:
+        """As :meth:`settle`, but the ``held`` messages stay in flight."""
+        self.late(self.settle(held))
+        self.drop(lambda sender, to, message: not held(sender, to, message))
+
+    def request_restore(self, node: int) -> None:
+        """An operator on this node restores the database to its beginning."""
+        (incarnation,) = self.engine(node).state.records
+        origin = Origin(incarnation, Position(1, 0))
+        self.order(node, lambda now: ip.Restore(now, 0, incarnation, origin, f"key {node}"))
 
     def drop_database(self, incarnation: str, nodes: tuple[int, ...]) -> None:
         """Drop the database: these nodes get the message, and its process ends."""

@@ -1,4 +1,4 @@
-"""A minimal, immutable model of one incarnation's Raft group, small enough to enumerate.
+"""A minimal, immutable model of one generation's Raft group, small enough to enumerate.
 
 As in rqlite, a running member serves strong reads while a majority of the voters runs. A write
 appends one entry on every running member. A starting member catches up when it becomes ready. The
@@ -41,9 +41,10 @@ class Group:
     counters: tuple[int, ...] = ()
     """The requests that its process has served."""
     log: int = 0
+    generation: int = 1
 
     @classmethod
-    def of(cls, incarnation: str, nodes: int) -> Group:
+    def of(cls, incarnation: str, nodes: int, generation: int) -> Group:
         nothing = (NOTHING,) * nodes
         return cls(
             incarnation,
@@ -54,6 +55,7 @@ class Group:
             nothing,
             nothing,
             (0,) * nodes,
+            generation=generation,
         )
 
     @property

@@ -10,13 +10,15 @@ They depend on earlier events that no node has to remember, so the history is pa
 - P35: a copy that is declared current has every write acknowledged before the read.
 - P51: a list of members omits no voter.
 - F164: no write is acknowledged after a drop was announced.
+- H4: a generation has one successor, and its end has every acknowledged write.
+- H5: a member that has reported its end starts it no more.
 """
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
-from protocol.wire.records import Attempt
+from protocol.wire.records import Attempt, Generation
 from sim.explore.group import AWAKE, NOTHING, Group
 from sim.explore.invariants import Event
 from sim.violation import Violation
@@ -35,8 +37,11 @@ class History(NamedTuple):
     """The node ids under which an rqlited was started."""
     proposed: frozenset[tuple[str, Attempt, str]] = frozenset()
     """(name, attempt, the incarnation that was proposed for it)."""
-    wanted: frozenset[tuple[int, int]] = frozenset()
-    """(node, the acknowledged writes that a client there has to see)."""
+    wanted: frozenset[tuple[int, int, int]] = frozenset()
+    """(node, the generation and the acknowledged writes of it that a client there has to see)."""
+    fenced: frozenset[tuple[int, str, int]] = frozenset()
+    """(node, incarnation, the generation whose end it has reported)."""
+    successors: frozenset[tuple[str, Generation]] = frozenset()
 
 
 def record_event(
@@ -94,13 +99,38 @@ def record_event(
                 raise Violation(
                     "P51", f"{me} writes a list without {event.name}, which still votes"
                 )
+        case "fenced":
+            fenced = node, incarnation, event.generation.number
+            history = history._replace(fenced=history.fenced | {fenced})
+        case "published":
+            _published(history, me, event, group)
+            successors = history.successors | {(incarnation, event.generation)}
+            history = history._replace(successors=successors)
         case "sealed":
             _sealed(group, peers, event)
     return history
 
 
-def written(history: History, peer: str, incarnation: str) -> None:
+def _published(history: History, me: str, event: Event, before: Group) -> None:
+    new = event.generation
+    for incarnation, other in history.successors:
+        if (incarnation, other.number) == (event.incarnation, new.number) and other != new:
+            origins = f"{new.origin.position}, and another node at {other.origin.position}"
+            raise Violation("H4", f"{me} begins generation {new.number} at {origins}")
+    if new.end is not None and (new.end.index if new.end.term else 0) < before.log:
+        raise Violation("H4", f"{me} ends a generation at {new.end}, after {before.log} writes")
+
+
+def newest(history: History, incarnation: str) -> int:
+    """The highest generation that any node has stored."""
+    return max((one.number for whose, one in history.successors if whose == incarnation), default=1)
+
+
+def written(history: History, peer: str, group: Group) -> None:
     """The rqlited of this node acknowledges a write."""
+    incarnation = group.incarnation
+    if group.generation < newest(history, incarnation):
+        raise Violation("H4", f"{peer} acknowledges a write after the end of its generation")
     if incarnation in history.dropped:
         raise Violation("F164", f"{peer} acknowledges a write to {incarnation}, which was dropped")
 
@@ -109,8 +139,10 @@ def called_current(history: History, node: int, peers: tuple[str, ...], group: G
     """Check a sealed copy that this node has declared current (P35)."""
     # During a start the copy is the one that the start began with (F392).
     has = group.applied[node] if group.rested[node] == AWAKE else group.rested[node]
-    for one, log in history.wanted:
-        if one == node and has < log:
+    for one, generation, log in history.wanted:
+        if one == node and group.generation < generation:
+            raise Violation("H5", f"{peers[node]} declares the copy of an ended generation current")
+        if one == node and group.generation == generation and has < log:
             raise Violation(
                 "P35",
                 f"{peers[node]} declares its copy current: it has {max(has, 0)} of {log} writes",

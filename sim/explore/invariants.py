@@ -21,12 +21,13 @@ from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import (
     Dropped,
+    FenceResponse,
     Message,
     RecordUpdate,
     SleepVote,
     StoreCreation,
 )
-from protocol.wire.records import Attempt, Record
+from protocol.wire.records import FIRST_GENERATION, Attempt, Generation, Record
 from sim.violation import Violation
 
 
@@ -35,13 +36,24 @@ class Event(NamedTuple):
     meaning only for some kinds."""
 
     what: Literal[
-        "veto", "commit", "wrote", "proposed", "chosen", "acknowledged", "sealed", "dropped", "left"
+        "veto",
+        "commit",
+        "wrote",
+        "proposed",
+        "chosen",
+        "acknowledged",
+        "sealed",
+        "dropped",
+        "left",
+        "fenced",
+        "published",
     ]
     incarnation: str
     epoch: int = 0
     applied: int = -1
     name: str = ""
     attempt: Attempt = Attempt(0, "")
+    generation: Generation = FIRST_GENERATION
 
 
 class ReplicaBefore(NamedTuple):
@@ -101,7 +113,15 @@ def check_step(
             events += _sleep(was, given, replica, state)
     # A booting node reads its old rows: that is no news.
     for incarnation, record in () if isinstance(given, ip.Boot) else state.records.items():
-        events += _written(before.records.get(incarnation), record, state)
+        old = before.records.get(incarnation)
+        if old is not None and old.generation != record.generation:
+            events.append(Event("published", incarnation, generation=record.generation))
+        events += [
+            one._replace(generation=record.generation) for one in _written(old, record, state)
+        ]
+    for response in [one.message for one in effects.sends if type(one.message) is FenceResponse]:
+        generation = state.records[response.incarnation].generation
+        events.append(Event("fenced", response.incarnation, generation=generation))
     for request in [
         send.message for send in effects.sends if isinstance(send.message, StoreCreation)
     ]:
@@ -202,7 +222,12 @@ def _written(was: Record | None, record: Record, state: NodeState) -> list[Event
     if epoch == 1:
         return []
     events: list[Event] = [Event("wrote", incarnation, epoch)]
-    left = [one.peer for one in (was.joined if was else ()) if record.member(one.peer) is None]
+    stayed = was is not None and was.generation == record.generation
+    left = [
+        one.peer
+        for one in (was.joined if was and stayed else ())
+        if record.member(one.peer) is None
+    ]
     events += [Event("left", incarnation, epoch, name=peer) for peer in left]
     if record.phase == "active":
         events.append(Event("acknowledged", incarnation, epoch, name=record.creation.internal))

@@ -239,13 +239,15 @@ class StepCache:
 
 
 def at_once(node: int, action: fx.Action, now: int) -> ip.Input | None:
-    """The immediate response to an action, or None. Ports are always free, and a worker always
-    acknowledges its gate."""
+    """The immediate response to an action, or None. Ports are always free, an origin is always
+    at hand, and a worker always acknowledges its gate."""
     match action:
         case fx.ReservePorts(ticket, http, raft, asked):
             return ip.PortsReserved(
                 now, ticket, http or 20_001 + node, raft or 40_001 + node, asked
             )
+        case fx.Fetch(request=request, incarnation=incarnation):
+            return ip.Fetched(now, request, incarnation)
         case fx.Gate(incarnation=incarnation, generation=generation):
             return ip.GateAck(now, WORKER, incarnation, generation, 0)
         case _:
@@ -310,12 +312,12 @@ class _Plain:
         if name in TIMES:
             return value - self.now
         match name:
-            case "created_at":
+            case "created_at" | "not_before" | "waits_since":
                 return value and value - self.now
             case "probe":
                 return value[1]
             case "ticket":
-                return self.tickets[value]
+                return self.tickets.get(value)  # a task has one only while it reserves a port
             case "requested_at":
                 return tuple(sorted((peer, at - self.now) for peer, at in value.items()))
             case "leases" | "by_ticket":

@@ -18,7 +18,8 @@ indistinguishable states are merged (``sim.explore.steps``), and equal messages 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
+from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from attrs import evolve, frozen
@@ -26,8 +27,9 @@ from attrs import evolve, frozen
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol.node import Config
+from protocol.wire.records import LogEnd
 from sim.explore.group import NOTHING, Group
-from sim.explore.history import History, called_current, record_event, written
+from sim.explore.history import History, called_current, newest, record_event, written
 from sim.explore.steps import WORKER, Step, StepCache
 from sim.violation import Violation
 
@@ -76,7 +78,8 @@ class Due(NamedTuple):
     removal: tuple[int, tuple[str, ...]] = (0, ())
     """The epoch of a removal, and its voters."""
     voters: tuple[str, ...] = ()
-    """The node ids that a bootstrap writes."""
+    generation: int = 1
+    """The node ids that a bootstrap writes, and for which generation."""
 
 
 class Outside(NamedTuple):
@@ -180,7 +183,11 @@ class World:
         voters runs, and only if it is one of them or joins."""
         if due.what != "ready":
             return True
-        group = next(one for one in outside.groups if one.incarnation == due.incarnation)
+        group = next(
+            one
+            for one in outside.groups
+            if one.incarnation == due.incarnation and one.runs[due.node]
+        )
         return group.quorum and (due.joins or due.node in group.voters)
 
     # What happens.
@@ -215,7 +222,8 @@ class World:
                 return self._read(state, outside._replace(left=evolve(left, reads=reads)), node)
             case "direct":
                 groups = tuple(
-                    g.write(node) if g.incarnation == action.which else g for g in outside.groups
+                    g.write(node) if g.incarnation == action.which and g.runs[node] else g
+                    for g in outside.groups
                 )
                 used = outside._replace(left=evolve(left, direct=left.direct - 1), groups=groups)
                 return state._replace(outside=self.number(used))
@@ -258,7 +266,8 @@ class World:
         if step.events:
             history = outside.history
             for event in step.events:
-                group = self.group(outside, event.incarnation)
+                number = event.generation.number - (event.what == "published")
+                group = self.group(outside, event.incarnation, number)
                 history = record_event(history, node, self.peers, event, group)
             outside = outside._replace(history=history)
         for action in step.actions:
@@ -277,7 +286,7 @@ class World:
             case fx.Start():
                 return state, self._started(outside, node, action)
             case fx.Probe(incarnation, run, token, strong):
-                group = self.group(outside, incarnation)
+                group = self.group_at(outside, incarnation, node)
                 ok = group.runs[node] == run and (group.quorum or not strong)
                 facts = (
                     ok,
@@ -299,7 +308,7 @@ class World:
                 due = Due(node, "removal", incarnation, run, removal=(epoch, voters))
                 return state, self._owe(outside, due)
             case fx.Contents(_, incarnation, run, thorough):
-                applied = self.group(outside, incarnation).applied[node]
+                applied = self.group_at(outside, incarnation, node).applied[node]
                 reading = (incarnation, run, thorough, applied, b"alike")
                 step = self.cache.step(
                     node,
@@ -315,20 +324,31 @@ class World:
                 return state, self._owe(
                     outside._replace(due=due), Due(node, "exit", incarnation, run)
                 )
+            case fx.ReadLogEnd(request, _, incarnation, generation):
+                has = self.group(outside, incarnation, generation).applied[node]
+                end = None if has == NOTHING else LogEnd(generation, 2, has)
+                read = ip.LogEndRead(0, request, incarnation, end)
+                step = self.cache.step(node, snapshot, read, lambda now: evolve(read, now=now))
+                return self._more(state, outside, node, step)
             case fx.Trash(_, incarnation):
-                return state, self._grouped(outside, self.group(outside, incarnation).wipe(node))
+                return state, self._grouped(
+                    outside, self.group_at(outside, incarnation, node).wipe(node)
+                )
             case fx.Answer(problem=None):
                 return self._written(state, outside, node)
             case fx.SealedCopy(incarnation=incarnation, proven=True):
-                group = self.group(outside, incarnation)
+                group = self.group_at(outside, incarnation, node)
                 called_current(outside.history, node, self.peers, group)
                 return state, outside
             case _:
                 return state, outside
 
     def _started(self, outside: Outside, node: int, start: fx.Start) -> Outside:
-        group = self.group(outside, start.incarnation)
-        if group.runs[node]:
+        number = start.generation.number
+        group = self.group(outside, start.incarnation, number)
+        if (node, start.incarnation, number) in outside.history.fenced:
+            raise Violation("H5", f"{self.peers[node]} starts a generation that it has ended")
+        if self.group_at(outside, start.incarnation, node).runs[node]:
             raise Violation("F45", f"two rqlited of {start.incarnation} on {self.peers[node]}")
         if start.mode == "restart" and group.applied[node] == NOTHING:
             return self._owe(outside, Due(node, "missing", start.incarnation, start.run))
@@ -337,7 +357,9 @@ class World:
             if start.node_id in history.ran:
                 raise Violation("P12", f"{self.peers[node]} bootstraps {start.incarnation} again")
             ids = tuple(node_id for node_id, _address in start.voters)
-            due = Due(node, "bootstrap", start.incarnation, start.run, voters=ids)
+            due = Due(
+                node, "bootstrap", start.incarnation, start.run, voters=ids, generation=number
+            )
             return self._owe(outside, due)
         outside = outside._replace(history=history._replace(ran=history.ran | {start.node_id}))
         outside = self._grouped(outside, group.start(node, start.run, start.node_id))
@@ -348,7 +370,7 @@ class World:
     def _outcome(self, state: State, outside: Outside, due: Due, well: bool) -> State:
         node, incarnation, run = due.node, due.incarnation, due.run
         outside = outside._replace(due=tuple(one for one in outside.due if one != due))
-        group = self.group(outside, incarnation)
+        group = self.group_at(outside, incarnation, node)
         given: ip.Input
         match due.what:
             case "ready" if well:
@@ -362,7 +384,7 @@ class World:
                 given = ip.ProcessReady(0, incarnation, run, *facts)
             case "bootstrap" if well:
                 ids = {self.peers.index(one.partition(".")[0]): one for one in due.voters}
-                group = group.bootstrap(node, ids)
+                group = self.group(outside, incarnation, due.generation).bootstrap(node, ids)
                 given = ip.ProcessExited(0, incarnation, run, None, "bootstrapped")
             case "snapshot":
                 group = group.fold(node) if well else group
@@ -396,12 +418,19 @@ class World:
 
     def wiped(self, state: State, node: int) -> State:
         """A node that is down has lost its disk: its rows and its data."""
-        was = self.cache.all[state.nodes[node]]
+        state = self.rolled_back(state, node, {})
+        outside = self.outsides[state.outside]
+        groups = tuple(group.wipe(node) for group in outside.groups)
+        return state._replace(outside=self.number(outside._replace(groups=groups)))
+
+    def rolled_back(self, state: State, node: int, rows: Mapping[str, bytes]) -> State:
+        """A node that is down has these older rows again, and has forgotten its fences."""
         outside = self.outsides[state.outside]
         nodes = list(state.nodes)
-        nodes[node] = self.cache.down(node, was.boots, {})
-        groups = tuple(group.wipe(node) for group in outside.groups)
-        return State(tuple(nodes), state.sent, self.number(outside._replace(groups=groups)))
+        nodes[node] = self.cache.down(node, self.cache.all[state.nodes[node]].boots, rows)
+        fenced = frozenset(one for one in outside.history.fenced if one[0] != node)
+        outside = outside._replace(history=outside.history._replace(fenced=fenced))
+        return State(tuple(nodes), state.sent, self.number(outside))
 
     # Clients.
 
@@ -420,8 +449,11 @@ class World:
 
     def _read(self, state: State, outside: Outside, node: int) -> State:
         """A client wants to see what was acknowledged until now."""
-        log = max(group.log for group in outside.groups)
-        history = outside.history._replace(wanted=outside.history.wanted | {(node, log)})
+        incarnation = outside.groups[-1].incarnation
+        group = self.group(outside, incarnation, newest(outside.history, incarnation))
+        history = outside.history._replace(
+            wanted=outside.history.wanted | {(node, group.generation, group.log)}
+        )
         step = self.cache.step(
             node,
             state.nodes[node],
@@ -433,9 +465,9 @@ class World:
     def _written(self, state: State, outside: Outside, node: int) -> tuple[State, Outside]:
         """Acknowledge a client's write, and report it to the engine as use."""
         for incarnation in self.cache.all[state.nodes[node]].open:
-            group = self.group(outside, incarnation)
+            group = self.group_at(outside, incarnation, node)
             if group.quorum and group.runs[node] and node in group.voters:
-                written(outside.history, self.peers[node], incarnation)
+                written(outside.history, self.peers[node], group)
                 outside = self._grouped(outside, group.write(node))
                 step = self.cache.step(
                     node,
@@ -448,14 +480,22 @@ class World:
 
     @staticmethod
     def _grouped(outside: Outside, group: Group) -> Outside:
-        others = tuple(one for one in outside.groups if one.incarnation != group.incarnation)
-        return outside._replace(
-            groups=tuple(sorted((*others, group), key=lambda one: one.incarnation))
-        )
+        key = attrgetter("incarnation", "generation")
+        others = tuple(one for one in outside.groups if key(one) != key(group))
+        return outside._replace(groups=tuple(sorted((*others, group), key=key)))
 
-    def group(self, outside: Outside, incarnation: str) -> Group:
-        found = next((one for one in outside.groups if one.incarnation == incarnation), None)
-        return found or Group.of(incarnation, len(self.peers))
+    def group(self, outside: Outside, incarnation: str, generation: int) -> Group:
+        for one in outside.groups:
+            if (one.incarnation, one.generation) == (incarnation, generation):
+                return one
+        return Group.of(incarnation, len(self.peers), generation)
+
+    def group_at(self, outside: Outside, incarnation: str, node: int) -> Group:
+        """The newest group in which the node runs or has data."""
+        for one in reversed(outside.groups):
+            if one.incarnation == incarnation and (one.runs[node] or one.applied[node] != NOTHING):
+                return one
+        return self.group(outside, incarnation, 1)
 
     @staticmethod
     def _owe(outside: Outside, due: Due) -> Outside:

@@ -17,6 +17,8 @@ from protocol.inputs import (
     CreateKey,
     Decommission,
     DropDatabase,
+    Recover,
+    Restore,
     Retire,
     RevokeKey,
     RevokeTokens,
@@ -25,6 +27,7 @@ from protocol.inputs import (
     Stopping,
 )
 from protocol.limits import MILLISECOND
+from protocol.wire.records import Origin, Record
 from sim import timings
 from sim.rqlite.host import FOREIGN, StartFault, StartFaultKind
 from sim.rqlite.rqlited import Rqlited
@@ -404,6 +407,41 @@ class Faults:
             )
         self._command(machine, fault, "drops it", DropDatabase, known)
 
+    def _record(self, machine: Machine, fault: Fault) -> Record | None:
+        node = _up(machine)
+        known = node.engine.incarnation(*fault.database.split("/", 1)) if node is not None else None
+        if node is None or known is None:
+            self._note(machine, fault, f"an operator wants to {fault.verb} it", NO_TARGET)
+            return None
+        return node.engine.state.records[known]
+
+    def restore(self, machine: Machine, fault: Fault) -> None:
+        """Go back before the last ``times`` entries with rows, or undo the last restore."""
+        if (record := self._record(machine, fault)) is None:
+            return
+        world, incarnation = self._world, record.incarnation
+        position = world.checks.before(machine, record, fault.times)
+        if fault.target == "undo" and record.receipts:
+            position = record.receipts[-1].undo
+        # A real node resolves the position first, for which the members archive their logs.
+        for site in world.machines.values():
+            directory = site.disk.directory(incarnation)
+            if directory is not None and site.responds and not site.disk.full:
+                if world.groups.linked(machine.host, site.host):
+                    site.disk.archive(directory, max(directory.index, directory.last))
+        key = fault.key or f"restore {self._commands}"
+        origin, responded = world.checks.restoring(
+            machine, incarnation, key, Origin(incarnation, position)
+        )
+        world.on_command_done[-self._commands - 1] = responded
+        wants = f"restores it to {origin.position}"
+        self._command(machine, fault, wants, Restore, incarnation, origin, key)
+
+    def recover(self, machine: Machine, fault: Fault) -> None:
+        if (record := self._record(machine, fault)) is not None:
+            key = f"recovery {self._commands}"
+            self._command(machine, fault, "recovers it", Recover, record.incarnation, key)
+
     def duplicate(self, machine: Machine, fault: Fault) -> None:
         self._note(
             machine, fault, "a second process is started under its peer id", "on an empty store"
@@ -459,6 +497,8 @@ INJECTORS: Final[dict[str, Callable[[Faults, Machine, Fault], None]]] = {
     "disturb": Faults.disturb,
     "retire": Faults.retire,
     "drop": Faults.drop,
+    "restore": Faults.restore,
+    "recover": Faults.recover,
     "duplicate": Faults.duplicate,
     "decommission": Faults.decommission,
     "recommission": Faults.decommission,

@@ -314,8 +314,8 @@ def _fault(node: yaml.Node) -> Fault:
         raise _Bad(node, "name the `key` that an operator creates or revokes")
     if verbs == ["resize"] and not {"database", "replicas"} <= found.keys():
         raise _Bad(node, "name the `database`, and how many `replicas` it gets")
-    if verbs == ["drop"] and "database" not in found:
-        raise _Bad(node, "name the `database` that an operator drops")
+    if verbs[0] in ("drop", "restore", "recover") and "database" not in found:
+        raise _Bad(node, f"name the `database` that an operator {verbs[0]}s")
     if "for" in found:
         found["lasts"] = found.pop("for")
     return Fault(verbs[0], found.pop(verbs[0]), **found)

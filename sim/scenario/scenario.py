@@ -48,6 +48,8 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
     "recommission": ("node",),
     "resize": ("database",),
     "drop": ("database",),
+    "restore": ("earlier", "undo"),
+    "recover": ("database",),
     "duplicate": ("node",),
     "create": ("key",),
     "revoke": ("key", "tokens"),

@@ -28,6 +28,7 @@ from sim.generators import (
     members,
     operators,
     replacements,
+    restores,
 )
 from sim.scenario import writer
 from sim.scenario.play import play
@@ -52,6 +53,7 @@ GENERATORS: Final[dict[str, Callable[[int], Scenario]]] = {
     "calm": calm.scenario,
     "apart": apart.scenario,
     "replacements": replacements.scenario,
+    "restores": restores.scenario,
 }
 """The profiles that choose their own number of nodes. ``make seeds`` runs a share of each."""
 SIZED: Final = ("mixed", "cluster", "creations")

@@ -6,13 +6,18 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from typing import Final
 
 from sim.world.query import Query
+
+Source = tuple[str, int]
+FIRST: Final[Source] = ("", 1)
 
 
 class Answers(ABC):
     """All responses for one database name, from any machine. Times are in µs, and ``source`` is the
-    incarnation that responded. The methods raise Violation for an impossible response."""
+    incarnation and generation that responded. The methods raise Violation for an impossible
+    response."""
 
     def __init__(self, database: str) -> None:
         self.database = database
@@ -31,24 +36,29 @@ class Answers(ABC):
         """The longest wait for an answer, µs."""
 
     @abstractmethod
-    def acknowledge(self, value: int, now: int, source: str = "", begun: int = 0) -> None:
+    def acknowledge(self, value: int, now: int, source: Source = FIRST, begun: int = 0) -> None:
         """A write that began at ``begun`` was acknowledged to its client: from now on the value has
         to be there."""
 
     @abstractmethod
     def saw(
-        self, rows: list[int], count: int, begun: int, ended: int | None = None, source: str = ""
+        self,
+        rows: list[int],
+        count: int,
+        begun: int,
+        ended: int | None = None,
+        source: Source = FIRST,
     ) -> None:
         """A read that began at ``begun`` saw the first ``count`` of ``rows``. ``ended``: when a
         strong read ended; None for other reads."""
 
     @abstractmethod
-    def saw_sealed(self, rows: list[int], as_of: int, source: str = "") -> None:
+    def saw_sealed(self, rows: list[int], as_of: int, source: Source = FIRST) -> None:
         """A read saw a sealed copy, which claims to have every write acknowledged before
         ``as_of``."""
 
     @abstractmethod
-    def saw_newest(self, count: int, begun: int, ended: int, source: str = "") -> None:
+    def saw_newest(self, count: int, begun: int, ended: int, source: Source = FIRST) -> None:
         """A read that required current data saw ``count`` rows of a sealed copy."""
 
     # Operators.

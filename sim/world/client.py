@@ -71,6 +71,7 @@ class Client:
             query.end("problem", "connection refused", NO_ROWS, 0)
             return query
         query.incarnation = rqlited.start.incarnation
+        query.generation = rqlited.start.generation.number
         if writes:
             rqlited.write(self._answered_directly, query, query.value)
         else:
@@ -128,18 +129,19 @@ class Client:
         history, waited = self.history, now - query.begun
         if verdict == "ok":
             history.answered += 1
+            source = query.incarnation, query.generation
             if waited > history.slowest:
                 history.slowest = waited
             if query.value:
-                history.acknowledge(query.value, now, query.incarnation, query.begun)
+                history.acknowledge(query.value, now, source, query.begun)
             elif query.as_of >= 0:
-                history.saw_sealed(rows, query.as_of, query.incarnation)
+                history.saw_sealed(rows, query.as_of, source)
                 if query.cold:
-                    history.saw_newest(len(rows), query.begun, now, query.incarnation)
+                    history.saw_newest(len(rows), query.begun, now, source)
                 history.slowest_stale = max(history.slowest_stale, waited)
             else:
                 ended = now if query.strong else None
-                history.saw(rows, count, query.begun, ended, query.incarnation)
+                history.saw(rows, count, query.begun, ended, source)
             if waited < NOTABLE:
                 return
         else:

@@ -252,6 +252,7 @@ class Hops:
             return  # it has timed out
         del self._away[query]
         query.as_of, query.incarnation = forwarded.as_of, forwarded.incarnation
+        query.generation = forwarded.generation
         peer = forwarded.member.name
         if detail == NOT_LEADING:
             query.followers += (peer,)

@@ -33,6 +33,8 @@ NOTED: Final = frozenset(
         inputs.Decommission,
         inputs.SetPreference,
         inputs.DropDatabase,
+        inputs.Restore,
+        inputs.Recover,
         inputs.CreateKey,
         inputs.RevokeKey,
         inputs.RevokeTokens,

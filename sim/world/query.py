@@ -35,6 +35,7 @@ class Query:
         "detail",
         "followers",
         "forwarded",
+        "generation",
         "incarnation",
         "lasts",
         "max_stale",
@@ -94,7 +95,8 @@ class Query:
         self.rerouted = False
         """Its gateway has requested its route a second time."""
         self.incarnation = ""
-        """The database that has answered it."""
+        self.generation = 1
+        """The database that has answered it, and its Raft group."""
         self.verdict: Verdict | None = None
         self.detail: str
 

@@ -201,7 +201,7 @@ class SealedReads:
             query.as_of = self._machine.when(reader.permit.current_at)
             if query.cold:
                 self._worker.notify_node(SealedReadServed, incarnation)
-            query.incarnation = incarnation
+            query.incarnation, query.generation = incarnation, reader.directory.generation
             at = between(self._rng, timings.TO_GATEWAY)
             self._schedule.after(at, query.end, "ok", "", reader.rows, len(reader.rows))
 

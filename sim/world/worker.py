@@ -258,6 +258,7 @@ class Worker(Gateway):
             return
         if rqlited.start.incarnation != gate.incarnation or rqlited.stop_reason:
             machine.checks.passes(rqlited, gate.incarnation)
+        query.generation = rqlited.start.generation.number
         self.arm_timeout(query)
         machine.sessions[rqlited.pid].run(self, self._answered, query)
 

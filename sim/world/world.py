@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from protocol.limits import MILLISECOND
+from protocol.wire.records import Origin, Position, Record
 from sim.world.answers import Answers
 from sim.world.client import Client
 from sim.world.environment import Environment
@@ -29,6 +30,12 @@ class WorldObserver(Observer, Protocol):
         """Check everything on one machine. This is done from time to time, not after each step."""
 
     def revoking(self, machine: Site, incarnation: str) -> Callable[[bool], None]: ...
+
+    def before(self, machine: Site, record: Record, writes: int) -> Position: ...
+
+    def restoring(
+        self, machine: Site, incarnation: str, key: str, origin: Origin
+    ) -> tuple[Origin, Callable[[bool], None]]: ...
 
     def history(self, database: str) -> Answers:
         """A new, empty history: it collects the answers that the clients of one database get."""

@@ -36,6 +36,7 @@ from tests.protocol import (
     test_promises,
     test_quarantine,
     test_rebuild,
+    test_reconfiguration,
     test_replacement,
     test_rollback,
     test_routing,
@@ -428,6 +429,27 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
         test_dropping_half_way.test_F340_no_drop_begins_while_the_silent_members_could_serve
     ),
     "F345 a list that has never counted spares a dropped database": story("drop_while_it_grows"),
+    "H4 a generation ends with the oldest log": story("restore_with_a_member_behind"),
+    "H4 one fenced member suffices": story("restore_at_a_member_cut_off"),
+    "H4 an accepted successor is not continued": story("restore_published_and_cut_off"),
+    "H4 an acceptance is not durable": story("restore_published_and_cut_off"),
+    "H4 a successor is published that no majority has accepted": story("restore_overtaken"),
+    "H4 nobody finishes a reconfiguration whose coordinator is dead": story(
+        "restore_coordinator_dies"
+    ),
+    "H5 a log's end is read while its rqlited runs": story("restore"),
+    "H5 a member that hibernates is not fenced": story("restore_races_a_wake"),
+    "H5 a successor does not wait until the last leader has lost its lease": story(
+        "restore_with_the_leader_cut_off"
+    ),
+    "H6 a successor is published before its members hold the origin": story("recover"),
+    "P67 a member that has lost its log counts in the fence": story("restore_with_a_lost_log"),
+    "P68 a recovery takes the next generation number": story("recover"),
+    "F410 a repeated key restores again": story("restore"),
+    "F411 a restore takes effect after its operator has got an error": story("restore_comes_late"),
+    "P66 a fenced generation is dropped": (
+        test_reconfiguration.test_P66_a_fenced_member_promises_no_epoch_for_a_drop
+    ),
     "F346 a member that runs without a vote counts as a voter": (
         test_dropping_half_way.test_F346_a_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_leaves
     ),

@@ -11,7 +11,7 @@ from sim.__main__ import main
 from sim.explore import command
 from sim.explore.search import search
 from sim.explore.steps import canonical
-from sim.explore.stories import STORIES, Story, idle
+from sim.explore.stories import STORIES, Story, acceptor_rolled_back, idle
 from sim.explore.world import Bounds
 
 pytestmark = pytest.mark.slow
@@ -19,8 +19,8 @@ pytestmark = pytest.mark.slow
 BY_INVARIANT = [(invariant, story) for story in STORIES for invariant in story.invariants]
 
 
-def test_the_stories_cover_nine_invariants() -> None:
-    invariants = {"P10", "P11", "P20", "P31", "P32", "P34", "P35", "P51", "P61"}
+def test_the_stories_cover_these_invariants() -> None:
+    invariants = {"P10", "P11", "P20", "P31", "P32", "P34", "P35", "P51", "P61", "H4", "F412"}
     assert {invariant for invariant, _ in BY_INVARIANT} == invariants
 
 
@@ -37,7 +37,7 @@ def test_disabled_guards_give_a_shortest_counterexample(invariant: str, story: S
     broken, lines = command.explore(story, (invariant,))
     assert broken, "\n".join(lines)
     # The invariant that says why, and the failure that comes of it.
-    found = {"P11": "F14", "P61": "F14"}.get(invariant, invariant)
+    found = {"P11": "F14", "P61": "F14", "F412": "H4"}.get(invariant, invariant)
     assert lines[-1].startswith(f"     broken: {found}: "), lines[-1]
     assert any(line.startswith("  1. ") for line in lines)
 
@@ -61,6 +61,13 @@ def test_the_whole_sleep_of_three_members_is_exhausted() -> None:
         if snapshot.blob
     ]
     assert {view.state for engine in nodes for view in engine.view()} >= {"idle", "hibernating"}
+
+
+def test_F412_a_member_that_has_forgotten_its_acceptance_lets_no_second_successor_begin() -> None:
+    builder = acceptor_rolled_back()
+    start = builder.world.bounded(builder.state, Bounds())
+    found = search(builder.world, start, 1000, 10_000, lambda _text: None)
+    assert (found.exhausted, found.violation) == (True, None)
 
 
 def test_a_search_is_the_same_each_time() -> None:

@@ -230,7 +230,7 @@ def test_P62_F111_F157_nothing_that_a_node_coordinates_outlives_its_store() -> N
 def test_P62_each_database_is_reported_and_regained_by_itself() -> None:
     other = *replica_rows("12", "s3-1-00", name="other"), rows.Forgotten("s3-1-00")
     bench = Bench(*replica_rows("13+2"), *other).gets(ms.LostPromisesRequest(("s3-1-00", ID)))
-    assert bench.first(ms.LostPromisesResponse).promises == ((ID, EPOCH),)
+    assert bench.first(ms.LostPromisesResponse).promises == ((ID, EPOCH, 1),)
     bench = Bench(*replica_rows("12"), FORGOTTEN, *other).synced()
     reports = tuple(ms.HighestPromise(one, 9) for one in bench.state.replicas)
     assert not bench.gets(ms.LostPromisesResponse(reports)).state.forgotten

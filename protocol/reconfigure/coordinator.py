@@ -1,0 +1,438 @@
+"""Coordinates a reconfiguration: one instance of Paxos for each generation, whose value is the
+first record of the next one (H4, decision 0060).
+
+    prefetch   nodes fetch the origin, and new members offer a port; a failure changes nothing
+    epoch      a majority promises one; an interrupted drop is decided first (R8)
+    fence      each member stops for good, then reports its log's end and what it has accepted
+    choose     the accepted successor of the highest epoch, or else a new one after the newest log
+    accept     a member accepts once it holds the successor's origin and that end
+    publish    when a majority has accepted, and a majority of the new members holds the origin
+
+Every acknowledged write is in the log of one of the fenced members, and no further one can commit.
+The state here is volatile: any member finishes what a coordinator has left, with the same members
+if no successor was accepted.
+
+A *recovery* takes the same steps without a majority, on an operator's word (P68). It has no epoch.
+Instead it needs every member that is not retired, and only one node may coordinate it."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from attrs import evolve
+
+from protocol import limits
+from protocol.charts.reconfiguration import RECONFIGURATION
+from protocol.cluster import epochs, maintenance, placement, promises
+from protocol.drop import dropping
+from protocol.effects import Problem
+from protocol.ids import Peer
+from protocol.reconfigure import fence, member, successor
+from protocol.replica import bootstrap
+from protocol.replica.transitions import reject_waiters, set_error
+from protocol.state.replica import Replica
+from protocol.state.rounds import PromiseRound, ReconfigurationRound
+from protocol.turn import Turn
+from protocol.wire.messages import (
+    AcceptRequest,
+    AcceptResponse,
+    FenceRequest,
+    FenceResponse,
+    Goal,
+    Message,
+    PrefetchRequest,
+    PrefetchResponse,
+    Reconfiguring,
+    RecordUpdate,
+    RestoreFailed,
+)
+from protocol.wire.records import Generation, Origin, Position, Record, Version, enough
+
+FINISH: Final = Goal()
+"""The same members continue at the end."""
+
+Response = PrefetchResponse | FenceResponse | AcceptResponse
+
+
+def begin(turn: Turn, replica: Replica, goal: Goal, requester: Peer = "") -> bool:
+    """Begin to replace the replica's generation by one that meets ``goal``.
+
+    It runs while the incarnation is in ``turn.state.reconfigurations``, and has succeeded when the
+    record's generation has risen. A failure is logged, and sent to the ``requester``, if any. A
+    goal without an origin is given up if a member is awake before the fence.
+
+    Returns:
+        False if nothing was begun: another one is under way, this node is syncing, too few members
+        are live, or the goal removes more than a minority of them (or more than one).
+    """
+    record = replica.record
+    joined = {one.peer for one in record.joined}
+    leaving = joined.difference(goal.members or joined)
+    if (
+        not _may_coordinate(turn, replica)
+        or record.fenced
+        or replica.state in ("dropping", "fenced")
+        or len(leaving) > max(1, len(joined) - record.quorum)
+    ):
+        return False
+    _prefetch(turn, _new_round(turn, record, goal, requester))
+    return True
+
+
+def _may_coordinate(turn: Turn, replica: Replica) -> bool:
+    record = replica.record
+    return (
+        not turn.state.syncing
+        and replica.incarnation not in turn.state.reconfigurations
+        and record.phase in ("active", "hibernating")
+        and not replica.discard
+        and record.counts(turn.me)
+        and enough(epochs.live(turn, record.peers), record)
+    )
+
+
+def begin_recovery(turn: Turn, record: Record, goal: Goal, requester: Peer) -> None:
+    """The members that are left stay, and live nodes fill the other places."""
+    state, members = turn.state, [*survivors(turn, record)]
+    free = {
+        peer
+        for peer in epochs.live(turn, state.known)
+        if peer not in members and not maintenance.is_decommissioning(turn, peer)
+    }
+    while free and len(members) < record.wanted:
+        members.append(min(free, key=lambda one: (placement.rank(state, one, members), one)))
+        free.remove(members[-1])
+    _prefetch(turn, _new_round(turn, record, evolve(goal, members=tuple(members)), requester))
+
+
+def survivors(turn: Turn, record: Record) -> tuple[Peer, ...]:
+    """The joined members that are not retired, sorted."""
+    return tuple(sorted({one.peer for one in record.joined} - turn.state.retired))
+
+
+def on_fenced_timeout(turn: Turn, incarnation: str) -> None:
+    """No coordinator has been heard of: finish the reconfiguration."""
+    replica = turn.state.replicas.get(incarnation)
+    if replica is None or not replica.record.fenced or not replica.ended:
+        return
+    fence.await_coordinator(turn, replica)
+    if turn.now >= replica.fence.waits_since + turn.state.config.wake_deadline:
+        cause = replica.fence.failure or "too few of its members have responded"
+        set_error(turn, replica, "members-unheard", f"its reconfiguration is not finished: {cause}")
+        reject_waiters(turn, replica)
+    if _may_coordinate(turn, replica):
+        turn.decide("reconfiguration resumed", replica, "its coordinator is not heard of", "H4")
+        work = _new_round(turn, replica.record, FINISH, "")
+        _fire(turn, work, "propose")
+        _request_epoch(turn, work)
+
+
+def _new_round(turn: Turn, record: Record, goal: Goal, requester: Peer) -> ReconfigurationRound:
+    work = ReconfigurationRound(record, goal, requester, until=turn.now + limits.DROP_FRESH)
+    turn.state.reconfigurations[record.incarnation] = work
+    _new_stage(turn, work)
+    return work
+
+
+def _fire(turn: Turn, work: ReconfigurationRound, event: str) -> None:
+    work.stage = turn.advance(RECONFIGURATION, work.stage, event)
+    _new_stage(turn, work)
+
+
+def _new_stage(turn: Turn, work: ReconfigurationRound) -> None:
+    """Each stage has a token of its own, so that no late response counts for it."""
+    turn.state.proofs += 1
+    work.token = f"{turn.state.process}.{turn.state.proofs}"
+    work.requests, work.responses = {}, {}
+    work.deadline = turn.now + limits.RECONFIGURE_WINDOW
+    turn.after("reconfigure", work.record.incarnation, limits.RECONFIGURE_REPEAT)
+
+
+def _request(turn: Turn, work: ReconfigurationRound, peer: Peer, request: Message) -> None:
+    if peer not in turn.state.retired:
+        work.requests[peer] = request
+        turn.send(peer, request)
+
+
+def end(turn: Turn, incarnation: str) -> None:
+    turn.state.reconfigurations.pop(incarnation, None)
+    turn.cancel("reconfigure", incarnation)
+
+
+def on_record(turn: Turn, record: Record) -> None:
+    """End the round if another coordinator has published a successor."""
+    work = turn.state.reconfigurations.get(record.incarnation)
+    if work is not None and work.record.generation.number != record.generation.number:
+        end(turn, record.incarnation)
+
+
+def _fail(turn: Turn, work: ReconfigurationRound, because: str, problem: Problem | None) -> None:
+    """``problem``: the requester gets this error. Otherwise it tries again until its deadline."""
+    record = work.record
+    end(turn, record.incarnation)
+    turn.decide("reconfiguration failed", None, because, "H4", database=record.creation.internal)
+    replica = turn.state.replicas.get(record.incarnation)
+    if replica is not None:
+        replica.fence.failure = because
+    if work.requester and problem is not None:
+        detail = because[: limits.DETAIL]
+        turn.send(work.requester, RestoreFailed(record.incarnation, work.goal.key, problem, detail))
+
+
+def _abandoned(turn: Turn, work: ReconfigurationRound) -> bool:
+    """Whether the operator may have got a timeout. A restore must not surprise them later."""
+    return work.requester != "" and turn.now > work.until
+
+
+# --- responses and time ---------------------------------------------------------------------------
+
+
+def on_response(turn: Turn, sender: Peer, message: Response) -> None:
+    work = turn.state.reconfigurations.get(message.incarnation)
+    if work is not None and work.token == message.token and sender in work.requests:
+        work.responses[sender] = message
+        _advance(turn, work, overdue=False)
+
+
+def on_reconfiguring(turn: Turn, _sender: Peer, message: Reconfiguring) -> None:
+    work = turn.state.reconfigurations.get(message.incarnation)
+    if not message.token:
+        member.on_coordinator(turn, message.incarnation)
+    elif work is not None and work.token == message.token:
+        work.deadline, work.progressed = turn.now + limits.RECONFIGURE_WINDOW, True
+
+
+def on_timer(turn: Turn, incarnation: str) -> None:
+    """Go on without the nodes that are slow, if possible. Otherwise repeat the requests."""
+    work, record = turn.state.reconfigurations[incarnation], turn.state.records.get(incarnation)
+    if record is None or record.phase == "quarantined" or turn.state.syncing:
+        end(turn, incarnation)
+        return
+    turn.after("reconfigure", incarnation, limits.RECONFIGURE_REPEAT)
+    token = work.token
+    _advance(turn, work, overdue=True)
+    if turn.state.reconfigurations.get(incarnation) is not work or work.token != token:
+        return
+    if turn.now >= work.deadline:
+        _fail(turn, work, "too few members have responded in time", None)
+    elif work.stage == "promising":
+        _request_epoch(turn, work)
+    for peer, request in work.requests.items() if turn.now < work.deadline else ():
+        turn.send(peer, Reconfiguring(incarnation, "") if peer in work.responses else request)
+
+
+def _advance(turn: Turn, work: ReconfigurationRound, *, overdue: bool) -> None:
+    complete = work.responses.keys() >= {*epochs.live(turn, work.requests)}
+    if work.stage == "preparing":
+        if complete or overdue:
+            _after_prefetch(turn, work, complete)
+        return
+    if work.stage == "fencing":
+        _choose(turn, work, complete or overdue)
+    elif work.stage == "accepting":
+        _publish(turn, work, complete)
+    rejected = any(getattr(one, "rejected", False) for one in work.responses.values())
+    running = turn.state.reconfigurations.get(work.record.incarnation) is work
+    if running and rejected and (complete or overdue):
+        _retry(turn, work)
+
+
+# --- prefetch -------------------------------------------------------------------------------------
+
+
+def _prefetch(turn: Turn, work: ReconfigurationRound) -> None:
+    record, goal = work.record, work.goal
+    old = [one.peer for one in record.joined]
+    for peer in dict.fromkeys((*old, *goal.members)):
+        wanted = _prefetched(record, goal) if goal.origin is not None or peer not in old else None
+        _request(turn, work, peer, PrefetchRequest(record, work.token, wanted, _sources(work)))
+
+
+def _prefetched(record: Record, goal: Goal) -> Generation | None:
+    """What can be fetched before the fence, while clients are still served."""
+    if goal.recovers or successor.stays_in_bucket(record, goal):
+        return None
+    number, origin = record.generation.number, goal.origin
+    if origin is None and record.seal is not None:
+        origin = Origin(record.incarnation, Position(number, record.seal.applied))
+    return record.generation if origin is None else Generation(number + 1, origin)
+
+
+def _sources(work: ReconfigurationRound, first: tuple[Peer, ...] = ()) -> tuple[Peer, ...]:
+    return tuple(dict.fromkeys((*first, *work.goal.sources, *work.record.peers)))
+
+
+def _after_prefetch(turn: Turn, work: ReconfigurationRound, complete: bool) -> None:
+    """Fence only if the reconfiguration can be expected to finish: a fence is never taken back."""
+    goal = work.goal
+    got = {peer: one for peer, one in work.responses.items() if isinstance(one, PrefetchResponse)}
+    # Without an origin the fetch only saves time: the end is fetched after the fence anyway.
+    work.offers = {
+        peer: one.offer
+        for peer, one in got.items()
+        if one.offer is not None and (goal.origin is None or not one.error)
+    }
+    witnesses = {peer for peer in work.offers if got[peer].has_log}
+    if _abandoned(turn, work):
+        _fail(turn, work, "its requester no longer waits", None)
+    elif goal.recovers:
+        _force(turn, work, witnesses, complete)
+    elif goal.origin is None and any(one.awake for one in got.values()):
+        _fail(turn, work, "it is awake", None)
+    elif _can_finish(turn, work, witnesses, not any(one.awake for one in got.values())):
+        _fire(turn, work, "propose")
+        _request_epoch(turn, work)
+    elif complete:
+        errors = [f"{peer}: {one.error}" for peer, one in sorted(got.items()) if one.error]
+        few = f"only {', '.join(sorted(witnesses)) or 'none'} of its members can take part"
+        problem = "origin-unavailable" if errors else "members-unheard"
+        _fail(turn, work, f"nothing was changed: {errors[0] if errors else few}", problem)
+
+
+def _can_finish(turn: Turn, work: ReconfigurationRound, witnesses: set[Peer], asleep: bool) -> bool:
+    record = work.record
+    members = work.goal.members or tuple(one.peer for one in record.joined)
+    ready = [peer for peer in members if peer in work.offers]
+    replica = turn.state.replicas.get(record.incarnation)
+    never_ran = replica is not None and bootstrap.pending(replica)
+    idle = asleep and (record.seal is not None or never_ran)
+    return (
+        successor.stop_it(record, witnesses, turn.state.retired, idle)
+        and 2 * len(ready) > len(members)
+        and all(peer in ready or record.counts(peer) for peer in members)
+    )
+
+
+def _force(turn: Turn, work: ReconfigurationRound, witnesses: set[Peer], complete: bool) -> None:
+    """A member that has not responded may have the newest writes, or be part of a majority."""
+    if enough(witnesses, work.record):
+        detail = f"it needs no recovery: {', '.join(sorted(witnesses))} have its data"
+        _fail(turn, work, detail, "bad-request")
+    elif complete and work.responses.keys() >= {*survivors(turn, work.record)}:
+        _fire(turn, work, "force")
+        _fence(turn, work)
+
+
+# --- epoch and fence ------------------------------------------------------------------------------
+
+
+def _request_epoch(turn: Turn, work: ReconfigurationRound) -> None:
+    replica = turn.state.replicas.get(work.record.incarnation)
+    if replica is None or replica.discard:
+        end(turn, work.record.incarnation)
+    else:
+        epochs.request_epoch(turn, replica, "reconfigure")
+
+
+def on_epoch(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
+    work = turn.state.reconfigurations.get(replica.incarnation)
+    if work is None or work.stage != "promising":
+        return
+    record = replica.record
+    woke = any(one.ready for one in ballot.statuses.values()) and work.goal.origin is None
+    if not record.fenced and (woke or _abandoned(turn, work)):
+        _fail(turn, work, "it is awake" if woke else "its requester no longer waits", None)
+        return
+    work.record, work.epoch = record, ballot.epoch
+    _fire(turn, work, "fence")
+    _fence(turn, work)
+
+
+def _fence(turn: Turn, work: ReconfigurationRound) -> None:
+    record = work.record = evolve(work.record, fenced=True)
+    links = work.goal.recovers or not successor.stays_in_bucket(record, work.goal)
+    request = FenceRequest(record, work.token, work.epoch, links)
+    for one in record.joined:
+        _request(turn, work, one.peer, request)
+    if not work.requests:  # a recovery from the bucket alone
+        _choose(turn, work, True)
+
+
+def _retry(turn: Turn, work: ReconfigurationRound) -> None:
+    """A wake may have fenced the epoch, or a member knows newer members. If another coordinator is
+    the cause, the two must not outbid each other for ever."""
+    work.retries += 1
+    if work.goal.recovers or work.retries > limits.RECONFIGURE_RETRIES:
+        _fail(turn, work, "a member has promised a later epoch, or knows other members", None)
+    else:
+        _fire(turn, work, "retry")
+        _request_epoch(turn, work)
+
+
+# --- choose, accept, publish ----------------------------------------------------------------------
+
+
+def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
+    """``waited``: the other members had their time. If all respond, no lease has to expire."""
+    record, goal, state = work.record, work.goal, turn.state
+    got = {peer: one for peer, one in work.responses.items() if isinstance(one, FenceResponse)}
+    got = {peer: one for peer, one in got.items() if not one.rejected}
+    counted = {peer: one for peer, one in got.items() if one.has_log or goal.recovers}
+    idle = successor.dormant(record, successor.newest(counted.values())) and not goal.recovers
+    if goal.recovers:
+        ready = counted.keys() >= work.requests.keys()
+    else:
+        ready = successor.stop_it(record, counted, state.retired, idle)
+    if not ready or not (waited or idle):
+        return
+    epoch = work.epoch or max([record.version.epoch, *(one.promised for one in got.values())]) + 1
+    version = Version(record.generation.number + 1, epoch, 0, state.store)
+    if goal.recovers:
+        chosen = successor.recover(record, goal, work.offers, counted.values(), version)
+        if record.incarnation in state.replicas:  # or its record would look like a rollback (P62)
+            promises.fence(turn, state.replicas[record.incarnation], epoch)
+    else:
+        goal = FINISH if _abandoned(turn, work) else goal
+        chosen = successor.choose(record, goal, work.offers, counted.values(), version)
+    if chosen is None or not chosen.members:
+        detail = "no node has a copy of it, and the bucket has none; drop it to free its name"
+        _fail(turn, work, detail if chosen is None else "no node takes it", "origin-unavailable")
+        return
+    stopped = idle or got.keys() >= {one.peer for one in record.joined}
+    work.not_before = 0 if stopped else _lease_ends(turn)
+    newest_first = sorted(got, key=lambda peer: got[peer].end or (), reverse=True)
+    work.successor = chosen
+    _fire(turn, work, "choose")
+    work.deadline = max(work.deadline, work.not_before + limits.RECONFIGURE_WINDOW)
+    sources = _sources(work, tuple(newest_first))
+    request = AcceptRequest(record, work.token, work.epoch, chosen, sources)
+    for peer in dict.fromkeys((*(one.peer for one in record.joined), *chosen.peers)):
+        _request(turn, work, peer, request)
+
+
+def _lease_ends(turn: Turn) -> int:
+    """A leader that is not fenced may answer reads until then (F164)."""
+    return turn.now + dropping.lease_wait(turn)
+
+
+def _chosen(work: ReconfigurationRound, got: dict[Peer, AcceptResponse]) -> bool:
+    return work.goal.recovers or enough([p for p, one in got.items() if one.accepted], work.record)
+
+
+def _held(chosen: Record, got: dict[Peer, AcceptResponse]) -> bool:
+    return enough([peer for peer, one in got.items() if one.holds], chosen)
+
+
+def _publish(turn: Turn, work: ReconfigurationRound, complete: bool) -> None:
+    chosen = work.successor
+    assert chosen is not None
+    got = {peer: one for peer, one in work.responses.items() if isinstance(one, AcceptResponse)}
+    if not (_chosen(work, got) and _held(chosen, got)):
+        errors = [f"{peer}: {one.error}" for peer, one in sorted(got.items()) if one.error]
+        if complete and errors:
+            _fail(turn, work, errors[0], "origin-unavailable" if work.goal.recovers else None)
+        return
+    if turn.now < work.not_before:
+        return
+    _fire(turn, work, "publish")
+    end(turn, chosen.incarnation)
+    generation = chosen.generation
+    turn.decide(
+        "recovered" if work.goal.recovers else "reconfigured",
+        None,
+        f"{', '.join(chosen.peers)} continue from {generation.origin.position}",
+        "P68" if work.goal.recovers else "H4",
+        database=chosen.creation.internal,
+        generation=generation.number,
+    )
+    turn.broadcast(RecordUpdate(chosen))

@@ -1,0 +1,164 @@
+"""Stops a replica whose generation has ended, and resumes it in the next one (H5).
+
+The fence is a flag of the record. So it is durable, it is never taken back, and it spreads like any
+record: a member that was away, or has lost its store, learns of it when it syncs.
+
+    the record is fenced          → the replica stops, and starts no more
+    the record has a successor    → it stops if it has not, forgets the old Raft group, hibernates
+
+A fenced replica that hears of no coordinator becomes one, so nothing stays fenced while a majority
+is live."""
+
+from __future__ import annotations
+
+from protocol import limits
+from protocol.cluster import epochs, promises, rollback
+from protocol.create import offers
+from protocol.effects import BeginGeneration, Fetch, HoldPort, ReadLogEnd
+from protocol.hibernate import machine as hibernation
+from protocol.hibernate import wake
+from protocol.membership import join
+from protocol.replica import bootstrap, endings, process
+from protocol.replica.transitions import fire
+from protocol.serve import gates, sealed
+from protocol.state.replica import EpochState, Replica
+from protocol.state.rounds import Task
+from protocol.turn import Turn
+from protocol.wire.messages import FenceRequest
+from protocol.wire.records import Record
+from protocol.wire.rows import EpochPromise
+
+
+def on_generation(turn: Turn, replica: Replica) -> None:
+    """The record has a later generation. The rows of the old one go in the step that stores it."""
+    record, fence = replica.record, replica.fence
+    own = record.member(turn.me)
+    assert own is not None
+    if bootstrap.invited(turn, record):
+        rollback.rejoined(turn, replica)
+    if rollback.may_promise(turn, replica.incarnation):
+        bootstrap.allow(turn, replica)
+    else:  # it may have run this generation, and forgotten that (P67)
+        bootstrap.forbid(turn, replica)
+    fence.holds = fence.accepted is not None and (
+        fence.accepted.successor.generation == record.generation
+    )
+    if fence.accepted is not None:
+        fence.accepted = None
+        turn.erase(f"accepted/{replica.incarnation}")
+    fence.superseded, fence.unreadable = True, False
+    promises.fence(turn, replica, max(replica.epochs.promise.epoch, record.version.epoch))
+    join.forget_copy(turn, replica)
+    process.confirm_address(turn, replica)
+    process.set_ports(replica, replica.process.http, own.raft)
+    process.write_ports(turn, replica)
+
+
+def may_bootstrap(turn: Turn, successor: Record) -> bool:
+    """Whether this node would bootstrap this successor, once it is published."""
+    own, incarnation = successor.member(turn.me), successor.incarnation
+    intact = incarnation in turn.state.replicas and rollback.may_promise(turn, incarnation)
+    return own is not None and (intact or bootstrap.invited(turn, successor))
+
+
+def adopt(turn: Turn, record: Record) -> None:
+    """Create the replica of a generation that was chosen with this node as a new member. That of a
+    first generation is made by its creation, unless it has ended already."""
+    incarnation = record.incarnation
+    if (record.generation.number == 1 and not record.fenced) or not bootstrap.invited(turn, record):
+        return
+    if turn.state.syncing or incarnation in turn.state.replicas or record.phase == "quarantined":
+        return
+    promise = EpochPromise(incarnation, record.version.epoch, promises.NOBODY)
+    replica = Replica(record, "fenced", offers.next_ticket(turn), EpochState(promise))
+    turn.state.add_replica(replica)
+    turn.state.by_ticket[replica.ticket] = incarnation
+    turn.write(f"promise/{incarnation}", promise)
+    on_generation(turn, replica)
+    follow(turn, replica)
+
+
+def on_synced(turn: Turn) -> None:
+    replicas = turn.state.replicas
+    for record in [one for key, one in turn.state.records.items() if key not in replicas]:
+        adopt(turn, record)
+
+
+def follow(turn: Turn, replica: Replica) -> None:
+    """Do what the record's fence and generation demand. Also runs after the process has exited."""
+    if not replica.ended or replica.discard:
+        return
+    if fire(turn, replica, "fence"):
+        for kind in process.TIMERS:
+            turn.cancel(kind, replica.incarnation)
+        endings.end_all(turn, replica)
+        hibernation.end_rest(turn, replica)
+        process.kill_soon(turn, replica)
+        sealed.revoke(turn, replica)
+        turn.decide("fenced", replica, "its generation has ended", "H5")
+    if replica.record.fenced and not turn.state.timers.is_set("fenced", replica.incarnation):
+        replica.fence.waits_since = turn.now
+        await_coordinator(turn, replica)
+    if replica.process.state != "none":
+        return
+    if replica.fence.superseded and replica.state == "fenced":
+        _resume(turn, replica)
+    for request, task in sorted(turn.state.tasks.items()):
+        if task.waits == "exit" and task.incarnation == replica.incarnation:
+            read_log(turn, request, task)
+
+
+def await_coordinator(turn: Turn, replica: Replica) -> None:
+    """The members take over in the order of their rank."""
+    pause = epochs.timeout(replica) + epochs.rank(turn, replica) * limits.RANK_DELAY
+    turn.after("fenced", replica.incarnation, pause)
+
+
+def read_log(turn: Turn, request: int, task: Task) -> None:
+    assert isinstance(task.message, FenceRequest)
+    record, task.waits = task.message.record, "log"
+    number = record.generation.number
+    turn.act(ReadLogEnd(request, record.creation.internal, record.incarnation, number))
+
+
+def _resume(turn: Turn, replica: Replica) -> None:
+    """The old generation's process has exited."""
+    record = replica.record
+    replica.fence.superseded, replica.error = False, ""
+    gates.forget(turn, replica)
+    hibernation.forget_generation(replica)
+    process.reset_backoff(replica)
+    join.begin_anew(turn, replica)
+    if replica.process.raft:
+        turn.act(HoldPort(replica.ticket, replica.process.raft))
+    because = f"it begins at {record.generation.origin.position}"
+    turn.decide("generation begun", replica, because, "H5", generation=record.generation.number)
+    if replica.fence.holds or record.generation.evicted or not bootstrap.pending(replica):
+        turn.act(BeginGeneration(replica.internal, replica.incarnation, record.generation))
+    else:
+        bootstrap.link(turn, replica)
+    if not fire(turn, replica, "renew"):
+        return  # this generation is fenced too
+    turn.cancel("fenced", replica.incarnation)
+    if record.phase == "active":
+        hibernation.begin(turn, replica, "assume", record.version.epoch - 1)
+        wake.follow(turn, replica, f"it runs in generation {record.generation.number}")
+    elif replica.waiters and not replica.membership.lost:
+        wake.request(turn, replica)
+
+
+def fetch_generation(turn: Turn, record: Record, task: Task) -> None:
+    """Fetch the origin of the record's own generation, in order to link it into the history."""
+    task.waits, task.number = "generation", record.generation.number
+    sources = tuple(peer for peer in record.peers if peer != turn.me)
+    request = add_task(turn, task)
+    turn.act(
+        Fetch(request, record.creation.internal, record.incarnation, record.generation, sources)
+    )
+
+
+def add_task(turn: Turn, task: Task) -> int:
+    """Returns the number under which the task's effects are requested."""
+    turn.state.probes += 1
+    turn.state.tasks[turn.state.probes] = task
+    return turn.state.probes

@@ -1,0 +1,276 @@
+"""The side of a reconfiguration's members, old and new: an acceptor, in the terms of Paxos.
+
+Each request needs work on the disk, so it becomes a *task*, and is answered when that is done. The
+conditions of a response are checked then, not when the request arrived. A repeated request for a
+running task is answered with ``Reconfiguring``, so that a long fetch is not taken for a failure."""
+
+from __future__ import annotations
+
+from protocol import limits
+from protocol.cluster import promises, replica_status, rollback
+from protocol.create import offers
+from protocol.effects import BeginGeneration, Fetch, ReleasePorts, ReservePorts
+from protocol.ids import Peer
+from protocol.inputs import Fetched, LogEndRead, PortsRefused, PortsReserved
+from protocol.reconfigure import fence
+from protocol.replica import admission, bootstrap
+from protocol.state.replica import Replica
+from protocol.state.rounds import Task
+from protocol.turn import Turn
+from protocol.wire.messages import (
+    AcceptRequest,
+    AcceptResponse,
+    FenceRequest,
+    FenceResponse,
+    PrefetchRequest,
+    PrefetchResponse,
+    Reconfiguring,
+)
+from protocol.wire.records import Generation, LogEnd, Member, Record
+from protocol.wire.rows import Accepted
+
+Request = PrefetchRequest | FenceRequest | AcceptRequest
+
+
+def _current(turn: Turn, sender: Peer, message: Request) -> Record | None:
+    """This node's record, if the request is about its generation. A sender that is behind gets the
+    record (P4)."""
+    sent = message.record
+    record = turn.state.records.get(sent.incarnation)
+    if turn.state.syncing:
+        return None
+    if record is None or record.version.generation != sent.version.generation:
+        replica_status.send(turn, sender, sent.incarnation)
+        return None
+    return None if record.phase == "quarantined" else record
+
+
+def _is_new(turn: Turn, sender: Peer, message: Request) -> bool:
+    """Whether a task has to begin for this request."""
+    if _current(turn, sender, message) is None:
+        return False
+    incarnation = message.record.incarnation
+    on_coordinator(turn, incarnation)
+    if any(task.message == message for task in turn.state.tasks.values()):
+        turn.send(sender, Reconfiguring(incarnation, message.token))
+        return False
+    return True
+
+
+def on_coordinator(turn: Turn, incarnation: str) -> None:
+    """A coordinator is at work, so this member does not take over."""
+    replica = turn.state.replicas.get(incarnation)
+    if replica is not None and replica.record.fenced:
+        fence.await_coordinator(turn, replica)
+
+
+def _acceptor(turn: Turn, incarnation: str) -> Replica | None:
+    """This node's replica, unless it may have forgotten what it has promised or accepted (P62)."""
+    replica = turn.state.replicas.get(incarnation)
+    if replica is None or replica.discard or not rollback.may_promise(turn, incarnation):
+        return None
+    return replica
+
+
+def _has_log(turn: Turn, replica: Replica | None) -> bool:
+    """Whether this member's log has every entry that it ever acknowledged under its node id."""
+    own = replica.record.member(turn.me) if replica is not None else None
+    if replica is None or own is None or not own.raft or replica.fence.unreadable:
+        return False
+    joins = replica.membership.lost == "missing" and 0 < replica.membership.joining == own.join
+    return joins or replica.membership.lost in ("", "no room")
+
+
+def _fetch(turn: Turn, request: int, task: Task, generation: Generation) -> None:
+    assert isinstance(task.message, PrefetchRequest | AcceptRequest)
+    sources = tuple(peer for peer in task.message.sources if peer != turn.me)
+    internal, task.waits = task.message.record.creation.internal, "fetch"
+    turn.act(Fetch(request, internal, task.incarnation, generation, sources))
+
+
+# --- before the fence -----------------------------------------------------------------------------
+
+
+def on_prefetch(turn: Turn, sender: Peer, message: PrefetchRequest) -> None:
+    if not _is_new(turn, sender, message):
+        return
+    task = Task(message.record.incarnation, sender, message)
+    request, own = fence.add_task(turn, task), message.record.member(turn.me)
+    if own is not None and own.raft:
+        task.raft = own.raft
+        _prefetch(turn, request, task)
+    elif turn.state.decommissioning or admission.disk_short(turn):
+        _prefetched(turn, request, "it takes no new replica")
+    else:
+        task.waits, task.ticket = "ports", offers.next_ticket(turn)
+        turn.act(ReservePorts(task.ticket))
+
+
+def on_ports(turn: Turn, outcome: PortsReserved | PortsRefused) -> bool:
+    """A new member needs a Raft port for the record. Like that of any hibernating database, it is
+    not kept free (F360). Returns whether the ticket was a task's."""
+    for request, task in turn.state.tasks.items():
+        if task.waits == "ports" and task.ticket == outcome.ticket:
+            turn.act(ReleasePorts(task.ticket))
+            if isinstance(outcome, PortsRefused):
+                _prefetched(turn, request, outcome.detail)
+            else:
+                task.raft = outcome.raft
+                _prefetch(turn, request, task)
+            return True
+    return False
+
+
+def _prefetch(turn: Turn, request: int, task: Task) -> None:
+    assert isinstance(task.message, PrefetchRequest)
+    if task.message.generation is None:
+        _prefetched(turn, request, "")
+    else:
+        _fetch(turn, request, task, task.message.generation)
+
+
+def _prefetched(turn: Turn, request: int, error: str) -> None:
+    task = turn.state.tasks.pop(request)
+    replica = turn.state.replicas.get(task.incarnation)
+    offer = Member(turn.me, turn.state.config.host, task.raft, store=turn.state.store)
+    response = PrefetchResponse(
+        task.incarnation,
+        task.message.token,
+        offer if task.raft else None,
+        _has_log(turn, _acceptor(turn, task.incarnation)),
+        replica is not None and replica.awake and not replica.membership.lost,
+        error[: limits.DETAIL],
+    )
+    turn.send(task.coordinator, response)
+
+
+# --- the fence ------------------------------------------------------------------------------------
+
+
+def on_fence(turn: Turn, sender: Peer, message: FenceRequest) -> None:
+    """The request's record has fenced the replica. Its log is read once its process has exited:
+    until then it may acknowledge further entries."""
+    if not _is_new(turn, sender, message):
+        return
+    task = Task(message.record.incarnation, sender, message)
+    replica = turn.state.replicas.get(task.incarnation)
+    if replica is not None and message.links and bootstrap.pending(replica):
+        # The end will be the generation's first position, which only its link provides.
+        fence.fetch_generation(turn, replica.record, task)
+    else:
+        _read_after_exit(turn, fence.add_task(turn, task), task)
+
+
+def _read_after_exit(turn: Turn, request: int, task: Task) -> None:
+    replica = turn.state.replicas.get(task.incarnation)
+    task.waits = "exit"
+    if replica is None or _exited(replica):
+        fence.read_log(turn, request, task)
+
+
+def _exited(replica: Replica) -> bool:
+    return replica.process.state == "none"
+
+
+def on_log_end(turn: Turn, read: LogEndRead) -> None:
+    task = turn.state.tasks.pop(read.request, None)
+    if task is None:
+        return
+    message = task.message
+    assert isinstance(message, FenceRequest)
+    record = _current(turn, task.coordinator, message)
+    if record is None:
+        return
+    replica, end = turn.state.replicas.get(task.incarnation), read.end
+    if replica is not None:
+        if end is None and bootstrap.pending(replica):
+            end = LogEnd(record.generation.number, 0, record.generation.index)
+        replica.fence.unreadable = end is None
+    acceptor = _acceptor(turn, task.incarnation)
+    rejected = record.stamp > message.record.stamp or not _promise(turn, acceptor, task)
+    if rejected:
+        replica_status.send(turn, task.coordinator, task.incarnation)
+    response = FenceResponse(
+        task.incarnation,
+        message.token,
+        rejected,
+        _has_log(turn, acceptor),
+        end,
+        replica.epochs.promise.epoch if replica is not None else 0,
+        replica.fence.accepted if replica is not None else None,
+    )
+    turn.send(task.coordinator, response)
+
+
+def _promise(turn: Turn, acceptor: Replica | None, task: Task) -> bool:
+    """False if this member has promised the task's epoch to another node, or a later one."""
+    assert isinstance(task.message, FenceRequest | AcceptRequest)
+    epoch = task.message.epoch
+    return (
+        acceptor is None or not epoch or promises.promise(turn, acceptor, epoch, task.coordinator)
+    )
+
+
+# --- the successor --------------------------------------------------------------------------------
+
+
+def on_accept(turn: Turn, sender: Peer, message: AcceptRequest) -> None:
+    if not _is_new(turn, sender, message):
+        return
+    task = Task(message.record.incarnation, sender, message)
+    request = fence.add_task(turn, task)
+    if _needs_files(message.successor):
+        _fetch(turn, request, task, message.successor.generation)
+    else:
+        _accept(turn, request, "")
+
+
+def _needs_files(successor: Record) -> bool:
+    """A node accepts only what it could publish alone: the others may be gone by then (H6)."""
+    return not successor.generation.evicted
+
+
+def _accept(turn: Turn, request: int, error: str) -> None:
+    task = turn.state.tasks.pop(request)
+    message = task.message
+    assert isinstance(message, AcceptRequest)
+    if _current(turn, task.coordinator, message) is None:
+        return
+    acceptor = _acceptor(turn, task.incarnation)
+    rejected = not _promise(turn, acceptor, task)
+    accepts = acceptor is not None and message.epoch != 0 and not rejected and not error
+    if acceptor is not None and accepts:
+        acceptor.fence.accepted = Accepted(task.incarnation, message.epoch, message.successor)
+        turn.write(f"accepted/{task.incarnation}", acceptor.fence.accepted)
+    if rejected:
+        replica_status.send(turn, task.coordinator, task.incarnation)
+    holds = not error and fence.may_bootstrap(turn, message.successor)
+    response = AcceptResponse(
+        task.incarnation, message.token, rejected, accepts, holds, error[: limits.DETAIL]
+    )
+    turn.send(task.coordinator, response)
+
+
+def on_fetched(turn: Turn, fetched: Fetched) -> None:
+    task = turn.state.tasks.get(fetched.request)
+    if task is None:
+        return
+    if task.waits == "generation":
+        _link(turn, task, fetched.error)
+    if isinstance(task.message, PrefetchRequest):
+        _prefetched(turn, fetched.request, fetched.error)
+    elif isinstance(task.message, FenceRequest):
+        _read_after_exit(turn, fetched.request, task)
+    else:
+        _accept(turn, fetched.request, fetched.error)
+
+
+def _link(turn: Turn, task: Task, error: str) -> None:
+    """After a failure, the member fetches again before its first start."""
+    replica = turn.state.replicas.get(task.incarnation)
+    if replica is None or replica.discard or replica.record.generation.number != task.number:
+        return
+    if error:
+        turn.decide("origin not fetched", replica, error, "H6")
+    elif not replica.fence.superseded:
+        turn.act(BeginGeneration(replica.internal, replica.incarnation, replica.record.generation))

@@ -1,0 +1,165 @@
+"""Takes an operator's restore or recovery from any node to its coordinator, and answers it.
+
+    the operator's node   repeats its request until the record has a receipt with the order's key
+    the coordinator       checks that the operator still waits, as for a drop (F264), and begins
+
+The receipt is part of the successor, so the key and the restore take effect together (F410)."""
+
+from __future__ import annotations
+
+from typing import cast
+
+from protocol import limits
+from protocol.cluster import epochs, replica_status
+from protocol.effects import Problem
+from protocol.ids import Peer
+from protocol.inputs import Recover, Restore
+from protocol.reconfigure import coordinator
+from protocol.state.rounds import Restoring
+from protocol.turn import Turn
+from protocol.wire.messages import Goal, RestoreCheck, RestoreFailed, RestoreRequest
+from protocol.wire.records import Receipt, Record
+
+# --- as the operator's node -----------------------------------------------------------------------
+
+
+def on_restore(turn: Turn, order: Restore) -> None:
+    goal = Goal(origin=order.origin, sources=order.sources, key=order.key)
+    _order(turn, order.request, order.incarnation, goal)
+
+
+def on_recover(turn: Turn, order: Recover) -> None:
+    goal = Goal(key=order.key, recovers=True, bucket=order.bucket)
+    _order(turn, order.request, order.incarnation, goal)
+
+
+def _order(turn: Turn, request: int, incarnation: str, goal: Goal) -> None:
+    record = turn.state.records.get(incarnation)
+    if record is None:
+        turn.answer(request, "no-such-database", "this database was dropped meanwhile")
+    elif not 0 < len(goal.key) <= limits.RESTORE_KEY:
+        turn.answer(request, "bad-request", f"a key has 1 to {limits.RESTORE_KEY} characters")
+    elif (receipt := record.receipt(goal.key)) is not None:
+        turn.answer(request, None, _result(receipt, goal))
+    elif error := _objection(turn, record, goal):
+        turn.answer(request, *error)
+    else:
+        name = f"{incarnation}/{goal.key}"
+        new = Restoring(incarnation, goal, turn.now + limits.RESTORE_DEADLINE)
+        restoring = turn.state.restoring.setdefault(name, new)
+        restoring.waiters.append(request)
+        _send_request(turn, record, name, restoring)
+
+
+def _objection(turn: Turn, record: Record, goal: Goal) -> tuple[Problem, str] | None:
+    internal = record.creation.internal
+    if record.phase == "quarantined":
+        return "bad-request", f"{internal} is quarantined: export or drop it"
+    needed = {*coordinator.survivors(turn, record), _recoverer(turn, record)}
+    if goal.recovers and (down := sorted(needed - {*epochs.live(turn, needed)})):
+        return "members-unheard", f"nothing was changed: first start or retire {', '.join(down)}"
+    return None
+
+
+def _recoverer(turn: Turn, record: Record) -> Peer:
+    """The only node that may recover the database, so that two operators cannot begin two
+    successors. It changes only when a node is retired, or joins (P68)."""
+    return min(coordinator.survivors(turn, record) or turn.state.known)
+
+
+def _result(receipt: Receipt, goal: Goal) -> str:
+    if goal.recovers:
+        return f"it continues from {receipt.restored}; any write after that position is lost"
+    return f"it is restored to {receipt.restored}; a restore to {receipt.undo} undoes that"
+
+
+def _send_request(turn: Turn, record: Record, name: str, restoring: Restoring) -> None:
+    """A member may be down without anybody knowing yet, so move on if one does not respond."""
+    joined = tuple(one.peer for one in record.joined)
+    members = epochs.candidates(turn, joined) or joined
+    member = members[restoring.attempts // limits.DROP_TRIES % len(members)]
+    restoring.attempts += 1
+    turn.after("restore", name, limits.DROP_REPEAT)
+    request = RestoreRequest(record.incarnation, restoring.goal)
+    turn.send(_recoverer(turn, record) if restoring.goal.recovers else member, request)
+
+
+def on_check(turn: Turn, sender: Peer, message: RestoreCheck) -> None:
+    """Confirm only while the coordinator's lease ends before the operator gets a timeout. A fetch
+    takes as long as it takes, so a coordinator at work extends the deadline."""
+    restoring = turn.state.restoring.get(f"{message.incarnation}/{message.key}")
+    if restoring is None:
+        return
+    if message.working:
+        restoring.attempts -= restoring.attempts % limits.DROP_TRIES
+        restoring.deadline = turn.now + limits.RESTORE_DEADLINE
+    if turn.now + limits.DROP_FRESH <= restoring.deadline:
+        turn.send(sender, RestoreRequest(message.incarnation, restoring.goal, message.until))
+
+
+def on_timer(turn: Turn, name: str) -> None:
+    restoring = turn.state.restoring[name]
+    record = turn.state.records.get(restoring.incarnation)
+    if record is None:
+        _answer(turn, name, "no-such-database", "this database was dropped meanwhile")
+    elif turn.now < restoring.deadline:
+        _send_request(turn, record, name, restoring)
+    else:
+        live = ", ".join(epochs.live(turn, record.peers)) or "none of them"
+        detail = (
+            f"too few of the {len(record.joined)} members of {record.creation.internal} have "
+            f"agreed; this node reaches {live}; only a successor that a member has already "
+            "accepted may still take effect"
+        )
+        _answer(turn, name, "members-unheard", detail)
+
+
+def on_failed(turn: Turn, _sender: Peer, message: RestoreFailed) -> None:
+    name = f"{message.incarnation}/{message.key}"
+    if name in turn.state.restoring:
+        _answer(turn, name, cast("Problem", message.problem), message.detail)
+
+
+def on_record(turn: Turn, record: Record) -> None:
+    for receipt in record.receipts if turn.state.restoring else ():
+        name = f"{record.incarnation}/{receipt.key}"
+        if name in turn.state.restoring:
+            _answer(turn, name, None, _result(receipt, turn.state.restoring[name].goal))
+
+
+def _answer(turn: Turn, name: str, problem: Problem | None, detail: str) -> None:
+    turn.cancel("restore", name)
+    for request in turn.state.restoring.pop(name).waiters:
+        turn.answer(request, problem, detail)
+
+
+# --- as the coordinator ---------------------------------------------------------------------------
+
+
+def on_request(turn: Turn, sender: Peer, message: RestoreRequest) -> None:
+    state, incarnation, goal = turn.state, message.incarnation, message.goal
+    record, work = state.records.get(incarnation), state.reconfigurations.get(incarnation)
+    if state.syncing:
+        return
+    if record is None or _done(record, goal):
+        replica_status.send(turn, sender, incarnation)
+        return
+    same = work is not None and work.goal.key == goal.key
+    if not turn.now < message.until <= turn.now + limits.DROP_FRESH:
+        working = work is not None and same and work.progressed
+        turn.send(
+            sender, RestoreCheck(incarnation, goal.key, turn.now + limits.DROP_FRESH, working)
+        )
+    elif work is not None and same:
+        work.until = max(work.until, message.until)
+    elif goal.recovers:
+        if _recoverer(turn, record) == turn.me and not (work and work.goal.recovers):
+            coordinator.begin_recovery(turn, record, goal, sender)
+    elif incarnation in state.replicas:
+        coordinator.begin(turn, state.replicas[incarnation], goal, sender)
+    else:
+        replica_status.send(turn, sender, incarnation)
+
+
+def _done(record: Record, goal: Goal) -> bool:
+    return record.receipt(goal.key) is not None

@@ -1,0 +1,132 @@
+"""Chooses the generation that follows a fenced one. Pure functions of the members' responses."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from attrs import evolve
+
+from protocol import limits
+from protocol.drop import quorum
+from protocol.ids import Peer
+from protocol.wire.messages import FenceResponse, Goal
+from protocol.wire.records import (
+    Generation,
+    LogEnd,
+    Member,
+    Origin,
+    Position,
+    Receipt,
+    Record,
+    Stamp,
+    Version,
+    enough,
+)
+
+
+def newest(responses: Collection[FenceResponse]) -> LogEnd | None:
+    """The end of the most up-to-date log. Among a majority, that log has every committed entry
+    (Raft, section 5.4.1)."""
+    return max((one.end for one in responses if one.end is not None), default=None)
+
+
+def accepted(responses: Collection[FenceResponse]) -> Record | None:
+    """The successor that was accepted in the highest epoch. It may be published already, so no
+    other one may be proposed (Paxos, phase 2a)."""
+    rows = [one.accepted for one in responses if one.accepted is not None]
+    return max(rows, key=lambda row: row.epoch).successor if rows else None
+
+
+def dormant(record: Record, end: LogEnd | None) -> bool:
+    """Whether a majority's newest log shows that no leader was elected since a sealed sleep, or
+    ever. A leader commits an entry before it serves or changes the voters."""
+    return end is not None and (
+        not end.term or (record.seal is not None and end.index <= record.seal.applied)
+    )
+
+
+def stop_it(record: Record, peers: Collection[Peer], retired: Collection[Peer], idle: bool) -> bool:
+    """Whether these members intersect every Raft quorum. With five members a majority may not,
+    because some may have lost their vote (F340), unless the database is ``idle``."""
+    return enough(peers, record) and (idle or quorum.none_could_serve(record, {*peers, *retired}))
+
+
+def choose(
+    record: Record,
+    goal: Goal,
+    offers: Mapping[Peer, Member],
+    responses: Collection[FenceResponse],
+    version: Version,
+) -> Record:
+    """The first record of the next generation. ``responses`` are those of a majority."""
+    earlier, end = accepted(responses), newest(responses)
+    if earlier is not None:
+        return earlier
+    assert end is not None
+    if stays_in_bucket(record, goal) and not end.term:
+        generation = evolve(record.generation, number=version.generation, evicted=True)
+    else:
+        generation = _after(record, end, goal.origin, version.generation)
+    return _first_record(record, goal, offers, generation, version)
+
+
+def stays_in_bucket(record: Record, goal: Goal) -> bool:
+    """Whether the successor is evicted, provided that no member has bootstrapped (H7)."""
+    return goal.origin is None and (goal.evict or record.generation.evicted)
+
+
+def recover(
+    record: Record,
+    goal: Goal,
+    offers: Mapping[Peer, Member],
+    responses: Collection[FenceResponse],
+    version: Version,
+) -> Record | None:
+    """The same from the newest copy that is left, or None if there is none. The lost majority may
+    have published further generations, so their numbers are skipped (P68)."""
+    earlier, end, bucket = accepted(responses), newest(responses), goal.bucket
+    number = max(record.generation.number, bucket.generation if bucket else 0) + limits.RECOVERY_GAP
+    if earlier is not None and (bucket is None or bucket.generation < earlier.generation.number):
+        record = evolve(record, receipts=earlier.receipts)
+        generation = evolve(earlier.generation, number=number)
+    else:
+        if bucket is not None and (end is None or bucket >= end.position):
+            end = LogEnd(bucket.generation, 0, bucket.index)
+        if end is None:
+            return None
+        generation = _after(record, end, None, number)
+    return _first_record(record, goal, offers, generation, version._replace(generation=number))
+
+
+def _after(record: Record, end: LogEnd, origin: Origin | None, number: int) -> Generation:
+    if origin is None:
+        origin = Origin(record.incarnation, end.position, end.term)
+    return Generation(number, origin, max(end.index, record.generation.index), end)
+
+
+def _first_record(
+    record: Record,
+    goal: Goal,
+    offers: Mapping[Peer, Member],
+    generation: Generation,
+    version: Version,
+) -> Record:
+    """A member that has made no offer keeps its address."""
+    known = {one.peer: Member(one.peer, one.host, one.raft) for one in record.joined} | {**offers}
+    peers = goal.members or [one.peer for one in record.joined]
+    receipts = record.receipts
+    if goal.key:
+        undo = generation.end.position if generation.end else Position(0, 0)
+        receipt = Receipt(goal.key, generation.number, generation.origin.position, undo)
+        receipts = (*receipts, receipt)[-limits.RECEIPTS :]
+    return evolve(
+        record,
+        version=version,
+        phase="hibernating",
+        members=tuple(known[peer] for peer in peers if peer in known),
+        stamp=Stamp(version.generation, 0, 0),
+        seal=None,
+        generation=generation,
+        fenced=False,
+        receipts=receipts,
+    )

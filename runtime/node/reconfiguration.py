@@ -1,0 +1,78 @@
+"""Restores and recovers databases through the engine, from any node of the cluster.
+
+The engine does the work (:mod:`protocol.reconfigure`). It answers only when this node's record has
+the new generation, so a query that follows on this node sees the result."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Awaitable, Callable, Sequence
+
+from protocol.effects import Answer
+from protocol.inputs import Input, Recover, Restore
+from protocol.state.node import NodeState
+from protocol.wire.records import Origin, Position, Receipt
+from runtime.operations import Rejected
+
+Operate = Callable[[Callable[[int], Input]], Awaitable[Answer]]
+"""Makes an input of a request number, feeds it to the engine, and returns the answer."""
+
+
+async def restore(
+    state: NodeState,
+    operate: Operate,
+    incarnation: str,
+    origin: Origin,
+    sources: Sequence[str] = (),
+    key: str = "",
+) -> Receipt:
+    """Give a database the contents of ``origin``, in a new generation (H4).
+
+    Args:
+        sources: Nodes that have the origin's history, besides the database's members.
+        key: An idempotency key. If a recent restore had it, that one's receipt is returned.
+
+    Raises:
+        Rejected: ``origin-unavailable`` if too few members could fetch the origin: nothing has
+            changed. ``members-unheard`` if too few have responded: the restore may still take
+            effect, so repeat it with the same key. Also ``no-such-database``.
+    """
+    key = key or _new_key()
+    answer = await operate(
+        lambda number: Restore(0, number, incarnation, origin, key, tuple(sources))
+    )
+    return _receipt(state, incarnation, key, answer)
+
+
+async def recover(
+    state: NodeState, operate: Operate, incarnation: str, bucket: Position | None = None
+) -> tuple[Receipt, str]:
+    """Continue a database without its majority, from the newest copy that is left (P68).
+
+    Args:
+        bucket: The newest position that the bucket can restore.
+
+    Returns:
+        The receipt, and a sentence that says what may be lost.
+
+    Raises:
+        Rejected: ``bad-request`` if it needs no recovery, ``members-unheard`` if a member is
+            neither live nor retired, and ``origin-unavailable`` if there is no copy.
+    """
+    key = _new_key()
+    answer = await operate(lambda number: Recover(0, number, incarnation, key, bucket))
+    return _receipt(state, incarnation, key, answer), answer.detail
+
+
+def _new_key() -> str:
+    """The engine repeats its own requests, so each order needs a key."""
+    return secrets.token_hex(8)
+
+
+def _receipt(state: NodeState, incarnation: str, key: str, answer: Answer) -> Receipt:
+    if answer.problem is not None:
+        raise Rejected(answer.detail, answer.problem)
+    record = state.records.get(incarnation)
+    if record is None or (receipt := record.receipt(key)) is None:
+        raise Rejected("this database was dropped meanwhile", "no-such-database")
+    return receipt

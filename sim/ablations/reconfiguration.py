@@ -1,0 +1,140 @@
+"""Ablations of the end of a generation: restores, recoveries, and new members without a wake."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+from unittest.mock import patch
+
+from protocol import limits
+from protocol.cluster import epochs, rollback
+from protocol.reconfigure import coordinator, fence, member, successor
+from protocol.state.replica import Replica
+from protocol.turn import Turn
+from protocol.wire.messages import FenceResponse
+from protocol.wire.records import LogEnd, Record
+from sim.ablations.ablation import Ablation
+from sim.ablations.switches import TIMERS, always, never, nothing, replaced, write_nothing
+
+
+def oldest(responses: Collection[FenceResponse]) -> LogEnd | None:
+    return min((one.end for one in responses if one.end is not None), default=None)
+
+
+def any_member(_record: Record, peers: Collection[str], *_: object) -> bool:
+    return bool(peers)
+
+
+def only_superseded(replica: Replica) -> bool:
+    return replica.fence.superseded or (replica.record.fenced and replica.state != "hibernating")
+
+
+def wait_on(turn: Turn, incarnation: str) -> None:
+    fence.await_coordinator(turn, turn.state.replicas[incarnation])
+
+
+def at_once(*_: object) -> int:
+    return 0
+
+
+RECONFIGURATION: Final[tuple[Ablation, ...]] = (
+    Ablation(
+        "H4",
+        "a generation ends with the oldest log",
+        replaced(successor, "newest", oldest),
+        ("restore_with_a_member_behind",),
+    ),
+    Ablation(
+        "H4",
+        "one fenced member suffices",
+        replaced(successor, "stop_it", any_member),
+        ("restore_at_a_member_cut_off",),
+    ),
+    Ablation(
+        "H4",
+        "an accepted successor is not continued",
+        replaced(successor, "accepted", nothing),
+        ("restore_published_and_cut_off",),
+    ),
+    Ablation(
+        "H4",
+        "an acceptance is not durable",
+        write_nothing("accepted/"),
+        ("restore_published_and_cut_off",),
+    ),
+    Ablation(
+        "H4",
+        "a member accepts although it has promised a later epoch",
+        replaced(member, "_promise", always),
+    ),
+    Ablation(
+        "H4",
+        "a successor is published that no majority has accepted",
+        replaced(coordinator, "_chosen", always),
+        ("restore_overtaken",),
+    ),
+    Ablation(
+        "H4",
+        "nobody finishes a reconfiguration whose coordinator is dead",
+        lambda: patch.dict(TIMERS, {"fenced": wait_on}),
+        ("restore_coordinator_dies",),
+    ),
+    Ablation(
+        "H5",
+        "a log's end is read while its rqlited runs",
+        replaced(member, "_exited", always),
+        ("restore",),
+    ),
+    Ablation(
+        "H5",
+        "a member that hibernates is not fenced",
+        replaced(Replica, "ended", property(only_superseded)),
+        ("restore_races_a_wake",),
+    ),
+    Ablation(
+        "H5",
+        "a successor does not wait until the last leader has lost its lease",
+        replaced(coordinator, "_lease_ends", at_once),
+        ("restore_with_the_leader_cut_off",),
+    ),
+    Ablation(
+        "H6",
+        "a successor is published before its members hold the origin",
+        replaced(member, "_needs_files", never),
+        ("recover",),
+    ),
+    Ablation(
+        "P67",
+        "a member that has lost its log counts in the fence",
+        replaced(member, "_has_log", always),
+        ("restore_with_a_lost_log",),
+    ),
+    Ablation(
+        "P68",
+        "a recovery takes the next generation number",
+        replaced(limits, "RECOVERY_GAP", 1),
+        ("recover",),
+    ),
+    Ablation(
+        "F410",
+        "a repeated key restores again",
+        replaced(Record, "receipt", nothing),
+        ("restore",),
+    ),
+    Ablation(
+        "F411",
+        "a restore takes effect after its operator has got an error",
+        replaced(coordinator, "_abandoned", never),
+        ("restore_comes_late",),
+    ),
+    Ablation(
+        "F412",
+        "a member that has forgotten its acceptance counts again",
+        replaced(rollback, "_reports", always),
+    ),
+)
+
+RECONFIGURATION_BENEATH: Final[tuple[Ablation, ...]] = (
+    Ablation("P66", "a fenced generation is dropped", replaced(epochs, "_admits", always)),
+)
+"""The response to a promise carries the fence, so only a majority in one step gets that far."""

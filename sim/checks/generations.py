@@ -1,0 +1,318 @@
+"""Checks the ends of generations (H4, H5), and knows what each generation must begin with.
+
+The truth is the *ledger*: every write that a Raft group has committed. Majorities are counted from
+the rows and messages of the members, never from a coordinator's tally.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection
+from typing import Final
+
+from attrs import define, frozen
+
+from protocol.effects import Effects, Start
+from protocol.state.node import NodeState
+from protocol.wire.messages import AcceptRequest, CurrentResponse, FenceResponse
+from protocol.wire.records import Generation, LogEnd, Origin, Position, Record
+from protocol.wire.rows import Accepted
+from sim.rqlite.history import Rows, Writes
+from sim.violation import Violation
+from sim.world.site import Site
+
+Key = tuple[str, int]
+"""An incarnation, and the number of one of its generations."""
+
+
+@frozen
+class Lineage:
+    """Generations that continue each other, from a creation, a restore or a recovery on."""
+
+    first: int = 1
+    rows: Rows = ()
+    """What every read begins with."""
+    undone: frozenset[int] = frozenset()
+    """The writes before it. No read shows one of them after ``rows``."""
+
+
+_CREATED: Final = Lineage()
+
+
+@define
+class _Published:
+    record: Record
+    lineage: Lineage
+    rows: Rows | None
+    """Those of its origin. None: the origin is no position of a simulated database."""
+    end: LogEnd | None = None
+    replaced_at: int | None = None
+    """Both are set once a majority has published a successor."""
+    writes: Writes | None = None
+    """Once it has ended: its history, which may include a tail that was never committed."""
+
+
+@define
+class _Order:
+    origin: Origin
+    waiting: int = 0
+    """How many operators wait for it."""
+    proposed: bool = False
+    generation: int = 0
+
+
+def _majority(some: Collection[str], record: Record) -> bool:
+    return 2 * sum(one.peer in some for one in record.joined) > len(record.joined)
+
+
+def _rows(writes: Writes, through: int) -> Rows:
+    return tuple(row for index in sorted(writes) if index <= through for row in writes[index])
+
+
+class Generations:
+    def __init__(self) -> None:
+        self._published: dict[Key, _Published] = {}
+        self._ended: list[Key] = []
+        self._orders: dict[tuple[str, str], _Order] = {}
+        """(incarnation, idempotency key) → an operator's restore."""
+        self._fenced: defaultdict[Key, set[str]] = defaultdict(set)
+        """The machines that have reported the end of their log, and have kept their store."""
+        self._reported: defaultdict[tuple[Key, int], set[str]] = defaultdict(set)
+        """(generation, epoch) → the peers that have reported the end of their log in that epoch."""
+        self._accepted: defaultdict[Key, defaultdict[Accepted, set[str]]] = defaultdict(
+            lambda: defaultdict(set)
+        )
+        """By the successor's number."""
+        self._forced: set[Key] = set()
+        """The successors that recoveries have proposed."""
+        self._lists: defaultdict[Key, list[Record]] = defaultdict(list)
+        """The records under whose members a successor was proposed."""
+
+    # What clients and operators need to know.
+
+    def lineage(self, incarnation: str, generation: int, begun: int) -> Lineage:
+        """Of a generation that answers a query which began at ``begun`` (µs)."""
+        one = self._published.get((incarnation, generation))
+        if one is None:
+            return _CREATED
+        if one.replaced_at is not None and begun > one.replaced_at:
+            what = f"generation {generation} of {incarnation} answers a query of {begun} µs"
+            raise Violation("H5", f"{what}, and was replaced at {one.replaced_at}")
+        return one.lineage
+
+    def before(self, machine: Site, record: Record, writes: int) -> Position:
+        """The position before the last ``writes`` entries with rows, across generations."""
+        generation = record.generation
+        while True:
+            indexes = sorted(self._writes(machine, record.incarnation, generation.number))
+            if writes <= len(indexes):
+                return Position(generation.number, indexes[-writes] - 1)
+            writes -= len(indexes)
+            key = record.incarnation, generation.end.generation if generation.end else 0
+            if key not in self._published:
+                return Position(generation.number, generation.index)
+            generation = self._published[key].record.generation
+
+    def restoring(
+        self, machine: Site, incarnation: str, key: str, origin: Origin
+    ) -> tuple[Origin, Callable[[bool], None]]:
+        """An operator orders a restore. Returns its origin, which a repeated key keeps, and the
+        check of the response."""
+        order = self._orders.setdefault((incarnation, key), _Order(origin))
+        order.waiting += 1
+
+        def responded(done: bool) -> None:
+            order.waiting -= 1
+            if done and not order.generation:
+                raise Violation("H4", f"{machine.name} confirms a restore that nobody has stored")
+
+        return order.origin, responded
+
+    def _writes(self, machine: Site, incarnation: str, generation: int) -> Writes:
+        one = self._published.get((incarnation, generation))
+        if one is not None and one.writes is not None:
+            return one.writes
+        return machine.world.groups.ledger(incarnation, generation)
+
+    def _at(self, machine: Site, origin: Origin) -> Rows | None:
+        if not origin.history:
+            return ()
+        generation, index = origin.position
+        one = self._published.get((origin.history, generation))
+        if one is None or one.rows is None:
+            return None
+        return one.rows + _rows(self._writes(machine, origin.history, generation), index)
+
+    # What nodes store, send and start.
+
+    def accepted(self, machine: Site, row: Accepted) -> None:
+        self._accepted[row.incarnation, row.successor.generation.number][row].add(machine.peer)
+
+    def wiped(self, machine: Site) -> None:
+        for machines in self._fenced.values():
+            machines.discard(machine.name)
+
+    def starts(self, machine: Site, start: Start) -> None:
+        if machine.name in self._fenced.get((start.incarnation, start.generation.number), ()):
+            what = f"generation {start.generation.number} of {start.internal}"
+            raise Violation("H5", f"{machine.name} starts {what} after it has reported its end")
+
+    def sent(self, machine: Site, state: NodeState, output: Effects) -> None:
+        for send in output.sends:
+            message = send.message
+            if isinstance(message, FenceResponse):
+                self._fence(machine, state, message)
+            elif isinstance(message, AcceptRequest):
+                self._propose(machine, message)
+            elif isinstance(message, CurrentResponse) and message.asleep:
+                record = state.records.get(message.incarnation)
+                key = message.incarnation, record.generation.number if record else 0
+                if machine.name in self._fenced.get(key, ()):
+                    raise Violation("H5", f"{machine.name} is fenced, and vouches for its seal")
+
+    def _fence(self, machine: Site, state: NodeState, response: FenceResponse) -> None:
+        record = state.records.get(response.incarnation)
+        if record is None:
+            return
+        key = record.incarnation, record.generation.number
+        if any(one.start.incarnation == record.incarnation for one in machine.processes.values()):
+            if response.has_log:
+                raise Violation("H5", f"{machine.name} reports the end of a log that may grow")
+        self._fenced[key].add(machine.name)
+        if response.has_log and not response.rejected:
+            self._reported[key, response.promised].add(machine.peer)
+
+    def _propose(self, machine: Site, request: AcceptRequest) -> None:
+        record = request.record
+        key = record.incarnation, record.generation.number
+        if record not in self._lists[key]:
+            self._lists[key].append(record)
+        if not request.epoch:
+            self._forced.add((record.incarnation, request.successor.generation.number))
+        reported = self._reported[key, request.epoch] | {machine.peer}
+        if request.epoch and not _majority(reported, record):
+            what = f"a successor, and only {sorted(reported)} of {record.peers} are fenced"
+            raise Violation("H4", f"{machine.name} proposes {what} in epoch {request.epoch}")
+        for receipt in request.successor.receipts:
+            order = self._orders.get((record.incarnation, receipt.key))
+            if order is not None and not order.proposed:
+                order.proposed = True
+                if not order.waiting:
+                    raise Violation("F411", f"{machine.name} proposes a restore that has failed")
+
+    def record(self, machine: Site, record: Record) -> None:
+        """A generation is published when the first node has stored a record of it."""
+        generation = record.generation
+        key = record.incarnation, generation.number
+        if (known := self._published.get(key)) is not None:
+            if known.record.generation != generation:
+                first = known.record.generation
+                raise Violation("H4", f"{record.incarnation} has both {first} and {generation}")
+            return
+        previous = self._published.get((record.incarnation, generation.number - 1))
+        if previous is not None and (record.incarnation, generation.number) in self._forced:
+            raise Violation("P68", f"a recovery takes the next number, {generation.number}")
+        if previous is not None:
+            self._chosen(machine, record)
+            previous.replaced_at = machine.schedule.now
+        if generation.number > 1:
+            self._held(machine, record)
+        if (end := generation.end) is not None:
+            self._end(machine, record.incarnation, end, complete=previous is not None)
+        rows = self._at(machine, generation.origin)
+        lineage = previous.lineage if previous is not None else _CREATED
+        keys = [one.key for one in record.receipts if one.generation == generation.number]
+        if keys:
+            lineage = Lineage(generation.number, rows or (), self._written(machine, record))
+            self._ordered(record.incarnation, keys[0], generation)
+        self._published[key] = _Published(record, lineage, rows)
+
+    def _written(self, machine: Site, record: Record) -> frozenset[int]:
+        return frozenset(
+            row
+            for (incarnation, _), ledger in machine.world.groups.ledgers.items()
+            if incarnation == record.incarnation
+            for rows in ledger.values()
+            for row in rows
+        )
+
+    def _ordered(self, incarnation: str, key: str, generation: Generation) -> None:
+        if (order := self._orders.get((incarnation, key))) is None:
+            return
+        if order.generation:
+            raise Violation("F410", f"restore {key} began {order.generation} and {generation}")
+        if generation.origin != order.origin:
+            raise Violation("H3", f"a restore to {order.origin} begins at {generation.origin}")
+        order.generation = generation.number
+
+    def _chosen(self, machine: Site, record: Record) -> None:
+        """A majority of the old members has accepted it."""
+        incarnation, generation = record.incarnation, record.generation
+        accepted = self._accepted[incarnation, generation.number]
+        lists = self._lists[incarnation, generation.number - 1]
+        # A coordinator whose own acceptance comes last publishes in the same step.
+        if lists and not any(
+            row.successor.generation == generation and _majority({*peers, machine.peer}, old)
+            for row, peers in accepted.items()
+            for old in lists
+        ):
+            if not any(old.only(machine.peer) for old in lists):
+                raise Violation("H4", f"{machine.name} publishes {generation} without a majority")
+
+    def _held(self, machine: Site, record: Record) -> None:
+        incarnation, generation = record.incarnation, record.generation
+        holders = [
+            site.peer
+            for site in machine.sites.values()
+            if site.lost_data or site.disk.origin_rows(incarnation, generation) is not None
+        ]
+        if not generation.evicted and not _majority(holders, record):
+            raise Violation("H6", f"{generation} is published, and only {holders} have its origin")
+
+    def _end(self, machine: Site, incarnation: str, end: LogEnd, *, complete: bool) -> None:
+        """``complete``: the end has every committed write. That of a recovery need not."""
+        key = incarnation, end.generation
+        one = self._published.get(key)
+        if one is None or one.end == end:  # an evicted successor repeats the end before it
+            return
+        ledger = machine.world.groups.ledger(*key)
+        one.writes = {index: rows for index, rows in ledger.items() if index <= end.index}
+        for site in machine.sites.values():
+            history = site.disk.histories.get(incarnation)
+            if history is not None and (tail := history.tails.get(end)) is not None:
+                one.writes = {at: rows for at, rows in one.writes.items() if at <= tail.after}
+                one.writes |= {at: rows for at, rows in tail.writes.items() if at > tail.after}
+        if complete:
+            one.end = end
+            self._ended.append(key)
+            self._complete(machine, key)
+
+    def _complete(self, machine: Site, key: Key) -> None:
+        one = self._published[key]
+        for index, rows in machine.world.groups.ledger(*key).items():
+            if one.writes is not None and one.writes.get(index) != rows:
+                what = f"{key[0]} has committed {list(rows)} at {Position(key[1], index)}"
+                raise Violation("H4", f"{what}, which its end {one.end} lacks")
+
+    def rest(self, cluster: Collection[Site], records: Collection[str]) -> None:
+        """No ended generation has committed anything since, and each restore can be undone."""
+        intact = not any(site.lost_data for site in cluster)
+        for key in self._ended:
+            machine, end = next(iter(cluster)), self._published[key].end
+            self._complete(machine, key)
+            assert end is not None
+            incarnation, successor = key[0], self._published.get((key[0], key[1] + 1))
+            if not intact or incarnation not in records or successor is None:
+                continue
+            if successor.lineage.first != key[1] + 1:
+                continue
+            histories = [site.disk.histories.get(incarnation) for site in cluster]
+            found = [one.rows(end.position) for one in histories if one and one.holds(end.position)]
+            expected = self._at(machine, Origin(incarnation, end.position))
+            evicted = any(
+                one.record.generation.evicted
+                for (whose, _), one in self._published.items()
+                if whose == incarnation
+            )
+            if expected is not None and expected not in found and not evicted:
+                raise Violation("H4", f"no history of {incarnation} has its end {end.position}")

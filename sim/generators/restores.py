@@ -1,0 +1,140 @@
+"""Scenarios in which operators restore and recover a database while clients write to it.
+
+Faults hit the few milliseconds of a reconfiguration, and race it with wakes, drops, replacements
+and other restores (H4, H5). In one of four, most members are lost for good (P68).
+"""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Final
+
+from attrs import evolve
+
+from protocol.limits import SECOND
+from sim.generators.basic import MS
+from sim.generators.durability import DATABASE
+from sim.scenario.scenario import Expect, Fault, Machines, Moment, Scenario, Traffic
+
+ENDS: Final = 70 * SECOND
+MOMENTS: Final = (
+    *("fenced", "fenced", "ReadLogEnd", "LogEndRead", "Fetch", "Fetched", "Fetched"),
+    *("reconfigured", "generation begun", "reconfiguration resumed", "Start", "Terminate"),
+)
+RACES: Final = ("Start", "woken", "sleep committed", "fenced", "generation begun", "Snapshot")
+
+
+def scenario(seed: int) -> Scenario:
+    rng = Random(f"torpor/restores/{seed}")
+    replicas = rng.choice((1, 3, 3, 3, 3, 3, 5))
+    recovers = replicas > 1 and rng.random() < 0.25
+    count = 2 * replicas - 1 if recovers else replicas + rng.choice((0, 1, 1, 2))
+    names = tuple(f"n{i}" for i in range(1, count + 1))
+    machines = Machines(
+        names=names,
+        count=count,
+        replication_factor=replicas,
+        health_interval=rng.choice((1, 2)) * SECOND,
+        hibernation_timeout=rng.choice((1, 3, 20)) * SECOND,
+        stop_timeout=SECOND,
+        replace_after=rng.choice((0, 0, 4)) * SECOND,
+    )
+    faults = [_restore(rng, names) for _ in range(rng.choice((1, 2, 4, 6)))]
+    faults += [_interruption(rng, names) for _ in range(rng.choice((1, 2, 4, 6)))]
+    if recovers:
+        faults += _recovery(rng, names, replicas)
+    elif replicas > 1:
+        faults += rng.choice((_loss, _loss, _operation, _operation, _nothing))(rng, names)
+    every = rng.choice(((50, 300), (300, 1500), (4000, 7000), (9000, 13_000)))
+    clients = [
+        Traffic(DATABASE, rng.randrange(4000, 5000) * MS, node, ENDS, pause * MS, writes=0.7)
+        for node, pause in zip((names[0], rng.choice(names)), every, strict=True)
+    ]
+    kind = rng.choice(({"strong": True}, {"cold": True}))
+    clients.append(
+        evolve(Traffic(DATABASE, 6 * SECOND, rng.choice(names), ENDS, every[1] * MS, 1, 0), **kind)
+    )
+    forgets = any(one.verb in ("wipe", "rollback") for one in faults)
+    return Scenario(
+        "restores are interrupted",
+        seed=seed,
+        lasts=ENDS,
+        machines=machines,
+        workload=tuple(clients),
+        faults=tuple(faults),
+        expect=() if forgets else (Expect("never", text="store rolled back"),),
+    )
+
+
+def _moment(rng: Random, events: tuple[str, ...], most: int = 4) -> Moment:
+    return Moment(rng.choice(events), rng.randint(1, most), rng.choice((0, 0, 1, 2, 5, 30)) * MS)
+
+
+def _restore(rng: Random, names: tuple[str, ...]) -> Fault:
+    at = rng.choice((10 * SECOND, rng.randrange(8000, 55_000) * MS, _moment(rng, RACES)))
+    target = rng.choice(("earlier", "earlier", "earlier", "undo"))
+    key, writes = rng.choice(("", "", "again")), rng.choice((1, 2, 5, 40))
+    return Fault("restore", target, at, rng.choice(names), DATABASE, times=writes, key=key)
+
+
+def _interruption(rng: Random, names: tuple[str, ...]) -> Fault:
+    node, at = rng.choice((names[0], *names)), _moment(rng, MOMENTS)
+    lasts = rng.choice((200, 1500, 4000, 9000, 25_000)) * MS
+    verb, way = rng.choice(("hold", "partition")), rng.choice(("both", "both", "out", "in"))
+    return rng.choice(
+        (
+            Fault("kill", "node", at, node, back=lasts),
+            Fault("crash", "machine", at, node, back=lasts),
+            Fault("pause", rng.choice(("node", "rqlited")), at, node, lasts=lasts),
+            Fault(verb, way, at, node, lasts=lasts, side=(node,)),
+            Fault(verb, way, rng.choice((9800, 9995)) * MS, node, lasts=lasts, side=(node,)),
+            Fault(rng.choice(("slow", "fill")), "disk", at, node, lasts=lasts),
+            Fault(
+                "disturb", "network", at, node, lasts=lasts, loss=0.2, twice=0.2, slowest=80 * MS
+            ),
+        )
+    )
+
+
+def _nothing(_rng: Random, _names: tuple[str, ...]) -> list[Fault]:
+    return []
+
+
+def _loss(rng: Random, names: tuple[str, ...]) -> list[Fault]:
+    """One node forgets its fence, its acceptance, or its log."""
+    node, back = rng.choice(names), rng.choice((100, 500, 5000)) * MS
+    at = rng.choice((_moment(rng, MOMENTS), _moment(rng, MOMENTS), 9500 * MS))
+    if rng.random() < 0.5:
+        return [Fault("wipe", rng.choice(("disk", "databases")), at, node, back=back)]
+    return [
+        Fault("backup", "disk", rng.choice((6 * SECOND, _moment(rng, MOMENTS, 1))), node),
+        Fault("rollback", rng.choice(("store", "disk")), at, node, back=back),
+    ]
+
+
+def _operation(rng: Random, names: tuple[str, ...]) -> list[Fault]:
+    node = rng.choice(names)
+    at = rng.choice((rng.randrange(9900, 10_010) * MS, _moment(rng, MOMENTS, 2)))
+    kinds = [
+        Fault("drop", "database", at, node, DATABASE),
+        Fault("decommission", "node", at, node, source=rng.choice(names)),
+        Fault("resize", "database", at, node, DATABASE, replicas=rng.choice((1, 3, 5))),
+    ]
+    return [rng.choice(kinds)]
+
+
+def _recovery(rng: Random, names: tuple[str, ...], replicas: int) -> list[Fault]:
+    """A minority of the nodes dies, which often is a majority of the members."""
+    dead = rng.sample(names, replicas // 2 + 1)
+    left = [name for name in names if name not in dead]
+    at = rng.choice((9000, 10_003, 10_010, 10_030, 14_000)) * MS
+    faults = [Fault("crash", "machine", at, node, back=None) for node in dead]
+    for attempt in (25, 40):
+        faults += [
+            Fault("retire", "node", attempt * SECOND, rng.choice(left), source=one) for one in dead
+        ]
+        faults += [
+            Fault("recover", "database", (attempt + 3) * SECOND, node, DATABASE)
+            for node in rng.sample(left, rng.choice((1, 2)))
+        ]
+    return faults
