@@ -11,6 +11,7 @@ number, so ``runtime`` and ``sim`` run the same code, and any run can be replaye
 - ``create``: the creation of a database
 - ``serve``: gates, routing, and reads of hibernating databases
 - ``hibernate``: the vote, the seal, the stop and the wake
+- ``history``: when logs are archived and uploaded, and eviction
 - ``membership``: the replacement of lost replicas, rebuilds, decommissioning and resizing
 - ``reconfigure``: the end of a generation, for restores, recoveries and repairs without a wake
 - ``replica``: one rqlited process, its ports, admission and elections

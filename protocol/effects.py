@@ -196,7 +196,7 @@ class Upload:
     through: Position
     verify: bool = False
     """Also read back all that ``through`` needs (H7). If this node has no files of the history, it
-    has nothing to lose, and succeeds at once."""
+    succeeds at once, and is not ``verified``."""
 
 
 @frozen
@@ -487,6 +487,9 @@ Action = (
     | Keys
     | Limits
     | Described
+    | Archive
+    | Upload
+    | Evict
     | KeepCopy
     | SealedCopy
 )

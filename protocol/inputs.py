@@ -575,8 +575,8 @@ class LogEndRead:
 
 @frozen
 class Uploaded:
-    """The outcome of :class:`protocol.effects.Upload`, with its ``through`` and ``verify``.
-    ``error`` is empty if it has succeeded."""
+    """The outcome of :class:`protocol.effects.Upload`, with its ``through``. ``verified``: it was
+    read back. ``error`` is empty if it has succeeded."""
 
     now: int
     incarnation: str
@@ -629,6 +629,8 @@ Input = (
     | Probed
     | Snapshotted
     | ContentsRead
+    | Archived
+    | Uploaded
     | VotersRemoved
     | DiskChanged
 )

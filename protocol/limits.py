@@ -274,6 +274,13 @@ REBUILD_UNANSWERED: Final = 5
 ``REBUILD_WINDOW``, or a slow leader's order would always come too late."""
 REBUILDS: Final = 2
 """Replicas that may catch up concurrently on one node."""
+UPLOAD_RANK_DELAY: Final = 10 * SECOND
+"""How long a member waits for the upload of each live member that ranks before it."""
+UPLOAD_BACKOFF: Final = 1 * SECOND
+UPLOAD_BACKOFF_MAX: Final = 60 * SECOND
+"""The pause after a failed upload doubles from the first to the second."""
+EVICT_PAUSE: Final = 100 * MILLISECOND
+"""The minimum time between the beginnings of two evictions on one node."""
 
 assert OFFER_WINDOW + STORE_CREATION_WINDOW < CREATION_DEADLINE < REQUEST_DEADLINE < OFFER_LEASE
 assert (3 * KNOWN_NODES + RETIRED) * PEER_BYTES < MESSAGE_BYTES - 3_000, (

@@ -45,6 +45,8 @@ SYNC_FILE: Final = 20 * MILLISECOND
 ARCHIVE: Final[Range] = (2 * MILLISECOND, 20 * MILLISECOND)
 FETCH: Final[Range] = (2 * MILLISECOND, 60 * MILLISECOND)
 """Reading a small log into history; copying a small history from other nodes. Estimates."""
+UPLOAD: Final[Range] = (20 * MILLISECOND, 200 * MILLISECOND)
+"""Putting a small segment into a bucket. An estimate."""
 PROGRESS: Final = 500 * MILLISECOND
 """The interval at which the progress of a start is polled."""
 READY_POLL: Final[Range] = (1 * MILLISECOND, 10 * MILLISECOND)

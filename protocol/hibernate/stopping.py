@@ -11,6 +11,7 @@ from __future__ import annotations
 from protocol import limits
 from protocol.cluster import epochs, promises, replica_status
 from protocol.hibernate import machine, wake
+from protocol.history import archive
 from protocol.ids import Peer
 from protocol.inputs import ProcessExited, Snapshotted
 from protocol.membership import observe
@@ -110,6 +111,7 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited) -> None:
     if replica.stopping and not replica.sleep.wake_pending:
         clean = exited.cause == "stopped" and exited.wal_empty and replica.sleep.snapshot_index >= 0
         sealed.keep(turn, replica, clean)
+        archive.on_stopped(turn, replica, clean)
         coordinator = replica.epochs.promise.holder or epochs.coordinator(turn, replica)
         turn.send(
             coordinator,

@@ -12,6 +12,7 @@ from protocol.create import offers
 from protocol.drop import dropping, quarantine
 from protocol.effects import HoldPort, Trash
 from protocol.hibernate import machine as hibernation
+from protocol.history import archive
 from protocol.ids import derived
 from protocol.inputs import Boot
 from protocol.reconfigure import fence
@@ -44,6 +45,7 @@ from protocol.wire.rows import (
     Retired,
     Seen,
     Unstarted,
+    UploadDue,
 )
 
 
@@ -77,6 +79,7 @@ def on_boot(turn: Turn, boot: Boot) -> None:
     keys.load(state, loaded.get(ApiKey, []))
     quotas.load(turn, loaded.get(AppLimit, []))
     _resume(turn, records, loaded)
+    archive.resume(turn, loaded.get(UploadDue, []))
     if state.forgotten:
         rollback.request_lost_promises(turn)
     liveness.beat(turn)

@@ -121,7 +121,7 @@ def on_probed(turn: Turn, probed: Probed) -> None:
     elected = probed.ok and probed.leader and not replica.process.leader
     if probed.ok:
         replica.process.voters, replica.process.leader = probed.voters, probed.leader
-        replica.process.size = probed.file_bytes
+        replica.process.size, replica.process.applied = probed.file_bytes, probed.applied
         observe.note_probe(replica, probed)
     schedule.update_state(turn, replica)
     match purpose:

@@ -17,6 +17,7 @@ from protocol import limits
 from protocol.charts.process import PROCESS
 from protocol.cluster import epochs, promises
 from protocol.effects import Mode, Probe, ReleasePorts, ReservePorts, Start, Terminate, Trash
+from protocol.history import archive
 from protocol.ids import Peer
 from protocol.replica import bootstrap, endings
 from protocol.serve import sealed
@@ -410,6 +411,7 @@ def remove(turn: Turn, replica: Replica) -> None:
     sealed.revoke(turn, replica)
     for kind in TIMERS:
         turn.cancel(kind, incarnation)
+    archive.forget(turn, incarnation)
     turn.erase(f"promise/{incarnation}")
     turn.erase(f"instance/{incarnation}")
     if replica.process.moved_from:

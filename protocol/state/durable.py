@@ -11,7 +11,15 @@ from typing import Any
 
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
-from protocol.wire.rows import Forgotten, Joining, Moved, PreparedDrop, ReplicaPorts, Retired
+from protocol.wire.rows import (
+    Forgotten,
+    Joining,
+    Moved,
+    PreparedDrop,
+    ReplicaPorts,
+    Retired,
+    UploadDue,
+)
 
 
 def violations(
@@ -41,6 +49,8 @@ def _rows(state: NodeState) -> Iterator[tuple[str, Any]]:
     yield from (
         (f"forgotten/{incarnation}", Forgotten(incarnation)) for incarnation in state.forgotten
     )
+    for incarnation, work in state.uploads.items():
+        yield f"upload/{incarnation}", UploadDue(incarnation, work.through)
     for replica in state.replicas.values():
         yield from _of_replica(replica)
 

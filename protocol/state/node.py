@@ -25,6 +25,7 @@ from protocol.state.rounds import (
     ReconfigurationRound,
     Restoring,
     Task,
+    UploadRound,
 )
 from protocol.timers import Timers
 from protocol.wire.messages import SYNC_START, SyncCursor
@@ -240,6 +241,12 @@ class NodeState:
     """Databases that this node woke to replace a member (R44)."""
     unreplicated: dict[str, Backoff] = Factory(dict[str, Backoff])
     """Sleeping databases of which this node is a member without data → when it next wakes them."""
+    uploads: dict[str, UploadRound] = Factory(dict[str, UploadRound])
+    """By incarnation."""
+    evict_at: dict[str, int] = Factory(dict[str, int])
+    """Incarnation → when it has been unused for ``evict_after``. The earliest comes first."""
+    evicting: set[str] = Factory(set[str])
+    """The incarnations whose eviction this node has begun (H7)."""
     vanished: set[str] = Factory(set[str])
     """Databases that sleep here, and whose data the last scan of the disk did not find (F300)."""
     disk_short: bool = False

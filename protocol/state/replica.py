@@ -76,6 +76,8 @@ class ProcessState:
     """Identifies the last request to fetch the origin."""
     created_at: int = 0
     """When its creation reached this node, until it first serves. Otherwise 0."""
+    applied: int = 0
+    """The index that it had applied then."""
     election: rounds.Election | None = None
     """None without a process, or without a vote."""
     moved_from: int = 0

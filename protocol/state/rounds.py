@@ -16,7 +16,7 @@ from protocol.ids import Peer
 from protocol.inputs import CreateFrom
 from protocol.membership.plan import Step
 from protocol.wire import messages
-from protocol.wire.records import Attempt, Creation, Member, Record
+from protocol.wire.records import Attempt, Creation, Member, Position, Record
 
 
 @define
@@ -143,6 +143,16 @@ class Backoff:
     until: int = 0
     live: tuple[Peer, ...] = ()
     pause: int = 0
+
+
+@define
+class UploadRound:
+    """A position that the bucket is not known to have (F433). ``through`` is durable."""
+
+    through: Position
+    running: bool = False
+    backoff: int = 0
+    """The pause after the last failure (µs), or 0."""
 
 
 @define

@@ -91,6 +91,7 @@ TAGS: Final[dict[int, type]] = {
     212: messages.AcceptRequest,
     213: messages.AcceptResponse,
     214: messages.Reconfiguring,
+    233: messages.HistoryUploaded,
     # Durable rows are never on the wire. They have the same encoding, so that tools that read
     # messages can read a store too.
     65: rows.NamePromise,
@@ -105,6 +106,7 @@ TAGS: Final[dict[int, type]] = {
     78: rows.Identity,
     80: rows.PreparedDrop,
     105: rows.Accepted,
+    120: rows.UploadDue,
     83: records.ApiKey,
     90: records.AppLimit,
     91: records.Record,

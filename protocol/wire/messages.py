@@ -756,6 +756,14 @@ class SleepReport:
 
 
 @frozen
+class HistoryUploaded:
+    """Direct, to each member: the bucket can restore this position, so nobody need upload it."""
+
+    incarnation: str
+    through: Position
+
+
+@frozen
 class SleepRequest:
     """Direct, to each member: let this database sleep early, once nobody has used it for ``idle``
     µs. The sender needs its room (F49), or an operator wants it."""
@@ -951,6 +959,7 @@ Message = (
     | SleepAbort
     | SleepReport
     | SleepRequest
+    | HistoryUploaded
     | WakeIntent
     | RestoreRequest
     | RestoreCheck

@@ -89,6 +89,11 @@ class Generation:
     evicted: bool = False
     """The members hold no files. The bucket has the origin."""
 
+    @property
+    def start(self) -> Position:
+        """The position that has the origin's contents."""
+        return Position(self.number, self.index)
+
 
 FIRST_GENERATION: Final = Generation()
 

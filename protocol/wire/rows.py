@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from attrs import frozen
 
-from protocol.wire.records import Attempt, Creation, Member, Record
+from protocol.wire.records import Attempt, Creation, Member, Position, Record
 
 
 class ProcessMark(NamedTuple):
@@ -136,6 +136,14 @@ class Known:
     life: int = 0
     process: str = ""
     promised: int = 0
+
+
+@frozen
+class UploadDue:
+    """The bucket may not be able to restore this position of a replica's history yet (F433)."""
+
+    incarnation: str
+    through: Position
 
 
 @frozen

@@ -22,7 +22,7 @@ import trio
 from attrs import asdict, evolve, frozen
 
 from protocol.cluster import quotas
-from protocol.inputs import Boot, DiskChanged, Input, LeaderChanged, Recovering
+from protocol.inputs import Archived, Boot, DiskChanged, Input, LeaderChanged, Recovering
 from protocol.node import Config, Node
 from protocol.replica import admission
 from protocol.report import views
@@ -334,6 +334,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         limit=trash_size,
     )
     supervisor.archiver = histories.archiver
+    histories.archiver.on_archived = lambda incarnation, at: feed(Archived(0, incarnation, at))
 
     async def erase_history(incarnation: str) -> str:
         await histories.erase(incarnation)

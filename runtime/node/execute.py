@@ -474,7 +474,6 @@ class Executor:
             await self._histories.archive(*who, action.through, action.checkpoint)
         except (HistoryError, OSError) as failure:
             error = str(failure)
-            log.warning("log not archived", database=action.internal, because=error)
         position = Position(action.generation, action.through)
         self._report(inputs.Archived(0, action.incarnation, position, error))
 

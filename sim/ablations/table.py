@@ -49,6 +49,7 @@ from sim.ablations.creation import count_nobody, named_as_member
 from sim.ablations.dropping import DROPPING
 from sim.ablations.election import ELECTION
 from sim.ablations.gateway import GATEWAY
+from sim.ablations.history import HISTORY
 from sim.ablations.overload import OVERLOAD
 from sim.ablations.rebuilding import REBUILDING, REPLACEMENT
 from sim.ablations.reconfiguration import RECONFIGURATION
@@ -349,6 +350,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     *DROPPING,
     *RECONFIGURATION,
     *TOKENS,
+    *HISTORY,
     Ablation(
         "F156",
         "a member that has not joined yet is waited for",

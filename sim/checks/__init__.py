@@ -3,6 +3,7 @@
 - ``invariants``: processes, ports, gates and durable rows. Read this first.
 - ``quorums``: every decision of several nodes has its majority.
 - ``client_history``: the responses to clients are linearizable.
+- ``histories``: archives and the bucket have what was committed, and nothing else.
 - ``quiet``: no needless work while nothing fails.
 - ``quiescence``, ``data_loss``: when the final checks may begin, and what is exempt from them.
 """

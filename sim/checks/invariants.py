@@ -15,7 +15,9 @@ from attrs import evolve
 from protocol import invariants
 from protocol.cluster import digest
 from protocol.effects import (
+    Archive,
     Effects,
+    Evict,
     Forget,
     Gate,
     Probe,
@@ -30,7 +32,7 @@ from protocol.state import durable
 from protocol.state.node import NodeState
 from protocol.wire.records import ApiKey, AppLimit, Attempt, Record, Version, quarantined
 from protocol.wire.rows import Accepted, EpochPromise, NamePromise, PreparedDrop
-from sim.checks import quiet
+from sim.checks import histories, quiet
 from sim.checks.client_history import History
 from sim.checks.generations import Generations
 from sim.checks.quorums import Quorums
@@ -166,6 +168,8 @@ class Checks:
         """Each epoch has one writer. Two would produce versions that cannot be ordered (P5)."""
         self.quorums.record(machine.peer, row)
         self.generations.record(machine, row)
+        if row.generation.evicted:
+            histories.check_evicted(machine, row)
         if row.token_generation > self._token_generations.get(row.incarnation, 0):
             self._token_generations[row.incarnation] = row.token_generation
         version = row.version
@@ -310,6 +314,12 @@ class Checks:
             return
         if inside:
             raise Violation("P30", f"{replica.internal} is stopped with {inside} queries in flight")
+
+    def archives(self, machine: Site, action: Archive) -> None:
+        histories.check_archive(machine, action)
+
+    def evicts(self, machine: Site, action: Evict) -> None:
+        histories.check_evict(machine, action)
 
     def passes(self, rqlited: Rqlited, incarnation: str) -> None:
         """A query reaches the rqlited of its own database, and never one that got SIGTERM for a

@@ -37,6 +37,12 @@ def asleep(world: World) -> bool:
     )
 
 
+def uploaded(world: World) -> bool:
+    """Whether no node has an upload or an eviction before it."""
+    states = _states(list(world.machines.values()))
+    return not any(state.uploads or state.evict_at for state in states)
+
+
 def repairing(world: World) -> bool:
     """Whether a database was woken because it is under-replicated (R44)."""
     return any(state.repairs for state in _states(list(world.machines.values())))

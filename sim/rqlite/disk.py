@@ -279,6 +279,10 @@ class Disk:
         """The incarnation's history. An empty one is made if there is none."""
         return self.histories.setdefault(incarnation, History())
 
+    def has_files(self, incarnation: str) -> bool:
+        logs = self.history(incarnation).logs.values()
+        return incarnation in self.directories or any(log.checkpoints for log in logs)
+
     def origin_rows(self, incarnation: str, generation: Generation) -> list[int] | None:
         """The rows with which a generation begins, or None if this disk lacks its origin."""
         if not generation.origin.history:
@@ -303,7 +307,7 @@ class Disk:
         """Archive the log, then cut it. A slow disk does not archive in time, and the log keeps
         these entries (H2)."""
         if self.slowness == 1:
-            archive_first(self, directory, applied)
+            self.archive(directory, applied)
         log = self.history(directory.incarnation).log(directory.generation)
         directory.fold()
         directory.snapshot_index = applied
@@ -367,10 +371,6 @@ class Disk:
 
 
 # Each of these is a guard that ``sim.ablations.history`` switches off.
-
-
-def archive_first(disk: Disk, directory: Directory, applied: int) -> None:
-    disk.archive(directory, applied)
 
 
 def may_cut(applied: int, archived: int) -> int:

@@ -40,10 +40,9 @@ class Log:
     checkpoints: dict[int, Rows] = Factory(dict[int, Rows])
     """Index → all rows at that index. The generation's origin is one of them."""
 
-    @property
-    def through(self) -> int:
-        """The highest archived index, or 0."""
-        return self.ranges[-1][1] if self.ranges else 0
+    def has(self, index: int) -> bool:
+        """Whether the entry of this index is archived."""
+        return any(after < index <= last for after, last in self.ranges)
 
     def reach(self, index: int) -> int:
         """How far the writes continue from ``index`` without a gap."""
@@ -111,6 +110,34 @@ class History:
         except Gap:
             return False
         return True
+
+    def origin_rows(self, origin: Origin) -> Rows | None:
+        """The rows of an origin that was fetched, or with which a generation here begins."""
+        if origin in self.origins:
+            return self.origins[origin]
+        for one in self.chain.values():
+            if one.origin == origin and self.holds(one.start):
+                return self.rows(one.start)
+        return None
+
+    def covers(self, other: History) -> bool:
+        """Whether this has all writes and links of ``other``. Checkpoints only save time."""
+        for number, theirs in other.logs.items():
+            log = self.logs.get(number, _NO_LOG)
+            if not theirs.writes.keys() <= log.writes.keys():
+                return False
+            if not all(self.holds(Position(number, at)) for at in theirs.checkpoints):
+                return False
+        return True
+
+    def conflict(self, other: History) -> Position | None:
+        """A position that both have archived with different writes, if there is one."""
+        for number in self.logs.keys() & other.logs.keys():
+            mine, theirs = self.logs[number], other.logs[number]
+            for index, _rows in sorted(mine.writes.items() ^ theirs.writes.items()):
+                if mine.has(index) and theirs.has(index):
+                    return Position(number, index)
+        return None
 
     def begin(self, generation: Generation) -> None:
         """Link a published generation to its origin, and promote the tail before it, as far as

@@ -50,6 +50,8 @@ class Expectations:
             if expect.at is not None and expect.kind in (
                 "state",
                 "processes",
+                "requests",
+                "files",
                 "accepts",
                 "rejects",
             ):
@@ -232,6 +234,20 @@ class Expectations:
             "" if held else f"{count} do",
         )
 
+    def requests(self, expect: Expect) -> Finding:
+        count = self.world.bucket.requests
+        text = f"the bucket got {expect.times} requests{self._when(expect)}"
+        return Finding(text, count == expect.times, "" if count == expect.times else f"{count}")
+
+    def files(self, expect: Expect) -> Finding:
+        internal, machines = internal_of(expect.database), self._machines(expect)
+        engines = [one.node.engine for one in self.world.machines.values() if one.node is not None]
+        known = {one for engine in engines for one in engine.state.by_name.get(internal, ())}
+        count = sum(any(one.disk.has_files(each) for each in known) for one in machines)
+        at = f" at {duration(expect.at)}" if expect.at is not None else " at the end"
+        text = f"{expect.times} disks have files{self._whose(expect)}{at}"
+        return Finding(text, count == expect.times, "" if count == expect.times else f"{count} do")
+
     def starts(self, expect: Expect) -> Finding:
         internal = internal_of(expect.database)
         count = sum(
@@ -294,4 +310,6 @@ KINDS: Final[dict[str, Callable[[Expectations, Expect], Finding]]] = {
     "accepts": Expectations.key,
     "rejects": Expectations.key,
     "stale": Expectations.stale,
+    "requests": Expectations.requests,
+    "files": Expectations.files,
 }

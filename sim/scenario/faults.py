@@ -121,6 +121,8 @@ class Faults:
         nodes."""
         self._healed = True
         self._world.network.heal()
+        bucket = self._world.bucket
+        bucket.down, bucket.slowness, bucket.lost_answers, bucket.lost_puts = False, 1, 0, 0
         for twin in self._world.twins.values():
             twin.crash()
             twin.halted = True  # an operator has found out which of the two is the right one
@@ -314,6 +316,24 @@ class Faults:
 
         self._until(machine, fault, over)
 
+    def bucket(self, machine: Machine, fault: Fault) -> None:
+        bucket, first = self._world.bucket, next(iter(self._world.machines.values()))
+        if fault.target == "unanswered":
+            self._note(machine, fault, f"the answers to the next {fault.times} puts are lost")
+            bucket.lost_answers += fault.times
+        elif fault.target == "lossy":
+            self._note(machine, fault, f"the next {fault.times} puts are acknowledged, and lost")
+            bucket.lost_puts += fault.times
+        else:
+            self._note(machine, fault, f"the bucket is {fault.target} for {duration(fault.lasts)}")
+            bucket.down |= fault.target == "down"
+            bucket.slowness = fault.factor if fault.target == "slow" else bucket.slowness
+
+            def over() -> None:
+                bucket.down, bucket.slowness = False, 1
+
+            self._until(first, fault, over)
+
     def _links(self, machine: Machine, fault: Fault) -> tuple[list[Link], str]:
         side = fault.side or (machine.name,)
         where = {"both": "to and from", "in": "to", "out": "from"}[fault.target]
@@ -506,4 +526,5 @@ INJECTORS: Final[dict[str, Callable[[Faults, Machine, Fault], None]]] = {
     "create": Faults.key,
     "revoke": Faults.revoke,
     "limit": Faults.limit,
+    "bucket": Faults.bucket,
 }

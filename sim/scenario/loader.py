@@ -226,6 +226,8 @@ def _machines(node: yaml.Node) -> Machines:
             "replace_after": _duration,
             "maintenance": _duration,
             "wake_behind": _duration,
+            "bucket": _flag,
+            "evict_after": _duration,
             "http_ports": _ports,
             "raft_ports": _ports,
             "narrow": _list(_text),
@@ -337,6 +339,8 @@ _EXPECT: Final[dict[str, tuple[str, Parse]]] = {
     "accepts": ("text", _text),
     "rejects": ("text", _text),
     "stale": ("times", _number),
+    "requests": ("times", _number),
+    "files": ("times", _number),
 }
 
 

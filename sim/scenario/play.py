@@ -21,12 +21,13 @@ from protocol.limits import (
     RESTART_BACKOFF_MAX,
     SECOND,
     SNAPSHOT_WINDOW,
+    UPLOAD_BACKOFF_MAX,
     VOTE_WINDOW,
 )
 from protocol.node import Config
 from protocol.turn import Turn
 from sim import timings
-from sim.checks import data_loss, quiescence, quiet
+from sim.checks import data_loss, histories, quiescence, quiet
 from sim.checks.invariants import Checks
 from sim.scenario import preload
 from sim.scenario.expect import Expectations, Finding
@@ -126,6 +127,8 @@ def settings(machines: Machines, name: str, rng: Random | None = None) -> Settin
         replace_after=machines.replace_after,
         maintenance=machines.maintenance,
         wake_behind=machines.wake_behind,
+        bucket=machines.bucket,
+        evict_after=machines.evict_after,
         starts=STARTS_PER_CORE * (machines.cores or 2),
     )
     return Settings(
@@ -318,9 +321,12 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
                     f"{node}: {database} is idle and does not sleep: "
                     f"it is {', '.join(sorted(states))}",
                 )
+    if scenario.machines.bucket:
+        _await_uploads(world, scenario.machines)
     for cluster in world.clusters.values():
         if data_loss.directory(cluster):
             continue
+        histories.check_rest(world, cluster)
         checks.agreed(cluster)
         _check_listings(world, cluster)
         _check_voters(world, cluster, {client.internal for _, client, _ in probes})
@@ -336,6 +342,16 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
                 raise Violation(
                     "R42", f"{machine.name}: everything sleeps, and {len(running)} rqlited run"
                 )
+
+
+def _await_uploads(world: World, machines: Machines) -> None:
+    """Check that all uploads and evictions come to an end."""
+    bound = 2 * UPLOAD_BACKOFF_MAX + 3 * machines.evict_after
+    _run(world, world.schedule.now + bound, quiescence.uploaded)
+    _run(world, world.schedule.now + SCAN_EVERY)
+    intact = not any(one.lost_data for one in world.machines.values())
+    if intact and machines.hibernation_timeout and not quiescence.uploaded(world):
+        raise Violation("liveness", "the bucket responds, and uploads or evictions do not end")
 
 
 def _check_eligible(world: World) -> None:

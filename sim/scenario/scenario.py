@@ -54,6 +54,7 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
     "create": ("key",),
     "revoke": ("key", "tokens"),
     "limit": ("rate",),
+    "bucket": ("down", "slow", "unanswered", "lossy"),
     "repeat": (
         "ProcessExited",
         "ProcessReady",
@@ -163,6 +164,8 @@ class Machines:
     replace_after: int = 0
     maintenance: int = 0
     wake_behind: int = 0
+    bucket: bool = False
+    evict_after: int = 0
     http_ports: tuple[int, int] = (5001, 5999)
     raft_ports: tuple[int, int] = (7001, 7999)
     narrow: tuple[str, ...] = ()
@@ -192,6 +195,8 @@ Kind = Literal[
     "accepts",
     "rejects",
     "stale",
+    "requests",
+    "files",
 ]
 
 
@@ -215,6 +220,8 @@ class Expect:
       that time, or none does.
     - ``stale``: at least ``times`` queries (0: none at all) were answered from sealed copies, none
       later than ``within``, when given.
+    - ``requests``: the bucket has got exactly ``times`` requests by ``at``.
+    - ``files``: exactly ``times`` disks have files of the database ``at`` that time.
     """
 
     kind: Kind

@@ -37,6 +37,7 @@ _DURATIONS = frozenset(
         "replace_after",
         "maintenance",
         "wake_behind",
+        "evict_after",
         "health_interval",
         "skew",
         "slowest",
@@ -119,7 +120,7 @@ _FIELD = {
     "slowest": "within",
     "max_wait": "within",
     "processes": "times",
-} | {"starts": "times", "stale": "times"}
+} | {"starts": "times", "stale": "times", "requests": "times", "files": "times"}
 
 
 def _expect(expect: Expect) -> str:

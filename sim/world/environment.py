@@ -13,6 +13,7 @@ from attrs import frozen
 
 from protocol.effects import Decision, Effects
 from protocol.inputs import Input
+from sim.rqlite.bucket import Bucket
 from sim.rqlite.raft import Groups
 from sim.schedule import Schedule
 from sim.streams import Streams
@@ -49,6 +50,7 @@ class Environment:
         self.trace = trace
         self.moments = Moments()
         self.groups = Groups()
+        self.bucket = Bucket()
         self.story: list[StoryLine] = []
         self.on_decision: Callable[[str, Decision], None] | None = None
         """When set, it is called with each decision and the name of the node that made it."""

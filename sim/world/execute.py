@@ -482,6 +482,8 @@ HANDLERS: Final[dict[type, Callable[[Executor, Any], None]]] = {
         action.internal, action.incarnation, action.generation
     ),
     effects.Archive: lambda executor, action: executor.histories.archive(action),
+    effects.Upload: lambda executor, action: executor.histories.upload(action),
+    effects.Evict: lambda executor, action: executor.histories.evict(action),
     effects.ReadLogEnd: lambda executor, action: executor.histories.read_log_end(action),
     effects.KeepCopy: Executor.keep_copy,
     effects.SealedCopy: Executor.sealed_copy,

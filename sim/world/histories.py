@@ -17,6 +17,9 @@ from sim.violation import Violation
 from sim.world.site import NodeHandle, Site
 
 FULL = "no space left on device"
+DOWN = "the bucket does not respond"
+
+Gather = Callable[[str, Iterable[str]], History]
 
 
 class Histories:
@@ -26,10 +29,15 @@ class Histories:
         self._machine = machine
         self._disk = machine.disk
         self._node = node
+        self._bucket = machine.world.bucket
         self._rng = machine.streams["history"]
 
     def _later(self, bounds: timings.Range, call: Callable[..., None], *arguments: object) -> None:
         took = between(self._rng, bounds) * self._disk.slowness
+        self._machine.schedule.after(took, self._if_alive, call, arguments)
+
+    def _in_bucket(self, call: Callable[..., None], *arguments: object) -> None:
+        took = between(self._rng, timings.UPLOAD) * self._bucket.slowness
         self._machine.schedule.after(took, self._if_alive, call, arguments)
 
     def _if_alive(self, call: Callable[..., None], arguments: tuple[object, ...]) -> None:
@@ -55,13 +63,25 @@ class Histories:
         """The end of a transfer. Returns its error, or nothing."""
         if self._disk.full:
             return FULL
+        error = self._try(action, self._gather)
+        if not error or not self._machine.settings.config.bucket:
+            return error
+        self._bucket.requests += 1
+        return f"{error}; {DOWN}" if self._bucket.down else self._try(action, self._with_bucket)
+
+    def _try(self, action: effects.Fetch, gather: Gather) -> str:
         try:
-            self._copy(action, self._gather)
+            self._copy(action, gather)
         except Gap as gap:
             return str(gap)
         return ""
 
-    def _copy(self, action: effects.Fetch, gather: Callable[[str, Iterable[str]], History]) -> None:
+    def _with_bucket(self, name: str, sources: Iterable[str]) -> History:
+        found = self._gather(name, sources)
+        found.merge(self._bucket.history(name))
+        return found
+
+    def _copy(self, action: effects.Fetch, gather: Gather) -> None:
         """Store the origin and the end, or raise Gap and change nothing."""
         generation, own = action.generation, gather(action.incarnation, action.sources)
         origin, end = generation.origin, generation.end
@@ -69,11 +89,7 @@ class Histories:
         published = own.chain.get(generation.number) == generation and own.holds(start)
         if not origin.history:
             rows = ()
-        elif origin in own.origins:
-            rows = own.origins[origin]
-        elif published:
-            rows = own.rows(start)
-        else:
+        elif (rows := own.origin_rows(origin)) is None:
             rows = gather(origin.history, action.sources).rows(origin.position, origin.term)
         if end is not None and not published:
             own.rows(end.position, end.term)
@@ -95,6 +111,7 @@ class Histories:
         self._disk.history(incarnation).begin(generation)
 
     def archive(self, action: effects.Archive) -> None:
+        self._machine.checks.archives(self._machine, action)
         self._later(timings.ARCHIVE, self._archive, action)
 
     def _archive(self, action: effects.Archive) -> None:
@@ -125,3 +142,34 @@ class Histories:
                 raise Violation("F45", f"{action.internal}'s log is read under pid {directory.pid}")
             end = self._disk.keep_tail(directory)
         self._node.feed(inputs.LogEndRead, action.request, action.incarnation, end)
+
+    def upload(self, action: effects.Upload) -> None:
+        self._in_bucket(self._upload, action)
+
+    def _upload(self, action: effects.Upload) -> None:
+        own, verify = self._disk.history(action.incarnation), action.verify
+        if verify and not any(log.checkpoints for log in own.logs.values()):
+            error, verify = "", False
+        else:
+            error = self._put(action, own)
+        verified = verify and not error
+        self._node.feed(inputs.Uploaded, action.incarnation, action.through, verified, error)
+
+    def _put(self, action: effects.Upload, own: History) -> str:
+        """Returns the error. Without ``verify``, an acknowledged put is believed."""
+        bucket = self._bucket
+        stored = bucket.history(action.incarnation)
+        if stored.covers(own) and not action.verify:
+            stored.merge(own)  # ranges without writes, which need no object
+        else:
+            bucket.requests += 1
+            if bucket.down or not bucket.put(action.incarnation, own):
+                return DOWN
+        believed = not action.verify and own.holds(action.through)
+        if believed or (stored.holds(action.through) and stored.covers(own)):
+            return ""
+        return f"the bucket lacks {action.through}"
+
+    def evict(self, action: effects.Evict) -> None:
+        self._machine.checks.evicts(self._machine, action)
+        self._disk.histories.pop(action.incarnation, None)

@@ -11,7 +11,7 @@ from typing import Any, Protocol
 
 from attrs import frozen
 
-from protocol.effects import Effects, Start, Write
+from protocol.effects import Archive, Effects, Evict, Start, Write
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import Cause
 from protocol.limits import SECOND
@@ -91,6 +91,12 @@ class Observer(Protocol):
 
     def passes(self, rqlited: Rqlited, incarnation: str) -> None:
         """A query for this incarnation reaches an rqlited."""
+
+    def archives(self, machine: Site, action: Archive) -> None:
+        """A log is about to be archived."""
+
+    def evicts(self, machine: Site, action: Evict) -> None:
+        """A history is about to be deleted."""
 
     def wiped(self, machine: Site) -> None:
         """Everything on its disk is lost."""

@@ -479,6 +479,11 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F80 data goes to the trash that no node knows": (
         test_leftovers.test_F80_what_no_node_knows_stays_until_an_operator_drops_it
     ),
+    "H1 a stopped log is archived to its end": story("uncommitted_tail"),
+    "H2 a snapshot cuts what is not archived": story("archive_on_slow_disk"),
+    "F433 a sleep archives and uploads nothing": story("bucket_down"),
+    "F433 a restart forgets the uploads that are due": story("bucket_down"),
+    "F433 only the first member uploads": story("uploader_dies"),
     "R3 underscores are not doubled": (test_names.test_R3_the_classic_collision),
     "F361 no node starts an election": story("election_at_once"),
     "F361 a member campaigns without a pre-vote": story("election_spares_a_live_leader"),

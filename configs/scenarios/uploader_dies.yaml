@@ -1,0 +1,11 @@
+title: Another member uploads when the first one dies before its upload (F433)
+lasts: 45s
+nodes: {count: 3, replication_factor: 3, hibernation_timeout: 2s, health_interval: 2s, bucket: true}
+workload:
+  - {database: myapp/users, at: 5s, until: 7s, every: 500ms, writes: 1}
+faults:
+  - {kill: node, node: n1, at: {event: Upload}, back: never}
+expect:
+  - {requests: 0, at: 15s}
+  - {requests: 1, at: 26s}
+  - {requests: 1}

@@ -1,0 +1,124 @@
+"""Checks the archived histories against what the Raft groups have committed (H1 to H3, H6, H7).
+
+The reference is the *ledger* of each generation, which no node can read.
+"""
+
+from __future__ import annotations
+
+from protocol.effects import Archive, Evict
+from protocol.wire.records import Position, Record
+from sim.rqlite.history import Gap, History, Rows
+from sim.violation import Violation
+from sim.world.machine import Machine
+from sim.world.site import Site
+from sim.world.world import World
+
+
+def check_archive(machine: Site, action: Archive) -> None:
+    """The engine names only committed entries."""
+    directory = machine.disk.directory(action.incarnation)
+    if directory is None or directory.generation != action.generation or machine.lost_data:
+        return
+    if action.through > max(directory.last, directory.index):
+        what = f"{action.internal} is archived through {action.through}"
+        raise Violation("H1", f"{what}, and has committed {max(directory.last, directory.index)}")
+
+
+def check_evict(machine: Site, action: Evict) -> None:
+    """The bucket has everything that is deleted, and no Raft group needs it."""
+    directory = machine.disk.directory(action.incarnation)
+    if directory is not None and directory.generation >= action.generation:
+        raise Violation("H7", f"{action.internal} is evicted in a generation that it has run")
+    own = machine.disk.history(action.incarnation)
+    if not machine.world.bucket.history(action.incarnation).covers(own):
+        raise Violation("H7", f"{action.internal} is evicted, and the bucket lacks its history")
+
+
+def check_evicted(machine: Site, record: Record) -> None:
+    """A record says that the bucket has the origin."""
+    generation, bucket = record.generation, machine.world.bucket
+    origin = generation.origin
+    linked = bucket.history(record.incarnation).origin_rows(origin) is not None
+    if not linked and not bucket.history(origin.history).holds(origin.position, origin.term):
+        what = f"{record.creation.internal} counts as evicted"
+        raise Violation("H7", f"{what}, and the bucket lacks {origin.position}")
+
+
+def check_rest(world: World, cluster: list[Machine]) -> None:
+    """At the end of a run: no archive contradicts a ledger, no log is cut beyond its archive, and
+    every committed write can be restored; those of a sealed sleeper also from the bucket alone."""
+    records = {
+        incarnation: record
+        for machine in cluster
+        if machine.node is not None and machine.node.alive
+        for incarnation, record in machine.node.engine.state.records.items()
+    }
+    # A single replica that is rolled back uses its indexes again.
+    reused = any(machine.disk.rolled_back for machine in cluster)
+    for machine in () if reused else cluster:
+        for incarnation, history in machine.disk.histories.items():
+            _check_contents(world, machine.name, incarnation, history)
+        _check_cuts(machine)
+    for incarnation, history in () if reused else world.bucket.histories.items():
+        _check_contents(world, "the bucket", incarnation, history)
+    for record in records.values():
+        if record.phase != "quarantined" and not any(one.lost_data for one in cluster):
+            _check_restorable(world, cluster, record)
+
+
+def _check_contents(world: World, place: str, incarnation: str, history: History) -> None:
+    for number, log in history.logs.items():
+        ledger = world.groups.ledgers.get((incarnation, number), {})
+        last = max(ledger, default=0)
+        ends = [one.end.index for one in history.chain.values() if one.end and one.end[0] == number]
+        for index in log.writes.keys() | ledger.keys():
+            # A published generation commits the tail that it names.
+            promoted = last < index <= max(ends, default=0)
+            if log.has(index) and not promoted and log.writes.get(index) != ledger.get(index):
+                what = f"{place} has archived {log.writes.get(index)} at {number}.{index}"
+                raise Violation("H1", f"{what} of {incarnation}; committed is {ledger.get(index)}")
+
+
+def _check_cuts(machine: Machine) -> None:
+    for directory in machine.disk.directories.values():
+        log = machine.disk.history(directory.incarnation).log(directory.generation)
+        for index in directory.ledger:
+            if directory.received < index <= directory.cut and not log.has(index):
+                what = f"{machine.name} has cut entry {index} of {directory.internal}"
+                raise Violation("H2", f"{what} from its log, and has not archived it")
+
+
+def _check_restorable(world: World, cluster: list[Machine], record: Record) -> None:
+    incarnation, generation = record.incarnation, record.generation
+    ledger = world.groups.ledgers.get((incarnation, generation.number), {})
+    places = History()
+    places.merge(world.bucket.history(incarnation))
+    for machine in cluster:
+        directory = machine.disk.directory(incarnation)
+        if directory is not None and directory.generation == generation.number:
+            log = places.log(generation.number)  # the Raft log is the newest part of history
+            log.add(directory.cut, max(directory.last, directory.index), directory.writes(0))
+        places.merge(machine.disk.history(incarnation))
+    newest = Position(generation.number, max(ledger, default=generation.index))
+    if ledger or generation.origin.history:
+        rows = _restored(places, record, newest, "no node")
+        written = tuple(row for index in sorted(ledger) for row in ledger[index])
+        if rows != _restored(places, record, generation.start, "no node") + written:
+            raise Violation("H3", f"{record.creation.internal} at {newest} has other rows: {rows}")
+        due = record.seal is not None or not ledger
+        if cluster[0].settings.config.bucket and due and not generation.evicted:
+            _restored(world.bucket.history(incarnation), record, newest, "not the bucket")
+
+
+def _restored(history: History, record: Record, position: Position, who: str) -> Rows:
+    generation = record.generation
+    if position == generation.start and not generation.origin.history:
+        return ()
+    try:
+        return history.rows(position)
+    except Gap as gap:
+        rows = history.origin_rows(generation.origin)
+        if rows is not None and position == generation.start:
+            return rows
+        what = f"{who} can restore {record.creation.internal} at {position}"
+        raise Violation("restorable", f"{what}: {gap}") from None

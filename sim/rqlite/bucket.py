@@ -1,0 +1,44 @@
+"""A model of a bucket, which all clusters of a world share.
+
+The journal of awake databases and the retention are not modelled.
+"""
+
+from __future__ import annotations
+
+from attrs import Factory, define
+
+from sim.rqlite.history import History
+from sim.violation import Violation
+
+
+@define
+class Bucket:
+    histories: dict[str, History] = Factory(dict[str, History])
+    """By incarnation."""
+    down: bool = False
+    slowness: int = 1
+    """Every request takes this many times as long."""
+    lost_answers: int = 0
+    """So many of the next puts are stored, and reported as failed."""
+    lost_puts: int = 0
+    """So many of the next puts are acknowledged, and not stored."""
+    requests: int = 0
+    """Uploads, verifications and downloads so far."""
+
+    def history(self, incarnation: str) -> History:
+        return self.histories.setdefault(incarnation, History())
+
+    def put(self, incarnation: str, history: History) -> bool:
+        """Add what is history in ``history``. Returns whether the caller learns of a success.
+        Raises Violation if the bucket has other contents for one of its positions."""
+        stored = self.history(incarnation)
+        if position := stored.conflict(history):
+            raise Violation("H8", f"the bucket has other contents at {position} of {incarnation}")
+        if self.lost_puts:
+            self.lost_puts -= 1
+            return True
+        stored.merge(history)
+        if self.lost_answers:
+            self.lost_answers -= 1
+            return False
+        return True
