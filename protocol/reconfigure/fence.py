@@ -14,9 +14,10 @@ from __future__ import annotations
 from protocol import limits
 from protocol.cluster import epochs, promises, rollback
 from protocol.create import offers
-from protocol.effects import BeginGeneration, Fetch, HoldPort, ReadLogEnd
+from protocol.effects import Fetch, HoldPort, ReadLogEnd
 from protocol.hibernate import machine as hibernation
 from protocol.hibernate import wake
+from protocol.history import archive
 from protocol.membership import join
 from protocol.replica import bootstrap, endings, process
 from protocol.replica.transitions import fire
@@ -134,7 +135,7 @@ def _resume(turn: Turn, replica: Replica) -> None:
     because = f"it begins at {record.generation.origin.position}"
     turn.decide("generation begun", replica, because, "H5", generation=record.generation.number)
     if replica.fence.holds or record.generation.evicted or not bootstrap.pending(replica):
-        turn.act(BeginGeneration(replica.internal, replica.incarnation, record.generation))
+        archive.begin(turn, replica)
     else:
         bootstrap.link(turn, replica)
     if not fire(turn, replica, "renew"):

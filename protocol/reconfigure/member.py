@@ -9,7 +9,8 @@ from __future__ import annotations
 from protocol import limits
 from protocol.cluster import promises, replica_status, rollback
 from protocol.create import offers
-from protocol.effects import BeginGeneration, Fetch, ReleasePorts, ReservePorts
+from protocol.effects import Fetch, ReleasePorts, ReservePorts
+from protocol.history import archive
 from protocol.ids import Peer
 from protocol.inputs import Fetched, LogEndRead, PortsRefused, PortsReserved
 from protocol.reconfigure import fence
@@ -273,4 +274,4 @@ def _link(turn: Turn, task: Task, error: str) -> None:
     if error:
         turn.decide("origin not fetched", replica, error, "H6")
     elif not replica.fence.superseded:
-        turn.act(BeginGeneration(replica.internal, replica.incarnation, replica.record.generation))
+        archive.begin(turn, replica)

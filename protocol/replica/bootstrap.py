@@ -17,7 +17,8 @@ A crash before the row is erased repeats the bootstrap, which is safe because no
 from __future__ import annotations
 
 from protocol import limits
-from protocol.effects import BeginGeneration, Fetch
+from protocol.effects import Fetch
+from protocol.history import archive
 from protocol.inputs import Fetched
 from protocol.state.replica import Replica
 from protocol.turn import Turn
@@ -106,4 +107,4 @@ def on_fetched(turn: Turn, fetched: Fetched) -> None:
         turn.decide("origin not fetched", replica, fetched.error[: limits.DETAIL], "H6")
         turn.after("origin", replica.incarnation, limits.ORIGIN_RETRY)
     elif not replica.discard:
-        turn.act(BeginGeneration(replica.internal, replica.incarnation, replica.record.generation))
+        archive.begin(turn, replica)

@@ -23,6 +23,7 @@ from protocol import limits
 from protocol.cluster import rollback
 from protocol.effects import CheckRestore
 from protocol.hibernate import wake
+from protocol.history import archive
 from protocol.ids import Peer
 from protocol.inputs import ReadSealed, RestoreChecked, SealedReadServed
 from protocol.replica import admission
@@ -37,6 +38,8 @@ from protocol.wire.records import enough
 def on_read(turn: Turn, read: ReadSealed) -> None:
     """A worker's client wants the newest rows. The worker always gets a prompt response."""
     replica = sealed.find(turn, read)
+    if replica is not None:
+        archive.note_use(turn, replica.incarnation)
     if replica is None or not read.current or not sealed.readable(replica):
         sealed.on_read(turn, read)
     elif replica.gate.current is not None:
@@ -57,6 +60,7 @@ def _begin(turn: Turn, replica: Replica, workers: set[int]) -> None:
 
 
 def on_request(turn: Turn, sender: Peer, message: CurrentRequest) -> None:
+    archive.note_use(turn, message.incarnation)
     replica = _witness(turn, message)
     if replica is None or not _wakes_from(replica, message.epoch):
         sleeps = _sleeps_on(replica, message.epoch)

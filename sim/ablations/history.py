@@ -6,23 +6,45 @@ show that the rule is needed, and that the checks notice its absence.
 
 from __future__ import annotations
 
+from collections.abc import Generator
+from contextlib import contextmanager
 from typing import Final
+from unittest.mock import patch
 
 from protocol import limits
-from protocol.history import archive
-from protocol.wire.records import LogEnd
+from protocol.create import coordinator as creation
+from protocol.effects import Upload
+from protocol.history import archive, eviction
+from protocol.inputs import Uploaded
+from protocol.state.replica import Replica
+from protocol.wire.records import LogEnd, Position
 from sim.ablations.ablation import Ablation
-from sim.ablations.switches import nothing, replaced
-from sim.rqlite import disk
+from sim.ablations.switches import always, nothing, replaced
+from sim.rqlite import disk, history
 from sim.rqlite.history import History, Tail
 
 
-def archive_tail(history: History, end: LogEnd, tail: Tail) -> None:
-    history.log(end.generation).add(tail.after, end.index, tail.writes)
+def archive_tail(own: History, end: LogEnd, tail: Tail) -> None:
+    own.log(end.generation).add(tail.after, end.index, tail.writes)
 
 
 def cut_all(applied: int, _archived: int) -> int:
     return applied
+
+
+@contextmanager
+def without_reading_back() -> Generator[None]:
+    def believed(_replica: Replica, uploaded: Uploaded) -> bool:
+        return not uploaded.error
+
+    def unverified(internal: str, incarnation: str, through: Position, _verify: bool) -> Upload:
+        return Upload(internal, incarnation, through)
+
+    with (
+        patch.object(eviction, "_read_back", believed),
+        patch.object(archive, "Upload", unverified),
+    ):
+        yield
 
 
 HISTORY: Final[tuple[Ablation, ...]] = (
@@ -37,6 +59,36 @@ HISTORY: Final[tuple[Ablation, ...]] = (
         "a snapshot cuts what is not archived",
         replaced(disk, "may_cut", cut_all),
         ("archive_on_slow_disk",),
+    ),
+    Ablation(
+        "H3",
+        "a restore skips a gap",
+        replaced(history, "complete", always),
+        ("fork_without_its_sources",),
+    ),
+    Ablation(
+        "H6",
+        "a fork counts when one member has its origin",
+        replaced(creation, "_origin_held", always),
+        ("fork_waits_for_majority",),
+    ),
+    Ablation(
+        "H7",
+        "an eviction does not read the origin back",
+        without_reading_back,
+        ("eviction_reads_back",),
+    ),
+    Ablation(
+        "H7",
+        "a member deletes its files although a client has woken it",
+        replaced(eviction, "_unused", always),
+        ("eviction_meets_a_client",),
+    ),
+    Ablation(
+        "H8",
+        "a log's uncommitted tail is uploaded",
+        replaced(disk, "keep_provisional", archive_tail),
+        ("uncommitted_tail_and_bucket",),
     ),
     Ablation(
         "F433",

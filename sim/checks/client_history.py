@@ -37,6 +37,7 @@ class Table:
         self.database = database
         self.sent = sent
         self._lineage = lineage
+        sent.update(lineage.rows)  # those of a fork were sent to another database
         self.written_at = -1
         """The time of the last acknowledgement."""
         self._due: deque[tuple[int, int]] = deque()
@@ -57,6 +58,10 @@ class Table:
         self._order: list[int] = []
         """The rows that strong reads have shown, in the order of the last table that had them
         all."""
+
+    @property
+    def acknowledged(self) -> list[int]:
+        return [value for _, value in (*self._confirmed, *self._due)]
 
     def acknowledge(self, value: int, now: int) -> None:
         self.written_at = now
@@ -210,6 +215,10 @@ class History(Answers):
     @property
     def exists(self) -> bool:
         return self.answered > 0 and self._exists
+
+    @property
+    def acknowledged_values(self) -> list[int]:
+        return self._tables[max(self._tables)].acknowledged if self._tables else []
 
     @property
     def dropped_incarnations(self) -> set[str]:

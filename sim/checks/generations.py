@@ -134,7 +134,8 @@ class Generations:
             return one.writes
         return machine.world.groups.ledger(incarnation, generation)
 
-    def _at(self, machine: Site, origin: Origin) -> Rows | None:
+    def rows(self, machine: Site, origin: Origin) -> Rows | None:
+        """What a copy of this position must have. None: it is of no simulated database."""
         if not origin.history:
             return ()
         generation, index = origin.position
@@ -219,8 +220,8 @@ class Generations:
             self._held(machine, record)
         if (end := generation.end) is not None:
             self._end(machine, record.incarnation, end, complete=previous is not None)
-        rows = self._at(machine, generation.origin)
-        lineage = previous.lineage if previous is not None else _CREATED
+        rows = self.rows(machine, generation.origin)
+        lineage = previous.lineage if previous is not None else Lineage(1, rows or ())
         keys = [one.key for one in record.receipts if one.generation == generation.number]
         if keys:
             lineage = Lineage(generation.number, rows or (), self._written(machine, record))
@@ -308,7 +309,7 @@ class Generations:
                 continue
             histories = [site.disk.histories.get(incarnation) for site in cluster]
             found = [one.rows(end.position) for one in histories if one and one.holds(end.position)]
-            expected = self._at(machine, Origin(incarnation, end.position))
+            expected = self.rows(machine, Origin(incarnation, end.position))
             evicted = any(
                 one.record.generation.evicted
                 for (whose, _), one in self._published.items()

@@ -6,9 +6,10 @@ The reference is the *ledger* of each generation, which no node can read.
 from __future__ import annotations
 
 from protocol.effects import Archive, Evict
-from protocol.wire.records import Position, Record
+from protocol.wire.records import Origin, Position, Record
 from sim.rqlite.history import Gap, History, Rows
 from sim.violation import Violation
+from sim.world import wire
 from sim.world.machine import Machine
 from sim.world.site import Site
 from sim.world.world import World
@@ -42,6 +43,24 @@ def check_evicted(machine: Site, record: Record) -> None:
     if not linked and not bucket.history(origin.history).holds(origin.position, origin.term):
         what = f"{record.creation.internal} counts as evicted"
         raise Violation("H7", f"{what}, and the bucket lacks {origin.position}")
+
+
+def check_forked(machine: Site, internal: str, origin: Origin) -> None:
+    """When a fork is acknowledged, a majority of its members has the origin, or the bucket has."""
+    rows = [wire.decode_row(row) for key, row in machine.disk.rows.items() if key[:7] == "record/"]
+    found = [
+        one for one in rows if (one.creation.internal, one.creation.origin) == (internal, origin)
+    ]
+    if not found:
+        raise Violation("H6", f"{internal} is acknowledged as a fork of {origin}, and is none")
+    record: Record = found[0]
+    disks = [machine.sites[one.peer] for one in record.creation.members]
+    holders = sum(
+        one.lost_data or one.disk.history(record.incarnation).origin_rows(origin) is not None
+        for one in disks
+    )
+    if 2 * holders <= len(disks) and not record.generation.evicted:
+        raise Violation("H6", f"{internal} is acknowledged, and {holders} members have its origin")
 
 
 def check_rest(world: World, cluster: list[Machine]) -> None:

@@ -30,7 +30,7 @@ from protocol.effects import (
 )
 from protocol.state import durable
 from protocol.state.node import NodeState
-from protocol.wire.records import ApiKey, AppLimit, Attempt, Record, Version, quarantined
+from protocol.wire.records import ApiKey, AppLimit, Attempt, Origin, Record, Version, quarantined
 from protocol.wire.rows import Accepted, EpochPromise, NamePromise, PreparedDrop
 from sim.checks import histories, quiet
 from sim.checks.client_history import History
@@ -102,6 +102,20 @@ class Checks:
 
     def history(self, database: str) -> History:
         return History(database, self.generations)
+
+    def includes(self, machine: Site, origin: Origin, values: list[int]) -> None:
+        """A position that is taken as the newest has these acknowledged writes."""
+        if missing := set(values).difference(self.generations.rows(machine, origin) or ()):
+            raise Violation("H3", f"{origin} lacks the acknowledged writes {sorted(missing)}")
+
+    def forking(self, machine: Site, internal: str, origin: Origin) -> Callable[[bool], None]:
+        """A fork begins. Returns the check of its response."""
+
+        def responded(done: bool) -> None:
+            if done:
+                histories.check_forked(machine, internal, origin)
+
+        return responded
 
     # After a step, and after its commit.
 

@@ -6,6 +6,7 @@ draw from a random stream of their own.
 - ``basic``, ``cluster``: general faults, on one node or many. ``shared_ports`` varies these.
 - ``creations``, ``members``, ``replacements``, ``drops``, ``restores``, ``operators``: faults
   during an operation.
+- ``histories``: forks, uploads and evictions.
 - ``durability``: the known ways to lose an acknowledged write.
 - ``apart``, ``late``: one-way partitions, and delayed messages.
 - ``lives``, ``healing``, ``calm``: soak runs, recovery without clients, and no faults at all.

@@ -14,6 +14,7 @@ from attrs import evolve
 
 from protocol.ids import DatabaseName
 from protocol.inputs import (
+    CreateFrom,
     CreateKey,
     Decommission,
     DropDatabase,
@@ -31,6 +32,7 @@ from protocol.wire.records import Origin, Record
 from sim import timings
 from sim.rqlite.host import FOREIGN, StartFault, StartFaultKind
 from sim.rqlite.rqlited import Rqlited
+from sim.scenario import forks
 from sim.scenario.scenario import ALL, Fault, Moment
 from sim.scenario.writer import duration
 from sim.world import paths
@@ -61,6 +63,13 @@ def _up(machine: Machine) -> NodeProcess | None:
     """The machine's node, if it takes commands."""
     node = machine.node
     return node if node is not None and node.alive and node.booted else None
+
+
+def _last_record(machine: Machine, database: str) -> Record | None:
+    """The record that the machine's last node process had, even if that has ended."""
+    engine = machine.node.engine if machine.node is not None else None
+    known = engine.incarnation(*database.split("/", 1)) if engine is not None else None
+    return engine.state.records[known] if engine is not None and known is not None else None
 
 
 class Faults:
@@ -462,6 +471,38 @@ class Faults:
             key = f"recovery {self._commands}"
             self._command(machine, fault, "recovers it", Recover, record.incarnation, key)
 
+    def fork(self, machine: Machine, fault: Fault) -> None:
+        """Note the position that ``database`` has now, and fork from it ``lasts`` later. From the
+        bucket, the source is the first cluster's, whose nodes may all be lost."""
+        world, evicted = self._world, fault.target == "bucket"
+        home = next(iter(world.machines.values())) if evicted else machine
+        record, origin = _last_record(home, fault.database), None
+        source = world.histories.get((home.settings.config.cluster, fault.database))
+        if record is not None:
+            origin = (
+                forks.in_bucket(world, record.incarnation) if evicted else forks.now(world, record)
+            )
+        if record is None or origin is None or source is None:
+            self._note(machine, fault, "an operator wants to fork it", NO_TARGET)
+            return
+        app, name = fault.into.split("/", 1)
+        sources = () if evicted else record.peers
+        world.checks.includes(machine, origin, source.acknowledged_values)
+
+        def command() -> None:
+            if self._healed:
+                return
+            world.client(machine, app, name)
+            if _up(machine) is not None:
+                done = world.checks.forking(machine, internal_of(fault.into), origin)
+                world.on_command_done[-self._commands - 1] = done
+            wants = f"forks it at {origin.position} into {fault.into}"
+            self._command(
+                machine, fault, wants, CreateFrom, app, name, origin, sources, 0, 0, evicted
+            )
+
+        self._after(fault.lasts, command)
+
     def duplicate(self, machine: Machine, fault: Fault) -> None:
         self._note(
             machine, fault, "a second process is started under its peer id", "on an empty store"
@@ -526,5 +567,6 @@ INJECTORS: Final[dict[str, Callable[[Faults, Machine, Fault], None]]] = {
     "create": Faults.key,
     "revoke": Faults.revoke,
     "limit": Faults.limit,
+    "fork": Faults.fork,
     "bucket": Faults.bucket,
 }

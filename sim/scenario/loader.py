@@ -294,6 +294,7 @@ def _fault(node: yaml.Node) -> Fault:
     keys |= {
         "side": _list(_text),
         "source": _text,
+        "into": _database,
         "key": _text,
         "replicas": _number,
         "loss": _share,
@@ -318,6 +319,8 @@ def _fault(node: yaml.Node) -> Fault:
         raise _Bad(node, "name the `database`, and how many `replicas` it gets")
     if verbs[0] in ("drop", "restore", "recover") and "database" not in found:
         raise _Bad(node, f"name the `database` that an operator {verbs[0]}s")
+    if verbs == ["fork"] and not {"database", "into"} <= found.keys():
+        raise _Bad(node, "name the `database`, and the one that it is forked `into`")
     if "for" in found:
         found["lasts"] = found.pop("for")
     return Fault(verbs[0], found.pop(verbs[0]), **found)

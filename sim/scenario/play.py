@@ -301,6 +301,8 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
             world.schedule.now + rounds * (2 * timeout + DRAIN_WINDOW + SNAPSHOT_WINDOW),
             quiescence.asleep,
         )
+        if scenario.machines.bucket:
+            _await_uploads(world, scenario.machines)
         over = world.schedule.now + STAYS
         _run(world, over, quiescence.repairing)
         repaired = quiescence.repairing(world)
@@ -321,8 +323,6 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
                     f"{node}: {database} is idle and does not sleep: "
                     f"it is {', '.join(sorted(states))}",
                 )
-    if scenario.machines.bucket:
-        _await_uploads(world, scenario.machines)
     for cluster in world.clusters.values():
         if data_loss.directory(cluster):
             continue
@@ -350,7 +350,7 @@ def _await_uploads(world: World, machines: Machines) -> None:
     _run(world, world.schedule.now + bound, quiescence.uploaded)
     _run(world, world.schedule.now + SCAN_EVERY)
     intact = not any(one.lost_data for one in world.machines.values())
-    if intact and machines.hibernation_timeout and not quiescence.uploaded(world):
+    if intact and not quiescence.uploaded(world):
         raise Violation("liveness", "the bucket responds, and uploads or evictions do not end")
 
 

@@ -48,6 +48,7 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
     "recommission": ("node",),
     "resize": ("database",),
     "drop": ("database",),
+    "fork": ("database", "bucket"),
     "restore": ("earlier", "undo"),
     "recover": ("database",),
     "duplicate": ("node",),
@@ -106,6 +107,8 @@ class Fault:
     loss: float = 0.0
     twice: float = 0.0
     slowest: int = 0
+    into: str = ""
+    """``app/name`` of a fork."""
 
 
 @frozen

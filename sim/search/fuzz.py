@@ -23,6 +23,7 @@ from sim.generators import (
     drops,
     durability,
     healing,
+    histories,
     late,
     lives,
     members,
@@ -53,6 +54,7 @@ GENERATORS: Final[dict[str, Callable[[int], Scenario]]] = {
     "calm": calm.scenario,
     "apart": apart.scenario,
     "replacements": replacements.scenario,
+    "histories": histories.scenario,
     "restores": restores.scenario,
 }
 """The profiles that choose their own number of nodes. ``make seeds`` runs a share of each."""

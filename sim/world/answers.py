@@ -73,6 +73,11 @@ class Answers(ABC):
 
     @property
     @abstractmethod
+    def acknowledged_values(self) -> list[int]:
+        """The writes that clients know to be in the database, since its last drop or restore."""
+
+    @property
+    @abstractmethod
     def exists(self) -> bool:
         """Whether a query has succeeded since the last drop, so that the name has a database."""
 

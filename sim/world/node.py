@@ -29,6 +29,7 @@ ASLEEP_AFTER: Final = ("hibernated", "wake failed", "asleep after the others")
 NOTED: Final = frozenset(
     (
         inputs.DatabaseRequest,
+        inputs.CreateFrom,
         inputs.Retire,
         inputs.Decommission,
         inputs.SetPreference,

@@ -481,6 +481,13 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     ),
     "H1 a stopped log is archived to its end": story("uncommitted_tail"),
     "H2 a snapshot cuts what is not archived": story("archive_on_slow_disk"),
+    "H3 a restore skips a gap": story("fork_without_its_sources"),
+    "H6 a fork counts when one member has its origin": story("fork_waits_for_majority"),
+    "H7 an eviction does not read the origin back": story("eviction_reads_back"),
+    "H7 a member deletes its files although a client has woken it": story(
+        "eviction_meets_a_client"
+    ),
+    "H8 a log's uncommitted tail is uploaded": story("uncommitted_tail_and_bucket"),
     "F433 a sleep archives and uploads nothing": story("bucket_down"),
     "F433 a restart forgets the uploads that are due": story("bucket_down"),
     "F433 only the first member uploads": story("uploader_dies"),

@@ -1,0 +1,16 @@
+title: An old leader's uncommitted writes never reach the bucket (H8)
+story: |
+  The leader is cut off with a write in its log, and loses power. The others commit different writes
+  at the same index, hibernate and upload. After its return, a restore fences all three logs, and the
+  old leader is the one that uploads.
+lasts: 50s
+nodes: {count: 3, replication_factor: 3, hibernation_timeout: 2s, health_interval: 2s, bucket: true}
+workload:
+  - {database: myapp/users, node: n1, at: 5s, until: 10200ms, every: 100ms, writes: 1}
+  - {database: myapp/users, node: n2, at: 13s, until: 15s, every: 100ms, writes: 1}
+faults:
+  - {partition: both, side: [n1], at: 10s, for: 2s}
+  - {crash: machine, node: n1, at: 11s, back: 24s}
+  - {restore: earlier, database: myapp/users, node: n2, at: 42s}
+expect:
+  - {seen: generation begun, node: n1}

@@ -1,0 +1,84 @@
+"""Evicts databases that have slept for ``evict_after``: only the bucket keeps their files (H7).
+
+1. The coordinator ends the generation. The next one has the whole log in its origin, and has not
+   been bootstrapped.
+2. It uploads that origin, and reads it back.
+3. It ends that generation too. The successor has the same origin, and is *evicted* only if the
+   fence shows that no majority has run the generation.
+4. Each member uploads what the bucket lacks of its own files, reads the origin back, and deletes.
+
+A client may arrive at any step. The eviction is then given up, or the wake fetches the origin. The
+progress is volatile, except for step 4: after a failure it begins again a period later."""
+
+from __future__ import annotations
+
+from protocol import limits
+from protocol.cluster import epochs
+from protocol.effects import Evict
+from protocol.history import archive
+from protocol.inputs import Uploaded
+from protocol.reconfigure import coordinator
+from protocol.replica import bootstrap
+from protocol.state.replica import Replica
+from protocol.turn import Turn
+from protocol.wire.messages import Goal
+
+
+def on_timer(turn: Turn, _key: str) -> None:
+    """Take one replica from the queue at a time, since after a boot all are due at once."""
+    queue = turn.state.evict_at
+    first = next(iter(queue), None)
+    if first is not None and queue[first] <= turn.now:
+        del queue[first]
+        _consider(turn, turn.state.replicas[first])
+    if queue:
+        turn.after("evict", "", max(next(iter(queue.values())) - turn.now, limits.EVICT_PAUSE))
+
+
+def _consider(turn: Turn, replica: Replica) -> None:
+    unused = bootstrap.pending(replica)
+    if unused and replica.record.generation.evicted:
+        return
+    archive.restart_clock(turn, replica.incarnation)
+    if not _at_rest(turn, replica) or epochs.coordinator(turn, replica) != turn.me:
+        return
+    if unused or coordinator.begin(turn, replica, Goal()):
+        turn.decide("eviction begun", replica, "no client has used it for long", "H7")
+        turn.state.evicting.add(replica.incarnation)
+    if unused:
+        archive.upload_origin(turn, replica)
+
+
+def _at_rest(turn: Turn, replica: Replica) -> bool:
+    """Whether it sleeps, and neither a start nor a reconfiguration needs this member's files."""
+    return (
+        replica.state == replica.record.phase == "hibernating"
+        and not (replica.awake or replica.ended or replica.membership.lost)
+        and all(task.incarnation != replica.incarnation for task in turn.state.tasks.values())
+    )
+
+
+def _unused(turn: Turn, replica: Replica) -> bool:
+    """Whether the origin is all that this member has of the generation."""
+    return _at_rest(turn, replica) and bootstrap.pending(replica)
+
+
+def _read_back(replica: Replica, uploaded: Uploaded) -> bool:
+    start = replica.record.generation.start
+    return uploaded.verified and not uploaded.error and uploaded.through == start
+
+
+def on_uploaded(turn: Turn, uploaded: Uploaded) -> None:
+    archive.on_uploaded(turn, uploaded)
+    replica = turn.state.replicas.get(uploaded.incarnation)
+    if replica is None or not turn.state.config.evict_after:
+        return
+    if not (_read_back(replica, uploaded) and _unused(turn, replica)):
+        return
+    generation = replica.record.generation
+    if generation.evicted:
+        turn.decide("evicted", replica, f"the bucket has {uploaded.through}", "H7")
+        turn.act(Evict(replica.internal, replica.incarnation, generation.number))
+        archive.forget(turn, replica.incarnation)
+    elif replica.incarnation in turn.state.evicting:
+        coordinator.begin(turn, replica, Goal(evict=True))
