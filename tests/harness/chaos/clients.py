@@ -241,7 +241,7 @@ class Database:
         """The number of the list to which clients append now."""
         return int(self.journal.now / LIST)
 
-    def _clock(self) -> int:
+    def clock(self) -> int:
         """Nanoseconds since the run began."""
         return int(self.journal.now * 1e9)
 
@@ -267,7 +267,7 @@ class Database:
         key = write is not None and self.chance.random() < 0.5
         through = self.gateways.all() if key else self.gateways.any(self.chance)
         outcome: Outcome = "rejected"
-        did, because, begun = write or Read(0), "", self._clock()
+        did, because, begun = write or Read(0), "", self.clock()
         try:
             did, outcome = await send(through.database(self.name), key), "acknowledged"
         except MayHaveCommitted as error:
@@ -277,7 +277,7 @@ class Database:
             self.journal.fail(f"{of}: a {kind} is rejected: {error}")
         except TorporError as error:
             because = str(error)
-        ended = self._clock()
+        ended = self.clock()
         if isinstance(did, Read) and did.age:
             begun -= int(did.age * 1e9)  # it owes only what was acknowledged before
         self.history.add(kind, Operation(of, client, begun, ended, did), outcome, because)

@@ -13,6 +13,7 @@ from tests.harness.chaos.checker import Checker, build
 from tests.harness.chaos.clients import Database, Gateways
 from tests.harness.chaos.healing import REPLICAS, fully_replicated, heal
 from tests.harness.chaos.history import History
+from tests.harness.chaos.past import Past
 from tests.harness.chaos.schedule import Injector, schedule
 from tests.harness.cluster import APP, FAST_DISCOVERY, Cluster, Settings
 from tests.harness.journal import Journal
@@ -42,6 +43,7 @@ async def play(run: Run, cluster: Cluster) -> None:
     join = await cluster.start_on_network(NODES, SETTINGS)
     gateways = Gateways(cluster, cluster.keys[APP])
     databases: list[Database] = []
+    past = Past(databases, history, run.chance("past"), journal)
     over, limiter = trio.Event(), trio.CapacityLimiter(AT_ONCE)
 
     async def create(name: str) -> Database | None:
@@ -80,6 +82,7 @@ async def play(run: Run, cluster: Cluster) -> None:
         for database in databases:
             clients.start_soon(database.use, over)
         clients.start_soon(create_more)
+        clients.start_soon(past.note_positions, over)
         replicated = partial(fully_replicated, cluster, databases)
         injector = Injector(cluster.machines, journal, join, replicated)
         await injector.play(schedule(run.seed, run.seconds, NODES))
@@ -89,6 +92,7 @@ async def play(run: Run, cluster: Cluster) -> None:
         for database in databases:
             clients.start_soon(insist, database)
     await heal(cluster, databases, journal)
+    await past.restore()
     await gateways.close()
     _judge(checker, history, journal)
 
