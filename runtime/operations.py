@@ -20,6 +20,9 @@ LOCAL: Final = "local"
 PAGE: Final = 250
 """The most names or entries in one response of a listing."""
 
+NOW: Final = "now"
+"""As a point in a database's history: after every write that was acknowledged."""
+
 Text = Annotated[str, Meta(max_length=128)]
 Count = Annotated[int, Meta(ge=1, lt=2**62)]
 Limit = Annotated[int, Meta(ge=-1, lt=2**62)]
@@ -137,6 +140,32 @@ class ReadAudit(Arguments, frozen=True, kw_only=True):
     key: Text = ""
     cursor: Annotated[str, Meta(pattern=r"^([0-9]{1,18}-[0-9A-Za-z]{1,64})?$")] = ""
     limit: Count = PAGE
+
+
+class AtPoint(OneDatabase, frozen=True, kw_only=True):
+    at: Text = NOW
+
+
+class Search(OneDatabase, frozen=True, kw_only=True):
+    grep: str = ""
+    cursor: Text = ""
+    limit: Count = PAGE
+
+
+class SetBookmark(AtPoint, frozen=True, kw_only=True):
+    bookmark: Text
+
+
+class Fork(AtPoint, frozen=True, kw_only=True):
+    fork: Text
+    ttl: float = 0
+    """Seconds; 0: it stays."""
+
+
+class Restore(AtPoint, frozen=True, kw_only=True):
+    before: Text = ""
+    key: Text = ""
+    """The client's idempotency key."""
 
 
 class LogEnds(Arguments, frozen=True, kw_only=True):
@@ -306,6 +335,63 @@ class AuditPage(Struct, frozen=True):
     next_cursor: str | None
 
 
+class HistoryEntry(Struct, frozen=True):
+    """One entry of a database's log. Requests that were committed together share it. `time`: Unix
+    seconds, by the leader's clock. `statements`: their beginnings, without arguments. `keys` and
+    `requests`: the ids of the API keys and of the requests."""
+
+    position: str
+    time: float
+    statements: list[str]
+    keys: list[str]
+    requests: list[str]
+
+
+class HistoryPage(Struct, frozen=True):
+    """Entries, newest first. `gaps`: the ranges that could not be searched. `next_cursor` is null
+    on the last page."""
+
+    entries: list[HistoryEntry]
+    gaps: list[str]
+    next_cursor: str | None
+
+
+class Resolved(Struct, frozen=True):
+    """A `position` in the history of the database with this `id`."""
+
+    id: str
+    position: str
+
+
+class Bookmarks(Struct, frozen=True):
+    """The positions of a database's bookmarks, by their names."""
+
+    bookmarks: dict[str, str]
+
+
+class Forked(Struct, frozen=True):
+    """The new database. `position`: that of its source which it has copied. `expires_at`: Unix
+    seconds, or null for never."""
+
+    database: str
+    id: str
+    position: str
+    expires_at: int | None
+
+
+class Restored(Struct, frozen=True):
+    """The database has the contents of `position` again. A restore to `undo` brings back all that
+    it had before. `repeated`: a request with the same Idempotency-Key had already done this."""
+
+    position: str
+    undo: str
+    repeated: bool
+
+
+class PastFile(Struct, frozen=True):
+    path: str
+
+
 OPERATOR: Final = Identity(LOCAL, "", "operator")
 """The caller on the control socket."""
 
@@ -316,9 +402,10 @@ class Operation(Struct, frozen=True):
     takes: type[Arguments] = Arguments
     changes: bool = False
     """It is audited, and is a POST. The others are GETs."""
-    access: Literal["node", "operator", "admin", "any"] = "node"
-    """``node``: only through the control socket. ``admin``: also the admin key of the application
-    that it concerns. ``any``: every valid key or token."""
+    access: Literal["node", "gateway", "operator", "admin", "any"] = "node"
+    """``node``: only through the control socket. ``gateway``: for an endpoint below
+    ``/v1/database/``, which has authorized its caller. ``admin``: also the admin key of the
+    application that it concerns. ``any``: every valid key or token."""
     path: str = ""
     """Below :data:`PREFIX`."""
     gives: type | None = None
@@ -379,6 +466,14 @@ OPERATIONS: Final = {one.name: one for one in (
               summary="Replace the gateway workers of the responding node"),
     Operation("audit", ReadAudit, False, "operator", "audit", AuditPage,
               summary="The audit log of all nodes"),
+    Operation("history", Search, False, "gateway", gives=HistoryPage),
+    Operation("resolve", AtPoint, False, "gateway", gives=Resolved),
+    Operation("materialize", AtPoint, False, "gateway", gives=PastFile),
+    Operation("bookmarks", OneDatabase, False, "gateway", gives=Bookmarks),
+    Operation("bookmark", SetBookmark, True, "gateway", gives=Resolved),
+    Operation("bookmark delete", SetBookmark, True, "gateway", gives=Resolved),
+    Operation("fork", Fork, True, "gateway", gives=Forked),
+    Operation("restore", Restore, True, "gateway", gives=Restored),
     # For the console, and for commands that read the node's disk.
     *map(Operation, ("status", "problems", "names", "figures", "overview", "console", "gateway")),
     Operation("databases", Paged),
@@ -396,7 +491,9 @@ OPERATIONS: Final = {one.name: one for one in (
 
 def timeout_of(name: str) -> float:
     """Seconds for one operation. A forced retirement compares the logs of all of a node's
-    replicas."""
+    replicas. A gateway has its own deadline for what may copy a whole database."""
+    if name in OPERATIONS and OPERATIONS[name].access == "gateway":
+        return 3600.0
     return {"retire": 600.0, "erase": 60.0}.get(name, 30.0)
 
 
@@ -408,7 +505,7 @@ def authorized(operation: Operation, caller: Identity, arguments: Arguments) -> 
     """
     if operation.access == "node" and caller.key != LOCAL:
         raise Rejected(f"{operation.name} works only on a node", "forbidden")
-    if caller.scope == "operator" or operation.access == "any":
+    if caller.scope == "operator" or operation.access in ("any", "gateway"):
         return arguments
     of_cluster = (isinstance(arguments, Sleep) and arguments.all) or (
         isinstance(arguments, CreateKey) and arguments.scope == "operator"

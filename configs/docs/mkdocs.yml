@@ -48,6 +48,8 @@ nav:
       - guide/remote.md
       - guide/quotas.md
       - guide/migrations.md
+      - guide/undo.md
+      - guide/fork.md
       - guide/backup.md
       - guide/machine-down.md
       - guide/maintenance.md

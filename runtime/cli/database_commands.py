@@ -24,7 +24,7 @@ from runtime.cli.admin import Admin, Unreachable, json_too
 from runtime.cli.results import MODES
 from runtime.cli.session import Quit, Session
 from runtime.cli.statements import joined, statements
-from runtime.cli.target import Failed, Target, failed, options, target
+from runtime.cli.target import Failed, Target, at_option, failed, options, target
 from runtime.cli.transfers import export
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.rqlited.binary import RqlitedMissing, find_binary
@@ -43,6 +43,7 @@ _TRASHED_WITHIN_S: Final = 2.0
     help="How rows are shown: table at a terminal, csv elsewhere.",
 )
 @click.option("--timing", is_flag=True, help="Show how long each statement takes.")
+@at_option("Only read, from this earlier state")
 @options
 @click.pass_context
 def sql(
@@ -52,6 +53,7 @@ def sql(
     command: tuple[str, ...],
     mode: str | None,
     timing: bool,
+    at: str | None,
     url: str | None,
     key: str | None,
     key_file: Path | None,
@@ -76,6 +78,8 @@ def sql(
         try:
             client.connect()
             session = Session(where, client, connection, console, mode, timing)
+            if at is not None:  # all statements see one state, also if it was given as a duration
+                session.at = client.database(where.database).position(at)
             if typed:
                 _typed(session)
             else:
@@ -142,19 +146,21 @@ def settings(
 @click.command("export")
 @click.argument("database", metavar="APP/NAME")
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@at_option("Export this earlier state")
 @options
 @click.pass_context
 def export_(
     context: click.Context,
     database: str,
     file: Path,
+    at: str | None,
     url: str | None,
     key: str | None,
     key_file: Path | None,
 ) -> None:
     """Write one state of a database to FILE, as a SQLite database. An existing file is not
     changed."""
-    size = export(_target(context, database, url, key, key_file), file)
+    size = export(_target(context, database, url, key, key_file), file, at)
     click.echo(f"{file}: {size} bytes")
 
 

@@ -13,9 +13,12 @@ from runtime.cli.target import Failed, options, target
 
 @click.command()
 @click.argument("app")
-@click.option("--allow-writes", is_flag=True, help="Add the tools execute and create_database.")
+@click.option("--allow-writes", is_flag=True, help="Add the tools that write, create and fork.")
 @click.option(
     "--allow-drop", is_flag=True, help="Add drop_database. It needs a key of scope admin."
+)
+@click.option(
+    "--allow-restore", is_flag=True, help="Add restore_database. It needs a key of scope admin."
 )
 @options
 @pass_admin
@@ -25,6 +28,7 @@ def mcp(
     *,
     allow_writes: bool,
     allow_drop: bool,
+    allow_restore: bool,
     url: str | None,
     key: str | None,
     key_file: Path | None,
@@ -41,6 +45,6 @@ def mcp(
     where = target(f"{app}/any", admin, url, key, key_file)
     client = where.client()
     try:
-        server(client, writes=allow_writes, drop=allow_drop).run()
+        server(client, writes=allow_writes, drop=allow_drop, restore=allow_restore).run()
     finally:
         client.disconnect()

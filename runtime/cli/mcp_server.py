@@ -13,7 +13,7 @@ from functools import wraps
 from inspect import cleandoc
 from typing import Annotated, Any, Final, TypeAlias
 
-from attrs import frozen
+from attrs import asdict, frozen
 from mcp.server import MCPServer
 from mcp.server.mcpserver.exceptions import ToolError
 from mcp.types import ToolAnnotations
@@ -31,6 +31,13 @@ VALUE_LENGTH: Final = 2_000
 _Name: TypeAlias = Annotated[str, Field(description="A name from list_databases.")]
 _Args: TypeAlias = Annotated[
     tuple[bool | int | float | str | None, ...], Field(description="A value for each ? in sql.")
+]
+_At: TypeAlias = Annotated[
+    str | None,
+    Field(
+        description="An earlier state: a position from history, a duration ago such as 10m, an "
+        "ISO 8601 time with its zone, or a bookmark."
+    ),
 ]
 _Limit: TypeAlias = Annotated[int, Field(ge=1, description="The most entries to return.")]
 
@@ -60,12 +67,44 @@ class _Tools:
         """Return the CREATE statement of each table, index, view and trigger of a database."""
         return self.client.database(database).query(_SCHEMA, wake=False).dicts()
 
-    def query(self, database: _Name, sql: str, args: _Args = (), limit: _Limit = LIMIT) -> object:
+    def query(
+        self, database: _Name, sql: str, args: _Args = (), limit: _Limit = LIMIT, at: _At = None
+    ) -> object:
         """Run a SQLite statement that only reads, and return its columns and rows. `row_count`
         counts all rows, also those beyond `limit`. A BLOB is returned as {"base64": ...}. A long
         value is returned as {"start": ..., "length": ...}; read the rest with substr()."""
-        found = self.client.database(database).query(sql, args, consistency="strong", wake=False)
+        found = self.client.database(database).query(
+            sql, args, consistency="strong", wake=False, at=at
+        )
         return _rows(found, limit)
+
+    def history(
+        self, database: _Name, grep: str = "", before: str = "", limit: _Limit = 20
+    ) -> object:
+        """List the writes of a database whose SQL contains `grep`, newest first, with position and
+        Unix time, and its bookmarks. Pass `next_cursor` as `before` to continue."""
+        one = self.client.database(database)
+        page = one.history(grep=grep, cursor=before, limit=limit)
+        return asdict(page) | {"bookmarks": one.bookmarks()}
+
+    def bookmark(self, database: _Name, name: str) -> object:
+        """Give a name to the present state of a database, for example before a risky change."""
+        return {"position": self.client.database(database).bookmark(name)}
+
+    def fork_database(
+        self, database: _Name, name: str, at: _At = None, ttl: str | None = None
+    ) -> object:
+        """Create the database `name` as an independent copy, for example to try a change. With
+        `ttl`, such as 1h, it is dropped after that time."""
+        point = "now" if at is None else at
+        return asdict(self.client.database(database).fork(name, at=point, ttl=ttl))
+
+    def restore_database(
+        self, database: _Name, at: _At = None, before: str | None = None
+    ) -> object:
+        """Put a database back to the state `at`, or to just `before` the write at a position. This
+        undoes all later writes, also those of others. A restore at `undo` brings them back."""
+        return asdict(self.client.database(database).restore(at=at, before=before))
 
     def execute(self, database: _Name, sql: str, args: _Args = ()) -> object:
         """Run a SQLite statement that writes, or several that are separated by semicolons. Put
@@ -86,13 +125,14 @@ class _Tools:
         return {"dropped": database}
 
 
-def server(client: Client, *, writes: bool, drop: bool) -> MCPServer[Any]:
+def server(client: Client, *, writes: bool, drop: bool, restore: bool = False) -> MCPServer[Any]:
     """An MCP server for the databases of the client's application.
 
     Args:
         client: Its key limits all tools, too.
-        writes: Add ``execute`` and ``create_database``.
+        writes: Add ``execute``, ``create_database``, ``fork_database`` and ``bookmark``.
         drop: Add ``drop_database``.
+        restore: Add ``restore_database``.
     """
     made = MCPServer[Any](
         "torpor",
@@ -111,11 +151,14 @@ def server(client: Client, *, writes: bool, drop: bool) -> MCPServer[Any]:
         )
 
     tools = _Tools(client)
-    for tool in (tools.list_databases, tools.schema, tools.query):
+    for tool in (tools.list_databases, tools.schema, tools.query, tools.history):
         add(tool, read_only_hint=True)
     if writes:
         add(tools.execute, read_only_hint=False, destructive_hint=True)
-        add(tools.create_database, read_only_hint=False, destructive_hint=False)
+        for tool in (tools.create_database, tools.fork_database, tools.bookmark):
+            add(tool, read_only_hint=False, destructive_hint=False)
+    if restore:
+        add(tools.restore_database, read_only_hint=False, destructive_hint=True)
     if drop:
         add(tools.drop_database, read_only_hint=False, destructive_hint=True)
     return made

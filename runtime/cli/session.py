@@ -14,8 +14,9 @@ from attrs import define
 from rich.console import Console
 
 from runtime.cli import results
-from runtime.cli.target import Failed, Target, failed
-from torpor import Client, TorporError
+from runtime.cli.progress import progress
+from runtime.cli.target import LATE_S, Failed, Target, failed
+from torpor import Client, Rows, TorporError
 from torpor.dbapi_connection import Connection
 from torpor.dbapi_errors import Error
 from torpor.errors import error_of
@@ -52,6 +53,9 @@ class Session:
     """One of :data:`runtime.cli.results.MODES`."""
     timing: bool = False
     """Whether to show how long each statement takes."""
+    at: str | None = None
+    """The position of the earlier state that it reads. Then each statement is a request of its own,
+    without the connection."""
 
     def run(self, text: str) -> None:
         """Run a statement, or one of the shell's own commands. Raises
@@ -65,9 +69,28 @@ class Session:
             if error.problem is None:
                 raise Failed(str(error)) from None
             raise failed(error_of(error.problem)) from None
+        except TorporError as error:
+            raise failed(error) from None
+
+    def _past(self, sql: str) -> Rows:
+        with progress(f"Reading {self.at}"):
+            database = self.client.database(self.target.database)
+            try:
+                return database.query(sql, at=self.at, timeout=LATE_S)
+            except TorporError as error:
+                if error.type != "wrong-endpoint":
+                    raise
+                raise Failed("the past is read-only: fork it, and write to the fork") from None
 
     def _statement(self, text: str) -> None:
         began = time.monotonic()
+        if self.at is not None:
+            found = self._past(text)
+            took = time.monotonic() - began
+            if found.columns:
+                results.write(self.console, self.mode, found.columns, found.rows)
+            self._timed(took)
+            return
         with closing(self.connection.execute(text)) as cursor:
             took = time.monotonic() - began
             if cursor.description is not None:
@@ -75,6 +98,9 @@ class Session:
                 results.write(self.console, self.mode, columns, cursor)
             elif cursor.rowcount >= 0 and self.mode == "table" and self.console.is_terminal:
                 self.console.print(f"{cursor.rowcount} rows affected", highlight=False)
+        self._timed(took)
+
+    def _timed(self, took: float) -> None:
         if self.timing:
             self.console.print(f"{took * 1000:.1f} ms", highlight=False)
 
@@ -110,4 +136,6 @@ class Session:
 
     def _schema(self) -> dict[str, str]:
         """Read in the session, so with its temporary and uncommitted tables."""
+        if self.at is not None:
+            return {str(name): str(sql) for name, sql in self._past(_TABLES).rows}
         return dict(self.connection.execute(_TABLES))

@@ -8,9 +8,11 @@ a profile or of the local node goes only to its own gateway.
 from __future__ import annotations
 
 import os
+import re
 import ssl
 from collections.abc import Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from datetime import datetime
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -26,7 +28,8 @@ from torpor import Client, Database, Forbidden, TorporError, Unauthorized, Unrea
 
 F = TypeVar("F")
 LATE_S: Final = 600.0
-"""The time limit for one step of an import."""
+"""The time limit for a request that may copy a whole database."""
+_DATE: Final = re.compile(r"[0-9]{4}-")
 
 
 class Failed(click.ClickException):
@@ -92,6 +95,21 @@ def options(command: Any) -> Any:
         help="A file of yours alone that holds nothing but the key.",
     )
     return url(key(path(command)))
+
+
+def at_option(meaning: str) -> Any:
+    """The option ``--at``. A time without a zone is the local time of this machine."""
+
+    def zoned(_context: click.Context, _parameter: click.Parameter, text: str | None) -> str | None:
+        if text == "":  # such as a variable that is not set: it must not mean the present
+            raise click.BadParameter("it is empty")
+        if text and _DATE.match(text):
+            with suppress(ValueError, OverflowError):
+                return datetime.fromisoformat(text).astimezone().isoformat()
+        return text
+
+    forms = "a position, a duration ago such as 10m, a time, or a bookmark"
+    return click.option("--at", metavar="POINT", callback=zoned, help=f"{meaning}: {forms}.")
 
 
 def target(

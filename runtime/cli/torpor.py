@@ -39,6 +39,12 @@ SECTIONS: Final = {
         "token": ("token_commands:token", "Issue and revoke the tokens of one database."),
         "app": ("app_commands:app", "Limit an application's size, databases and rate."),
     },
+    "History": {
+        "history": ("history_commands:history", "List the writes of a database, or search them."),
+        "restore": ("history_commands:restore", "Put a database back to an earlier state."),
+        "fork": ("history_commands:fork", "Copy a database, as it is or as it was."),
+        "bookmark": ("history_commands:bookmark", "Name a state of a database, and keep it."),
+    },
     "Databases": {
         "databases": ("lifecycle_commands:databases", "List all databases."),
         "inspect": ("lifecycle_commands:inspect", "Show a database, and why it is as it is."),

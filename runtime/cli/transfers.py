@@ -13,6 +13,7 @@ from typing import BinaryIO, Final, cast
 
 import httpx
 
+from runtime.cli.progress import progress
 from runtime.cli.target import Failed, GatewayUnreachable, Target, failed
 from torpor import calls
 from torpor.errors import error_of
@@ -23,13 +24,14 @@ _SILENT_S: Final = 86_400.0
 """The longest ``gateway.transfer_timeout``. A database is copied before its first byte comes."""
 
 
-def export(target: Target, file: Path) -> int:
-    """Write a database to a file, and return the number of bytes. Raises :class:`Failed`."""
+def export(target: Target, file: Path, at: str | None = None) -> int:
+    """Write a database to a file, and return the number of bytes. ``at``: a point in its history.
+    Raises :class:`Failed`."""
     if file.exists():
         raise Failed(f"{file} is there already")
     try:
         with tempfile.NamedTemporaryFile(dir=file.parent, prefix=f".{file.name}.") as part:
-            size = _fetch(target, cast("BinaryIO", part))
+            size = _fetch(target, cast("BinaryIO", part), at)
             part.flush()
             os.fsync(part.fileno())
             os.link(part.name, file)  # unlike a rename, this never replaces what is there
@@ -40,14 +42,15 @@ def export(target: Target, file: Path) -> int:
     return size
 
 
-def _fetch(target: Target, into: BinaryIO) -> int:
+def _fetch(target: Target, into: BinaryIO, at: str | None) -> int:
     """Write the answer piece by piece, because a database may be larger than the memory. This makes
     only one try."""
-    call = calls.backup(target.database)
+    call = calls.backup(target.database, at)
     spoken = wire(target.app, [target.url], target.key, target.tls, 1)
     size = 0
     try:
         with (
+            progress(f"Exporting {target.app}/{target.database}", unit="bytes") as advance,
             httpx.Client(**spoken.options()) as http,
             http.stream(
                 call.method, target.url.rstrip("/") + call.path, timeout=timeouts(_SILENT_S)
@@ -61,6 +64,7 @@ def _fetch(target: Target, into: BinaryIO) -> int:
             for piece in answer.iter_bytes():
                 into.write(piece)
                 size += len(piece)
+                advance(len(piece))
     except httpx.RequestError as error:
         raise (Failed if size else GatewayUnreachable)(f"{target.url}: {error}") from None
     return size

@@ -30,11 +30,12 @@ from runtime.gateway.api.app import Gateway
 from runtime.gateway.api.endpoint import Application
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.metrics import RequestMetrics
+from runtime.gateway.api.past import Past
 from runtime.gateway.api.sessions import SessionEndpoints
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.callers.authentication import Callers
 from runtime.gateway.callers.rate_limits import RateLimits
-from runtime.gateway.callers.scheduler import Scheduler
+from runtime.gateway.callers.scheduler import Scheduler, Slots
 from runtime.gateway.calls import Call
 from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.listener import Listener
@@ -148,7 +149,8 @@ def assemble(
     peers = DivergenceCheck(config.worker, queues, forwarding, send, log)
     services = Services(gates, sandboxes, storage, peers, round(config.idempotency_ttl_s))
     router = Router(config, services, queues, upstream, routes, forwarding, siblings, send)
-    exports = Exports(config, gates, queues, router, storage, forwarding, sealed_reader)
+    past = Past(queues, storage, Slots(config.transfers * 4))
+    exports = Exports(config, gates, queues, router, storage, forwarding, sealed_reader, past)
     rate_limits = RateLimits(
         config.requests_per_second,
         config.concurrent_requests,
@@ -157,7 +159,7 @@ def assemble(
     )
     checks = FileChecks(scheduler)
     sql = Handlers(
-        config, queues, router, sandboxes, sealed_reader, storage, exports, checks, scheduler
+        config, queues, router, sandboxes, sealed_reader, storage, exports, checks, scheduler, past
     )
     sessions = Sessions(config, services, router, siblings)
     of_sessions = SessionEndpoints(config, sql, sessions)

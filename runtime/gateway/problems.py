@@ -25,6 +25,7 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "forbidden": (403, "The key does not allow this"),
     "not-found": (404, "There is no such resource"),
     "no-such-database": (404, "There is no database of this name"),
+    "not-in-history": (404, "The database's history has no such point"),
     "method-not-allowed": (405, "The resource does not know this method"),
     "request-timeout": (408, "The request took too long to arrive"),
     "conflict": (409, "Another transaction is in the way"),

@@ -50,6 +50,7 @@ from runtime.node.control import Control
 from runtime.node.driver import Driver, monotonic
 from runtime.node.erasure import Erasures
 from runtime.node.execute import Executor
+from runtime.node.past import Past
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.node.recorder import Recorder
 from runtime.node.recoveries import Recoveries
@@ -341,6 +342,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         return ""
 
     erasures.elsewhere.append(erase_history)
+    audit = AuditLog(data_dir, network, config.peer, monitor.names.shown, monitor.live)
     control = Control(
         engine,
         feed,
@@ -351,8 +353,10 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         recoveries=recoveries,
         erasures=erasures,
         console=console,
-        audit=AuditLog(data_dir, network, config.peer, monitor.names.shown, monitor.live),
+        audit=audit,
+        past=partial(Past, engine.state, histories, network, monitor.live, audit, data_dir),
     )
+    erasures.elsewhere.append(control.past.erase)
     histories.wake = control.wake
     control.findings.append(histories.retention.problems)
     gateway.managed = control.from_gateway

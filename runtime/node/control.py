@@ -61,6 +61,7 @@ from runtime.monitoring.monitor import Monitor
 from runtime.node.audit import AuditLog
 from runtime.node.console import ConsoleHost
 from runtime.node.erasure import Erasures
+from runtime.node.past import Operate, Past
 from runtime.node.recoveries import Recoveries, Recovery
 from runtime.node.rpc import SOCKET, short
 from runtime.node_names import with_names
@@ -122,6 +123,7 @@ class Control:
         erasures: Erasures,
         console: ConsoleHost | None,
         audit: AuditLog,
+        past: Callable[[Operate], Past],
     ) -> None:
         self._engine = engine
         self._feed = feed
@@ -139,6 +141,7 @@ class Control:
         self._waiting: dict[int, tuple[trio.Event, list[Answer]]] = {}
         self._gateway = gateway
         self._audit = audit
+        self.past: Final = past(self._operate)
         self._frames = trio.open_memory_channel[frames.Operate](math.inf)
         """Bounded by the workers, each of which limits its requests to the node."""
         self._do: dict[str, Callable[[_Request[Any]], Any]] = {
@@ -179,6 +182,14 @@ class Control:
             "key create": self._key_create,
             "key revoke": self._key_revoke,
             "audit": lambda request: audit.read(request.given),
+            "history": self._of_database(self.past.history),
+            "resolve": self._of_database(self.past.resolve),
+            "materialize": self._of_database(self.past.materialize),
+            "bookmarks": self._of_database(self.past.bookmarks),
+            "bookmark": self._of_database(self.past.bookmark),
+            "bookmark delete": self._of_database(self.past.delete_bookmark),
+            "fork": self._of_database(self.past.fork),
+            "restore": self._of_database(self.past.restore),
         }
         assert self._do.keys() == OPERATIONS.keys()
 
@@ -289,6 +300,8 @@ class Control:
                 answer = await answer
             if isinstance(answer, operations.NewKey):
                 logged |= {"id": answer.id, "scope": answer.scope}
+            elif isinstance(answer, operations.Resolved | operations.Forked | operations.Restored):
+                logged |= msgspec.to_builtins(answer)  # a restore's entry says how to undo it
             outcome = "ok"
             return answer
         except Rejected as rejected:
@@ -536,6 +549,9 @@ class Control:
         return await self._done(
             lambda number: DropDatabase(0, number, record.incarnation, lacking, recovery=True)
         )
+
+    def _of_database(self, run: Callable[[Record, Any], Any]) -> Callable[[_Request[Any]], Any]:
+        return lambda request: run(self._record(request.given), request.given)
 
     def _record(self, given: _Named) -> Record:
         return self._engine.state.records[self._chosen(given)]

@@ -136,6 +136,7 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         control.start_soon(parts.recoveries.run)
         control.start_soon(parts.erasures.run)
         control.start_soon(parts.histories.run)
+        control.start_soon(parts.control.past.run)
         if parts.console is not None:
             control.start_soon(parts.console.run)
         _publish(means, parts)

@@ -197,7 +197,8 @@ def test_R91_the_platform_api_rejects_what_it_cannot_honour(three: SharedCluster
             (400, {"size_limit": "1gb"}),
             (400, {"is_schema": True}),
             (400, {"remote_encryption": {"encryption_key": "k"}}),
-            (400, {"seed": copy | {"timestamp": "2024-01-01T00:00:00Z"}}),
+            (404, {"seed": copy | {"timestamp": "2024-01-01T00:00:00Z"}}),
+            (400, {"seed": copy | {"timestamp": "2024-13-01"}}),
             (400, {"seed": {"type": "dump", "url": "http://127.0.0.1/"}}),
             (404, {"seed": copy | {"name": "none"}}),
         ):

@@ -313,7 +313,7 @@ def test_F143_by_default_an_agent_can_only_read_and_wakes_nothing(
         async with agent(node) as reader:
             tools = (await reader.list_tools()).tools
             assert {tool.name: tool.annotations.read_only_hint for tool in tools} == dict.fromkeys(
-                ("list_databases", "schema", "query"), True
+                ("list_databases", "schema", "query", "history"), True
             )
             page = await result(reader, "list_databases", prefix="read-", limit=1)
             assert page == {"databases": ["read-me"], "more": True}
@@ -378,6 +378,20 @@ def test_an_agent_creates_writes_and_drops_if_it_is_allowed_to(
             assert "UNIQUE" in await error(writer, "execute", **insert)
             assert "only reads" in await error(writer, "query", **insert)
             assert "Unknown tool" in await error(writer, "drop_database", database="scratch")
+            assert "Unknown tool" in await error(writer, "restore_database", database="scratch")
+            await result(writer, "bookmark", database="scratch", name="safe")
+            await result(writer, "execute", database="scratch", sql="DELETE FROM t")
+            await result(writer, "fork_database", database="scratch", name="tried", at="safe")
+            for state in ({"database": "tried"}, {"database": "scratch", "at": "safe"}):
+                found = await result(writer, "query", sql="SELECT * FROM t", **state)
+                assert found["rows"] == [["007"]]
+        async with agent(three.nodes[1], "--allow-restore") as restorer:
+            (mistake,) = (await result(restorer, "history", database="scratch", grep="delete"))[
+                "entries"
+            ]
+            await result(
+                restorer, "restore_database", database="scratch", before=mistake["position"]
+            )
         assert await three.nodes[0].rows("scratch", "SELECT * FROM t") == [{"name": "007"}]
         async with agent(three.nodes[1], "--allow-drop") as dropper:
             assert "Unknown tool" in await error(dropper, "execute", **insert)

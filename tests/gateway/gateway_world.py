@@ -23,13 +23,15 @@ from attrs import define, evolve, field, frozen
 
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.openapi import KEYED
-from runtime.gateway.api.routes import endpoints_of
+from runtime.gateway.api.past import Past
+from runtime.gateway.api.routes import endpoints_of, history_endpoints
 from runtime.gateway.api.sessions import SessionEndpoints
 from runtime.gateway.api.tokens import TokenEndpoints
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.calls import public_path
 from runtime.gateway.frames import (
     Answer,
+    Audited,
     DatabaseRequest,
     Describe,
     Described,
@@ -42,6 +44,7 @@ from runtime.gateway.frames import (
     Keys,
     ListNames,
     Names,
+    Operate,
     ReadSealed,
     RevokeTokens,
     Routed,
@@ -174,6 +177,13 @@ class FakeEngine:
     generation: int = 0
     _changed: trio.Event = field(factory=trio.Event)
     host: GatewayHost | None = None
+
+    def managed(self, frame: Operate | Audited) -> None:
+        """It has no history. tests/cluster/test_undo.py has real nodes for that."""
+        assert self.host is not None
+        if isinstance(frame, Operate):
+            self.frames.append(frame)
+            self.host.send(frame.worker, Answer(frame.request, "not-in-history"))
 
     def deliver(self, frame: FromWorker) -> None:
         assert self.host is not None
@@ -338,6 +348,7 @@ async def gateway(
         workers=workers,
         config=settings,
         deliver=engine.deliver,
+        managed=engine.managed,
         internal=listener,
         rqlite=await bound("127.0.0.1:0", "rqlite"),
         tls=public,
@@ -427,7 +438,8 @@ def _described() -> dict[tuple[str, str], tuple[str, ...]]:
     endpoint can."""
     nothing: Any = SimpleNamespace(run=None)
     config = WorkerConfig({})
-    table = endpoints_of(Handlers(config, *[nothing] * 8))
+    sql = Handlers(config, *[nothing] * 8, Past(nothing, nothing, nothing))
+    table = endpoints_of(sql) + history_endpoints(sql)
     table += SessionEndpoints(config, nothing, nothing).table()
     table += TokenEndpoints(config, nothing, nothing).table()
     return {(m, public_path(e.path)): (*e.problems, *KEYED) for e in table for m in e.methods}

@@ -4,6 +4,7 @@ secret."""
 
 from __future__ import annotations
 
+import json
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -12,14 +13,24 @@ import httpx
 import pytest
 import trio
 
-from runtime.gateway.frames import DatabaseRequest, ListNames
+from runtime.gateway.frames import DatabaseRequest, ListNames, Operate
 from tests.gateway.gateway_world import Rqlited, World, gateway, kind_of, post, rqliteds
 from tests.gateway.transactions_world import Tx
 
 pytestmark = pytest.mark.real
 
 SECRET = "the-secret-of-one"
-REQUESTS: dict[str, tuple[str, dict[str, Any]]] = {
+HISTORY: dict[str, tuple[str, dict[str, Any]]] = {
+    "history": ("GET", {}),
+    "resolve": ("GET", {}),
+    "bookmarks": ("GET", {}),
+    "bookmark": ("POST", {"name": "mine"}),
+    "delete-bookmark": ("POST", {"name": "mine"}),
+    "fork": ("POST", {"name": "mine"}),
+    "restore": ("POST", {"at": "10m"}),
+}
+"""The node answers these, and its stand-in has no history."""
+REQUESTS: dict[str, tuple[str, dict[str, Any]]] = HISTORY | {
     "query": ("POST", {"sql": "SELECT * FROM t"}),
     "sql": ("POST", {"sql": "SELECT * FROM t"}),
     "create": ("POST", {}),
@@ -166,7 +177,7 @@ async def test_F85_R36_no_endpoint_and_no_header_shows_or_changes_what_is_of_ano
                     headers,
                 )
                 assert answer.status_code == {"drop-table": 400, "import": 422}.get(
-                    endpoint, 200
+                    endpoint, 404 if endpoint in HISTORY else 200
                 ), answer.text
                 if endpoint == "transaction/step":  # it has the write lock
                     await Tx(two, answer.json()["transaction"]).end("rollback")
@@ -174,6 +185,8 @@ async def test_F85_R36_no_endpoint_and_no_header_shows_or_changes_what_is_of_ano
         (f.app, "") for f in world.engine.of(ListNames)
     }
     assert asked <= {("one", "users"), ("two", "users"), ("two", "")}
+    given = [json.loads(frame.arguments) for frame in world.engine.of(Operate)]
+    assert {(one["app"], one["incarnation"]) for one in given} == {("two", "two-users")}
     await untouched(world)
 
 

@@ -34,6 +34,7 @@ from schemathesis.specs.openapi.checks import (
 )
 
 from tests.gateway.gateway_world import gateway, post, rqliteds
+from tests.gateway.test_isolation import HISTORY
 from tests.gateway.transactions_world import Tx
 
 EXAMPLES = int(os.environ.get("TORPOR_SCHEMATHESIS", "30"))
@@ -119,7 +120,7 @@ async def test_R31_F85_the_gateway_answers_as_its_document_says(tmp_path: Path) 
         503,
         504,
     }
-    for path in document["paths"]:
+    for path in document["paths"].keys() - {f"/v1/database/{name}" for name in HISTORY}:
         assert answers[path, 200], f"nothing at {path} has ever succeeded"
 
 

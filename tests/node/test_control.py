@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
+from typing import Any, cast
 
 import pytest
 import trio
@@ -15,6 +17,7 @@ from runtime.monitoring.monitor import Monitor
 from runtime.node.audit import AuditLog
 from runtime.node.control import Control
 from runtime.node.erasure import Erasures
+from runtime.node.past import Past
 from runtime.node.recoveries import Recoveries
 from runtime.node.rpc import Rejected, request
 from runtime.transport.rpc import Rpc
@@ -27,6 +30,7 @@ async def test_R61_a_view_that_cannot_be_written_down_is_one_error(tmp_path: Pat
     about = {"stuck": [], "stalled": [], "full": [], "shortage": "", "tls": None, "odd": {1, 2}}
     monitor = Monitor("one", node, lambda: 0, Rpc(), {}, Consumption(tmp_path, dict), lambda: about)
     recoveries = Recoveries(node.state, monitor.live, Rpc(), tmp_path, lambda _: None)
+    audit = AuditLog(tmp_path, Rpc(), "one", monitor.names.shown, monitor.live)
     control = Control(
         node,
         lambda _: None,
@@ -37,7 +41,8 @@ async def test_R61_a_view_that_cannot_be_written_down_is_one_error(tmp_path: Pat
         recoveries,
         Erasures(node.state, Directories(tmp_path), Rpc(), monitor.live, monitor.names.shown),
         None,
-        AuditLog(tmp_path, Rpc(), "one", monitor.names.shown, monitor.live),
+        audit,
+        partial(Past, node.state, cast("Any", None), Rpc(), monitor.live, audit, tmp_path),
     )
     async with trio.open_nursery() as nursery:
         await nursery.start(control.run, tmp_path)

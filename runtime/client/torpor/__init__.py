@@ -25,6 +25,7 @@ from torpor.errors import (
     LimitExceeded,
     MayHaveCommitted,
     NoSuchDatabase,
+    NotInHistory,
     Problem,
     Refused,
     ServerFailed,
@@ -37,7 +38,20 @@ from torpor.errors import (
     Unavailable,
     Unreachable,
 )
-from torpor.values import Info, Rows, Schema, Settings, Table, Token, Value, Written
+from torpor.values import (
+    Forked,
+    History,
+    HistoryEntry,
+    Info,
+    Restored,
+    Rows,
+    Schema,
+    Settings,
+    Table,
+    Token,
+    Value,
+    Written,
+)
 
 __all__ = [
     "Admin",
@@ -51,12 +65,17 @@ __all__ = [
     "Conflict",
     "Database",
     "Forbidden",
+    "Forked",
+    "History",
+    "HistoryEntry",
     "Info",
     "LimitExceeded",
     "MayHaveCommitted",
     "NoSuchDatabase",
+    "NotInHistory",
     "Problem",
     "Refused",
+    "Restored",
     "Rows",
     "SQLError",
     "SQLRefused",

@@ -15,14 +15,17 @@ import anyio
 import httpx
 
 from torpor import calls
-from torpor.calls import Call, Consistency, Key, Statement, TokenScope
+from torpor.calls import Call, Consistency, Key, Point, Statement, TokenScope
 from torpor.errors import Conflict, TorporError
 from torpor.policy import Answered, Failed, Gateways, Pause, Rested, Send, conversation
 from torpor.steps import TRIES, Exchange, Steps, pauses
 from torpor.stream import Pages
 from torpor.values import (
     Arguments,
+    Forked,
+    History,
     Info,
+    Restored,
     Row,
     Rows,
     Schema,
@@ -254,6 +257,7 @@ class AsyncDatabase:
         consistency: Consistency | None = None,
         max_stale: float | str | None = None,
         wake: bool | None = None,
+        at: Point | None = None,
         timeout: float | None = None,
     ) -> Rows:
         """Run one statement that reads. A hibernating database answers without starting first.
@@ -268,6 +272,7 @@ class AsyncDatabase:
                 rows that are this old, and is not woken.
             wake: By default a hibernating database returns its newest rows, and wakes a second
                 later. ``False`` lets it sleep on. ``True`` waits until it is awake.
+            at: Read an earlier state, as for :meth:`position`. This needs the scope ``admin``.
             timeout: Seconds for the whole call, retries included. Defaults to the client's.
 
         Returns:
@@ -280,7 +285,7 @@ class AsyncDatabase:
             Unavailable: No gateway could run it in time.
         """
         return await self._client.request(
-            calls.query(self.name, sql, args, consistency, max_stale, wake), timeout
+            calls.query(self.name, sql, args, consistency, max_stale, wake, at), timeout
         )
 
     async def execute(
@@ -487,6 +492,121 @@ class AsyncDatabase:
             Unavailable: A majority of the nodes did not respond. Call it again.
         """
         await self._client.request(calls.revoke_tokens(self.name), timeout)
+
+    async def history(
+        self,
+        *,
+        grep: str = "",
+        cursor: str | None = None,
+        limit: int = 100,
+        timeout: float | None = None,
+    ) -> History:
+        """List the database's writes, newest first. This needs the scope ``admin``.
+
+        Args:
+            grep: Only writes whose SQL contains this text, in any case.
+            cursor: Only writes before this position: the ``next_cursor`` of the previous page.
+            limit: The maximum number of entries. A page never has more than 250.
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+        """
+        return await self._client.request(calls.history(self.name, grep, cursor, limit), timeout)
+
+    async def position(self, at: Point = "now", *, timeout: float | None = None) -> str:
+        """Return the position of a point in the database's history. This needs the scope ``admin``.
+
+        Args:
+            at: A position such as ``"3.1042"``, a bookmark, a ``datetime``, how long ago (``"10m"``
+                or a ``timedelta``), or ``"now"``, which includes every acknowledged write.
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Raises:
+            NotInHistory: The point is before the retention, in the future, or an unknown bookmark.
+        """
+        return await self._client.request(calls.position(self.name, at), timeout)
+
+    async def bookmark(self, name: str, *, at: Point = "now", timeout: float | None = None) -> str:
+        """Name a state, which keeps it beyond the retention. This needs the scope ``admin``.
+
+        Args:
+            name: It begins with a letter. An existing bookmark of this name is moved.
+            at: As for :meth:`position`.
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Returns:
+            The bookmark's position.
+        """
+        return await self._client.request(calls.bookmark(self.name, name, at), timeout)
+
+    async def bookmarks(self, *, timeout: float | None = None) -> dict[str, str]:
+        """Return the positions of the bookmarks, by their names. This needs the scope ``admin``.
+
+        Args:
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+        """
+        return await self._client.request(calls.bookmarks(self.name), timeout)
+
+    async def delete_bookmark(self, name: str, *, timeout: float | None = None) -> str:
+        """Delete a bookmark, and return the position that it had. This needs the scope ``admin``.
+
+        Args:
+            name: The bookmark's name.
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Raises:
+            NotInHistory: There is no such bookmark.
+        """
+        return await self._client.request(calls.delete_bookmark(self.name, name), timeout)
+
+    async def fork(
+        self,
+        name: str,
+        *,
+        at: Point = "now",
+        ttl: float | str | None = None,
+        timeout: float | None = None,
+    ) -> Forked:
+        """Create a new database as a copy of this one. Afterwards, neither depends on the other.
+
+        Args:
+            name: The name of the new database. The key must be allowed to create it.
+            at: As for :meth:`position`. A point in the past needs the scope ``admin``.
+            ttl: Seconds, or a duration such as ``"1h"``, after which the fork is dropped.
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Raises:
+            Conflict: A database of that name exists.
+            NotInHistory: The point is before the retention, in the future, or an unknown bookmark.
+        """
+        return await self._client.request(calls.fork(self.name, name, at, ttl), timeout)
+
+    async def restore(
+        self,
+        *,
+        at: Point | None = None,
+        before: str | None = None,
+        idempotency_key: Key = True,
+        timeout: float | None = None,
+    ) -> Restored:
+        """Put the database back to an earlier state. This needs the scope ``admin``.
+
+        It keeps its name, id, tokens and history. Open transactions end with ``Conflict``.
+
+        Args:
+            at: The state to go back to, as for :meth:`position`.
+            before: Instead, the position of a write. It is undone, with all later ones.
+            idempotency_key: As for :meth:`execute`, but one is generated by default.
+            timeout: Seconds for the whole call, retries included. Defaults to the client's.
+
+        Returns:
+            The position that was restored, and the one that undoes this.
+
+        Raises:
+            NotInHistory: The point is before the retention, in the future, or an unknown bookmark.
+            MayHaveCommitted: The outcome is unknown. Repeat the call only with the same key.
+        """
+        return await self._client.request(
+            calls.restore(self.name, at, before, idempotency_key), timeout
+        )
 
     async def create_table(
         self, schema: str, *, idempotency_key: Key = False, timeout: float | None = None

@@ -9,16 +9,21 @@ from __future__ import annotations
 import re
 import secrets
 from collections.abc import Callable, Iterable, Mapping
+from datetime import datetime, timedelta
 from typing import Any, Final, Generic, Literal, TypeAlias, TypeVar, cast
 from urllib.parse import quote, urlencode
 
 import orjson
-from attrs import frozen
+from attrs import fields, frozen
 
 from torpor.errors import PREFIX, Problem
 from torpor.values import (
     Arguments,
+    Forked,
+    History,
+    HistoryEntry,
     Info,
+    Restored,
     Row,
     Rows,
     Schema,
@@ -41,6 +46,8 @@ Statement: TypeAlias = "str | tuple[str, Arguments]"
 """One statement of a transaction: alone, or with its arguments."""
 Key: TypeAlias = "bool | str"
 """An idempotency key: a text, or True for a new one."""
+Point: TypeAlias = "str | datetime | timedelta"
+"""A point in a database's history: a position, a bookmark, ``"now"``, a time, or how long ago."""
 
 PAGE: Final = 5_000
 """The rows of a cursor that one request fetches."""
@@ -90,6 +97,7 @@ def query(
     consistency: Consistency | None,
     max_stale: float | str | None,
     wake: bool | None = None,
+    at: Point | None = None,
 ) -> Call[Rows]:
     members: dict[str, Any] = {
         "database": database,
@@ -103,6 +111,8 @@ def query(
         members["max_stale"] = max_stale
     if wake is not None:
         members["wake"] = wake
+    if at is not None:
+        members["at"] = _point(at)
     return Call("POST", f"{_BASE}query", _rows, orjson.dumps(members))
 
 
@@ -291,9 +301,56 @@ def import_step(database: str, do: str, **members: object) -> Call[bool]:
     )
 
 
-def backup(database: str) -> Call[bytes]:
+def backup(database: str, at: Point | None = None) -> Call[bytes]:
     """A whole database as a SQLite file. If its size matters, read the answer piece by piece."""
-    return Call("GET", f"{_BASE}export?database={quote(database, safe='')}", bytes)
+    given = {"database": database} | ({} if at is None else {"at": _point(at)})
+    return Call("GET", f"{_BASE}export?{urlencode(given)}", bytes)
+
+
+def history(database: str, grep: str, cursor: str | None, limit: int) -> Call[History]:
+    given = {"database": database, "grep": grep, "cursor": cursor or "", "limit": limit}
+    return Call("GET", f"{_BASE}history?{urlencode(given)}", _history)
+
+
+def position(database: str, at: Point) -> Call[str]:
+    given = {"database": database, "at": _point(at)}
+    return Call("GET", f"{_BASE}resolve?{urlencode(given)}", _position)
+
+
+def bookmarks(database: str) -> Call[dict[str, str]]:
+    path = f"{_BASE}bookmarks?{urlencode({'database': database})}"
+    return Call("GET", path, lambda body: orjson.loads(body)["bookmarks"])
+
+
+def bookmark(database: str, name: str, at: Point) -> Call[str]:
+    body = orjson.dumps({"database": database, "name": name, "at": _point(at)})
+    return Call("POST", f"{_BASE}bookmark", _position, body, writes=True, once=True)
+
+
+def delete_bookmark(database: str, name: str) -> Call[str]:
+    body = orjson.dumps({"database": database, "name": name})
+    return Call("POST", f"{_BASE}delete-bookmark", _position, body, writes=True)
+
+
+def fork(database: str, name: str, at: Point, ttl: float | str | None) -> Call[Forked]:
+    body = orjson.dumps({"database": database, "name": name, "at": _point(at), "ttl": ttl})
+    return Call(
+        "POST", f"{_BASE}fork", lambda body: made(Forked, orjson.loads(body)), body, writes=True
+    )
+
+
+def restore(
+    database: str, at: Point | None, before: str | None, idempotency_key: Key
+) -> Call[Restored]:
+    members = {"database": database, "at": "" if at is None else _point(at), "before": before or ""}
+    return Call(
+        "POST",
+        f"{_BASE}restore",
+        lambda body: made(Restored, orjson.loads(body)),
+        orjson.dumps(members),
+        writes=True,
+        idempotency_key=_key(idempotency_key),
+    )
 
 
 def manage(
@@ -308,6 +365,28 @@ def manage(
     if method == "POST":
         return Call(method, f"{_ADMIN}{path}", read, orjson.dumps(given), writes=True)
     return Call(method, f"{_ADMIN}{path}{'?' * bool(given)}{urlencode(given)}", read)
+
+
+def made(kind: type[T], members: Mapping[str, Any]) -> T:
+    """A result class from its JSON. A gateway may send more members than this client knows."""
+    return kind(**{one.name: members[one.name] for one in fields(kind)})
+
+
+def _point(at: Point) -> str:
+    """A time without a zone is local time."""
+    if isinstance(at, timedelta):
+        return f"{at.total_seconds():f}s"
+    return at.astimezone().isoformat() if isinstance(at, datetime) else at
+
+
+def _history(body: bytes) -> History:
+    members = orjson.loads(body)
+    entries = tuple(made(HistoryEntry, one) for one in members["entries"])
+    return History(entries, tuple(members["gaps"]), members["next_cursor"])
+
+
+def _position(body: bytes) -> str:
+    return orjson.loads(body)["position"]
 
 
 def _queries(statements: Iterable[Statement]) -> list[Any]:

@@ -100,6 +100,10 @@ class NoSuchDatabase(Refused):
     """There is no database of this name, and this call does not create one."""
 
 
+class NotInHistory(Refused):
+    """The point is before the retention, in the future, in a gap, or an unknown bookmark."""
+
+
 class TooLarge(Refused):
     """The request or its result is larger than the gateway allows."""
 
@@ -144,6 +148,7 @@ _BY_TYPE: Final[dict[str, type[TorporError]]] = {
     "unauthorized": Unauthorized,
     "forbidden": Forbidden,
     "no-such-database": NoSuchDatabase,
+    "not-in-history": NotInHistory,
     "body-too-large": TooLarge,
     "sql-too-long": TooLarge,
     "too-many-parameters": TooLarge,

@@ -3,11 +3,11 @@ them. Times are Unix seconds, and sizes are bytes."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
 import orjson
-from attrs import field, fields, frozen
+from attrs import field, frozen
 
 from torpor import calls
 from torpor.calls import Call
@@ -20,13 +20,10 @@ Limit: TypeAlias = "int | Literal['none', 'default'] | None"
 Force: TypeAlias = Literal["running", "lose-writes"]
 
 
-def _made(kind: type[T], members: Mapping[str, Any]) -> T:
-    """A gateway may send more members than this client knows."""
-    return kind(**{one.name: members[one.name] for one in fields(kind)})
-
-
 def _each(kind: type[T]) -> Callable[[list[Any]], tuple[T, ...]]:
-    return lambda items: tuple(one if isinstance(one, kind) else _made(kind, one) for one in items)
+    return lambda items: tuple(
+        one if isinstance(one, kind) else calls.made(kind, one) for one in items
+    )
 
 
 @frozen
@@ -182,7 +179,7 @@ class Page(Generic[T]):
 
 
 def get(path: str, kind: type[T], **arguments: object) -> Call[T]:
-    return calls.manage("GET", path, arguments, lambda body: _made(kind, orjson.loads(body)))
+    return calls.manage("GET", path, arguments, lambda body: calls.made(kind, orjson.loads(body)))
 
 
 def page(path: str, kind: type[T], **arguments: object) -> Call[Page[T]]:
@@ -199,13 +196,13 @@ def change(path: str, **arguments: object) -> Call[str]:
 
 def erase(**arguments: object) -> Call[Erased]:
     return calls.manage(
-        "POST", "database/erase", arguments, lambda body: _made(Erased, orjson.loads(body))
+        "POST", "database/erase", arguments, lambda body: calls.made(Erased, orjson.loads(body))
     )
 
 
 def create_key(**arguments: object) -> Call[NewKey]:
     return calls.manage(
-        "POST", "key/create", arguments, lambda body: _made(NewKey, orjson.loads(body))
+        "POST", "key/create", arguments, lambda body: calls.made(NewKey, orjson.loads(body))
     )
 
 

@@ -106,6 +106,58 @@ class Info:
 
 
 @frozen
+class HistoryEntry:
+    """One entry of a database's log. Requests that were committed together share it."""
+
+    position: str
+    """Such as ``"3.1042"``."""
+    time: float
+    """Unix seconds, by the leader's clock."""
+    statements: list[str]
+    """The beginnings of their texts, without arguments."""
+    keys: list[str]
+    """The ids of the API keys that have sent them."""
+    requests: list[str]
+    """The ids of the requests, as in the gateways' logs."""
+
+
+@frozen
+class History:
+    """One page of a database's log."""
+
+    entries: tuple[HistoryEntry, ...]
+    """Newest first."""
+    gaps: tuple[str, ...]
+    """The ranges that could not be searched."""
+    next_cursor: str | None
+    """None on the last page."""
+
+
+@frozen
+class Forked:
+    """A new database that is a copy of another one."""
+
+    database: str
+    id: str
+    position: str
+    """The position of the source that it has copied."""
+    expires_at: int | None
+    """Unix seconds, or None if it stays."""
+
+
+@frozen
+class Restored:
+    """The result of a restore."""
+
+    position: str
+    """The position whose contents the database has again."""
+    undo: str
+    """A restore to this position brings back all that the database had before."""
+    repeated: bool
+    """An earlier request with the same idempotency key had already done it."""
+
+
+@frozen
 class Table:
     """A table as its database declares it."""
 

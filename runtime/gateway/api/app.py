@@ -55,7 +55,7 @@ from runtime.gateway.api.import_steps import ImportSteps
 from runtime.gateway.api.management import Management
 from runtime.gateway.api.metrics import RequestMetrics
 from runtime.gateway.api.openapi import Description
-from runtime.gateway.api.routes import endpoints_of
+from runtime.gateway.api.routes import endpoints_of, history_endpoints
 from runtime.gateway.api.rqlite_interface import RqliteInterface
 from runtime.gateway.api.sessions import SessionEndpoints
 from runtime.gateway.api.tokens import TokenEndpoints
@@ -134,7 +134,7 @@ class Gateway:
             "/readyz", ("GET",), "", self._readyz, bounds, gives=bodies.Health, problems=unready
         )
         # Other gateways cannot reach these: the caller of a forwarded request is not known there.
-        public = (*endpoints, *Management(sql.queues).table())
+        public = (*endpoints, *history_endpoints(sql), *Management(sql.queues).table())
         described = Description((*public, healthz, readyz))
         pages = [healthz, readyz, *described.pages(bounds)]
         self._open = {page.path: _router([page], str) for page in pages}

@@ -55,6 +55,17 @@ Writing = Annotated[
 Table = Annotated[str, Meta(min_length=1, extra_json_schema={"examples": ["t"]})]
 
 
+Point = Annotated[
+    str,
+    Meta(
+        max_length=128,
+        description="A point in the database's history: a position (3.1042), a duration ago (10m), "
+        "a time with its zone (2026-01-31T12:00:00Z), a bookmark, or now.",
+    ),
+]
+Short = Annotated[str, Meta(max_length=128)]
+
+
 class Named(Struct, frozen=True, forbid_unknown_fields=True):
     """The name of a database."""
 
@@ -69,6 +80,58 @@ class Drop(Named, frozen=True):
         Annotated[str, Meta(pattern=r"^[0-9a-f]+-[0-9]+-[0-9a-f]+$", max_length=80)]
         | msgspec.UnsetType
     ) = msgspec.UNSET
+
+
+class Export(Named, frozen=True):
+    """``at``: an earlier state instead of the newest, which needs the scope admin."""
+
+    at: Point | msgspec.UnsetType = msgspec.UNSET
+
+
+class Search(Named, frozen=True):
+    """Which writes to list."""
+
+    grep: Annotated[
+        str, Meta(max_length=1000, description="Only those whose SQL has this text, in any case.")
+    ] = ""
+    cursor: Annotated[
+        str, Meta(max_length=128, description="Only those before this position: `next_cursor`.")
+    ] = ""
+    limit: Annotated[int, Meta(ge=1, le=2**31 - 1, description="A page has at most 250.")] = 100
+
+
+class Resolve(Named, frozen=True):
+    """A point in a database's history."""
+
+    at: Point = "now"
+
+
+class DeleteBookmark(Named, frozen=True):
+    """``name``: that of a bookmark."""
+
+    name: Short
+
+
+class SetBookmark(DeleteBookmark, frozen=True):
+    """Give a ``name`` to a point. A bookmark of that name is moved."""
+
+    at: Point = "now"
+
+
+class Fork(Named, frozen=True):
+    """Create the database ``name`` as a copy of ``database``. An ``at`` in the past needs the scope
+    admin. ``ttl``: seconds, or a duration such as ``1h``, after which the fork is dropped."""
+
+    name: Name
+    at: Point = "now"
+    ttl: float | str | None = None
+
+
+class Restore(Named, frozen=True):
+    """Either the state ``at`` a point, or the one just ``before`` the write at a position."""
+
+    at: Point = ""
+    before: Short = ""
 
 
 class CreateToken(Named, frozen=True):
@@ -102,7 +165,7 @@ class ImportStep(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Query(Struct, frozen=True, forbid_unknown_fields=True):
-    """A statement that reads."""
+    """A statement that reads. With ``at`` it reads an earlier state, and needs the scope admin."""
 
     database: Name
     sql: Reading
@@ -133,10 +196,11 @@ class Query(Struct, frozen=True, forbid_unknown_fields=True):
     ] = None
     format: Format = "items"
     big_integers: BigIntegers = "number"
+    at: Point | None = None
 
 
 class Sql(Query, frozen=True):
-    """Any statement. ``consistency``, ``max_stale`` and ``wake`` concern only one that reads."""
+    """Any statement. ``consistency``, ``max_stale``, ``wake`` and ``at`` are for one that reads."""
 
 
 class Exec(Struct, frozen=True, forbid_unknown_fields=True):

@@ -1,7 +1,8 @@
 """The summary and a working example of each endpoint, for ``/docs`` (R25).
 
 The page lists them in this order. Sent from top to bottom, those before the management API leave
-only the imported database behind, and only the rollback fails, if its transaction was committed.
+only the imported database and, for a while, the fork behind. Only the rollback fails, if its
+transaction was committed.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from runtime.operations import OPERATIONS
 PASTED: Final = "paste here the transaction that step has answered"
 
 _DATABASE: Final = {"database": "docs-example"}
+_BOOKMARK: Final = _DATABASE | {"name": "before-deploy"}
 _ENDED: Final = {"transaction": PASTED}
 _CREATE: Final = "CREATE TABLE IF NOT EXISTS notes (id INTEGER PRIMARY KEY, text TEXT)"
 _INSERT: Final = {"sql": "INSERT INTO notes (text) VALUES (?)", "args": ["Hello"]}
@@ -54,6 +56,16 @@ EXAMPLES: Final[dict[str, tuple[str, dict[str, Any]]]] = {
         "One step of an import of any size, as `torpor import` sends it",
         _DATABASE | {"do": "abandon"},
     ),
+    "history": ("The writes of a database, newest first", _DATABASE),
+    "resolve": ("The position of a time, of a bookmark, or of now", _DATABASE),
+    "bookmark": ("Name a state, and keep it beyond the retention", _BOOKMARK),
+    "bookmarks": ("The bookmarks of a database", _DATABASE),
+    "fork": (
+        "Create a database as a copy of another, now or at an earlier point",
+        _DATABASE | {"name": "docs-example-fork", "ttl": "10m"},
+    ),
+    "restore": ("Put a database back to an earlier state", _DATABASE | {"at": "before-deploy"}),
+    "delete-bookmark": ("Delete a bookmark", _BOOKMARK),
     "drop-table": ("Drop a table", _DATABASE | {"table_name": "notes"}),
     "drop": ("Drop a database, with its data", _DATABASE),
     **{f"admin/{o.path}": (o.summary, o.example) for o in OPERATIONS.values() if o.path},

@@ -17,11 +17,12 @@ from attrs import frozen
 
 from runtime import durations
 from runtime.gateway.api import bodies, statements
+from runtime.gateway.api.past import Past
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.callers.tokens import DROPPED, unauthorized
 from runtime.gateway.calls import Call, checked
-from runtime.gateway.problems import ApiError
+from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing import divergence
 from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.queues import Queues
@@ -81,6 +82,7 @@ class Handlers:
     exports: Exports
     checks: FileChecks
     scheduler: Scheduler
+    past: Past
 
     # The path of every statement.
 
@@ -196,7 +198,18 @@ class Handlers:
 
         reading = _reading(body) if isinstance(body, bodies.Query) else AWAKE
         request = Request(parsed, statements.form_of(body))
+        if isinstance(body, bodies.Query) and body.at is not None:
+            return render(await self._read_past(call, name, request, body.at), b"")
         return await self.execute(call, name, request, render, reading)
+
+    async def _read_past(self, call: Call, name: str, request: Request, at: str) -> Outcome:
+        if statements.writes(request.statements):
+            raise ApiError("sql-refused", "the past is read-only: fork it, and write to the fork")
+        source = await self.past.source(call, name, at)
+        try:
+            return (await self._in_sandbox(call, name, source, request)).outcomes[0]
+        except Retry as retry:
+            raise retry.problem from None
 
     async def transaction(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.Transaction)

@@ -47,7 +47,7 @@ class Management:
                 problems=_PROBLEMS,
             )
             for one in OPERATIONS.values()
-            if one.access != "node"
+            if one.path
         ]
 
     async def _run(self, operation: Operation, call: Call) -> bytes:

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import orjson
 
-from runtime.gateway.api.bodies import Listing, Problem
+from runtime.gateway.api.bodies import Export, Listing, Problem, Resolve, Search
 from runtime.gateway.api.endpoint import Bounds, Endpoint, File, Page
 from runtime.gateway.api.examples import EXAMPLES
 from runtime.gateway.calls import Call, public_path
@@ -196,7 +196,9 @@ def _operation(endpoint: Endpoint, method: str) -> dict[str, Any]:
 
 def _has_parameters(endpoint: Endpoint) -> bool:
     """Whether the members of its type are described as query parameters."""
-    return endpoint.takes is Listing or (endpoint.path in _MANAGED and "GET" in endpoint.methods)
+    return endpoint.takes in (Listing, Export, Search, Resolve) or (
+        endpoint.path in _MANAGED and "GET" in endpoint.methods
+    )
 
 
 def _parameters(endpoint: Endpoint, method: str) -> list[dict[str, Any]]:

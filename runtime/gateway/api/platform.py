@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
 from typing import Any, Final, Literal, cast
 
 import msgspec
@@ -32,17 +31,16 @@ from runtime.gateway.api.endpoint import (
     Run,
     Scope,
     Send,
-    Stream,
     body_of_request,
     error_headers,
     query_as_json,
     respond,
 )
-from runtime.gateway.api.transfers import OCTETS
 from runtime.gateway.callers.authentication import Callers, presented
 from runtime.gateway.calls import JSON, Call, Caller, checked
 from runtime.gateway.problems import ApiError
 from runtime.gateway.worker_config import WorkerConfig
+from runtime.operations import NOW
 
 PREFIX: Final = "/v1/organizations/"
 GROUP: Final = "default"
@@ -146,7 +144,7 @@ class Platform:
     # Our own endpoints.
 
     def _call(self, request: _Request, path: str, body: bytes, **fields: Any) -> Call:
-        endpoint = self._endpoints[path.partition("?")[0]]
+        endpoint = self._endpoints[path]
         timeout_s = endpoint.bounds.timeout_s
         return msgspec.structs.replace(
             request.call,
@@ -205,9 +203,13 @@ class Platform:
         _host_of(request)  # before anything has changed
         if body.is_schema:
             raise ApiError("bad-request", "schema databases are not supported: leave is_schema out")
-        if seed is not None and (seed.type != "database" or seed.timestamp or seed.url):
-            detail = "only a seed of type database, without a timestamp, is supported"
-            raise ApiError("bad-request", f"{detail}: for a file, use `torpor import`")
+        if seed is not None:
+            if seed.type != "database" or seed.url:
+                detail = "only a seed of type database is supported"
+                raise ApiError("bad-request", f"{detail}: for a file, use `torpor import`")
+            at = seed.timestamp or NOW
+            forked = await self._run(request, "fork", database=seed.name, name=name, at=at)
+            return {"database": self._shown(request, name, forked["id"], True)}
         try:
             await self._run(request, "info", database=name)
         except ApiError as problem:
@@ -215,14 +217,7 @@ class Platform:
                 raise
         else:
             raise _exists(name)
-        if seed is None:
-            incarnation = await self._create_new(request, name)
-        else:
-            # A copy is held in memory, so it counts as an import from its first byte.
-            slots = self._endpoints["import"].bounds.slots
-            assert slots is not None
-            with slots.held(request.call.app, "import"):
-                incarnation = await self._copy(request, seed.name, name)
+        incarnation = await self._create_new(request, name)
         return {"database": self._shown(request, name, incarnation, False)}
 
     async def _create_new(self, request: _Request, name: str) -> str:
@@ -236,33 +231,6 @@ class Platform:
             await self._run(request, "exec", f"create-{incarnation}", database=name, sql=claim)
         except ApiError as problem:
             raise (_exists(name) if problem.type == "idempotency-key-reused" else problem) from None
-        return incarnation
-
-    async def _copy(self, request: _Request, source: str, name: str) -> str:
-        """The source is read first, so that a wrong one leaves nothing behind."""
-        file, limit = bytearray(), self._config.import_bytes
-
-        async def append(chunk: bytes) -> None:
-            file.extend(chunk)
-            if len(file) > limit:
-                detail = (
-                    f"a seed has at most {limit} bytes: use `torpor export` and `torpor import`"
-                )
-                raise ApiError("file-too-large", detail)
-
-        export = self._call(request, "export", orjson.dumps({"database": source}))
-        await cast("Stream", self._endpoints["export"].run)(export, append)
-        incarnation = await self._create_new(request, name)
-        path = f"import?database={name}"
-        fill = self._call(request, path, bytes(file), content_type=OCTETS, database=name)
-        file.clear()
-        try:
-            await cast("Run", self._endpoints["import"].run)(fill)
-        except ApiError as problem:
-            if problem.type != "not-empty":  # otherwise it has the rows of another client
-                with suppress(ApiError):
-                    await self._run(request, "drop", database=name, id=incarnation)
-            raise
         return incarnation
 
     async def _delete(self, request: _Request) -> object:

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
+from attrs import evolve
+
+from runtime import operations
 from runtime.gateway.api import bodies
-from runtime.gateway.api.endpoint import Bounds, Endpoint, File
+from runtime.gateway.api.endpoint import Bounds, Endpoint, File, Run
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.transfers import Imports
 from runtime.gateway.callers.scheduler import Slots
@@ -31,6 +34,7 @@ DIRECTORY: Final = (
     *("no-such-database", "members-unheard", "instance-failed"),
 )
 """Those of a call that needs only the directory's record of a database."""
+PAST: Final = (*DATABASE, "not-in-history")
 SQL: Final = (
     *("sql-error", "sql-refused", "sql-too-long", "sql-too-deep"),
     *("too-many-parameters", "too-many-statements", "limit-exceeded"),
@@ -57,7 +61,7 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
             json,
             bodies.Query,
             bodies.Rows,
-            problems=(*DATABASE, *SQL, *ROWS, "wrong-endpoint"),
+            problems=(*PAST, *SQL, *ROWS, "wrong-endpoint"),
         ),
         Endpoint(
             "exec",
@@ -81,7 +85,7 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
             bodies.Answered,
             writes=True,
             keyed=True,
-            problems=(*write, *ROWS, key),
+            problems=(*write, *ROWS, key, "not-in-history"),
         ),
         Endpoint(
             "transaction",
@@ -187,9 +191,9 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
             "read",
             sql.exports.run,
             out,
-            bodies.Named,
+            bodies.Export,
             file=File.OUT,
-            problems=DATABASE,
+            problems=PAST,
         ),
         Endpoint(
             "import",
@@ -212,4 +216,31 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
                 "value-not-exact",
             ),
         ),
+    )
+
+
+def history_endpoints(sql: Handlers) -> tuple[Endpoint, ...]:
+    """Those that the gateway's own node answers. Other gateways cannot reach them."""
+    past, config = sql.past, sql.config
+    bounds = Bounds(config.transfer_timeout_s, 16 << 10)
+    changed = (*PAST, "conflict", "rejected")
+
+    def read(path: str, run: Run, takes: type, gives: type) -> Endpoint:
+        return Endpoint(path, ("GET",), "admin", run, bounds, takes, gives, problems=PAST)
+
+    def change(path: str, run: Run, takes: type, gives: type, scope: str = "admin") -> Endpoint:
+        return Endpoint(
+            path, ("POST",), scope, run, bounds, takes, gives, True, None, problems=changed
+        )
+
+    creates = "write" if config.writes_create else "admin"
+    restore = change("restore", past.restore, bodies.Restore, operations.Restored)
+    return (
+        read("history", past.history, bodies.Search, operations.HistoryPage),
+        read("resolve", past.resolve, bodies.Resolve, operations.Resolved),
+        read("bookmarks", past.bookmarks, bodies.Named, operations.Bookmarks),
+        change("bookmark", past.bookmark, bodies.SetBookmark, operations.Resolved),
+        change("delete-bookmark", past.delete_bookmark, bodies.DeleteBookmark, operations.Resolved),
+        change("fork", past.fork, bodies.Fork, operations.Forked, creates),
+        evolve(restore, keyed=True, problems=(*changed, "idempotency-key-reused")),
     )

@@ -19,7 +19,8 @@ from typing import BinaryIO, Final
 
 from attrs import frozen
 
-from runtime.gateway.api.bodies import Named, decode
+from runtime.gateway.api.bodies import Export, decode
+from runtime.gateway.api.past import Past
 from runtime.gateway.calls import MEMBERS, Call, checked
 from runtime.gateway.frames import Hop
 from runtime.gateway.problems import ApiError, Retry
@@ -62,7 +63,9 @@ class Exports:
         storage: Storage,
         forwarding: Forwarding,
         sealed_reader: SealedReader,
+        past: Past,
     ) -> None:
+        self._past = past
         self._sealed = sealed_reader
         self._gates = gates
         self._queues = queues
@@ -77,9 +80,13 @@ class Exports:
     async def run(self, call: Call, sink: Sink) -> None:
         """Send the file piece by piece. Raises :class:`ApiError`, or :class:`Broken` when the
         response has already begun."""
-        name = checked(call, decode(call.body, Named).database)
+        body = decode(call.body, Export)
+        name = checked(call, body.database)
         try:
             async with asyncio.timeout_at(call.deadline):
+                if isinstance(body.at, str):
+                    await _send(await self._past.exported(call, name, body.at), sink)
+                    return
                 self._storage.admit(call, name)
                 if file := await self._sealed.whole(call, name):
                     await _send(file, sink)

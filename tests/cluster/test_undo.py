@@ -1,0 +1,412 @@
+"""History as its users meet it on three real nodes: the log, bookmarks, reads of the past, forks and
+restores, through HTTP, the clients and ``torpor`` (R92 to R94). Plain SQLite gives the expected rows.
+
+All tests share one cluster, and each uses databases of its own."""
+
+from __future__ import annotations
+
+import shlex
+import sqlite3
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+import trio
+from attrs import define, field
+
+from runtime.spawned_cluster import node_rpc
+from tests.cli.command import answer, torpor
+from tests.cluster.cluster_world import SharedCluster, shared_cluster
+from tests.gateway.gateway_world import NO_TLS, kind_of
+from tests.node.node_world import APP, World, until_asleep
+from torpor import (
+    AsyncClient,
+    Client,
+    Conflict,
+    Database,
+    Forbidden,
+    NoSuchDatabase,
+    NotInHistory,
+    Refused,
+    Unauthorized,
+)
+
+pytestmark = [pytest.mark.real, pytest.mark.slow]
+
+STORY = (
+    "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT, picture BLOB)",
+    "INSERT INTO t (name, picture) VALUES ('Ada', x'00ff'), ('Grace', zeroblob(9000)), ('Ève', 1.5)",
+    "UPDATE t SET name = upper(name) WHERE id = 2",
+    "DELETE FROM t WHERE id > 1",
+    "ALTER TABLE t ADD COLUMN age DEFAULT 7",
+)
+DELETE = 3
+ROWS = "SELECT * FROM t"
+INSERT = "INSERT INTO t (name) VALUES ('later')"
+
+
+@pytest.fixture(scope="module")
+def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[SharedCluster]:
+    with shared_cluster(tmp_path_factory.mktemp("undo")) as running:
+        yield running
+
+
+@pytest.fixture
+def clients(three: SharedCluster) -> Iterator[list[Client]]:
+    """One for each node."""
+    made = [Client(APP, [node.node.gateway], node.key) for node in three.nodes]
+    yield made
+    for one in made:
+        one.disconnect()
+
+
+def plain(*statements: str) -> list[tuple[Any, ...]]:
+    with closing(sqlite3.connect(":memory:")) as database:
+        database.executescript(";".join(statements))
+        return database.execute(ROWS).fetchall()
+
+
+def rows(database: Database, **options: Any) -> list[tuple[Any, ...]]:
+    return [*database.query(ROWS, consistency="strong", **options).rows]
+
+
+@define
+class Written:
+    """For each statement of :data:`STORY`, the position and a time just after it."""
+
+    positions: list[str] = field(factory=list)
+    times: list[datetime] = field(factory=list)
+
+
+def write_story(clients: list[Client], name: str) -> Written:
+    """Another node than the one that has acknowledged a write resolves "now"."""
+    written = Written()
+    for number, sql in enumerate(STORY):
+        clients[number % 3].database(name).execute(sql, idempotency_key=True)
+        written.positions.append(clients[(number + 1) % 3].database(name).position())
+        written.times.append(datetime.now(UTC))
+    return written
+
+
+def sleep(three: SharedCluster, name: str) -> dict[str, Any]:
+    three.run(node_rpc, three.nodes[0].node, "sleep", app=APP, name=name)
+    return three.run(until_asleep, three.nodes, name, sealed=True)
+
+
+def send(node: World, path: str, key: str = "", **options: Any) -> httpx.Response:
+    headers = {"Authorization": f"Bearer {key or node.key}"} | options.pop("headers", {})
+    method, url = "POST" if "json" in options else "GET", f"{node.node.gateway}/v1/{path}"
+    return httpx.request(method, url, headers=headers, timeout=60, verify=NO_TLS, **options)
+
+
+def until(holds: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + 30
+    while not holds():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
+def audited(three: SharedCluster, operation: str, name: str) -> list[dict[str, Any]]:
+    entries = three.run(node_rpc, three.nodes[0].node, "audit")["entries"]
+    return [e for e in entries if (e["operation"], e["arguments"].get("name")) == (operation, name)]
+
+
+# The log, and reads of the past.
+
+
+def test_R92_every_write_is_listed_and_can_be_read_again_awake_or_asleep(
+    three: SharedCluster, clients: list[Client], tmp_path: Path
+) -> None:
+    written = write_story(clients, "past")
+
+    def check(database: Database) -> None:
+        first = database.history(limit=2)
+        entries = [*first.entries, *database.history(cursor=first.next_cursor).entries]
+        assert [one.statements for one in entries] == [[sql] for sql in reversed(STORY)]
+        assert not first.gaps
+        (found,) = database.history(grep="delete from").entries
+        assert found.keys == [three.nodes[0].key.split("_")[1]]
+        assert (
+            written.times[DELETE - 1].timestamp() < found.time < written.times[DELETE].timestamp()
+        )
+        for number, position in enumerate(written.positions):
+            assert rows(database, at=position) == plain(*STORY[: number + 1])
+        assert rows(database, at=found.position) == plain(*STORY[: DELETE + 1])
+        assert rows(database, at=written.times[1]) == plain(*STORY[:2])
+        assert rows(database, at="now") == rows(database, at=timedelta(0)) == plain(*STORY)
+
+    check(clients[0].database("past"))
+    asleep = sleep(three, "past")
+    check(clients[1].database("past"))
+
+    name, file, at = f"{APP}/past", tmp_path / "old.sqlite", written.positions[2]
+    node = three.nodes[2]
+    assert three.run(torpor, node, "export", name, str(file), "--at", at)[0] == 0
+    with closing(sqlite3.connect(file)) as exported:
+        assert exported.execute(ROWS).fetchall() == plain(*STORY[:3])
+    shell = ("sql", name, "--at", at, "-c", "SELECT name FROM t WHERE id = 2", "-c", STORY[DELETE])
+    code, text = three.run(torpor, node, *shell)
+    assert (code, "GRACE" in text, "the past is read-only" in text) == (1, True, True), text
+    assert three.run(until_asleep, three.nodes, "past")["epoch"] == asleep["epoch"]
+    assert not [path for one in three.nodes for path in one.data.glob(".past/files/*")]
+
+
+def test_R92_a_bookmark_is_known_to_all_nodes_at_once(
+    three: SharedCluster, clients: list[Client]
+) -> None:
+    one, two, third = (client.database("marked") for client in clients)
+    one.execute(";".join(STORY[:2]))
+    before = one.bookmark("before-deploy")
+    two.execute(STORY[DELETE])
+    assert third.bookmarks() == {"before-deploy": before}
+    assert rows(two, at="before-deploy") == plain(*STORY[:2])
+    three.run(answer, three.nodes[1], "bookmark", f"{APP}/marked", "copy", "--at", "before-deploy")
+    assert two.bookmark("before-deploy") != before
+    assert rows(one, at="before-deploy") == plain(*STORY[:2], STORY[DELETE])
+    third.delete_bookmark("before-deploy")
+    assert one.bookmarks() == {"copy": before}
+    with pytest.raises(NotInHistory, match="this database has copy"):
+        rows(one, at="before-deploy")
+    for name in ("now", "10m", "3.1042", "", "a b", "n" * 41):
+        with pytest.raises(Refused, match="begins with a letter"):
+            one.bookmark(name)
+    assert audited(three, "bookmark delete", "marked")[0]["outcome"] == "ok"
+
+
+def test_H3_a_point_that_is_not_in_history_is_an_error_and_changes_nothing(
+    three: SharedCluster, clients: list[Client]
+) -> None:
+    database = clients[0].database("strict")
+    database.execute(";".join(STORY[:2]))
+    now, tomorrow = database.position(), datetime.now(UTC) + timedelta(days=1)
+    missing = (
+        "30d",
+        "2001-01-01T00:00:00Z",
+        tomorrow.isoformat(),
+        "1.999999",
+        "7.1",
+        "0.0",
+        "none",
+    )
+    malformed = ("10", "-5m", "2026-01-31T12:00:00", "2026-13-01T00:00:00Z", "1.2.3", "")
+    for kind, points in (("not-in-history", missing), ("bad-request", malformed)):
+        for at in points:
+            given = {"database": "strict", "at": at}
+            replies = [
+                send(three.nodes[1], f"database/{path}", **options)
+                for path, options in (
+                    ("export", {"params": given}),
+                    ("query", {"json": given | {"sql": ROWS}}),
+                    ("bookmark", {"json": given | {"name": "never"}}),
+                    ("fork", {"json": given | {"name": "never"}}),
+                    ("restore", {"json": given}),
+                )
+            ]
+            assert {kind_of(reply) for reply in replies} == {kind}, (at, [r.text for r in replies])
+    assert (database.position(), database.bookmarks()) == (now, {})
+    assert "never" not in clients[0].list()
+    with pytest.raises(NoSuchDatabase):
+        clients[0].database("never").history()
+    written = {"database": "strict", "sql": INSERT, "at": now}
+    assert kind_of(send(three.nodes[0], "database/sql", json=written)) == "sql-refused"
+
+
+def test_H3_a_gap_is_named_and_no_other_state_is_given_instead(
+    three: SharedCluster, clients: list[Client]
+) -> None:
+    database = clients[0].database("holed")
+    lost = write_story(clients, "holed").positions[1]
+    sleep(three, "holed")
+    places = [node.data / ".history" / database.info().id for node in three.nodes]
+    until(lambda: all(any(place.glob("*checkpoint*")) for place in places))
+    for place in places:
+        for file in place.glob("*writes*"):
+            file.unlink()
+    for call in (
+        lambda: rows(database, at=lost),
+        lambda: database.fork("never", at=lost),
+        lambda: database.restore(at=lost),
+    ):
+        with pytest.raises(NotInHistory):
+            call()
+    assert rows(database) == plain(*STORY)
+
+
+def test_R92_the_past_needs_the_scope_admin(three: SharedCluster, clients: list[Client]) -> None:
+    node, owner = three.nodes[0], clients[0].database("private")
+    owner.execute(";".join(STORY[:2]))
+    at = owner.position()
+
+    def key(scope: str, databases: str = "") -> str:
+        given = {"scope": scope} | ({"databases": databases} if databases else {})
+        made = send(node, "admin/key/create", json=given).json()["key"]
+        until(lambda: send(node, "database/list", made).is_success)
+        return made
+
+    reads, writes, token = key("read"), key("write", "private*"), owner.create_token().text
+    for text in (reads, writes, token, key("admin", "other*")):
+        with Client(APP, [node.node.gateway], text) as client:
+            database = client.database("private")
+            for call, arguments in (
+                (database.history, {}),
+                (database.position, {}),
+                (database.bookmarks, {}),
+                (database.bookmark, {"name": "mine"}),
+                (database.delete_bookmark, {"name": "mine"}),
+                (database.query, {"sql": ROWS, "at": at}),
+                (database.restore, {"at": at}),
+                (database.fork, {"name": "private-copy", "at": at}),
+                *([(database.fork, {"name": "other"})] if text != reads else []),
+                *([(database.fork, {"name": "private-copy"})] if text != writes else []),
+            ):
+                with pytest.raises(Forbidden):
+                    call(**arguments)  # pyright: ignore[reportCallIssue]
+        export = send(node, "database/export", text, params={"database": "private", "at": at})
+        assert kind_of(export) == "forbidden"
+
+
+# Forks.
+
+
+def test_R93_a_fork_of_now_has_every_acknowledged_write(
+    three: SharedCluster, clients: list[Client]
+) -> None:
+    for number, sql in enumerate(STORY):
+        writer, forker, reader = (clients[(number + n) % 3] for n in range(3))
+        writer.database("source").execute(sql, idempotency_key=True)
+        forker.database("source").fork(f"source-{number}", timeout=20)
+        if number in (1, 4):
+            assert rows(reader.database(f"source-{number}")) == plain(*STORY[: number + 1])
+        assert rows(reader.database(f"source-{number}"), at="now") == plain(*STORY[: number + 1])
+    for name in ("source", "source-1"):
+        with pytest.raises(Conflict, match="exists"):
+            clients[0].database("source").fork(name)
+    assert rows(clients[0].database("source-1")) == plain(*STORY[:2])
+
+
+def test_R93_a_fork_is_independent_and_outlives_its_source(
+    three: SharedCluster, clients: list[Client]
+) -> None:
+    written, node = write_story(clients, "parent"), three.nodes[0]
+    parent, child = clients[0].database("parent"), clients[1].database("child")
+    token = parent.create_token().text
+    names = (f"{APP}/parent", f"{APP}/child")
+    made = three.run(answer, node, "fork", *names, "--at", written.positions[2])
+    assert (made["id"], made["expires_at"]) == (child.info().id, None)
+    assert audited(three, "fork", "parent")[0]["arguments"]["fork"] == "child"
+    assert child.history().entries == ()
+    child.fork("grandchild")
+    with (
+        Client(APP, [node.node.gateway], token) as tenant,
+        pytest.raises((Forbidden, Unauthorized)),
+    ):
+        rows(tenant.database("child"))
+    assert three.run(torpor, node, "drop", names[0], "--erase", "--yes")[0] == 0
+    child.execute(INSERT)
+    assert rows(child) == plain(*STORY[:3], INSERT)
+    assert rows(clients[2].database("grandchild")) == plain(*STORY[:3])
+
+
+def test_R93_a_fork_is_dropped_after_its_ttl(three: SharedCluster, clients: list[Client]) -> None:
+    source = clients[0].database("template")
+    source.execute(";".join(STORY[:2]))
+    for ttl in (0, -1, "soon", "400d"):
+        with pytest.raises(Refused, match="ttl"):
+            source.fork("template-never", ttl=ttl)
+    source.fork("template-long", ttl="1h")
+    brief = source.fork("template-brief", ttl=1)
+    until(lambda: all("template-brief" not in client.list() for client in clients))
+    assert time.time() >= (brief.expires_at or float("inf"))
+    assert clients[0].list(prefix="template") == ("template", "template-long")
+    until(lambda: any(one["key"] == "ttl" for one in audited(three, "drop", "template-brief")))
+
+
+def test_R91_a_seed_of_the_platform_api_is_a_fork(
+    three: SharedCluster, clients: list[Client]
+) -> None:
+    written = write_story(clients, "seed")
+    seed, then = {"type": "database", "name": "seed"}, written.times[1].isoformat()
+    for name, given, count in (("new", seed, len(STORY)), ("old", seed | {"timestamp": then}, 2)):
+        body = {"name": f"seed-{name}", "seed": given}
+        for status in (200, 409):
+            reply = send(three.nodes[2], f"organizations/{APP}/databases", json=body)
+            assert reply.status_code == status, reply.text
+        assert rows(clients[0].database(f"seed-{name}")) == plain(*STORY[:count])
+
+
+# Restores.
+
+
+def test_R94_a_restore_undoes_a_delete_and_prints_its_own_undo(
+    three: SharedCluster, clients: list[Client]
+) -> None:
+    write_story(clients, "shop")
+    node, name, shop = three.nodes[1], f"{APP}/shop", clients[0].database("shop")
+    identity, token = shop.info().id, shop.create_token().text
+    (found,) = three.run(answer, node, "history", name, "--grep", "DELETE FROM")["entries"]
+    code, text = three.run(torpor, node, "restore", name, "--before", found["position"])
+    assert code == 0, text
+    assert [rows(client.database("shop")) for client in clients] == [plain(*STORY[:DELETE])] * 3
+    with Client(APP, [node.node.gateway], token) as tenant:
+        tenant.database("shop").execute(INSERT)
+    assert (shop.info().id, rows(shop)) == (identity, plain(*STORY[:DELETE], INSERT))
+    newest = [one.statements[0] for one in shop.history(limit=3).entries]
+    assert (newest[0], newest[1][:14], newest[2]) == (INSERT, "-- restored to", STORY[-1])
+
+    undo = shlex.split(text.partition("to undo this: torpor ")[2])
+    assert audited(three, "restore", "shop")[0]["arguments"]["undo"] == undo[-1]
+    sleep(three, "shop")
+    redo = three.run(answer, node, *undo)["undo"]
+    assert rows(shop) == plain(*STORY)
+    shop.restore(at=redo)
+    assert rows(shop) == plain(*STORY[:DELETE], INSERT)
+
+
+def test_F439_a_repeated_restore_changes_nothing(
+    three: SharedCluster, clients: list[Client]
+) -> None:
+    one, two, third = (client.database("again") for client in clients)
+    one.execute(";".join(STORY[:2]))
+    one.bookmark("good")
+    one.execute(STORY[DELETE])
+    first = one.restore(at="good", idempotency_key="k")
+    two.execute(INSERT)
+    two.delete_bookmark("good")
+    second = third.restore(at="good", idempotency_key="k")
+    assert (first.repeated, second.repeated) == (False, True)
+    assert (second.position, second.undo) == (first.position, first.undo)
+    with pytest.raises(Refused, match="another restore"):
+        two.restore(at=first.undo, idempotency_key="k")
+    for wrong in ({}, {"at": "now"}, {"at": first.undo, "before": first.undo}, {"before": "10m"}):
+        with pytest.raises(Refused):
+            one.restore(**wrong)  # pyright: ignore[reportArgumentType]
+    assert rows(one) == plain(*STORY[:2], INSERT)
+
+
+def test_R94_idempotency_keys_go_back_with_the_rows_and_open_transactions_end(
+    three: SharedCluster, clients: list[Client]
+) -> None:
+    database = clients[0].database("keyed")
+    database.execute(STORY[0])
+    database.execute(STORY[1], idempotency_key="kept")
+    at = database.position()
+    database.execute(INSERT, idempotency_key="undone")
+    transaction = clients[1].database("keyed").begin()
+    transaction.execute(STORY[DELETE])
+
+    async def restore() -> None:
+        async with AsyncClient(APP, [three.nodes[2].node.gateway], three.nodes[2].key) as client:
+            await client.database("keyed").restore(at=at)
+
+    trio.run(restore)
+    with pytest.raises(Conflict):
+        transaction.commit()
+    assert rows(database) == plain(*STORY[:2])
+    assert database.execute(STORY[1], idempotency_key="kept").repeated
+    assert not database.execute(INSERT, idempotency_key="undone").repeated
+    assert rows(database) == plain(*STORY[:2], INSERT)
