@@ -83,6 +83,11 @@ rqlite:
 
 history:
   keep: 7d                      # every write of this time can be restored, forked or read; 0 = only the present and bookmarks
+  url: ""                       # the bucket for backups: s3://bucket/prefix, or the absolute path of a shared directory
+  secret_file: ""               # encrypts the bucket: `openssl rand -hex 32`, mode 0600; keep a copy elsewhere
+  lag: 1s                       # how often new writes go to the bucket
+  test_every: 8h                # a random database is restored from the bucket, as a test; 0 = never
+  evict_after: 0                # a database that is unused for so long stays only in the bucket; 0 = never
 
 security:
   api_keys: []                  # by the SHA-256 of the key; the key itself is in no file:

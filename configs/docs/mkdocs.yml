@@ -51,6 +51,7 @@ nav:
       - guide/undo.md
       - guide/fork.md
       - guide/backup.md
+      - guide/cluster-backup.md
       - guide/machine-down.md
       - guide/maintenance.md
       - guide/upgrade.md

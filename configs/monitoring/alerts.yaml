@@ -94,3 +94,18 @@ groups:
           summary: >-
             A database was woken {{ $value }} times in one hour. Find it with `torpor databases
             --sort wakes`, and let it sleep later with `torpor set`.
+      - alert: TorporBucketBehind
+        expr: torpor_bucket_lag_seconds > 300
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            The backup lacks the writes of the last {{ $value | humanizeDuration }}. `torpor status`
+            on {{ $labels.instance }} says why.
+      - alert: TorporBucketDamaged
+        expr: torpor_bucket_faults > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            The backup is damaged, and {{ $labels.instance }} could not repair it. `torpor status`
+            names the database or the object.

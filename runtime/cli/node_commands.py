@@ -32,6 +32,12 @@ def status(admin: Admin) -> None:
         ("nodes", f"{live} of {len(answer['peers'])} are up"),
         ("databases", f"{answer['databases']} known, {answer['replicas']} here"),
         ("awake here", f"{answer['awake']} of at most {answer['max_databases']}"),
+        (
+            "backup",
+            "{url}, {lag_seconds:.0f} s behind".format(**answer["bucket"])
+            if answer["bucket"]
+            else "(history.url is not set)",
+        ),
         ("broadcast", _counted(answer["sent"]["broadcast"])),
         ("sent directly", _counted(answer["sent"]["direct"])),
     ):

@@ -11,6 +11,7 @@ from typing import Any, NoReturn
 import click
 
 from runtime.cli.admin import HOME
+from runtime.cli.progress import progress
 
 
 @click.command()
@@ -52,10 +53,37 @@ def _settings(command: Any) -> Any:
 
 @click.command()
 @_settings
-def init(config: Path | None, changes: Sequence[str]) -> None:
+@click.option(
+    "--from",
+    "backup",
+    metavar="URL",
+    help="Restore the cluster whose history.url this was. Append its id if there are several.",
+)
+@click.option(
+    "--secret-file",
+    type=click.Path(path_type=Path),
+    help="That cluster's history secret. Default: history.secret_file.",
+)
+@click.option("--partial", is_flag=True, help="Restore what is there, even if some is missing.")
+def init(
+    config: Path | None,
+    changes: Sequence[str],
+    backup: str | None,
+    secret_file: Path | None,
+    *,
+    partial: bool,
+) -> None:
     """Found a new cluster in an empty data directory. Do this once, on the first machine only, and
     then run `torpor start`. Other machines join by their settings."""
-    _become_node(config, changes, "--init")
+    if backup is None:
+        if secret_file or partial:
+            raise click.UsageError("--secret-file and --partial need --from")
+        _become_node(config, changes, "--init")
+    from runtime.node.command import main  # the other commands do not wait for it to load
+
+    more = [f"--secret-file={secret_file}"] * bool(secret_file) + ["--partial"] * partial
+    arguments = _arguments(config, changes, "--init", f"--from={backup}", *more)
+    sys.exit(main(arguments, lambda: progress("Reading the backup", unit="items")))
 
 
 @click.command()
@@ -68,11 +96,16 @@ def start(config: Path | None, changes: Sequence[str], *, check: bool) -> None:
 
 def _become_node(config: Path | None, changes: Sequence[str], *arguments: str) -> NoReturn:
     """The node takes over this process, so it gets the signals of whoever has started it."""
-    before = click.get_current_context().find_root().params
     # -P: no code is loaded from the working directory (F231).
-    command = [sys.executable, "-P", "-m", "runtime.node", *arguments]
+    command = [sys.executable, "-P", "-m", "runtime.node"]
+    os.execv(sys.executable, [*command, *_arguments(config, changes, *arguments)])  # noqa: S606
+
+
+def _arguments(config: Path | None, changes: Sequence[str], *arguments: str) -> list[str]:
+    """Those of ``python -m runtime.node``."""
+    before, found = click.get_current_context().find_root().params, [*arguments]
     if file := config or before["config"]:
-        command.append(f"--config={file}")
+        found.append(f"--config={file}")
     if before["data_dir"]:
-        command.append(f"--set=node.data_dir={before['data_dir']}")
-    os.execv(sys.executable, [*command, *(f"--set={one}" for one in changes)])  # noqa: S606
+        found.append(f"--set=node.data_dir={before['data_dir']}")
+    return [*found, *(f"--set={one}" for one in changes)]

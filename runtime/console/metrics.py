@@ -43,12 +43,16 @@ GAUGES: Final = {
     "writes_refused": "1 while this node takes no writes, because its disk is nearly full.",
     "rqlited_resident_memory_bytes": "Memory of all rqlited processes of this node.",
     "certificate_expiry_timestamp_seconds": "When the certificate for clients ends.",
+    "bucket_lag_seconds": "The age of the oldest write that this node has yet to upload.",
+    "bucket_faults": "Failed restore tests and unreadable objects that are not repaired yet.",
 }
 COUNTERS: Final = {
     "request_bytes": "Bodies of the requests of clients.",
     "response_bytes": "Bodies of the answers to clients.",
     "rqlited_cpu_seconds": "CPU time of rqlited processes, each until it was last seen.",
     "node_cpu_seconds": "CPU time of the node's own process.",
+    "bucket_requests": "Requests of this node to the bucket.",
+    "bucket_restore_tests": "Restores from the bucket that this node has tested.",
 }
 HISTOGRAMS: Final = {
     "request": "From the head of a client's request to the end of its answer.",

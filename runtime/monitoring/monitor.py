@@ -114,6 +114,8 @@ class Monitor:
         """Nodes that did not answer for an earlier page of the current listing."""
         self._awake = deque([0] * STEPS, STEPS)
         self._pace = Pace()
+        self.findings: list[Callable[[], list[Finding]]] = []
+        """Each returns problems of this node that the status of any node shows."""
         self.raft_ports = RaftPorts(self._other_members, self._is_at)
 
     async def run(self) -> None:
@@ -232,6 +234,7 @@ class Monitor:
     def problems(self) -> list[Finding]:
         """What the runtime of this node finds, beside the engine's findings."""
         found = [*status.of_monitors(self._about()), *self.raft_ports.problems()]
+        found += [one for part in self.findings for one in part()]
         return found + status.unreadable_limits(self._directory)
 
     async def problems_elsewhere(self) -> list[Finding]:

@@ -35,6 +35,10 @@ from runtime.gateway.node_side.bind import bound, reached_at
 from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.gateway.node_side.settings import worker_config
 from runtime.gateway.node_side.workers import GatewayHost
+from runtime.history.bucket.encryption import Secret
+from runtime.history.bucket.objects import Objects
+from runtime.history.bucket.service import DIRECTORY as BUCKET
+from runtime.history.bucket.service import Bucket, Schedule
 from runtime.history.service import Histories
 from runtime.machine.directories import Directories
 from runtime.machine.ports import Ports
@@ -51,6 +55,7 @@ from runtime.node.driver import Driver, monotonic
 from runtime.node.erasure import Erasures
 from runtime.node.execute import Executor
 from runtime.node.past import Past
+from runtime.node.rebuild import Rebuild
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.node.recorder import Recorder
 from runtime.node.recoveries import Recoveries
@@ -98,6 +103,8 @@ class Prerequisites:
     binary: Binary
     directories: Directories
     walls: ConfinementStatus
+    history_secret: Secret | None = None
+    """None without a bucket."""
 
 
 @frozen
@@ -144,6 +151,8 @@ class Parts:
     recoveries: Recoveries
     erasures: Erasures
     histories: Histories
+    bucket: Bucket | None
+    rebuild: Rebuild
     trash_size: Callable[[str], int]
     """Bytes that the dropped databases of an application may hold; 0: unlimited."""
     console: ConsoleHost | None
@@ -178,6 +187,8 @@ def engine_config(means: Prerequisites) -> Config:
         stop_timeout=round(settings.rqlite.stop_timeout * 1e6),
         leader_lease=round(Timers(settings.rqlite.heartbeat_timeout).lease * 1e6),
         wake_deadline=round(wake * 1e6),
+        bucket=bool(settings.history.url),
+        evict_after=round(settings.history.evict_after * 1e6),
         room_deadline=round(max(query - wake, query / 2) * 1e6),
     )
 
@@ -304,7 +315,8 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     )
 
     def about() -> Mapping[str, Any]:
-        return _about(means, config, engine, gateway, network, executor, monitors)
+        found = _about(means, config, engine, gateway, network, executor, monitors)
+        return {**found, "bucket": bucket and bucket.about()}
 
     monitor = Monitor(
         settings.node.name or name_of(socket.gethostname()),
@@ -343,6 +355,23 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
 
     erasures.elsewhere.append(erase_history)
     audit = AuditLog(data_dir, network, config.peer, monitor.names.shown, monitor.live)
+    bucket = None
+    if means.history_secret is not None:
+        history = settings.history
+        bucket = Bucket(
+            Objects(history.url, means.cluster, means.history_secret),
+            Schedule(history.lag, history.keep, history.test_every),
+            engine.state,
+            histories,
+            data_dir / BUCKET,
+            leading=partial(_leading, engine, supervisor),
+            live=monitor.live,
+            spare=reserve.spare,
+            tasks=processes,
+        )
+        histories.sources.append(bucket.source)
+        erasures.elsewhere.append(bucket.erase)
+        monitor.findings.append(bucket.problems)
     control = Control(
         engine,
         feed,
@@ -359,6 +388,12 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     erasures.elsewhere.append(control.past.erase)
     histories.wake = control.wake
     control.findings.append(histories.retention.problems)
+    rebuild = Rebuild(
+        engine.state, data_dir, histories, network, monitor.live, control.operate, feed, bucket
+    )
+    histories.sources.append(rebuild)
+    erasures.elsewhere.append(rebuild.erase)
+    monitor.findings.append(rebuild.problems)
     gateway.managed = control.from_gateway
     executor = Executor(
         feed=feed,
@@ -370,6 +405,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         incarnation=engine.incarnation,
         directories=means.directories,
         histories=histories,
+        bucket=bucket,
         operator=control.answered,
         decided=monitor.usage.decided,
         raft_host=config.host,
@@ -411,11 +447,24 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         recoveries,
         erasures,
         histories,
+        bucket,
+        rebuild,
         trash_size,
         console,
         recorder,
         known,
     )
+
+
+def _leading(engine: Node, supervisor: Supervisor) -> dict[str, int]:
+    """The generation of each database whose Raft leader runs here, by incarnation."""
+    replicas = engine.state.replicas
+    return {
+        key: replicas[key].record.generation.number
+        for run in supervisor.running()
+        if run.ready and run.leader == run.spec.node_id
+        if (key := run.spec.incarnation) in replicas
+    }
 
 
 def _longest(gateway: GatewaySettings) -> float:

@@ -11,7 +11,8 @@ from __future__ import annotations
 import argparse
 import sqlite3
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import Final, cast
 
@@ -22,9 +23,10 @@ from protocol.wire.codec import CodecError
 from runtime import logs
 from runtime.gateway.node_side import bind
 from runtime.gateway.node_side.bind import GatewayFailed
+from runtime.history.bucket.encryption import BucketError, Secret
 from runtime.machine.directories import Directories, DirectoryUnusable
 from runtime.machine.reserve import DiskReserve
-from runtime.node import life
+from runtime.node import life, rebuild
 from runtime.node.assembly import Prerequisites
 from runtime.node.execute import Halted
 from runtime.node.store import FILE, DirectoryLock, Store, StoreUnusable
@@ -62,20 +64,43 @@ _WILL_NOT_START: Final = (
     GatewayFailed,
     CannotListen,
     NotFounded,
+    BucketError,
     life.OrphanUnstoppable,
 )
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the node. Returns the exit code."""
+Progress = Callable[[], AbstractContextManager[Callable[[int], object]]]
+
+
+def main(
+    arguments: Sequence[str] | None = None, progress: Progress = lambda: nullcontext(int)
+) -> int:
+    """Run the node. Returns the exit code. ``progress`` counts the databases of a backup."""
     given = _parser().parse_args(arguments)
     try:
         settings = load(given.config, given.set, files=True)
         if given.check:
             _rqlited(settings)
+            _history_secret(settings)
             sys.stdout.write("torpor: the configuration is valid\n")
             return 0
-        return _run(settings, found=given.found or given.init, serve=not given.init)
+        if given.backup is None:
+            return _run(settings, found=given.found or given.init, serve=not given.init)
+        secret_file = given.secret_file or settings.history.secret_file
+        if secret_file is None:
+            raise NotFounded("--from needs --secret-file, the old cluster's history.secret_file")
+
+        def survey(data_dir: Path) -> None:
+            try:
+                with progress() as advance:
+                    text = rebuild.prepare(
+                        data_dir, given.backup, secret_file, given.partial, advance
+                    )
+            except OSError as error:
+                raise NotFounded(f"the backup cannot be read into {data_dir}: {error}") from None
+            sys.stdout.write(text)
+
+        return _run(settings, found=True, serve=not given.init, prepare=survey)
     except _WILL_NOT_START as error:
         return _refuse(error)
 
@@ -83,6 +108,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def _rqlited(settings: Settings) -> Binary:
     rqlite = settings.rqlite
     return find_binary(str(rqlite.binary or ""), allow_untested=rqlite.allow_untested)
+
+
+def _history_secret(settings: Settings) -> Secret | None:
+    file = settings.history.secret_file
+    return Secret.read(file) if settings.history.url and file is not None else None
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -106,11 +136,20 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--check", action="store_true", help="only validate the settings and their rqlited"
     )
+    parser.add_argument("--from", dest="backup", metavar="URL", help="found it from this backup")
+    parser.add_argument("--secret-file", type=Path, metavar="FILE", help="opens that backup")
+    parser.add_argument("--partial", action="store_true", help="even if that is incomplete")
     return parser
 
 
-def _run(settings: Settings, *, found: bool, serve: bool) -> int:
-    binary = _rqlited(settings)
+def _run(
+    settings: Settings,
+    *,
+    found: bool,
+    serve: bool,
+    prepare: Callable[[Path], None] = rebuild.abandon,
+) -> int:
+    binary, history_secret = _rqlited(settings), _history_secret(settings)
     walls = rqlited_confined.choose(settings.rqlite.confine, binary)
     directories = Directories(settings.node.data_dir)
     new = not directories.data_dir.joinpath(FILE).exists()
@@ -138,7 +177,7 @@ def _run(settings: Settings, *, found: bool, serve: bool) -> int:
     listen = listen or check_listen(settings.node.listen_addresses)
     directories.prepare()
     if found:
-        found_cluster(directories.data_dir)
+        found_cluster(directories.data_dir, prepare)
     elif settings.discovery.bootstrap_peers:
         join_cluster(directories.data_dir, settings.security.cluster_secret_file)
     if not serve:
@@ -174,6 +213,7 @@ def _run(settings: Settings, *, found: bool, serve: bool) -> int:
                 binary,
                 directories,
                 walls,
+                history_secret,
             )
             trio.run(life.live, means)
         except Halted as halted:
@@ -184,9 +224,10 @@ def _run(settings: Settings, *, found: bool, serve: bool) -> int:
     return 0
 
 
-def found_cluster(data_dir: Path) -> None:
+def found_cluster(data_dir: Path, prepare: Callable[[Path], None] = rebuild.abandon) -> None:
     """Found a cluster in a locked, empty data directory: first the keys, then one transaction that
-    founds it (P60). Raises :class:`NotFounded` when there is one already."""
+    founds it (P60). ``prepare`` runs before both. Raises :class:`NotFounded` when there is one
+    already."""
     with Store(data_dir, create=True) as store:
         cluster = store.facts().get(CLUSTER)
         if cluster is not None:
@@ -194,6 +235,7 @@ def found_cluster(data_dir: Path) -> None:
                 f"cluster {cluster} was founded in {data_dir} already; use `torpor start`, "
                 "or give a new cluster an empty node.data_dir"
             )
+        prepare(data_dir)
         identity.mint(data_dir)
         who = identity.load(data_dir)
         store.found({CLUSTER: identity.cluster_id(who.secret), PEER: who.peer})

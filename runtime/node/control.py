@@ -83,6 +83,7 @@ log = structlog.stdlib.get_logger("control")
 _LIMITS: Final[tuple[LimitKind, ...]] = get_args(LimitKind)
 _AUDITED_S: Final = 2.0
 """How long a response waits for its entry of the audit log to reach the disk."""
+_BUCKET_FIGURES: Final = ("lag_seconds", "faults", "requests", "restore_tests")
 _COUNTED: Final = ("size", "queries", "wakes", "last_used", "replicas")
 _IDLE: Final = {"never": 0, "default": -1}
 """As in :class:`protocol.wire.records.Preference`, whose other values are microseconds."""
@@ -326,6 +327,10 @@ class Control:
         finally:
             del self._waiting[request]
 
+    async def operate(self, make: Callable[[int], Input]) -> Answer:
+        """:meth:`_operate`, for other parts of the node."""
+        return await self._operate(make)
+
     async def wake(self, record: Record) -> Answer:
         """Request a database as a gateway does for its client."""
         app, name = record.creation.app, record.creation.name
@@ -378,7 +383,9 @@ class Control:
     def _figures(self, _request: object) -> Any:
         about = self._about()
         ends = about["tls"] and datetime.fromisoformat(about["tls"]["ends"]).timestamp()
+        bucket: Mapping[str, Any] = about["bucket"] or {}
         return self._monitor.figures() | {
+            **{f"bucket_{name}": bucket.get(name) for name in _BUCKET_FIGURES},
             "name": self._names()[self._engine.state.config.peer],
             "writes_refused": int(bool(about["shortage"])),
             "certificate_expiry_timestamp_seconds": ends,

@@ -25,6 +25,7 @@ from protocol.wire.messages import Heartbeat, Message
 from protocol.wire.records import Position
 from runtime.gateway import frames
 from runtime.gateway.node_side.workers import GatewayHost
+from runtime.history.bucket.service import Bucket
 from runtime.history.errors import HistoryError
 from runtime.history.service import Histories
 from runtime.machine.directories import Directories, ReplicaFiles
@@ -84,6 +85,7 @@ class Executor:
         incarnation: Callable[[str, str], str | None],
         directories: Directories,
         histories: Histories,
+        bucket: Bucket | None,
         operator: Callable[[effects.Answer], None],
         decided: Callable[[effects.Decision], None],
         raft_host: str = "127.0.0.1",
@@ -99,6 +101,7 @@ class Executor:
         self._limits: dict[str, dict[str, int]] = {"databases": {}, "rate": {}, "size": {}}
         self._directories = directories
         self._histories = histories
+        self._bucket = bucket
         self._operator = operator
         self._decided = decided
         self._raft_host = raft_host
@@ -131,6 +134,8 @@ class Executor:
             effects.Fetch: partial(processes.start_soon, self._fetch),
             effects.BeginGeneration: self._begin_generation,
             effects.ReadLogEnd: partial(processes.start_soon, self._read_log_end),
+            effects.Upload: partial(processes.start_soon, self._upload),
+            effects.Evict: partial(processes.start_soon, self._evict),
             effects.Gate: self._gate,
             effects.Forget: self._forget,
             effects.Answer: self._answer,
@@ -498,6 +503,23 @@ class Executor:
         except (HistoryError, OSError) as error:
             log.warning("end of the log not read", database=action.internal, because=str(error))
         self._report(inputs.LogEndRead(0, action.request, action.incarnation, end))
+
+    async def _upload(self, action: effects.Upload) -> None:
+        assert self._bucket is not None, "only with Config.bucket"
+        verified, error = False, ""
+        try:
+            verified = await self._bucket.upload(action.incarnation, action.through, action.verify)
+        except (HistoryError, OSError) as failure:
+            error = str(failure)
+        self._report(inputs.Uploaded(0, action.incarnation, action.through, verified, error))
+
+    async def _evict(self, action: effects.Evict) -> None:
+        assert self._bucket is not None, "only with Config.bucket"
+        try:
+            if await self._bucket.evict(action.incarnation, action.generation):
+                log.info("files evicted", database=action.internal)
+        except OSError as error:  # they only take room
+            log.warning("files not evicted", database=action.internal, because=str(error))
 
     # The gateway.
 

@@ -41,6 +41,8 @@ pid, peer id, gateway address and own addresses."""
 STOP: Final = 1.5
 """Seconds from SIGTERM to SIGKILL for each rqlited when the node stops. With the drain before it,
 the end takes less than 5 s. The Raft logs survive a SIGKILL; only a seal does not."""
+FLUSH: Final = 1.0
+"""Seconds for the last writes to reach the bucket."""
 
 log = structlog.stdlib.get_logger("node")
 
@@ -137,6 +139,9 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         control.start_soon(parts.erasures.run)
         control.start_soon(parts.histories.run)
         control.start_soon(parts.control.past.run)
+        control.start_soon(parts.rebuild.run)
+        if parts.bucket is not None:
+            control.start_soon(parts.bucket.run)
         if parts.console is not None:
             control.start_soon(parts.console.run)
         _publish(means, parts)
@@ -155,6 +160,9 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
             # reaches the other nodes before the workers have ended.
             parts.driver.feed(Stopping(0))
             await parts.gateway.stop_accepting()
+            if parts.bucket is not None:
+                with trio.move_on_after(FLUSH):
+                    await parts.bucket.flush()
         control.cancel_scope.cancel()
     status.unlink(missing_ok=True)
 

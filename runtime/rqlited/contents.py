@@ -97,6 +97,18 @@ def digest(files: ReplicaFiles, scratch: Path, *, thorough: bool) -> bytes:
             return os.urandom(32)  # unique, so the other replicas outvote it (F272)
 
 
+def digest_of_file(path: Path, scratch: Path) -> bytes:
+    """The thorough digest of a SQLite file that nobody has open. Raises :class:`Unreadable`, also
+    if it is corrupt, and OSError."""
+    with path.open("rb") as file:
+        page = int.from_bytes(_read(file, 16, 2), "big")
+        page = 65536 if page == 1 else page
+        try:
+            return _of_rows(_Database(file, file, page, path.stat().st_size // page, {}), scratch)
+        except _Damaged:
+            raise Unreadable("the database is corrupt") from None
+
+
 def _open(files: ReplicaFiles, file: BinaryIO, log: BinaryIO) -> _Database:
     index = files.wal_index.read_bytes()
     if len(index) < 48:

@@ -26,6 +26,7 @@ _LABEL: Final = r"[A-Za-z0-9](?:[A-Za-z0-9-]{0,61}[A-Za-z0-9])?"
 _HOST: Final = re.compile(rf"(?=.{{1,253}}\Z){_LABEL}(?:\.{_LABEL})*")
 _ADDRESS: Final = re.compile(r"(?:\[([0-9A-Fa-f:.]+)\]|([^:\[\]]+)):(\d{1,5})")
 _PEER: Final = re.compile(r"[1-9A-HJ-NP-Za-km-z]{40,64}")
+_S3: Final = re.compile(r"s3://[a-z0-9][a-z0-9.-]+(?:/[A-Za-z0-9._=-]+)*")
 _ORIGIN: Final = re.compile(r"https?://[a-z0-9](?:[a-z0-9.-]*[a-z0-9])?(?::\d{1,5})?")
 
 
@@ -219,6 +220,25 @@ def _write_path(path: Path | None) -> str:
 
 PATH: Final = Kind("path", _read_path, _write_path)
 PATH_OR_NOTHING: Final = Kind('path; "" = none', _read_path_or_nothing, _write_path)
+
+
+def bucket_url(text: str) -> str:
+    """The normal form of a bucket's URL: ``s3://bucket[/prefix]``, or an absolute path. A relative
+    path would depend on where a node is started. Raises :class:`InvalidValue`."""
+    url = text.removeprefix("file://").rstrip("/")
+    if not (_S3.fullmatch(url) or url.startswith("/")) or ".." in url.split("/"):
+        raise InvalidValue(
+            f'"{text[:80]}" is not a bucket (write s3://bucket/prefix, or the absolute path of a '
+            "directory)"
+        )
+    return url
+
+
+BUCKET_OR_NOTHING: Final = Kind(
+    's3://bucket/prefix or absolute path; "" = none',
+    lambda value: "" if value.data == "" else bucket_url(text_of(value, "a bucket")),
+    lambda url: url or '""',
+)
 
 
 def _read_address(value: Value) -> Address:

@@ -93,6 +93,12 @@ def load(path: Path | None, overrides: Sequence[str] = (), *, files: bool = Fals
     check_ports(settings, locations, whole)
     check_tls(settings.gateway, locations, whole, files=files)
     check_clear_text(settings.gateway, locations, whole)
+    if settings.history.url and settings.history.secret_file is None:
+        raise SettingsError(
+            locations["history.url"],
+            "history.url",
+            "needs history.secret_file; create one with: (umask 077; openssl rand -hex 32 > FILE)",
+        )
     return settings
 
 

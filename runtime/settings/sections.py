@@ -13,6 +13,7 @@ from attrs import frozen
 from runtime.settings.kinds import (
     ADDRESS,
     ADDRESS_OR_NOTHING,
+    BUCKET_OR_NOTHING,
     DOMAIN,
     HOST_OR_NOTHING,
     LISTEN_ADDRESSES,
@@ -487,13 +488,43 @@ class LoggingSettings:
 
 @frozen
 class HistorySettings:
-    """The past of each database, which its members keep on their own disks."""
+    """The past of each database, on its members' disks and in the bucket."""
 
     keep: float = setting(
         duration(1.0, 3650 * 86400.0, zero="only the present and bookmarks"),
         7 * 86400.0,
         "How long every write stays a position that can be restored, forked or read. If the disk "
         "or an application's limit leaves no room, the oldest positions go earlier.",
+    )
+    url: str = setting(
+        BUCKET_OR_NOTHING,
+        "",
+        "The bucket into which the cluster backs itself up: S3, or an existing directory that all "
+        "nodes share. S3's credentials, region and endpoint come from the usual `AWS_` variables "
+        "of the environment. Give all nodes the same value.",
+    )
+    secret_file: Path | None = setting(
+        PATH_OR_NOTHING,
+        None,
+        "The file with the secret that encrypts the bucket: 64 hex digits, mode 0600, the same on "
+        "all nodes. Keep a copy elsewhere, since the bucket cannot be read without it.",
+    )
+    lag: float = setting(
+        duration(0.1, 3600.0),
+        1.0,
+        "How often a node sends new writes to the bucket, in one request for all databases. If "
+        "every machine is lost, so are the writes of about this time.",
+    )
+    test_every: float = setting(
+        duration(1.0, 365 * 86400.0, zero="never"),
+        8 * 3600.0,
+        "How often a node restores a random database from the bucket, to see that it can.",
+    )
+    evict_after: float = setting(
+        duration(1.0, 3650 * 86400.0, zero="never"),
+        0.0,
+        "How long a database is unused before its members delete their files. The bucket then has "
+        "the only copy, and the next query downloads it. Without `url` it has no effect.",
     )
 
 

@@ -21,6 +21,7 @@ from runtime.demo.baseline import BaselineFailed
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.spawned import NodeDidNotStart
 from tests.bench import figures
+from tests.bench.bucket import bucket
 from tests.bench.cycles import cycles
 from tests.bench.failover import failover
 from tests.bench.figures import BenchFailed, Figure
@@ -177,6 +178,10 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     )
     command.set_defaults(run=_transactions, shown=("runs", "seconds"), beside="beside")
 
+    command = commands.add_parser("bucket", help="the lag of the bucket, and requests when idle")
+    command.add_argument("--seconds", type=_at_least(1), default=20, help="(default: 20)")
+    command.set_defaults(run=_bucket, shown=("seconds",), beside="")
+
     command = commands.add_parser("failover", help="how long a write waits when its leader fails")
     command.add_argument("--runs", type=_at_least(1), default=7, help="of each fault (default: 7)")
     command.set_defaults(run=_failover, shown=("runs",), beside="")
@@ -215,6 +220,10 @@ async def _failover(directory: Path, given: Any, console: Console) -> list[Figur
 
 async def _idle(directory: Path, given: Any, console: Console) -> list[Figure]:
     return await idle(directory, given.seconds, console)
+
+
+async def _bucket(directory: Path, given: Any, console: Console) -> list[Figure]:
+    return await bucket(directory, given.seconds, console)
 
 
 async def _cycles(directory: Path, given: Any, console: Console) -> list[Figure]:

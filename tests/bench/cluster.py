@@ -135,6 +135,7 @@ async def measured(
     replicas: int,
     hibernation_timeout: str,
     database: Mapping[str, Any] | None = None,
+    history: Mapping[str, Any] | None = None,
     blocks: Sequence[PortBlock] = (),
 ) -> AsyncGenerator[Measured]:
     """Start ``size`` nodes, and wait until their gateways respond. Raises
@@ -143,6 +144,7 @@ async def measured(
     settings = {
         "database": {"replication_factor": replicas} | dict(database or {}),
         "discovery": {"health_check_interval": HEARTBEAT},
+        "history": dict(history or {}),
     }
     cluster = spawned_cluster(
         directory,

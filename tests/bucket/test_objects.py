@@ -10,6 +10,7 @@ import pytest
 
 from runtime.history.bucket.encryption import BLOCK, HEAD, Damaged, Secret, WrongSecret
 from runtime.history.bucket.objects import Missing, Objects, Unavailable
+from runtime.settings.load import SettingsError, load
 from runtime.transport import identity
 from tests.bucket.seaweed import Seaweed
 
@@ -85,6 +86,19 @@ def test_a_directory_that_is_not_mounted_is_an_error_and_is_not_created(tmp_path
         with pytest.raises(Unavailable, match="create or mount it"):
             call()
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize(
+    "url", ["bucket", "./bucket", "file://", "/", "s3://", "gs://a/b", "/a/../b"]
+)
+def test_a_bucket_is_never_relative_to_the_working_directory(url: str) -> None:
+    with pytest.raises(SettingsError, match="is not a bucket"):
+        load(None, [f"history.url={url}", "history.secret_file=/secret"])
+
+
+def test_a_bucket_needs_a_secret() -> None:
+    with pytest.raises(SettingsError, match=r"needs history\.secret_file"):
+        load(None, ["history.url=s3://backups/torpor"])
 
 
 @pytest.mark.tools

@@ -63,11 +63,13 @@ async def cluster(
     *,
     hibernation_timeout: str = "60s",
     roomy: bool = False,
+    founded: bool = False,
     each: Sequence[dict[str, Any]] = (),
     **overrides: dict[str, Any],
 ) -> AsyncGenerator[list[World]]:
     """``size`` nodes that see each other as live, and whose listening is over (P61). ``roomy``: the
-    first one has the most room, and so founds every database. ``each``: more settings, node by node."""
+    first one has the most room, and so founds every database. ``each``: more settings, node by node.
+    ``founded``: ``torpor init`` has run on ``node0/data``."""
     replicas = max(one for one in REPLICA_COUNTS if one <= size)
     database = {"replication_factor": replicas} | overrides.pop("database", {})
     async with AsyncExitStack() as stack:
@@ -75,7 +77,7 @@ async def cluster(
 
         async def start(number: int, **settings: dict[str, Any]) -> None:
             place = directory / f"node{number}"
-            place.mkdir()
+            place.mkdir(exist_ok=founded)
             # The same port at every start, as in a real configuration.
             settings["node"] = {
                 "listen_addresses": [
@@ -88,7 +90,10 @@ async def cluster(
             for section, values in (each[number] if each else {}).items():
                 settings[section] = settings.get(section, {}) | values
             one = world(
-                place, found=not number, hibernation_timeout=hibernation_timeout, **settings
+                place,
+                found=not (number or founded),
+                hibernation_timeout=hibernation_timeout,
+                **settings,
             )
             nodes[number] = await stack.enter_async_context(one)
 

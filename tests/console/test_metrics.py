@@ -84,7 +84,9 @@ async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
         promtool("check", "metrics", given=its.text)
         used = set(re.findall(r"torpor_\w+", "".join(f.read_text() for f in CONFIGS.iterdir())))
         assert used - {one.name for one in its.samples} == {
-            "torpor_certificate_expiry_timestamp_seconds"
+            "torpor_certificate_expiry_timestamp_seconds",
+            "torpor_bucket_lag_seconds",
+            "torpor_bucket_faults",
         }
         (row,) = await answer(outsider, "databases", "--sort", "queries")
         assert (row["queries"], row["wakes"], row["size"] > 0) == (1 + 15 * EACH, 1, True)

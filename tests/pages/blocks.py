@@ -21,6 +21,8 @@ EXAMPLES: Final = [
     f"specs/guide/{name}.md" for name in ("typescript", "prisma", "go", "python-libsql")
 ]
 """The pages about the programs in ``specs/examples``."""
+BUCKET_PAGE: Final = "specs/guide/cluster-backup.md"
+"""Its commands need a bucket, and a cluster to lose: ``tests/bucket/test_real_nodes.py``."""
 
 _FENCED: Final = re.compile(r"^( *)```(\S*)[^\n]*\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
 _SETTING: Final = re.compile(r"`([a-z]+)\.([a-z_]+): ([^`\n]+)`")

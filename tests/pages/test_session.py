@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from runtime.spawned_cluster import formed
-from tests.pages.blocks import Block, blocks
+from tests.pages.blocks import BUCKET_PAGE, Block, blocks
 from tests.pages.machines import end, machines
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -37,7 +37,7 @@ RETIRES = "node retire"
 
 
 def only(text: str) -> Block:
-    (found,) = (block for block in blocks("sh") if text in block.text)
+    (found,) = (one for one in blocks("sh") if text in one.text and one.page != BUCKET_PAGE)
     return found
 
 
@@ -68,7 +68,7 @@ async def test_F143_what_the_pages_show_runs_as_it_stands(tmp_path: Path) -> Non
         done = {only(FOUNDS), only(JOINS), only(CREATES_KEY), only(RETIRES)}
         printed: dict[str, str] = {}
         for block in blocks("sh", "python"):
-            if block in done or block.text in NOT_HERE:
+            if block in done or block.text in NOT_HERE or block.page == BUCKET_PAGE:
                 continue
             key = keys["demo" if block.page == "README.md" else "myapp"]
             printed[str(block)] = await m.run(

@@ -20,6 +20,8 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
+from runtime.history.errors import HistoryError
+
 BLOCK: Final = 1 << 20
 _MAGIC: Final = b"torpor\x00\x01"
 _ID: Final = 8
@@ -28,7 +30,7 @@ _TAG: Final = 16
 HEAD: Final = len(_MAGIC) + _ID + _SALT
 
 
-class BucketError(Exception):
+class BucketError(HistoryError):
     """The bucket cannot be used. The text is one line: the cause, and what to do."""
 
 

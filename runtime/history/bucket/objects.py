@@ -19,6 +19,7 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from runtime.history import errors
 from runtime.history.bucket.encryption import BLOCK, BucketError, Secret
 from runtime.machine.directories import sync_directory
 
@@ -31,7 +32,7 @@ _PART: Final = 8 << 20
 _CLUSTER: Final = re.compile(r"[0-9a-f]{32}")
 
 
-class Unavailable(BucketError):
+class Unavailable(BucketError, errors.Unavailable):
     """The bucket does not respond, or it rejects the request."""
 
 

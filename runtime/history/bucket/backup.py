@@ -1,0 +1,134 @@
+"""Reads the prefix of another cluster, to rebuild that cluster. It never writes there, so the other
+cluster may still be running."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from protocol.wire.records import ApiKey, AppLimit, Origin
+from runtime.history.bucket.catalog import Catalog, Database
+from runtime.history.bucket.encryption import BucketError, Secret
+from runtime.history.bucket.objects import Objects
+from runtime.history.bucket.prefix import Prefix, by_history, merged
+from runtime.history.directory import History
+from runtime.history.segment import HISTORY_ID, write_entries
+from runtime.history.timeline import Timeline
+
+_WITH_CLUSTER: Final = re.compile(r"(.+)/([0-9a-f]{32})")
+_LISTERS: Final = 8
+
+
+class Address(msgspec.Struct, frozen=True):
+    """Where a cluster's prefix is, and the secret that opens it."""
+
+    url: str
+    cluster: str
+    secret: bytes
+
+    def __repr__(self) -> str:
+        return f"{self.url}/{self.cluster}"
+
+    def open(self) -> Prefix:
+        return Prefix(Objects(self.url, self.cluster, Secret(self.secret)))
+
+
+class Survey(msgspec.Struct):
+    """What a prefix can restore."""
+
+    databases: list[tuple[Database, Origin]] = []
+    """Each with its newest position."""
+    keys: list[ApiKey] = []
+    """Those that are not revoked."""
+    limits: list[AppLimit] = []
+    newest: float = 0.0
+    """The time of the last write, in Unix seconds."""
+    losses: list[str] = []
+    """What the prefix should have and lacks, one line each."""
+
+
+def locate(url: str, secret: Secret) -> Address:
+    """The cluster at ``url``, which ends with its id unless it is the only one there. Raises
+    :class:`BucketError`."""
+    clusters = Objects(url, "", secret).clusters()
+    if not clusters and (named := _WITH_CLUSTER.fullmatch(url)):
+        return Address(named[1], named[2], secret.key)
+    if len(clusters) == 1:
+        return Address(url, clusters[0], secret.key)
+    if not clusters:
+        raise BucketError(f"no cluster has a backup in {url}; give the history.url that it had")
+
+    def shown(cluster: str) -> str:
+        objects = Objects(url, cluster, secret)
+        times = [one.time for folder in ("catalog", "journal") for one in objects.list(folder)]
+        return f"{url}/{cluster} (last changed {utc(max(times, default=0))})"
+
+    raise BucketError(f"choose one of these clusters: {', '.join(map(shown, clusters))}")
+
+
+def utc(seconds: float) -> str:
+    return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(seconds))
+
+
+def spool(prefix: Prefix, directory: Path) -> Catalog:
+    """Make ``directory`` a copy of the journal, with a :class:`History` for each database. Returns
+    the journal's changes of the catalog. Raises :class:`BucketError` and OSError."""
+    shutil.rmtree(directory, ignore_errors=True)
+    changes = Catalog()
+    for _, entry in prefix.batches(prefix.journal()):
+        changes.merge(entry.catalog)
+        for history, ranges in by_history(entry.ranges).items():
+            if HISTORY_ID.fullmatch(history):
+                History(directory / history).create()
+                for one in merged(ranges):
+                    write_entries(directory / history, *one)
+    return changes
+
+
+def survey(prefix: Prefix, scratch: Path, advance: Callable[[int], object]) -> Survey:
+    """Find the newest position of each database. ``advance(1)`` is called for each. ``scratch`` is
+    a directory to use. Raises :class:`BucketError` and OSError."""
+    from concurrent.futures import ThreadPoolExecutor
+
+    if not prefix.catalog()[1] and not prefix.unreadable:  # a wrong secret ends it here
+        objects = prefix.objects
+        raise BucketError(f"{objects.url}/{objects.cluster} has no catalog, so it is no backup")
+    catalog = spool(prefix, scratch)
+    catalog.merge(prefix.catalog()[0])  # after the journal, which is compacted into it
+    found = Survey(
+        keys=[one for one in catalog.keys.values() if not one.revoked],
+        limits=[*catalog.limits.values()],
+        losses=[
+            f"{because}, so writes, databases, keys or revocations may be missing"
+            for because in prefix.unreadable.values()
+        ],
+    )
+    named = catalog.named()
+    for key in catalog.databases.keys() - named.keys():
+        other = catalog.databases[key]
+        found.losses.append(f"{other.app}/{other.name} existed twice, and {key} is left out")
+    with ThreadPoolExecutor(_LISTERS) as pool:
+        listings = pool.map(prefix.listing, named)
+        for (key, database), listed in zip(named.items(), listings, strict=True):
+            # A link is followed, never a number: after a recovery, the journal may also have
+            # writes of the lost majority that are no part of the present (F419).
+            timeline = Timeline(key, (*listed, *History(scratch / key).segments()))
+            name, head = f"{database.app}/{database.name}", timeline.head()
+            own = [one for one in timeline.segments if one.history == key]
+            last = max([database.start, *(one.position for one in own if one.kind != "idle")])
+            if head is None:
+                found.losses.append(f"{name} has no complete history, and is left out")
+            else:
+                found.databases.append((database, Origin(key, head)))
+                times = [one.time / 1e9 for one in own if one.position <= head]
+                found.newest = max([found.newest, *times])
+                if head < last:
+                    found.losses.append(f"{name} had reached {last}, but has a gap after {head}")
+            advance(1)
+    return found

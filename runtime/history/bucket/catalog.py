@@ -1,0 +1,140 @@
+"""The catalog: what a new cluster needs beside the histories. Names, settings, keys and limits.
+
+Catalogs merge like the directory (:mod:`protocol.wire.records`), in any order. So a part of one is
+a catalog too: a node sends only what has changed, and a reader joins all that it finds. Members,
+ports and phases are left out, so a wake or a sleep changes nothing here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+import msgspec
+
+from protocol.cluster import directory
+from protocol.state.node import NodeState
+from protocol.wire.records import (
+    ApiKey,
+    AppLimit,
+    Attempt,
+    Bookmark,
+    Position,
+    Preference,
+    Record,
+    join_bookmarks,
+    join_keys,
+    join_limits,
+)
+
+T = TypeVar("T")
+
+
+class Database(msgspec.Struct, frozen=True):
+    """One incarnation."""
+
+    app: str
+    name: str
+    attempt: Attempt
+    """Of two databases with one name, the higher attempt has it (P15)."""
+    expires: int
+    start: Position
+    """Where its newest generation begins, unless that is evicted and so has nothing new. A history
+    that ends earlier may lack a restore."""
+    preference: Preference
+    bookmarks: tuple[Bookmark, ...]
+
+    @classmethod
+    def of(cls, record: Record) -> Database:
+        creation, generation = record.creation, record.generation
+        return cls(
+            creation.app,
+            creation.name,
+            creation.attempt,
+            creation.expires,
+            Position(0, 0) if generation.evicted else Position(generation.number, generation.index),
+            record.preference,
+            record.bookmarks,
+        )
+
+    def join(self, other: Database) -> Database:
+        return msgspec.structs.replace(
+            self,
+            start=max(self.start, other.start),
+            preference=max(self.preference, other.preference),
+            bookmarks=join_bookmarks(self.bookmarks, other.bookmarks),
+        )
+
+
+class Catalog(msgspec.Struct):
+    databases: dict[str, Database] = {}
+    """By incarnation."""
+    dropped: dict[str, float] = {}
+    """Incarnation → when it was dropped, in Unix seconds. Nothing else of it is kept here."""
+    keys: dict[str, ApiKey] = {}
+    """By their SHA-256 in hex. No key's text is anywhere."""
+    limits: dict[str, AppLimit] = {}
+    """By ``app/kind``."""
+
+    def __bool__(self) -> bool:
+        return bool(self.databases or self.dropped or self.keys or self.limits)
+
+    def copy(self) -> Catalog:
+        return Catalog({**self.databases}, {**self.dropped}, {**self.keys}, {**self.limits})
+
+    def merge(self, other: Catalog) -> Catalog:
+        """Join ``other`` into this catalog. Returns what that has changed."""
+        dropped = _merge(self.dropped, other.dropped, min)
+        for incarnation in dropped:
+            self.databases.pop(incarnation, None)
+        living = {key: one for key, one in other.databases.items() if key not in self.dropped}
+        return Catalog(
+            _merge(self.databases, living, Database.join),
+            dropped,
+            _merge(self.keys, other.keys, join_keys),
+            _merge(self.limits, other.limits, join_limits),
+        )
+
+    def named(self) -> dict[str, Database]:
+        """By incarnation, the databases that have their name: one for each (P15)."""
+        ordered = sorted(self.databases.items(), key=lambda one: (one[1].attempt, one[0]))
+        return dict({(one.app, one.name): (key, one) for key, one in ordered}.values())
+
+
+def _merge(ours: dict[str, T], theirs: dict[str, T], join: Callable[[T, T], T]) -> dict[str, T]:
+    joined = {key: join(ours[key], one) if key in ours else one for key, one in theirs.items()}
+    changed = {key: one for key, one in joined.items() if ours.get(key) != one}
+    ours.update(changed)
+    return changed
+
+
+class Changes:
+    """Finds what a node's directory has and the bucket lacks. ``known``: the bucket's catalog."""
+
+    def __init__(self, state: NodeState, known: Catalog) -> None:
+        self._state, self.known = state, known
+        self._records: dict[str, Record] = {}
+        self._digest: tuple[dict[int, int], dict[int, int]] | None = None
+
+    def learn(self, stored: Catalog) -> None:
+        """The bucket has this too. It may name a database that was dropped before this node's
+        start."""
+        if self.known.merge(stored):
+            self._digest = None
+
+    def take(self, now: float) -> Catalog:
+        """What has changed since the last call. ``now``: Unix seconds."""
+        state = self._state
+        # A node that syncs may still have databases that were dropped long ago (P61).
+        if state.syncing or self._digest == (state.leaves, state.key_leaves):
+            return Catalog()
+        self._digest = dict(state.leaves), dict(state.key_leaves)
+        databases = {
+            key: Database.of(record)
+            for key, record in state.records.items()
+            if self._records.get(key) is not record and record.phase != "creating"
+        }
+        self._records = dict(state.records)
+        absent = self.known.databases.keys() - state.records.keys()
+        dropped = {key: now for key in absent if directory.dropped(state, key)}
+        return self.known.merge(Catalog(databases, dropped, state.keys, state.quotas))

@@ -1,0 +1,171 @@
+"""Sends the newest writes of all databases that this node leads, and the changes of the directory.
+
+That is one object every ``history.lag``, and none if nothing is new: a request for each database
+would cost 13 dollars a month each at AWS. The Raft logs are only read, so a bucket that is down or
+slow delays no write, and takes no more memory than one object.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from typing import Final
+
+import structlog
+import trio
+from attrs import define
+
+from protocol.state.node import NodeState
+from protocol.wire.records import Position
+from runtime.history.bucket.catalog import Catalog, Changes
+from runtime.history.bucket.prefix import BATCH, Entry, Prefix, Range
+from runtime.history.errors import Gap, HistoryError
+from runtime.history.service import Histories
+from runtime.history.timeline import Timeline
+
+RETRY_S: Final = 1.0
+_READERS: Final = 4
+_READ_S: Final = 2.0
+"""A replica that takes longer to report its writes does not hold up the others."""
+
+log = structlog.stdlib.get_logger("bucket")
+
+
+@define
+class _Cursor:
+    """How far this leader has got in a database's log."""
+
+    generation: int
+    sent: int
+    read: int
+    """``(sent, read]`` has no write."""
+    behind_since: float = 0.0
+    """Unix seconds since which the log could not be read to its end, or 0."""
+
+
+class Journal:
+    """Runs in the node's event loop.
+
+    Args:
+        leading: The generation of each database that this node leads now, by incarnation.
+        upload: Has the segments uploaded that a position needs. It does not wait.
+        attempt: Runs a blocking call to the bucket, and reports its failure to the operator.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        histories: Histories,
+        prefix: Prefix,
+        leading: Callable[[], Mapping[str, int]],
+        upload: Callable[[str, Position], None],
+        attempt: Callable[[Callable[[], None]], Awaitable[bool]],
+    ) -> None:
+        self._state, self._histories, self._prefix = state, histories, prefix
+        self._leading, self._upload, self._attempt = leading, upload, attempt
+        self.changes = Changes(state, Catalog())
+        self.lock = trio.Lock()
+        """Held while writes are on their way to the bucket."""
+        self.sent = 0
+        """Objects so far."""
+        self._cursors: dict[str, _Cursor] = {}
+        self._entry = Entry()
+        self._since = 0.0
+
+    @property
+    def behind_since(self) -> float:
+        """Unix seconds of the oldest write or change that it has seen and not sent, or 0."""
+        times = (self._since, *(one.behind_since for one in self._cursors.values()))
+        return min(filter(None, times), default=0.0)
+
+    async def run(self, lag: float) -> None:
+        """Until cancelled."""
+        while True:
+            due = trio.current_time() + lag
+            if not await self.flush():
+                due = trio.current_time() + RETRY_S
+            elif any(one.behind_since for one in self._cursors.values()):
+                due = min(due, trio.current_time() + RETRY_S / 10)
+            await trio.sleep_until(due)
+
+    async def flush(self) -> bool:
+        """Send what is new, or what has failed before. Returns whether that has succeeded."""
+        async with self.lock:
+            if not self._since:
+                await self._collect()
+            if not self._since:
+                return True
+            node = self._state.config.peer[-8:]
+            if not await self._attempt(partial(self._prefix.append, node, self._entry)):
+                return False
+            self._entry, self._since = Entry(), 0.0
+            self.sent += 1
+            return True
+
+    def omit(self, incarnation: str) -> None:
+        """Send nothing more of a database that is erased. The caller holds ``lock``."""
+        self._entry.ranges = [one for one in self._entry.ranges if one.history != incarnation]
+        self._entry.catalog.databases.pop(incarnation, None)
+
+    async def _collect(self) -> None:
+        leading, entry = self._leading(), self._entry
+        self._cursors = {
+            key: one for key, one in self._cursors.items() if leading.get(key) == one.generation
+        }
+        # If there is more than one object takes, those go first that have waited longest.
+        waiting = {key: one.behind_since for key, one in self._cursors.items() if one.behind_since}
+        queue = iter(sorted(leading, key=lambda key: waiting.get(key, time.time())))
+
+        async def read() -> None:
+            for incarnation in queue:
+                await self._read(incarnation, leading[incarnation])
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(min(_READERS, len(leading))):
+                nursery.start_soon(read)
+        entry.catalog.merge(self.changes.take(now := time.time()))
+        if entry.ranges or entry.catalog:
+            self._since = min([now, *(one.writes[0].time / 1e9 for one in entry.ranges)])
+
+    async def _read(self, incarnation: str, generation: int) -> None:
+        cursor = self._cursors.get(incarnation) or await self._begin(incarnation, generation)
+        if cursor is None:
+            return
+        began, ranges = time.time(), self._entry.ranges
+        cursor.behind_since = cursor.behind_since or began
+        while sum(one.size for one in ranges) < BATCH:
+            try:
+                with trio.fail_after(_READ_S):
+                    after = Position(generation, cursor.read)
+                    writes, through = await self._histories.committed(incarnation, after)
+            except Gap:  # a snapshot has cut the log, so the segments have these writes (H2)
+                del self._cursors[incarnation]
+                return
+            except (HistoryError, OSError, trio.TooSlowError) as error:
+                log.debug("log not read", incarnation=incarnation, because=str(error))
+                return
+            if through.generation != generation:
+                return
+            cursor.read = max(cursor.read, through.index)
+            if writes:
+                ranges.append(Range(incarnation, generation, cursor.sent, cursor.read, writes))
+                cursor.sent = cursor.read
+            if not writes or writes[-1].time / 1e9 >= began - RETRY_S / 10:
+                cursor.behind_since = 0.0
+                return
+            cursor.behind_since = writes[-1].time / 1e9
+
+    async def _begin(self, incarnation: str, generation: int) -> _Cursor | None:
+        """A new leader does not know what its predecessor has sent. So it begins where its own
+        segments end, and makes sure that the bucket has those."""
+        try:
+            ours = await trio.to_thread.run_sync(self._histories.history(incarnation).timeline)
+        except OSError:
+            return None
+        sent = Timeline(incarnation, ours.published()).archived(generation)
+        if not sent:
+            return None
+        self._upload(incarnation, Position(generation, sent))
+        self._cursors[incarnation] = _Cursor(generation, sent, ours.archived(generation))
+        return self._cursors[incarnation]

@@ -1,0 +1,280 @@
+"""What one cluster has in a bucket: segments, journal and catalog.
+
+Everything here blocks, and knows nothing of a node. An object is deleted only after those that
+replace it are stored. So a reader that takes the journal first, and then the segments and the
+catalog, misses nothing, even while the cluster goes on (H8).
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple, TypeVar
+
+import msgspec
+import zstandard
+
+from protocol.wire.records import Origin, Position
+from runtime.history.bucket.catalog import Catalog
+from runtime.history.bucket.encryption import BLOCK, Damaged, WrongSecret
+from runtime.history.bucket.objects import Missing, Objects, Stored, Unavailable, timestamp
+from runtime.history.errors import Gap
+from runtime.history.segment import Segment, Write, pack_entries, parse_all, verify
+from runtime.history.timeline import Timeline
+
+BATCH: Final = 16 << 20
+"""Bytes of writes that are in memory at one time, give or take one object of the journal."""
+_RELISTS: Final = 5
+
+T = TypeVar("T")
+
+
+class Range(NamedTuple):
+    """All committed writes of ``(after, through]`` in one generation."""
+
+    history: str
+    generation: int
+    after: int
+    through: int
+    writes: list[Write]
+
+    @property
+    def size(self) -> int:
+        return sum(len(one.command) for one in self.writes)
+
+
+class Entry(msgspec.Struct):
+    """One object of the journal: what one node has seen within ``history.lag``."""
+
+    ranges: list[Range] = []
+    catalog: Catalog = msgspec.field(default_factory=Catalog)
+
+
+Listing = dict[Segment, list[Stored]]
+"""Each segment with its copies. There are several if two nodes have uploaded it."""
+
+
+class Prefix:
+    """All methods raise :class:`runtime.history.bucket.encryption.BucketError`."""
+
+    def __init__(self, objects: Objects) -> None:
+        self.objects = objects
+        self.unreadable: dict[str, str] = {}
+        """Object → why it was rejected. From then on it counts as absent, so plans avoid it, and
+        an upload replaces it."""
+
+    # Segments.
+
+    def listing(self, history: str) -> Listing:
+        found: Listing = {}
+        for stored in self._list(f"db/{history}"):
+            for segment in parse_all([stored.stem]):
+                found.setdefault(segment, []).append(stored)
+        return found
+
+    def put(self, history: str, segment: Segment, path: Path) -> None:
+        """Upload a segment's file. It replaces damaged copies. Raises OSError too, and history's
+        ``Damaged``: encryption would vouch for a file that this disk has changed."""
+        verify(path, segment)
+        stem = f"db/{history}/{segment.name}"
+        with path.open("rb") as file:
+            self.objects.put(stem, iter(partial(file.read, BLOCK), b""))
+        self._delete([name for name in [*self.unreadable] if name.startswith(f"{stem}~")])
+
+    def get(self, copies: Sequence[Stored], path: Path | None) -> None:
+        """Download the first intact copy of a segment. Without a ``path`` it is only read and
+        authenticated. Raises OSError too."""
+        for stored in copies:
+            try:
+                with (path or Path("/dev/null")).open("wb") as file:
+                    file.writelines(self.objects.get(stored))
+                return
+            except (Damaged, WrongSecret, Missing) as error:
+                if not isinstance(error, Missing):
+                    self.unreadable[stored.name] = str(error)
+                if stored is copies[-1]:
+                    raise
+
+    def prune(self, history: str, cutoff: int, bookmarks: Iterable[Position]) -> Timeline:
+        """Delete what is older than ``cutoff`` (Unix ns), and needless by what the bucket itself
+        lists (H8). Returns what is left."""
+        found = self.listing(history)
+        for segment in Timeline(history, found).needless(cutoff, bookmarks):
+            self._delete(one.name for one in found.pop(segment))
+        return Timeline(history, found)
+
+    def erase(self, history: str) -> None:
+        """Delete all segments of a history."""
+        self._delete(one.name for one in self.objects.list(f"db/{history}"))
+
+    # The journal.
+
+    def append(self, node: str, entry: Entry) -> None:
+        self.objects.put(f"journal/{timestamp()}-{node}", [_pack(entry)])
+
+    def journal(self) -> list[Stored]:
+        return self._list("journal")
+
+    def batches(
+        self, objects: Iterable[Stored], wanted: Callable[[Entry], bool] = lambda _: True
+    ) -> Iterator[tuple[list[Stored], Entry]]:
+        """These objects of the journal, joined into entries of about :data:`BATCH` bytes. Those
+        that are unreadable, or were compacted meanwhile, are left out."""
+        read, joined, size = list[Stored](), Entry(), 0
+        for stored in objects:
+            with suppress(Missing):
+                if (entry := self._read(stored, Entry)) is not None and wanted(entry):
+                    read.append(stored)
+                    joined.ranges += entry.ranges
+                    joined.catalog.merge(entry.catalog)
+                    size += sum(one.size for one in entry.ranges)
+            if size >= BATCH:
+                yield read, joined
+                read, joined, size = [], Entry(), 0
+        if read:
+            yield read, joined
+
+    def compact(
+        self, objects: Iterable[Stored], erased: Container[str] = (), only: str = ""
+    ) -> None:
+        """Move what these objects of the journal have into segments and catalog, and delete them.
+        Most of it is there already. Writes of ``erased`` histories are left out. With ``only``,
+        objects that have nothing of that incarnation stay."""
+
+        def wanted(entry: Entry) -> bool:
+            named = {one.history for one in entry.ranges} | entry.catalog.databases.keys()
+            return not only or only in named
+
+        for read, entry in self.batches(objects, wanted):
+            for history, ranges in by_history(entry.ranges).items():
+                if history not in erased:
+                    there = Timeline(history, self.listing(history))
+                    for one in merged(one for one in ranges if not there.covers(*one[1:4])):
+                        segment, data = pack_entries(*one)
+                        self.objects.put(f"db/{history}/{segment.name}", [data])
+            if entry.catalog:
+                self.update(entry.catalog)
+            self._delete(one.name for one in read)
+
+    # The catalog.
+
+    def catalog(self) -> tuple[Catalog, list[Stored]]:
+        """The join of the catalogs, without the journal's changes, and the objects that have it.
+        Raises :class:`WrongSecret` if the secret opens none of them."""
+        for _ in range(_RELISTS):
+            found, read, foreign = Catalog(), list[Stored](), None
+            with suppress(Missing):  # another node has replaced it
+                for stored in self.objects.list("catalog"):
+                    try:
+                        found.merge(_unpack(self.objects.read(stored), Catalog, stored))
+                        read.append(stored)
+                    except (Damaged, WrongSecret) as error:
+                        self.unreadable[stored.name] = str(error)
+                        foreign = error if isinstance(error, WrongSecret) else foreign
+                if foreign is not None and not read:
+                    raise foreign
+                return found, read
+        raise Unavailable(f"the catalog in {self.objects.url} changes too fast to be read")
+
+    def update(self, changes: Catalog, forget: Collection[str] = ()) -> Catalog:
+        """Replace the catalogs by their join with ``changes``, and return it. ``forget``: dropped
+        incarnations that need no mention any more. If there is no catalog, even an empty one is
+        written: it shows other nodes whether they have the same secret."""
+        found, read = self.catalog()
+        changed = bool(found.merge(changes))
+        forgotten = [found.dropped.pop(one) for one in forget if one in found.dropped]
+        if changed or forgotten or len(read) != 1:
+            self.objects.put(f"catalog/{timestamp()}", [_pack(found)])
+            self._delete(one.name for one in read)
+        return found
+
+    def _list(self, folder: str) -> list[Stored]:
+        found = self.objects.list(folder)
+        for name in self.unreadable.keys() - {one.name for one in found}:
+            if name.startswith(f"{folder}/"):  # an operator has deleted it
+                self.unreadable.pop(name, None)
+        return [one for one in found if one.name not in self.unreadable]
+
+    def _read(self, stored: Stored, kind: type[T]) -> T | None:
+        try:
+            return _unpack(self.objects.read(stored), kind, stored)
+        except (Damaged, WrongSecret) as error:
+            self.unreadable[stored.name] = str(error)
+            return None
+
+    def _delete(self, names: Iterable[str]) -> None:
+        for name in names:
+            self.objects.delete([name])
+            self.unreadable.pop(name, None)
+
+
+def _pack(value: object) -> bytes:
+    return zstandard.compress(msgspec.msgpack.encode(value), 1)
+
+
+def _unpack(data: bytes, kind: type[T], stored: Stored) -> T:
+    try:
+        return msgspec.msgpack.decode(zstandard.decompress(data), type=kind)
+    except (msgspec.MsgspecError, zstandard.ZstdError) as error:
+        raise Damaged(f"the object {stored.name} is of another version: {error}") from None
+
+
+def by_history(ranges: Iterable[Range]) -> dict[str, list[Range]]:
+    found = defaultdict[str, list[Range]](list)
+    for one in ranges:
+        found[one.history].append(one)
+    return found
+
+
+def merged(ranges: Iterable[Range]) -> list[Range]:
+    """Ranges that touch or overlap, each as one. Overlaps are equal, whoever sent them (H1)."""
+    found: list[Range] = []
+    for one in sorted(ranges, key=lambda one: one[:4]):
+        if not found or found[-1][:2] != one[:2] or found[-1].through < one.after:
+            found.append(one._replace(writes=list(one.writes)))
+        elif (last := found[-1]).through < one.through:
+            last.writes.extend(write for write in one.writes if write.index > last.through)
+            found[-1] = last._replace(through=one.through)
+    return found
+
+
+def lacking(
+    ours: Timeline, theirs: Timeline, positions: Iterable[Position], *, checkpoints: bool
+) -> list[Segment]:
+    """Which of our segments to upload, the small ones first.
+
+    Members cut their segments at different places, so contents count and not names.
+
+    Args:
+        ours: The published segments of a member.
+        theirs: Those in the bucket.
+        positions: They are to be restorable afterwards, as far as ``ours`` has them.
+        checkpoints: Also those that only make a restore faster, or let older ones expire.
+    """
+    history, there = ours.history, set(theirs.segments)
+    newest = max((one.position for one in theirs.checkpoints()), default=None)
+    base = max((one.position for one in theirs.checkpoints() if not one.parent), default=None)
+    oldest = theirs.oldest()
+    chosen: set[Segment] = set()
+    for one in ours.segments:
+        if one.history != history or one in there:
+            continue
+        if one.kind == "link":
+            chosen.update([one] if theirs.link(one.generation) is None else [])
+        elif one.kind != "checkpoint":
+            expired = oldest is not None and one.position <= oldest
+            if not (expired or theirs.covers(one.generation, one.after, one.through)):
+                chosen.add(one)
+    for one in ours.checkpoints() if checkpoints else ():
+        rebases = not one.parent and one.position == newest != base
+        if newest is None or one.position > newest or rebases:
+            chosen.update(ours.chain(one))
+    starts = [one.position for one in chosen if one.kind == "link"]
+    for origin in (Origin(history, one) for one in (*starts, *positions)):
+        if not Timeline(history, there | chosen).holds(origin):
+            with suppress(Gap):
+                chosen.update(ours.plan(origin).segments)
+    return sorted(chosen - there, key=lambda one: (one.kind == "checkpoint", one.position))

@@ -1,0 +1,549 @@
+"""A node's use of its cluster's bucket: uploads, eviction, the journal's compaction, retention,
+erasure and restore tests.
+
+Nothing here is on the path of a write. What fails is repeated, and shown by ``torpor status`` and
+the metrics meanwhile. Methods that others call raise ``HistoryError`` and OSError.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import random
+import shutil
+import time
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+import structlog
+import trio
+from attrs import define, frozen
+
+from protocol.report.advice import Finding
+from protocol.state.node import NodeState
+from protocol.wire.records import Origin, Position
+from runtime.history.bucket import restore_test
+from runtime.history.bucket.catalog import Catalog
+from runtime.history.bucket.encryption import BucketError
+from runtime.history.bucket.journal import Journal
+from runtime.history.bucket.objects import Objects
+from runtime.history.bucket.prefix import Prefix, lacking
+from runtime.history.bucket.source import BucketSource, thread
+from runtime.history.errors import Damaged, Gap, HistoryError
+from runtime.history.locks import Locks
+from runtime.history.service import Histories
+from runtime.history.timeline import Timeline
+from runtime.machine.directories import write_atomic
+
+DIRECTORY: Final = ".bucket"
+"""In the data directory."""
+JOURNAL_S: Final = 600.0
+"""The age at which the journal is compacted. By then the members have uploaded nearly all of it."""
+LATE_S: Final = 30.0
+"""The status warns when a write is so much later than ``history.lag``."""
+_UPLOADS: Final = 4
+_SWEEP_S: Final = 3600.0
+_POLL_S: Final = 1.0
+_BACKOFF_MAX_S: Final = 30.0
+_SHOWN: Final = 3
+
+log = structlog.stdlib.get_logger("bucket")
+
+
+@frozen
+class Schedule:
+    """The settings of the section ``history``, in seconds."""
+
+    lag: float
+    keep: float
+    test_every: float
+
+
+class _Uploaded(msgspec.Struct, array_like=True):
+    """What this node knows of one history in the bucket, so that it need not list it again."""
+
+    through: Position
+    """The bucket can restore it."""
+    files: str = ""
+    """The digest of this node's segments when it last uploaded all of them."""
+    expires: float = 0.0
+    """When the window passes its newest segment, in Unix seconds. 0: it has."""
+
+
+@define
+class _Due:
+    """An upload that has not succeeded yet. ``since``: Unix seconds."""
+
+    through: Position | None
+    checkpoints: bool
+    since: float
+
+
+class Bucket:
+    """Belongs to the node's event loop.
+
+    Args:
+        state: The engine's. It is only read.
+        directory: For its own files.
+        leading: The generation of each database that this node leads now, by incarnation.
+        live: The nodes that are live.
+        spare: Bytes that may be written to the disk.
+        tasks: A nursery that outlives all callers.
+    """
+
+    def __init__(
+        self,
+        objects: Objects,
+        schedule: Schedule,
+        state: NodeState,
+        histories: Histories,
+        directory: Path,
+        *,
+        leading: Callable[[], Mapping[str, int]],
+        live: Callable[[], set[str]],
+        spare: Callable[[], int],
+        tasks: trio.Nursery,
+    ) -> None:
+        self._prefix, self._schedule, self._state = Prefix(objects), schedule, state
+        self._histories, self._directory = histories, directory
+        self._live, self._spare, self._tasks = live, spare, tasks
+        self.source: Final = BucketSource(self._prefix)
+        self._journal = Journal(
+            state, histories, self._prefix, leading, self._require, partial(self._try, "journal")
+        )
+        self._age = min(JOURNAL_S, max(schedule.keep, schedule.lag))
+        self._started, self._tried, self._open = time.time(), trio.Event(), False
+        self._errors: dict[str, str] = {}
+        """What has failed last time → why. The key of an upload is its history."""
+        self._due: dict[str, _Due] = {}
+        self._running: dict[object, float] = {}
+        """The engine's uploads → when they began."""
+        self._uploaded: dict[str, _Uploaded] = {}
+        self._saved = True
+        self._verified: set[str] = set()
+        self._erased: dict[str, bool] = {}
+        """Incarnation → whether this node has finished its erasure."""
+        self._failed_tests: dict[str, str] = {}
+        self._tests = 0
+        self._locks, self._compacting = Locks(), trio.Lock()
+        self._uploads = trio.CapacityLimiter(_UPLOADS)
+        place = hashlib.sha256(f"{objects.url}/{objects.cluster}".encode()).hexdigest()[:16]
+        self._file = directory / f"uploaded-{place}.json"
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        backoff = _POLL_S
+        while not await self._try("catalog", self._begin):
+            self._tried.set()
+            await trio.sleep(backoff := min(2 * backoff, _BACKOFF_MAX_S / 3))
+        self._open = True
+        self._tried.set()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._journal.run, self._schedule.lag)
+            nursery.start_soon(self._compact_journal)
+            nursery.start_soon(self._sweep)
+            nursery.start_soon(self._test_restores)
+
+    def _begin(self) -> None:
+        """Nothing is written before the secret is known to be that of the other nodes."""
+        shutil.rmtree(self._directory / restore_test.SCRATCH, ignore_errors=True)
+        known = self._journal.changes.known = self._prefix.update(Catalog())
+        try:
+            stored = msgspec.json.decode(self._file.read_bytes(), type=dict[str, _Uploaded])
+        except (OSError, msgspec.MsgspecError):
+            return
+        if known or self._prefix.journal():  # or else somebody has emptied the bucket
+            self._uploaded = stored
+
+    async def flush(self) -> None:
+        """Send the last writes, before the node stops."""
+        if self._open:
+            await self._journal.flush()
+            await self._save()
+
+    async def _try(self, what: str, work: Callable[[], object]) -> bool:
+        try:
+            await thread(work)
+        except (HistoryError, OSError) as error:
+            self._fail(what, error)
+            return False
+        if self._errors.pop(what, None) is not None:
+            log.info("bucket works again", what=what)
+        return True
+
+    def _fail(self, what: str, error: Exception) -> None:
+        if not self._errors:  # one line for an outage, however many databases there are
+            log.warning("bucket fails", what=what, because=str(error))
+        self._errors[what] = str(error)
+
+    async def _opened(self) -> None:
+        await self._tried.wait()
+        if not self._open:
+            raise BucketError(self._errors.get("catalog", "the bucket has not been read yet"))
+
+    # What the operator sees.
+
+    @property
+    def behind(self) -> float:
+        """An upper bound of the age of the oldest write that this node has yet to put into the
+        bucket, in seconds. Writes that wait for their regular turn do not count."""
+        times = (
+            0.0 if self._open else self._started,
+            self._journal.behind_since,
+            *self._running.values(),
+            *(one.since for one in self._due.values()),
+        )
+        return max(0.0, time.time() - min(filter(None, times), default=math.inf))
+
+    def about(self) -> dict[str, Any]:
+        objects = self._prefix.objects
+        return {
+            "url": f"{objects.url}/{objects.cluster}",
+            "lag_seconds": round(self.behind, 3),
+            "requests": objects.requests.total(),
+            "restore_tests": self._tests,
+            "faults": len(self._failed_tests) + len(self._prefix.unreadable),
+        }
+
+    def problems(self) -> list[Finding]:
+        found, behind = list[Finding](), self.behind
+        if self._errors or behind > self._schedule.lag + LATE_S:
+            because = next(iter(self._errors.values()), "it is slow")
+            summary, age = "The bucket is not maintained", None
+            if behind:
+                summary, age = "The bucket lacks writes", round(behind * 1e6)
+            detail = f"Databases keep working, and this node retries. The cause: {because}."
+            found.append(Finding("warning", "bucket-behind", summary, detail, age=age))
+        for incarnation, because in [*self._failed_tests.items()][:_SHOWN]:
+            if (record := self._state.records.get(incarnation)) is not None:
+                summary = f"{record.creation.app}/{record.creation.name} cannot be restored"
+                summary += f" from the bucket: {because}"
+                found.append(Finding("critical", "restore-test", summary, databases=1))
+        for because in [*self._prefix.unreadable.values()][:_SHOWN]:
+            then = "A segment is uploaded again if a member has it. Otherwise delete the object."
+            found.append(Finding("warning", "bucket-damaged", f"In the bucket, {because}", then))
+        return found
+
+    # Uploads.
+
+    async def upload(self, incarnation: str, through: Position, verify: bool) -> bool:
+        """See :class:`protocol.effects.Upload`. Returns whether it was read back."""
+        self._running[token := object()] = began = time.time()
+        try:
+            return await self._upload(incarnation, through, checkpoints=True, verify=verify)
+        except (HistoryError, OSError) as error:
+            # The engine stops when another member succeeds. This node's warning must end too.
+            self._fail(incarnation, error)
+            self._require(incarnation, through, since=began)
+            raise
+        finally:
+            del self._running[token]
+
+    def _require(
+        self, history: str, through: Position | None, checkpoints: bool = False, since: float = 0
+    ) -> None:
+        """Upload in the background until it succeeds. None: through this node's newest position."""
+        known = self._uploaded.get(history)
+        if (due := self._due.get(history)) is not None:
+            due.through = due.through and through and max(due.through, through)
+            due.checkpoints |= checkpoints
+        elif since or through is None or known is None or known.through < through:
+            self._due[history] = _Due(through, checkpoints, since or time.time())
+            self._tasks.start_soon(self._insist, history)
+
+    async def _insist(self, history: str) -> None:
+        due, backoff = self._due[history], _POLL_S / 2
+        while history in self._state.replicas:
+            wanted = due.through, due.checkpoints
+            try:
+                await self._upload(history, due.through, checkpoints=due.checkpoints)
+            except (HistoryError, OSError) as error:
+                self._fail(history, error)
+                await trio.sleep(backoff := min(2 * backoff, _BACKOFF_MAX_S))
+                continue
+            if wanted == (due.through, due.checkpoints):
+                break
+        del self._due[history]
+        self._errors.pop(history, None)
+
+    async def _upload(
+        self, history: str, through: Position | None, *, checkpoints: bool, verify: bool = False
+    ) -> bool:
+        await self._opened()
+        async with self._locks(history), self._uploads:
+            if history not in self._state.records:
+                raise Gap("the database was dropped")
+            retention = self._histories.retention
+            # Not the member's own cutoff, which a full disk advances.
+            window = self._histories.archiver.cutoff(), retention.bookmarks(history)
+            try:
+                known, verified = await thread(
+                    self._put, history, through, checkpoints, verify, *window
+                )
+            except Damaged as error:
+                self._histories.archiver.discard(self._histories.history(history), error)
+                raise
+            if known is not None and known != self._uploaded.get(history):
+                self._uploaded[history], self._saved = known, False
+            if verified:
+                self._verified.add(history)
+            return verified
+
+    def _put(
+        self,
+        history: str,
+        through: Position | None,
+        checkpoints: bool,
+        verify: bool,
+        cutoff: int,
+        bookmarks: list[Position],
+    ) -> tuple[_Uploaded | None, bool]:
+        prefix, own = self._prefix, self._histories.history(history)
+        known, whole = self._uploaded.get(history), own.timeline()
+        ours = Timeline(history, whole.published())
+        files, head = _digest(ours), ours.head()
+        if verify and head is None and all(one.empty for one in ours.segments):
+            return known, False
+        if through is None:
+            through = head
+        elif not verify and whole.holds(Origin(history, through)):
+            # The entries after the last write are not published, and change nothing.
+            last = Position(through.generation, ours.archived(through.generation))
+            through = min(through, last)
+        current = known is not None and not 0 < known.expires < time.time()
+        unchanged = known and known.files == files and known.through >= (through or known.through)
+        if current and unchanged and not verify:
+            return known, False
+        theirs = Timeline(history, prefix.listing(history))
+        wanted = [*filter(None, [through]), *(bookmarks if checkpoints else ())]
+        new = lacking(ours, theirs, wanted, checkpoints=checkpoints)
+        for segment in new:
+            prefix.put(history, segment, own.file(segment))
+        theirs = Timeline(history, (*theirs.segments, *new))
+        if through is not None:
+            try:
+                theirs.plan(Origin(history, through))
+            except Gap as gap:
+                raise Gap(f"neither the bucket nor this member has it all: {gap}") from None
+        reached = max(through or Position(0, 0), known.through if known else Position(0, 0))
+        if not checkpoints:
+            return _Uploaded(reached, *((known.files, known.expires) if known else ())), False
+        # A node that syncs may not know the newest bookmarks.
+        if not self._state.syncing and theirs.needless(cutoff, bookmarks):
+            theirs = prefix.prune(history, cutoff, bookmarks)
+        if verify:
+            self._read_back(history, [one for one in wanted if one == through or _has(ours, one)])
+        newest = max((one.time for one in theirs.segments), default=0)
+        expires = newest / 1e9 + self._schedule.keep if newest > cutoff else 0.0
+        return _Uploaded(reached, files, expires), verify
+
+    def _read_back(self, history: str, positions: Iterable[Position]) -> None:
+        """H7. A put that was acknowledged is not believed: this is about to be the only copy."""
+        found = self._prefix.listing(history)
+        theirs = Timeline(history, found)
+        plans = (theirs.plan(Origin(history, one)) for one in positions)
+        for segment in {one for plan in plans for one in plan.segments}:
+            self._prefix.get(found[segment], None)
+
+    def has(self, incarnation: str) -> bool:
+        """Whether this node has seen that the bucket can restore the database."""
+        known = self._uploaded.get(incarnation)
+        return known is not None and known.through.generation > 0
+
+    async def evict(self, incarnation: str, generation: int) -> bool:
+        """See :class:`protocol.effects.Evict`. The links stay. Returns False if the database is in
+        use again by the time that nothing else works on its files."""
+        history = self._histories.history(incarnation)
+
+        def delete() -> bool:
+            found = history.segments()
+            if any(one.kind == "pin" and one.generation > generation for one in found):
+                return False  # this member has promised a reconfiguration to keep them (H6)
+            for one in sorted(found, key=lambda one: one.position, reverse=True):
+                if one.kind != "link":
+                    history.file(one).unlink(missing_ok=True)
+            return True
+
+        async with self._histories.archiver.files_lock(incarnation):
+            replica = self._state.replicas.get(incarnation)
+            if replica is None or replica.awake or incarnation not in self._verified:
+                return False
+            if replica.record.generation.number != generation:
+                return False
+            self._verified.remove(incarnation)
+            return await self._histories.archiver.thread(delete)
+
+    # The journal.
+
+    async def _compact_journal(self) -> None:
+        """Each node compacts its own objects, and the older ones of any node, which may be dead.
+        It lists the journal only while there may be some, so an idle cluster sends no request."""
+        sent, live, left = -1, self._live(), True
+
+        def compact() -> None:
+            nonlocal left
+            node, now = self._state.config.peer[-8:], time.time()
+            found = self._prefix.journal()
+            old = [
+                one for one in found if now - one.time > self._age * (2 - one.stem.endswith(node))
+            ]
+            self._prefix.compact(old, self._erased)
+            if old or self._prefix.unreadable:
+                stored.merge(self._prefix.update(known))  # also repairs a catalog that was lost
+            left = len(old) < len(found) or bool(self._prefix.unreadable)
+
+        while True:
+            await trio.sleep(self._age / 2)
+            if left or sent != self._journal.sent or live - self._live():
+                sent, left = self._journal.sent, True
+                async with self._compacting:
+                    known, stored = self._journal.changes.known.copy(), Catalog()
+                    await self._try("compaction", compact)
+                    self._journal.changes.learn(stored)
+            live = self._live()
+
+    async def newest(self, incarnation: str) -> Position | None:
+        """The newest position that the bucket can restore, the journal included. Afterwards
+        :attr:`source` has it. None: there is none."""
+
+        def find() -> Position | None:
+            self._prefix.compact(self._prefix.journal(), self._erased, only=incarnation)
+            return Timeline(incarnation, self._prefix.listing(incarnation)).head()
+
+        await self._opened()
+        async with self._compacting:
+            return await thread(find)
+
+    # Deleting.
+
+    async def erase(self, incarnation: str) -> str:
+        """Delete all of a dropped database. Returns why that is not done yet, or "". Every node
+        does this, so the last one also deletes what another had under way."""
+        if self._erased.setdefault(incarnation, False):
+            return ""
+        drop = Catalog(dropped={incarnation: time.time()})
+
+        def erase() -> None:
+            self._prefix.update(drop)
+            self._prefix.compact(self._prefix.journal(), self._erased, only=incarnation)
+            self._prefix.erase(incarnation)
+            for name, because in [*self._prefix.unreadable.items()]:
+                if not name.startswith("db/"):
+                    raise BucketError(f"{because}, and may have some of it: delete that object")
+
+        try:
+            await self._opened()
+            async with self._journal.lock:
+                self._journal.changes.learn(drop)
+                self._journal.omit(incarnation)
+            async with self._locks(incarnation), self._compacting:
+                await thread(erase)
+        except HistoryError as error:
+            return f"cannot erase it in the bucket: {error}"
+        self._erased[incarnation] = True
+        return ""
+
+    async def _sweep(self) -> None:
+        """Applies the retention, and uploads what no sleep has: the databases from before there was
+        a bucket, and the base that is left when the window has passed the last write."""
+        due = 0.0
+        while True:
+            await trio.sleep(_POLL_S)
+            if not self._state.syncing and trio.current_time() >= due:
+                due = trio.current_time() + min(_SWEEP_S, self._age * 6, self._schedule.keep or 60)
+                for history in self._own():
+                    if await thread(self._is_stale, history):
+                        self._require(history, None, checkpoints=True)
+                await self._expire_dropped()
+                await self._save()
+
+    def _own(self) -> list[str]:
+        """The databases of which this node is the first live member."""
+        live, me = self._live(), self._state.config.peer
+        return [
+            key
+            for key, one in self._state.replicas.items()
+            if one.record.phase != "creating"
+            and min(live.intersection(one.record.peers), default=me) == me
+        ]
+
+    def _is_stale(self, history: str) -> bool:
+        known = self._uploaded.get(history)
+        if known is not None and 0 < known.expires < time.time():
+            return True
+        try:
+            ours = Timeline(history, self._histories.history(history).timeline().published())
+        except OSError:
+            return False
+        return ours.head() is not None and (known is None or known.files != _digest(ours))
+
+    async def _expire_dropped(self) -> None:
+        # Only when the journal has none of its writes, which a compaction would put back.
+        before = time.time() - self._schedule.keep - 3 * self._age
+        dropped = self._journal.changes.known.dropped
+        expired = [key for key, at in dropped.items() if at < before]
+
+        def expire() -> None:
+            for incarnation in expired:
+                self._prefix.erase(incarnation)
+            self._prefix.update(Catalog(), forget=expired)
+
+        async with self._compacting:
+            if expired and await self._try("retention", expire):
+                for incarnation in expired:
+                    dropped.pop(incarnation, None)
+
+    async def _save(self) -> None:
+        for history in self._uploaded.keys() - self._state.replicas.keys():
+            del self._uploaded[history]
+        if not self._saved:
+            self._saved, data = True, msgspec.json.encode(self._uploaded)
+            try:
+                self._directory.mkdir(mode=0o700, exist_ok=True)
+                await thread(write_atomic, self._file, data)
+            except OSError:  # after a restart, these histories are listed once more
+                self._saved = False
+
+    # Restore tests.
+
+    async def _test_restores(self) -> None:
+        while every := self._schedule.test_every:
+            await trio.sleep(min(every, JOURNAL_S) if self._failed_tests else every)
+            own = [one for one in self._own() if one in self._uploaded]
+            self._failed_tests = {k: one for k, one in self._failed_tests.items() if k in own}
+            for history in {*self._failed_tests, *random.sample(own, min(1, len(own)))}:
+                await self._test_restore(history)
+
+    async def _test_restore(self, history: str) -> None:
+        scratch = self._directory / restore_test.SCRATCH
+        try:
+            async with self._locks(history):
+                if (known := self._uploaded.get(history)) is None or history in self._erased:
+                    return
+                test = partial(restore_test.run, self._prefix, history, known.through, scratch)
+                position = await thread(test, self._spare())
+        except restore_test.Inconclusive as error:
+            log.warning("restore not tested", incarnation=history, because=str(error))
+            return
+        except HistoryError as error:
+            log.warning("restore test failed", incarnation=history, because=str(error))
+            self._failed_tests[history] = str(error)
+            if (known := self._uploaded.get(history)) is not None:
+                known.files = ""  # so the bucket is listed, and gets what it has lost
+            self._require(history, None, checkpoints=True)
+        else:
+            log.info("restore tested", incarnation=history, position=str(position))
+            self._failed_tests.pop(history, None)
+        self._tests += 1
+
+
+def _has(timeline: Timeline, position: Position) -> bool:
+    return timeline.holds(Origin(timeline.history, position))
+
+
+def _digest(timeline: Timeline) -> str:
+    names = " ".join(one.name for one in timeline.segments)
+    return hashlib.sha256(names.encode()).hexdigest()[:16]

@@ -1,0 +1,52 @@
+"""The bucket as one more source of histories, tried after the members."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final, TypeVar
+
+import trio
+
+from runtime.history.bucket.objects import Missing
+from runtime.history.bucket.prefix import Listing, Prefix
+from runtime.history.segment import Segment
+
+_LISTINGS: Final = 64
+_THREADS: Final = 16
+_limiter = trio.lowlevel.RunVar[trio.CapacityLimiter]("bucket threads")
+
+T = TypeVar("T")
+
+
+async def thread(work: Callable[..., T], *arguments: object) -> T:
+    """Run a blocking call. A bucket that hangs must neither take the threads that rqlited's
+    supervision needs, nor delay the node's end."""
+    if (limiter := _limiter.get(None)) is None:
+        _limiter.set(limiter := trio.CapacityLimiter(_THREADS))
+    return await trio.to_thread.run_sync(work, *arguments, limiter=limiter, abandon_on_cancel=True)
+
+
+class BucketSource:
+    """See :class:`runtime.history.peers.Source`."""
+
+    def __init__(self, prefix: Prefix) -> None:
+        self.prefix = prefix
+        self._listings = OrderedDict[str, Listing]()
+
+    async def segments(self, history: str) -> list[Segment]:
+        return [*await self._list(history)]
+
+    async def download(self, history: str, segment: Segment, path: Path) -> None:
+        copies = self._listings.get(history, {}).get(segment)
+        if not (copies := copies or (await self._list(history)).get(segment)):
+            raise Missing(f"the bucket no longer has the segment {segment.name}")
+        await thread(self.prefix.get, copies, path)
+
+    async def _list(self, history: str) -> Listing:
+        found = self._listings[history] = await thread(self.prefix.listing, history)
+        self._listings.move_to_end(history)
+        while len(self._listings) > _LISTINGS:
+            self._listings.popitem(last=False)
+        return found

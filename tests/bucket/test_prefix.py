@@ -1,0 +1,256 @@
+"""Segments, journal and catalog in a directory, and what ``torpor init --from`` finds there."""
+
+from __future__ import annotations
+
+import itertools
+from pathlib import Path
+
+import pytest
+
+from protocol.wire.records import (
+    ApiKey,
+    AppLimit,
+    Attempt,
+    Generation,
+    LogEnd,
+    Origin,
+    Position,
+    Preference,
+)
+from runtime.history.bucket import backup
+from runtime.history.bucket.catalog import Catalog, Database
+from runtime.history.bucket.encryption import BucketError, Secret, WrongSecret
+from runtime.history.bucket.objects import Objects
+from runtime.history.bucket.prefix import Entry, Prefix, Range, lacking
+from runtime.history.directory import History
+from runtime.history.errors import Damaged
+from runtime.history.segment import Segment, Write, read_entries, write_entries
+from runtime.history.timeline import Timeline
+from runtime.node import rebuild
+
+SECRET, CLUSTER = Secret(b"a" * 32), "c" * 32
+ONE, TWO = "aa-1-x", "aa-2-x"
+KEY = ApiKey("0000000a", b"k" * 32, "shop", "write", 0, "", "aa")
+REVOKED = ApiKey("0000000a", b"k" * 32, "shop", "write", 0, "", "aa", revoked=True)
+
+
+@pytest.fixture
+def prefix(directory: str) -> Prefix:
+    return Prefix(Objects(directory, CLUSTER, SECRET))
+
+
+def database(name: str, attempt: int = 1, generation: int = 1, change: int = 0) -> Database:
+    start, preference = Position(generation, 1), Preference(change, "aa", change)
+    return Database("shop", name, Attempt(attempt, "peer"), 0, start, preference, ())
+
+
+def writes(after: int, through: int, history: str = ONE, generation: int = 1) -> Range:
+    """Each index is a write, and its own time."""
+    made = [Write(n, n, f"{history} {n}".encode()) for n in range(after + 1, through + 1)]
+    return Range(history, generation, after, through, made)
+
+
+def link(history: str = ONE) -> Segment:
+    return Segment(history, 1, 1, 1, "link", 1)
+
+
+def put(prefix: Prefix, place: Path, *things: Range | Segment) -> None:
+    for one in things:
+        segment = write_entries(place, *one) if isinstance(one, Range) else one
+        place.joinpath(segment.name).touch()
+        prefix.put(segment.history, segment, place / segment.name)
+
+
+def stored(prefix: Prefix, place: Path, history: str = ONE) -> list[int]:
+    """The indexes of all writes in its segments, with repetitions."""
+    found: list[int] = []
+    for segment, copies in prefix.listing(history).items():
+        prefix.get(copies, place / "segment")
+        found += [one.index for one in read_entries(place / "segment", segment)]
+    return sorted(found)
+
+
+def survey(prefix: Prefix, place: Path) -> tuple[dict[str, str], list[str]]:
+    found = backup.survey(Prefix(prefix.objects), place / "spool", lambda _: None)
+    return {one.name: str(origin.position) for one, origin in found.databases}, found.losses
+
+
+def damage(directory: str, name: str) -> None:
+    file = Path(directory, CLUSTER, name)
+    data = file.read_bytes()
+    file.write_bytes(data[:-1] + bytes([data[-1] ^ 1]))
+
+
+def test_catalogs_merge_in_any_order_and_neither_a_drop_nor_a_revocation_is_undone() -> None:
+    limit, later = AppLimit("shop", "rate", 1, "aa", 5), AppLimit("shop", "rate", 2, "aa", 3)
+    parts = [
+        Catalog({ONE: database("a", change=2), TWO: database("b")}, keys={KEY.digest: KEY}),
+        Catalog({ONE: database("a", generation=2)}, limits={limit.key: later}),
+        Catalog(dropped={TWO: 5.0}, keys={KEY.digest: REVOKED}, limits={limit.key: limit}),
+    ]
+    joined = {ONE: database("a", generation=2, change=2)}
+    for order in itertools.permutations(parts):
+        whole = Catalog()
+        for part in order:
+            assert whole.merge(part)
+        assert whole == Catalog(joined, {TWO: 5.0}, {KEY.digest: REVOKED}, {limit.key: later})
+        assert not any(map(whole.merge, parts))
+
+
+def test_H8_the_journal_is_deleted_only_after_segments_and_catalog_have_it(
+    prefix: Prefix, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A compaction is cut off before each of its requests. Two leaders' ranges overlap."""
+    prefix.update(Catalog())
+    put(prefix, tmp_path, link(), writes(1, 4))
+    prefix.append("a", Entry([writes(1, 3)], Catalog({ONE: database("a")})))
+    prefix.append("a", Entry([writes(4, 6)]))
+    prefix.append("b", Entry([writes(5, 9)]))
+    request = Objects._request
+    for allowed in itertools.count():
+        left = iter(range(allowed))
+
+        def failing(*arguments: object, left: object = left) -> object:
+            if next(left, None) is None:
+                raise BucketError("cut off")
+            return request(*arguments)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(Objects, "_request", failing)
+            try:
+                prefix.compact(prefix.journal())
+                break
+            except BucketError:
+                pass
+        assert survey(prefix, tmp_path) == ({"a": "1.9"}, [])
+    assert (prefix.journal(), survey(prefix, tmp_path)) == ([], ({"a": "1.9"}, []))
+    assert stored(prefix, tmp_path) == [*range(2, 10)]
+    assert len(prefix.objects.list("catalog")) == 1
+
+
+def test_an_erasure_keeps_the_writes_of_others_that_shared_an_object(
+    prefix: Prefix, tmp_path: Path
+) -> None:
+    prefix.append("a", Entry([writes(1, 3), writes(1, 5, TWO)]))
+    prefix.append("a", Entry([writes(5, 6, TWO)]))
+    prefix.compact(prefix.journal(), {ONE}, only=ONE)
+    assert (stored(prefix, tmp_path), stored(prefix, tmp_path, TWO)) == ([], [2, 3, 4, 5])
+    assert [entry.ranges for _, entry in prefix.batches(prefix.journal())] == [[writes(5, 6, TWO)]]
+
+
+def checkpoint(index: int, own: str, parent: str = "", history: str = ONE) -> Segment:
+    return Segment(history, 1, index, index, "checkpoint", index, id=own * 32, parent=parent * 32)
+
+
+def span(after: int, through: int) -> Segment:
+    return Segment(ONE, 1, after, through, "writes", through)
+
+
+def test_another_member_uploads_only_what_is_new_although_its_files_differ() -> None:
+    theirs = Timeline(ONE, [link(), span(1, 5), span(5, 9), checkpoint(9, "a")])
+    base, delta = checkpoint(7, "b"), checkpoint(12, "c", "b")
+    same = [Segment(ONE, 1, 1, 1, "link", 2), span(1, 7), base, span(7, 9)]
+    assert lacking(Timeline(ONE, same), theirs, [Position(1, 9)], checkpoints=True) == []
+    ours, wanted = Timeline(ONE, [*same, span(9, 12), delta]), [Position(1, 12)]
+    assert lacking(ours, theirs, wanted, checkpoints=False) == [span(9, 12)]
+    assert lacking(ours, theirs, wanted, checkpoints=True) == [span(9, 12), base, delta]
+
+
+def test_a_fork_is_uploaded_with_its_origin() -> None:
+    origin = [checkpoint(4, "a", history=TWO), Segment(TWO, 1, 4, 6, "writes", 6)]
+    forked = Segment(ONE, 1, 1, 1, "link", 7, origin=Origin(TWO, Position(1, 6)))
+    new = lacking(Timeline(ONE, [*origin, forked]), Timeline(ONE, []), [], checkpoints=False)
+    assert {*new} == {*origin, forked}
+
+
+def test_H8_retention_deletes_only_what_the_buckets_own_segments_make_needless(
+    prefix: Prefix, tmp_path: Path
+) -> None:
+    put(prefix, tmp_path, link(), writes(1, 4), writes(4, 8))
+    assert len(prefix.prune(ONE, 100, []).segments) == 3  # only the member has a checkpoint
+    prefix.objects.put(f"db/{ONE}/{checkpoint(8, 'a').name}", [b"pages"])
+    assert len(prefix.prune(ONE, 3, []).segments) == 4  # within the window
+    assert prefix.prune(ONE, 100, [Position(1, 3)]).holds(Origin(ONE, Position(1, 3)))
+    prefix.prune(ONE, 100, [])
+    assert {one.kind for one in prefix.listing(ONE)} == {"link", "checkpoint"}
+
+
+def test_a_file_that_the_disk_has_changed_is_not_uploaded(prefix: Prefix, tmp_path: Path) -> None:
+    file = tmp_path / (segment := write_entries(tmp_path, *writes(1, 3))).name
+    file.write_bytes(file.read_bytes()[:-1])
+    with pytest.raises(Damaged):
+        prefix.put(ONE, segment, file)
+    assert prefix.listing(ONE) == {}
+
+
+def test_F419_writes_of_a_lost_majority_are_not_spliced_into_a_recovered_database(
+    prefix: Prefix, tmp_path: Path
+) -> None:
+    prefix.update(Catalog({ONE: database("a")}))
+    recovered = Generation(1001, Origin(ONE, Position(1, 4)), 4, LogEnd(1, 0, 4))
+    begun = History(tmp_path / ONE).begin(recovered)
+    assert begun is not None
+    put(prefix, tmp_path, link(), writes(1, 4), begun)
+    prefix.append("lost", Entry([writes(4, 9)]))
+    prefix.append("new", Entry([writes(4, 6, generation=1001)]))
+    assert survey(prefix, tmp_path) == ({"a": "1001.6"}, [])
+    whole = Timeline(ONE, [*prefix.listing(ONE), *History(tmp_path / "spool" / ONE).segments()])
+    steps = whole.plan(Origin(ONE, Position(1001, 6))).steps
+    assert [(one.segment.generation, *one[1:]) for one in steps] == [(1, 1, 4), (1001, 4, 6)]
+
+
+def test_F418_init_names_all_that_is_missing_and_goes_on_only_if_the_operator_accepts_that(
+    prefix: Prefix, directory: str, tmp_path: Path
+) -> None:
+    names = {
+        ONE: database("gap"),
+        TWO: database("restored", generation=2),
+        "aa-3-x": database("no"),
+    }
+    prefix.update(Catalog(names, keys={KEY.digest: REVOKED}))
+    put(prefix, tmp_path, link(), writes(1, 4), writes(6, 8), link(TWO), writes(1, 2, TWO))
+    prefix.append("a", Entry([writes(4, 6)]))
+    damage(directory, broken := prefix.journal()[0].name)
+    secret, data = tmp_path / "secret", tmp_path / "data"
+    secret.touch(0o600)
+    secret.write_text(SECRET.key.hex())
+    data.mkdir()
+    with pytest.raises(BucketError) as error:
+        rebuild.prepare(data, directory, secret, False, lambda _: None)
+    assert not [*data.iterdir()]
+    report = rebuild.prepare(data, directory, secret, True, lambda _: None)
+    assert "2 databases and 0 API keys" in report
+    for text in (
+        f"{broken} is damaged",
+        "shop/gap had reached 1.8, but has a gap after 1.4",
+        "shop/restored had reached 2.1",
+        "shop/no has no complete history",
+    ):
+        assert text in str(error.value)
+        assert text in report
+
+
+def test_F418_a_wrong_secret_opens_nothing_and_writes_nothing(
+    prefix: Prefix, directory: str, tmp_path: Path
+) -> None:
+    prefix.update(Catalog())
+    wrong = Prefix(Objects(directory, CLUSTER, Secret(b"b" * 32)))
+    for call in (
+        lambda: wrong.update(Catalog({ONE: database("a")})),
+        lambda: survey(wrong, tmp_path),
+    ):
+        with pytest.raises(WrongSecret, match="another history secret"):
+            call()
+    assert not wrong.objects.requests.keys() & {"put", "delete"}
+
+
+def test_init_never_guesses_which_cluster_is_meant(prefix: Prefix, directory: str) -> None:
+    with pytest.raises(BucketError, match="no cluster has a backup"):
+        backup.locate(directory, SECRET)
+    prefix.update(Catalog())
+    only = backup.locate(directory, SECRET)
+    Prefix(Objects(directory, "d" * 32, SECRET)).update(Catalog())
+    with pytest.raises(BucketError, match=f"choose one .*{CLUSTER} .last changed 20.*{'d' * 32}"):
+        backup.locate(directory, SECRET)
+    assert backup.locate(f"{directory}/{CLUSTER}", SECRET) == only
+    assert SECRET.key.hex() not in repr(only)
