@@ -1,7 +1,6 @@
 """The lifecycle of a database, as one of its members sees it.
 
-    hibernating → waking → active ⇄ idle → hibernating          active ⇄ replacing
-
+    creating → active ⇄ idle → hibernating → waking → active ⇄ replacing
 
 The state is this node's own view; other nodes learn what they need from messages and records.
 Guards and actions are attributes of :class:`protocol.replica.transitions.Subject`.
@@ -21,6 +20,10 @@ from protocol.charts.compiler import Chart
 class Lifecycle(StateMachine):
     """Of two transitions with the same source and event, the first whose guards hold is taken."""
 
+    class starting(State.Compound, initial=True):  # noqa: N801
+        creating = State(initial=True)  # a new, empty database; one with an origin hibernates first
+        waking = State()
+
     class serving(State.Compound):  # noqa: N801
         active = State(initial=True)
         idle = State()
@@ -32,33 +35,29 @@ class Lifecycle(StateMachine):
         replaced = replacing.to(active)
         postpone = replacing.to(active)  # the change takes too long, and no client uses it
 
-    hibernating = State(initial=True)
-    waking = State()
+    hibernating = State()
     fenced = State()
     quarantined = State()
     dropping = State()
     dropped = State(final=True)
-
-    # An empty database starts as soon as its record is known. That ends no sleep.
-    create = hibernating.to(waking, on="start")
 
     # Hibernation: by its own vote, or after the other members.
     commit = serving.idle.to(hibernating, cond="vote_is_highest_promise", on="snapshot_and_stop")
     followed = serving.to(
         hibernating, cond="nothing_newer_promised", on=["close_gate", "snapshot_and_stop"]
     )
-    wake = hibernating.to(waking, cond="exit_observed", on="restart") | hibernating.to(
-        waking, cond="still_running", on="resume"
+    wake = hibernating.to(starting.waking, cond="exit_observed", on="restart") | hibernating.to(
+        starting.waking, cond="still_running", on="resume"
     )
-    served = waking.to(serving.active, cond="ready", on=["open_gate", "answer_waiters"])
-    wake_failed = waking.to(hibernating, cond="record_hibernates", on=["stop", "reject_waiters"])
-    exited = serving.to(waking, on=["close_gate", "restart"])
+    served = starting.to(serving.active, cond="ready", on=["open_gate", "answer_waiters"])
+    wake_failed = starting.to(hibernating, cond="record_hibernates", on=["stop", "reject_waiters"])
+    exited = serving.to(starting.waking, on=["close_gate", "restart"])
 
     # Its generation has ended. It hibernates in the next one (H5).
     fence = (
         serving.to(fenced, on=["close_gate", "stop"])
         | hibernating.to(fenced, on="stop")
-        | waking.to(fenced, on="stop")
+        | starting.to(fenced, on="stop")
     )
     renew = fenced.to(hibernating, cond="generation_runs")
 
@@ -66,7 +65,7 @@ class Lifecycle(StateMachine):
     conflict = (
         serving.to(quarantined, on=["close_gate", "stop"])
         | hibernating.to(quarantined, on="stop")
-        | waking.to(quarantined, on="stop")
+        | starting.to(quarantined, on="stop")
         | fenced.to(quarantined)
     )
 
@@ -74,7 +73,7 @@ class Lifecycle(StateMachine):
     prepare_drop = (
         serving.to(dropping, on=["close_gate", "stop"])
         | hibernating.to(dropping, on="stop")
-        | waking.to(dropping, on="stop")
+        | starting.to(dropping, on="stop")
         | fenced.to(dropping)
     )
     abort_drop = dropping.to(hibernating, cond=["exit_observed", "generation_runs"]) | dropping.to(
@@ -83,7 +82,7 @@ class Lifecycle(StateMachine):
     drop = (
         serving.to(dropped, on=["close_gate", "stop", "discard"])
         | hibernating.to(dropped, on=["stop", "discard"])
-        | waking.to(dropped, on=["stop", "discard"])
+        | starting.to(dropped, on=["stop", "discard"])
         | fenced.to(dropped, on=["stop", "discard"])
         | quarantined.to(dropped, on=["stop", "discard"])
         | dropping.to(dropped, on=["stop", "discard"])

@@ -17,7 +17,7 @@ ABSENT = "absent"
 """In place of a state: this node is a member, but has no replica and can start none (P54)."""
 DROP_PREPARED = "withdrawn"
 """In place of a state: this member has stopped its rqlited for a drop (R8)."""
-RUNNING = ("active", "idle", "waking", "replacing")
+RUNNING = ("creating", "active", "idle", "waking", "replacing")
 
 
 def of(replica: Replica) -> ReplicaStatus:

@@ -16,7 +16,7 @@ from protocol.effects import Fetch, HoldPort, ReleasePorts, ReservePorts
 from protocol.ids import DatabaseName, Peer
 from protocol.inputs import Fetched
 from protocol.replica import admission, bootstrap, process
-from protocol.replica.transitions import fire
+from protocol.replica.transitions import Subject, fire
 from protocol.state.replica import EpochState, Replica
 from protocol.state.rounds import Lease
 from protocol.turn import Turn
@@ -205,7 +205,8 @@ def on_record(turn: Turn, record: Record) -> None:
         return
     promise = EpochPromise(record.incarnation, record.version.epoch, promises.NOBODY)
     ticket = kept.ticket if kept else next_ticket(turn)
-    replica = Replica(record, "hibernating", ticket, EpochState(promise))
+    first = "creating" if record.phase == "active" else "hibernating"
+    replica = Replica(record, first, ticket, EpochState(promise))
     process.set_ports(replica, kept.http if kept else 0, own.raft)
     state.add_replica(replica)
     state.by_ticket[ticket] = record.incarnation
@@ -217,7 +218,8 @@ def on_record(turn: Turn, record: Record) -> None:
     if record.phase == "active":
         process.note_request(replica)
         process.note_creation(replica, kept.begun if kept else turn.now)
-        fire(turn, replica, "create")
+        process.begin(turn, replica)
+        Subject(turn, replica).set_deadlines()
     else:
         bootstrap.link(turn, replica)
 

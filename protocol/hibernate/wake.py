@@ -118,7 +118,7 @@ def call(turn: Turn, replica: Replica, epoch: int) -> None:
 
 def call_sleeper(turn: Turn, replica: Replica, peer: Peer, slept: int) -> None:
     """If ``peer`` sleeps while this member runs and waits for a quorum, wake it (P33)."""
-    runs = replica.state == "waking" and replica.process.state in ("starting", "ready")
+    runs = replica.starting and replica.process.state in ("starting", "ready")
     if slept and runs and not _futile(turn, replica, slept):
         turn.decide("wake intent sent", replica, f"{peer} has slept since epoch {slept}", "P33")
         turn.send(peer, WakeIntent(replica.incarnation, slept))

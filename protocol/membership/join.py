@@ -326,7 +326,7 @@ def follow(turn: Turn, replica: Replica) -> None:
 
 def on_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
     """This member has joined: check whether its copy is complete."""
-    if replica.state == "waking" and complete(turn, replica, sample.applied if sample.ok else -1):
+    if replica.starting and complete(turn, replica, sample.applied if sample.ok else -1):
         process.confirm_address(turn, replica)
         hibernation.note_counter(replica, sample.counter)
         wake.on_ready(turn, replica)

@@ -310,7 +310,7 @@ def _preempt(turn: Turn, queued: list[Replica]) -> None:
     long log, and is left alone (F114)."""
     if strained(turn.state) or not any(one.record.phase == "active" for one in queued):
         return
-    waking = [one for one in _awake(turn) if one.state == "waking" and not one.needs_copy]
+    waking = [one for one in _awake(turn) if one.starting and not one.needs_copy]
     stalled = [
         one
         for one in waking

@@ -99,7 +99,7 @@ def on_ready(turn: Turn, ready: ProcessReady) -> None:
     if not join.complete(turn, replica, ready.applied):
         return
     process.confirm_address(turn, replica)
-    if replica.state == "waking":
+    if replica.starting:
         wake.on_ready(turn, replica)
         schedule.on_awake(turn, replica)
 
@@ -197,9 +197,9 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
     if replica.sleep.diverged:
         join.set_aside(turn, replica)
     match replica.state:
-        case "waking" if exited.cause == "bootstrapped":
+        case "creating" | "waking" if exited.cause == "bootstrapped":
             process.begin(turn, replica)
-        case "waking":
+        case "creating" | "waking":
             startup.on_exit(turn, replica, exited, stopped)
         case "hibernating":
             stopping.on_exit(turn, replica, exited)

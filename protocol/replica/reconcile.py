@@ -8,7 +8,8 @@
 from __future__ import annotations
 
 from protocol.cluster import directory, directory_sync, epochs, replica_status, rollback
-from protocol.create import coordinator, offers
+from protocol.create import coordinator as creation
+from protocol.create import offers
 from protocol.drop import dropping, quarantine
 from protocol.hibernate import machine as hibernation
 from protocol.hibernate import stopping, voting, wake
@@ -41,6 +42,7 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
             # The sender does not know yet that this database was dropped (P4, P20).
             turn.send(sender, Dropped(message.record.incarnation))
         return
+    creation.on_record(turn, record)
     coordinator.on_record(turn, record)
     orders.on_record(turn, record)
     replica = turn.state.replicas.get(record.incarnation)
@@ -91,7 +93,7 @@ def _follow(turn: Turn, replica: Replica, before: Record) -> None:
     elif record.phase == replica.state == "hibernating":
         if replica.sleep.resting and record.version.epoch > replica.stopping:
             hibernation.end_rest(turn, replica)
-    elif record.phase == "hibernating" and replica.state == "waking":
+    elif record.phase == "hibernating" and replica.starting:
         # The sleep that this wake ends is no news. It may not end without this member (F347).
         needed = before.version == record.version and join.may_start(turn, replica)
         useless = replica.needs_copy and not needed

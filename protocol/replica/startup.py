@@ -136,7 +136,7 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, stopped: bool) 
 
 def on_progressed(turn: Turn, progressed: StartProgressed) -> None:
     replica = turn.state.replicas.get(progressed.incarnation)
-    if replica is not None and replica.process.run == progressed.run and replica.state == "waking":
+    if replica is not None and replica.process.run == progressed.run and replica.starting:
         turn.broadcast(WakeProgress(replica.incarnation))
 
 
@@ -146,7 +146,7 @@ def on_progress(turn: Turn, sender: Peer, message: WakeProgress) -> None:
     if record is None or record.member(sender) is None:
         return
     replica, seeking = state.replicas.get(incarnation), state.seeking.get(incarnation)
-    waking = replica is not None and replica.state == "waking"
+    waking = replica is not None and replica.starting
     if replica is not None and waking:
         process.note_progress(turn, replica)
         turn.after("wake", incarnation, state.config.wake_deadline)

@@ -15,13 +15,13 @@ from protocol.effects import Problem, Snapshot
 from protocol.hibernate import machine as hibernation
 from protocol.replica import process
 from protocol.serve import gates
-from protocol.state.replica import SERVING, Replica
+from protocol.state.replica import SERVING, STARTING, Replica
 from protocol.turn import Turn
 
 TIMER_STATES: Final[dict[str, tuple[str, ...]]] = {
-    "wake": ("waking",),
-    "quorum": ("waking",),
-    "reprobe": ("waking",),
+    "wake": STARTING,
+    "quorum": STARTING,
+    "reprobe": STARTING,
     "activate": SERVING,
     "reach": ("idle",),
     "behind": ("hibernating",),
@@ -120,10 +120,6 @@ class Subject:
             process.retry_later(self.turn, self.replica)
         else:
             process.fence_and_begin(self.turn, self.replica)
-        self.set_deadlines()
-
-    def start(self) -> None:
-        process.begin(self.turn, self.replica)
         self.set_deadlines()
 
     def resume(self) -> None:

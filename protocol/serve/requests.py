@@ -56,7 +56,7 @@ def on_request(turn: Turn, query: DatabaseRequest) -> None:
     elif replica.serving and replica.process.state == "ready":
         voting.used(turn, replica, "a query arrived")
         turn.answer(query.request)
-    elif replica.serving or replica.state in ("waking", "hibernating", "dropping", "fenced"):
+    elif replica.state not in ("quarantined", "dropped"):
         _wait(turn, replica, query.request)
     else:
         turn.answer(

@@ -119,7 +119,7 @@ def held(replica: Replica) -> Seal:
 
 def readable(replica: Replica) -> bool:
     """Whether the copy matches the seal (P34), during the sleep or the first start after it."""
-    if replica.state == "waking":
+    if replica.starting:
         return first_start(replica) and started(replica)
     return replica.record.seal == Seal(replica.gate.readers.epoch, replica.gate.readers.index)
 
@@ -127,7 +127,7 @@ def readable(replica: Replica) -> bool:
 def first_start(replica: Replica) -> bool:
     """Whether it wakes from its record's sealed sleep, and no run has been ready or ended since."""
     seal = replica.record.seal
-    return replica.state == "waking" and seal is not None and seal == replica.gate.readers.pristine
+    return replica.starting and seal is not None and seal == replica.gate.readers.pristine
 
 
 def started(replica: Replica) -> bool:

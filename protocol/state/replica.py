@@ -20,6 +20,7 @@ from protocol.state import rounds
 from protocol.wire.records import Record, Seal
 from protocol.wire.rows import Accepted, EpochPromise, Unstarted
 
+STARTING: Final = ("creating", "waking")
 SERVING: Final = ("active", "idle", "replacing")
 
 Lost = Literal["", "missing", "damaged", "foreign", "no room"]
@@ -310,6 +311,10 @@ class Replica:
     @property
     def internal(self) -> str:
         return self.record.creation.internal
+
+    @property
+    def starting(self) -> bool:
+        return self.state in STARTING
 
     @property
     def serving(self) -> bool:

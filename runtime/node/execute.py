@@ -34,6 +34,7 @@ from runtime.machine.quota import AppLimits
 from runtime.node import sealed_files
 from runtime.node.driver import monotonic
 from runtime.rqlited import contents
+from runtime.rqlited.bootstrap import OriginMissing
 from runtime.rqlited.supervisor import Ready, StartSpec, Supervisor
 
 PROBE_TIMEOUT: Final = 5.0
@@ -315,7 +316,10 @@ class Executor:
                 with suppress(HistoryError, OSError):  # history then has a gap before a checkpoint
                     who = (action.internal, action.incarnation, action.generation.number)
                     self._histories.archiver.archive_all(*who)
-            ended = await self._supervisor.run(spec, on_ready, progressed)
+            origin = None
+            if action.mode == "bootstrap" and action.generation.origin.history:
+                origin = partial(self._materialize, action)
+            ended = await self._supervisor.run(spec, on_ready, progressed, origin)
         finally:
             if self._runs.get(action.incarnation) == action.run:
                 del self._runs[action.incarnation]
@@ -335,6 +339,17 @@ class Executor:
                 ended.wal_empty,
             )
         )
+
+    async def _materialize(self, action: effects.Start, path: Path) -> None:
+        """Begin the generation in this node's history, and write its origin to ``path``."""
+        generation, histories = action.generation, self._histories
+        try:
+            await histories.fetch(action.incarnation, generation, action.sources)
+            histories.begin(action.internal, action.incarnation, generation)
+            first = Position(generation.number, generation.index)
+            await histories.materialize(action.incarnation, first, path, sources=action.sources)
+        except HistoryError as error:
+            raise OriginMissing(str(error)) from None
 
     def _release_copy(self, place: ReplicaFiles) -> None:
         if self._sealed_files.release(place):

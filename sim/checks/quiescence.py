@@ -55,10 +55,7 @@ def waiting_for_sleepers(world: World) -> set[tuple[str, str]]:
     states = _states(list(world.machines.values()))
     for state in states:
         for incarnation, replica in state.replicas.items():
-            if (replica.state, replica.process.state) != (
-                "waking",
-                "starting",
-            ) or replica.needs_copy:
+            if not replica.starting or replica.process.state != "starting" or replica.needs_copy:
                 continue
             sleepers = [one.config.peer for one in states if _sleeps_intact(one, incarnation)]
             if sleepers and enough([state.config.peer, *sleepers], replica.record):

@@ -95,7 +95,9 @@ class Past:
         noted = self._some(self._noted.get(database.name, []), NOTED)
         written = await self._positions(database)
         positions = {*self._some(written, RANDOM), *(one.position for one in noted)}
-        states = {at: await self._export(database, at) for at in sorted(positions, key=Position.parse)}
+        states = {
+            at: await self._export(database, at) for at in sorted(positions, key=Position.parse)
+        }
         states["the end"] = await self._export(database, None)
         for one in noted:
             self._record(database, one, states[one.position])
@@ -165,7 +167,11 @@ class Past:
         balances, made = [0] * (ACCOUNTS + 1), set(moves)
         for one in (*self.history.certain, *self.history.unknown):
             did = one.did
-            if one.object == f"{database.name}, bank" and isinstance(did, Write) and did.value in made:
+            if (
+                one.object == f"{database.name}, bank"
+                and isinstance(did, Write)
+                and did.value in made
+            ):
                 balances[did.source] -= did.amount
                 balances[did.target] += did.amount
         return tuple(balances)
