@@ -81,7 +81,8 @@ class ReservePorts:
 @frozen
 class HoldPort:
     """Note the Raft port of a database that does not run, without probing it. Other databases may
-    get the same port, but then none of them binds it for itself (F360)."""
+    get the same port, but then none of them binds it for itself (F360). It replaces the ports that
+    ``ticket`` had."""
 
     ticket: int
     raft: int

@@ -127,7 +127,6 @@ class Ports:
         had_http, had_raft = self.held(owner)
         http = self._choose_http(owner, http or had_http)
         raft = self._choose_raft(owner, raft or had_raft, never=http)
-        self.release(owner)
         self.hold(owner, raft)
         self._http[owner], self._exclusive[http] = http, owner
         if self._users[raft] == 1:
@@ -135,8 +134,9 @@ class Ports:
         return http, raft
 
     def hold(self, owner: int, raft: int) -> None:
-        """Note the Raft port of a database that is not running, without a test."""
-        assert owner not in self._raft
+        """Note the Raft port of a database that is not running, without a test. It replaces the
+        ports that the owner had."""
+        self.release(owner)
         self._raft[owner] = raft
         self._users[raft] += 1
 

@@ -208,6 +208,7 @@ class Ports:
 
     def hold(self, ticket: int, raft: int) -> None:
         """Note the Raft port of a database that is not running, without probing."""
+        self.release(ticket, raft=True)
         self.held[ticket] = (0, raft)
         self._users[raft] += 1
 
