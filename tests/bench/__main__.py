@@ -26,6 +26,7 @@ from tests.bench.cycles import cycles
 from tests.bench.failover import failover
 from tests.bench.figures import BenchFailed, Figure
 from tests.bench.heal import heal
+from tests.bench.history import history
 from tests.bench.hrana import hrana
 from tests.bench.idle import idle
 from tests.bench.large import large
@@ -182,6 +183,15 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     command.add_argument("--seconds", type=_at_least(1), default=20, help="(default: 20)")
     command.set_defaults(run=_bucket, shown=("seconds",), beside="")
 
+    command = commands.add_parser("history", help="writes with history, forks and restores")
+    command.add_argument(
+        "--megabytes", type=_at_least(10), default=500, help="of the large one (default: 500)"
+    )
+    command.add_argument(
+        "--seconds", type=_at_least(1), default=10, help="of each round of writes (default: 10)"
+    )
+    command.set_defaults(run=_history, shown=("megabytes", "seconds"), beside="beside")
+
     command = commands.add_parser("failover", help="how long a write waits when its leader fails")
     command.add_argument("--runs", type=_at_least(1), default=7, help="of each fault (default: 7)")
     command.set_defaults(run=_failover, shown=("runs",), beside="")
@@ -224,6 +234,10 @@ async def _idle(directory: Path, given: Any, console: Console) -> list[Figure]:
 
 async def _bucket(directory: Path, given: Any, console: Console) -> list[Figure]:
     return await bucket(directory, given.seconds, console)
+
+
+async def _history(directory: Path, given: Any, console: Console) -> list[Figure]:
+    return await history(directory, given.megabytes, given.seconds, console)
 
 
 async def _cycles(directory: Path, given: Any, console: Console) -> list[Figure]:

@@ -194,3 +194,11 @@ async def test_the_cpu_time_of_a_cycle_is_split_by_process(tmp_path: Path) -> No
     assert code == 0
     assert min(*parts, figures["cycles_per_second"]) > 0
     assert figures["cpu_per_cycle"] == pytest.approx(sum(parts))
+
+
+@pytest.mark.real
+@pytest.mark.long
+async def test_R63_forks_and_restores_are_measured(tmp_path: Path) -> None:
+    code, report = await bench(tmp_path, "history", "--megabytes", "10", "--seconds", "1")
+    assert code == 0, report
+    assert all(one["value"] > 0 for one in report["figures"].values())
