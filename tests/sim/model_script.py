@@ -6,6 +6,8 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
+from attrs import evolve
+
 from protocol.effects import Mode, Start
 from protocol.inputs import Cause
 from protocol.limits import SECOND
@@ -13,12 +15,21 @@ from sim.rqlite.disk import Directory, Disk
 from sim.rqlite.host import Host
 from sim.rqlite.member import Outcome
 from sim.rqlite.raft import Groups
-from sim.rqlite.rqlited import Rqlited
+from sim.rqlite.rqlited import Rqlited, bootstrap
 from sim.schedule import Schedule
 from tests.scripts.script import Script
 
 INCARNATION, NODE_ID, OTHER = "s1-1-abcd", "QmPeer.s1-1-abcd.1", "QmPeer.s1-1-abcd.2"
 NEVER = 60 * SECOND
+
+
+def _started(groups: Groups, host: Host, start: Start) -> Start:
+    """As in the engine, a bootstrap writes the directory, and a restart follows."""
+    if start.mode != "bootstrap":
+        return start
+    voters = ((start.node_id, f"{host.name}:{start.raft}"),)
+    assert bootstrap(groups, host, evolve(start, voters=voters)) == ("bootstrapped", "")
+    return evolve(start, mode="restart")
 
 
 class Stage:
@@ -41,7 +52,9 @@ class Stage:
         return str(getattr(self, f"_{verb}")(*words))
 
     def _until_seen(self) -> str:
+        deadline = self.schedule.now + NEVER
         while not self.seen:
+            assert self.schedule.now < deadline
             self.schedule.run(self.schedule.now + 1000)
         return self.seen.pop()
 
@@ -63,6 +76,7 @@ class Stage:
             (),
             peers,
         )
+        start = _started(self.groups, self.host, start)
         self.process = Rqlited(
             self.groups, self.host, start, lambda _: self._record("ready"), self._exited
         )
@@ -190,7 +204,7 @@ class GroupStage:
         process = self.running[name] = Rqlited(
             self.groups,
             self.hosts[name],
-            start,
+            _started(self.groups, self.hosts[name], start),
             lambda _: None,
             lambda *end: self.seen.append(end[2]),
         )
