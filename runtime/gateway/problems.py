@@ -29,6 +29,7 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "method-not-allowed": (405, "The resource does not know this method"),
     "request-timeout": (408, "The request took too long to arrive"),
     "conflict": (409, "Another transaction is in the way"),
+    "exists": (409, "A database of this name exists"),
     "already-committed": (409, "The transaction has been committed"),
     "transaction-gone": (410, "The transaction is over, and nothing of it has happened"),
     "import-over": (409, "The import is not under way any more"),

@@ -61,7 +61,8 @@ from runtime.monitoring.monitor import Monitor
 from runtime.node.audit import AuditLog
 from runtime.node.console import ConsoleHost
 from runtime.node.erasure import Erasures
-from runtime.node.past import Operate, Past
+from runtime.node.past import Past
+from runtime.node.reconfiguration import Operate
 from runtime.node.recoveries import Recoveries, Recovery
 from runtime.node.rpc import SOCKET, short
 from runtime.node_names import with_names

@@ -15,7 +15,7 @@ import re
 import secrets
 import shutil
 import time
-from collections.abc import Awaitable, Callable, Generator, Iterable
+from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -25,8 +25,7 @@ import structlog
 import trio
 
 from protocol import limits
-from protocol.effects import Answer
-from protocol.inputs import CreateFrom, DropDatabase, Input, Restore, SetBookmark
+from protocol.inputs import CreateFrom, DropDatabase, Input, SetBookmark
 from protocol.state.node import NodeState
 from protocol.wire.records import Origin, Position, Record
 from runtime import durations, operations
@@ -34,6 +33,7 @@ from runtime.history import errors
 from runtime.history.service import Histories
 from runtime.monitoring.peer_query import WITHIN, PeerQuery
 from runtime.node.audit import AuditLog
+from runtime.node.reconfiguration import Operate, restore
 from runtime.operations import NOW, Identity, Rejected
 from runtime.transport.network import Network
 
@@ -54,9 +54,6 @@ _FORMS: Final = (
     "give a position (3.1042), a duration ago (10m), a time with its zone (2026-01-31T12:00:00Z) "
     "or a bookmark"
 )
-
-Operate = Callable[[Callable[[int], Input]], Awaitable[Answer]]
-"""Feeds the input that it makes of a request number to the engine, and returns the answer."""
 
 log = structlog.stdlib.get_logger("history")
 
@@ -203,12 +200,9 @@ class Past:
         used = {one.key for one in record.receipts if one.key.startswith(client)}
         if used and key not in used:
             raise Rejected("this key was used for another restore", "idempotency-key-reused")
-        if not used:
+        if (receipt := record.receipt(key)) is None:
             origin = Origin(incarnation, await self._position(record, given.at, given.before))
-            await self._done(lambda number: Restore(0, number, incarnation, origin, key))
-        latest = self._state.records.get(incarnation)
-        if (receipt := latest and latest.receipt(key)) is None:
-            raise Rejected("this database was dropped meanwhile", "no-such-database")
+            receipt = await restore(self._state, self._operate, incarnation, origin, key=key)
         return operations.Restored(str(receipt.restored), str(receipt.undo), repeated=bool(used))
 
     # Expiry.

@@ -18,7 +18,7 @@ def test_a_file_that_appears_during_the_export_is_not_replaced(
 ) -> None:
     file = tmp_path / "out.sqlite"
 
-    def fetch(_target: Target, into: BinaryIO) -> int:
+    def fetch(_target: Target, into: BinaryIO, _at: None) -> int:
         file.write_text("somebody else's")
         return into.write(b"ours")
 
@@ -32,9 +32,9 @@ def test_a_file_that_appears_during_the_export_is_not_replaced(
 def test_two_exports_to_two_files_of_one_directory_leave_each_other_alone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def fetch(_target: Target, into: BinaryIO) -> int:
+    def fetch(_target: Target, into: BinaryIO, _at: None) -> int:
         if not (tmp_path / "inner").exists():
-            monkeypatch.setattr(transfers, "_fetch", lambda _, other: other.write(b"inner"))
+            monkeypatch.setattr(transfers, "_fetch", lambda _, other, _at: other.write(b"inner"))
             transfers.export(TARGET, tmp_path / "inner")
         return into.write(b"outer")
 

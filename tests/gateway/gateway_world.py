@@ -73,6 +73,16 @@ MEMORY = 1 << 30
 """Of each rqlited; a machine that runs tests has little."""
 
 
+HISTORY: dict[str, tuple[str, dict[str, Any]]] = {
+    "history": ("GET", {}),
+    "resolve": ("GET", {}),
+    "bookmarks": ("GET", {}),
+    "bookmark": ("POST", {"name": "mine"}),
+    "delete-bookmark": ("POST", {"name": "mine"}),
+    "fork": ("POST", {"name": "mine"}),
+    "restore": ("POST", {"at": "10m"}),
+}
+"""The node answers these, and its stand-in has no history."""
 NO_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 """For clients of plain HTTP. Without it, each of them would load the system's certificates."""
 

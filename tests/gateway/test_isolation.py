@@ -14,22 +14,12 @@ import pytest
 import trio
 
 from runtime.gateway.frames import DatabaseRequest, ListNames, Operate
-from tests.gateway.gateway_world import Rqlited, World, gateway, kind_of, post, rqliteds
+from tests.gateway.gateway_world import HISTORY, Rqlited, World, gateway, kind_of, post, rqliteds
 from tests.gateway.transactions_world import Tx
 
 pytestmark = pytest.mark.real
 
 SECRET = "the-secret-of-one"
-HISTORY: dict[str, tuple[str, dict[str, Any]]] = {
-    "history": ("GET", {}),
-    "resolve": ("GET", {}),
-    "bookmarks": ("GET", {}),
-    "bookmark": ("POST", {"name": "mine"}),
-    "delete-bookmark": ("POST", {"name": "mine"}),
-    "fork": ("POST", {"name": "mine"}),
-    "restore": ("POST", {"at": "10m"}),
-}
-"""The node answers these, and its stand-in has no history."""
 REQUESTS: dict[str, tuple[str, dict[str, Any]]] = HISTORY | {
     "query": ("POST", {"sql": "SELECT * FROM t"}),
     "sql": ("POST", {"sql": "SELECT * FROM t"}),

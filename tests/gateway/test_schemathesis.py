@@ -33,8 +33,7 @@ from schemathesis.specs.openapi.checks import (
     unsupported_method,
 )
 
-from tests.gateway.gateway_world import gateway, post, rqliteds
-from tests.gateway.test_isolation import HISTORY
+from tests.gateway.gateway_world import HISTORY, gateway, post, rqliteds
 from tests.gateway.transactions_world import Tx
 
 EXAMPLES = int(os.environ.get("TORPOR_SCHEMATHESIS", "30"))

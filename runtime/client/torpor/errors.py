@@ -130,7 +130,8 @@ class Timeout(Unavailable):
 
 class Conflict(TorporError):
     """The transaction was rolled back: what it had read has changed, the write lock did not come in
-    time, or it was idle for too long. Run it again from its beginning."""
+    time, or it was idle for too long. Run it again from its beginning. With the type ``exists``,
+    the name of a fork is taken."""
 
 
 class MayHaveCommitted(TorporError):
@@ -158,6 +159,7 @@ _BY_TYPE: Final[dict[str, type[TorporError]]] = {
     "limit-exceeded": LimitExceeded,
     "already-committed": AlreadyCommitted,
     "conflict": Conflict,
+    "exists": Conflict,
     "transaction-gone": Conflict,
     "unreachable": Unreachable,
     "timeout": Timeout,

@@ -314,7 +314,7 @@ def _check_group(name: str, problem: str = "bad-request") -> None:
 
 
 def _exists(name: str) -> ApiError:
-    return ApiError("conflict", f"database with name {name} already exists")
+    return ApiError("exists", f"database with name {name} already exists")
 
 
 def _host_of(request: _Request) -> re.Match[bytes]:

@@ -223,7 +223,7 @@ def history_endpoints(sql: Handlers) -> tuple[Endpoint, ...]:
     """Those that the gateway's own node answers. Other gateways cannot reach them."""
     past, config = sql.past, sql.config
     bounds = Bounds(config.transfer_timeout_s, 16 << 10)
-    changed = (*PAST, "conflict", "rejected")
+    changed = (*PAST, "conflict", "rejected", "origin-unavailable")
 
     def read(path: str, run: Run, takes: type, gives: type) -> Endpoint:
         return Endpoint(path, ("GET",), "admin", run, bounds, takes, gives, problems=PAST)
@@ -234,6 +234,7 @@ def history_endpoints(sql: Handlers) -> tuple[Endpoint, ...]:
         )
 
     creates = "write" if config.writes_create else "admin"
+    fork = change("fork", past.fork, bodies.Fork, operations.Forked, creates)
     restore = change("restore", past.restore, bodies.Restore, operations.Restored)
     return (
         read("history", past.history, bodies.Search, operations.HistoryPage),
@@ -241,6 +242,6 @@ def history_endpoints(sql: Handlers) -> tuple[Endpoint, ...]:
         read("bookmarks", past.bookmarks, bodies.Named, operations.Bookmarks),
         change("bookmark", past.bookmark, bodies.SetBookmark, operations.Resolved),
         change("delete-bookmark", past.delete_bookmark, bodies.DeleteBookmark, operations.Resolved),
-        change("fork", past.fork, bodies.Fork, operations.Forked, creates),
+        evolve(fork, problems=(*changed, "exists", "quota-reached")),
         evolve(restore, keyed=True, problems=(*changed, "idempotency-key-reused")),
     )
