@@ -1,4 +1,7 @@
 title: An evicted database is unavailable while the bucket is down, and loses nothing (F434)
+story: |
+  Only the bucket has the database when it goes down. The first client gets an error. No member
+  bootstraps without the origin, so the client after the outage reads every write.
 lasts: 110s
 nodes: {count: 3, replication_factor: 3, hibernation_timeout: 2s, health_interval: 2s, bucket: true, evict_after: 5s}
 workload:

@@ -1,4 +1,7 @@
 title: Nothing is evicted on the word of a bucket that loses what it acknowledges (H7)
+story: |
+  The bucket acknowledges three puts and stores none. Reading the origin back shows that, so the
+  upload is repeated, and the members delete their files only when the bucket has them.
 lasts: 60s
 nodes: {count: 3, replication_factor: 3, hibernation_timeout: 2s, health_interval: 2s, bucket: true, evict_after: 5s}
 workload:

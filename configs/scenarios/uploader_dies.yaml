@@ -1,4 +1,7 @@
 title: Another member uploads when the first one dies before its upload (F433)
+story: |
+  n1 has the first rank, and dies as it begins the upload. The others get no notification. The next
+  one uploads after its delay and notifies the third, so the bucket still gets only one request.
 lasts: 45s
 nodes: {count: 3, replication_factor: 3, hibernation_timeout: 2s, health_interval: 2s, bucket: true}
 workload:
