@@ -110,7 +110,6 @@ OWNERS = {
     "gate": "serve",
     "sleep": "hibernate",
     "membership": "membership",
-    "creation": "create",
     "drop": "drop",
     "fence": "reconfigure",
 }

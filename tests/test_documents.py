@@ -128,8 +128,9 @@ def test_the_column_of_tests_is_fresh(page: Path) -> None:
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_what_a_page_names_is_there(page: Path) -> None:
     missing: list[str] = []
+    generated = page.name == "settings.md"  # there, such a name is a setting's
     for text in _QUOTED.findall(_prose(page)):
-        if re.fullmatch(r"test_\w+", text) and text not in _tests():
+        if re.fullmatch(r"test_\w+", text) and text not in _tests() and not generated:
             missing.append(f"test {text}")
         if _PATH.fullmatch(text) and not any(ROOT.glob(text.rstrip("/"))):
             missing.append(f"file {text}")

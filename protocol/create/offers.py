@@ -19,6 +19,7 @@ from protocol.replica import admission, bootstrap, process
 from protocol.replica.transitions import Subject, fire
 from protocol.state.replica import EpochState, Replica
 from protocol.state.rounds import Lease
+from protocol.replica import origin
 from protocol.turn import Turn
 from protocol.wire.messages import (
     CreateFailed,
@@ -221,7 +222,7 @@ def on_record(turn: Turn, record: Record) -> None:
         process.begin(turn, replica)
         Subject(turn, replica).set_deadlines()
     else:
-        bootstrap.link(turn, replica)
+        origin.link(turn, replica)
 
 
 def on_synced(turn: Turn) -> None:

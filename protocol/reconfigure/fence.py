@@ -24,6 +24,7 @@ from protocol.replica.transitions import fire
 from protocol.serve import gates, sealed
 from protocol.state.replica import EpochState, Replica
 from protocol.state.rounds import Task
+from protocol.replica import origin
 from protocol.turn import Turn
 from protocol.wire.messages import FenceRequest
 from protocol.wire.records import Record
@@ -137,7 +138,7 @@ def _resume(turn: Turn, replica: Replica) -> None:
     if replica.fence.holds or record.generation.evicted or not bootstrap.pending(replica):
         archive.begin(turn, replica)
     else:
-        bootstrap.link(turn, replica)
+        origin.link(turn, replica)
     if not fire(turn, replica, "renew"):
         return  # this generation is fenced too
     turn.cancel("fenced", replica.incarnation)

@@ -27,6 +27,7 @@ from protocol.state.replica import (
     Replica,
     SleepState,
 )
+from protocol.replica import origin
 from protocol.turn import Turn
 from protocol.wire import codec
 from protocol.wire.records import ApiKey, AppLimit, Record
@@ -158,7 +159,7 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
     # Only once every port is held: a start must not take the port of another database (F84).
     for replica in found:
         _resume_one(turn, replica)
-        bootstrap.link(turn, replica)
+        origin.link(turn, replica)
         dropping.note_promise(turn, replica)  # what an epoch was promised for is not stored
     for incarnation, stored in ports_of.items():
         counts["dropped"] += 1

@@ -17,12 +17,9 @@ A crash before the row is erased repeats the bootstrap, which is safe because no
 from __future__ import annotations
 
 from protocol import limits
-from protocol.effects import Fetch
-from protocol.history import archive
-from protocol.inputs import Fetched
 from protocol.state.replica import Replica
 from protocol.turn import Turn
-from protocol.wire.records import EMPTY, Record, Stamp
+from protocol.wire.records import Record, Stamp
 from protocol.wire.rows import Unstarted
 
 
@@ -84,27 +81,3 @@ def pending(replica: Replica) -> bool:
     """Whether this member has not bootstrapped its record's generation, and still may."""
     row = replica.process.unstarted
     return row is not None and row.generation == replica.record.generation.number
-
-
-def link(turn: Turn, replica: Replica) -> None:
-    """Make the local history hold the origin of a generation that has not run here, and begin with
-    it. The database can then be exported or forked without a wake, and the minority that the
-    creation did not wait for gets its copy."""
-    record, generation = replica.record, replica.record.generation
-    if not pending(replica) or generation.evicted or generation.origin == EMPTY:
-        return
-    turn.state.probes += 1
-    replica.process.fetch = turn.state.probes
-    sources = tuple(peer for peer in record.peers if peer != turn.me)
-    turn.act(Fetch(turn.state.probes, replica.internal, record.incarnation, generation, sources))
-
-
-def on_fetched(turn: Turn, fetched: Fetched) -> None:
-    replica = turn.state.replicas.get(fetched.incarnation)
-    if replica is None or replica.process.fetch != fetched.request or not pending(replica):
-        return
-    if fetched.error:
-        turn.decide("origin not fetched", replica, fetched.error[: limits.DETAIL], "H6")
-        turn.after("origin", replica.incarnation, limits.ORIGIN_RETRY)
-    elif not replica.discard:
-        archive.begin(turn, replica)

@@ -84,6 +84,27 @@ def test_P13_F16_any_majority_serves_a_new_database(dead: str) -> None:
     assert "join" not in modes(starts, dead)
 
 
+@pytest.mark.parametrize("rf", [1, 3])
+def test_F106_a_drop_frees_the_name_when_most_members_are_retired_before_they_ran(rf: int) -> None:
+    world = formed(5, rf)
+    world.query("p1")
+    until(world, "database created")
+    first = record(world)
+    lost = first.peers[: first.quorum]
+    for peer in lost:
+        world.crash(peer)
+    left = max(world.machines.keys() - set(lost))
+    world.run(15 * SECOND)
+    for peer in lost:
+        world.retire(left, peer)
+    world.run(2 * SECOND)
+    assert not world.events("new database serves")
+    assert drop(world, left) == ""
+    world.query(left)
+    until(world, "new database serves")
+    assert record(world).incarnation != first.incarnation
+
+
 def test_F400_a_member_that_has_lost_its_store_joins_instead() -> None:
     world = formed()
     assert serves(world, "p1")

@@ -12,7 +12,7 @@ from protocol.cluster import keys, promises
 from protocol.drop import dropping
 from protocol.hibernate import voting, wake
 from protocol.limits import MILLISECOND, SECOND
-from protocol.replica import process
+from protocol.replica import bootstrap, process
 from protocol.serve import gates
 from protocol.wire import codec, messages
 from protocol.wire.rows import EpochPromise
@@ -209,13 +209,11 @@ def test_F352_a_member_that_wakes_nobody_is_noticed(monkeypatch: pytest.MonkeyPa
 
 
 def test_P12_a_group_that_is_bootstrapped_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    real = process.launch
+    def first_time(turn: Any, record: Any) -> bool:
+        return record.counts(turn.me)  # whichever store the record names
 
-    def launch(turn: Any, replica: Any, _mode: str, join: Any = (), peers: Any = None) -> None:
-        real(turn, replica, "found", join, peers)
-
-    monkeypatch.setattr(process, "launch", launch)
-    assert "P12" in broken(story("rqlited_and_node_die"))
+    monkeypatch.setattr(bootstrap, "invited", first_time)
+    assert "P12" in broken(story("bootstrapped_and_wiped"))
 
 
 def test_F20_a_directory_that_stays_behind_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:

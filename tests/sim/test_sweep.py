@@ -31,7 +31,7 @@ EFFECTS = sweep.effects(LIFE)
 
 def test_the_reference_run_goes_through_every_kind_of_effect_of_a_life() -> None:
     seen = Counter(EFFECTS)
-    assert seen["Start"] == 2
+    assert seen["Start"] == 3  # the bootstrap, the first run, and the wake
     assert seen["Terminate"] == 2
     assert seen.keys() >= {
         "Write",

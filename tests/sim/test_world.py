@@ -129,7 +129,7 @@ def test_a_stop_waits_for_the_statements_in_flight_and_a_kill_does_not() -> None
     assert not process.listening
     machine.schedule.run(5 * SECOND)
     assert (process.alive, seen) == (False, ["ok"])
-    other = rqlited(machine, "restart", 2)
+    other = rqlited(machine, 2)
     machine.schedule.run(6 * SECOND)
     other.read(lambda _, outcome, *__: seen.append(outcome), None, lasts=3 * SECOND)
     other.kill()
@@ -245,20 +245,20 @@ def test_F41_another_leader_shows_the_same_rows_in_the_same_order() -> None:
 def test_F164_a_dropped_database_answers_no_query_that_began_later() -> None:
     history = History("db")
     history.sent |= {1, 2}
-    history.acknowledge(1, 10, "a", 5)
+    history.acknowledge(1, 10, ("a", 1), 5)
     history.answered = 1
     history.dropping("a")
     assert not history.exists
-    history.saw([1], 1, begun=20, source="a")
+    history.saw([1], 1, begun=20, source=("a", 1))
     history.dropped("a", 30, done=True)
-    history.saw([1], 1, begun=29, source="a")
-    history.saw([], 0, begun=40, source="b")
+    history.saw([1], 1, begun=29, source=("a", 1))
+    history.saw([], 0, begun=40, source=("b", 1))
     assert history.exists
     assert history.dropped_incarnations == {"a"}
     with pytest.raises(Violation, match="F164"):
-        history.saw([1], 1, begun=31, source="a")
+        history.saw([1], 1, begun=31, source=("a", 1))
     with pytest.raises(Violation, match="F164"):
-        history.saw_sealed([1], 31, "a")
+        history.saw_sealed([1], 31, ("a", 1))
 
 
 def test_F165_a_drop_that_failed_does_not_take_effect_later() -> None:
@@ -266,11 +266,11 @@ def test_F165_a_drop_that_failed_does_not_take_effect_later() -> None:
     history.sent |= {1, 2}
     history.dropping("a")
     history.dropped("a", 30, done=False)
-    history.acknowledge(1, 40, "a", 35)
-    history.saw([], 0, begun=50, source="b")  # it may still have been under way
-    history.acknowledge(2, 60 * SECOND, "a", 35)
+    history.acknowledge(1, 40, ("a", 1), 35)
+    history.saw([], 0, begun=50, source=("b", 1))  # it may still have been under way
+    history.acknowledge(2, 60 * SECOND, ("a", 1), 35)
     with pytest.raises(Violation, match="F165"):
-        history.saw([], 0, begun=61 * SECOND, source="b")
+        history.saw([], 0, begun=61 * SECOND, source=("b", 1))
 
 
 # --- the trace ---

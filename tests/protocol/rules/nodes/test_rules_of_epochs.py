@@ -236,7 +236,8 @@ def test_P2_F156_the_lowest_eligible_member_with_a_copy_tries_first(
         ("", 9, Stamp(1, 3, 1), False),
         ("p3", 9, Stamp(1, 3, 1), False),
         ("p3", 10, Stamp(1, 3, 0), False),
-        ("p3", 10, Stamp(2, 0, 0), True),
+        ("p3", 10, Stamp(1, 4, 0), True),
+        ("p3", 10, Stamp(2, 0, 0), False),  # a promise counts for one generation (P66)
     ],
 )
 def test_P1_an_epoch_has_one_holder_who_knows_the_newest_members(

@@ -66,7 +66,7 @@ OTHERS_DOWN = both(down("p1"), down("p3"))
 ALL_DOWN = both(OTHERS_DOWN, down("p2"))
 
 
-@pytest.mark.parametrize("state", ["active", "idle", "replacing", "waking", "dropping"])
+@pytest.mark.parametrize("state", ["active", "idle", "replacing", "creating", "waking", "dropping"])
 def test_F12_a_client_waits_while_the_process_does_not_serve(state: str) -> None:
     trial = active(queries(), database(state=state, process__state="stopping"))
     assert (trial.emitted, trial.replica.waiters) == (set(), [CLIENT])
@@ -75,7 +75,8 @@ def test_F12_a_client_waits_while_the_process_does_not_serve(state: str) -> None
 def test_R38_each_client_gets_one_answer() -> None:
     trial = starting(queries(1)).take(queries(2)).take(ready())
     assert (actions(trial, fx.Answer), trial.replica.waiters) == ([fx.Answer(1), fx.Answer(2)], [])
-    assert active(queries(), database(state="failed")).first(fx.Answer).problem == "instance-failed"
+    ended = active(queries(), database(state="dropped"))
+    assert [one.problem for one in actions(ended, fx.Answer)] == ["instance-failed"]
     assert not snapshotting(queries(1)).take(queries(2)).emitted
 
 
