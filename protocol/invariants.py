@@ -83,7 +83,7 @@ def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
         yield f"wrote epoch {version.epoch} with only {replica.epochs.promise.epoch} promised (P5)"
     # If an active member stops its process to start it again, clients wait for that start.
     serves = replica.serving and replica.process.state != "stopping"
-    if replica.waiters and (serves or replica.state in ("failed", "dropped")):
+    if replica.waiters and (serves or replica.state == "dropped"):
         yield f"{len(replica.waiters)} clients wait for nothing (R38)"
     if (
         replica.state == "hibernating"

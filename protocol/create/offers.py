@@ -15,11 +15,10 @@ from protocol.create import coordinator, requester
 from protocol.effects import Fetch, HoldPort, ReleasePorts, ReservePorts
 from protocol.ids import DatabaseName, Peer
 from protocol.inputs import Fetched
-from protocol.replica import admission, bootstrap, process
+from protocol.replica import admission, bootstrap, origin, process
 from protocol.replica.transitions import Subject, fire
 from protocol.state.replica import EpochState, Replica
 from protocol.state.rounds import Lease
-from protocol.replica import origin
 from protocol.turn import Turn
 from protocol.wire.messages import (
     CreateFailed,

@@ -19,12 +19,11 @@ from protocol.hibernate import machine as hibernation
 from protocol.hibernate import wake
 from protocol.history import archive
 from protocol.membership import join
-from protocol.replica import bootstrap, endings, process
+from protocol.replica import bootstrap, endings, origin, process
 from protocol.replica.transitions import fire
 from protocol.serve import gates, sealed
 from protocol.state.replica import EpochState, Replica
 from protocol.state.rounds import Task
-from protocol.replica import origin
 from protocol.turn import Turn
 from protocol.wire.messages import FenceRequest
 from protocol.wire.records import Record

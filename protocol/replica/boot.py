@@ -16,7 +16,7 @@ from protocol.history import archive
 from protocol.ids import derived
 from protocol.inputs import Boot
 from protocol.reconfigure import fence
-from protocol.replica import bootstrap
+from protocol.replica import origin
 from protocol.replica.transitions import fire
 from protocol.state.replica import (
     DropState,
@@ -27,7 +27,6 @@ from protocol.state.replica import (
     Replica,
     SleepState,
 )
-from protocol.replica import origin
 from protocol.turn import Turn
 from protocol.wire import codec
 from protocol.wire.records import ApiKey, AppLimit, Record

@@ -27,7 +27,11 @@ def link(turn: Turn, replica: Replica) -> None:
 
 def on_fetched(turn: Turn, fetched: Fetched) -> None:
     replica = turn.state.replicas.get(fetched.incarnation)
-    if replica is None or replica.process.fetch != fetched.request or not bootstrap.pending(replica):
+    if (
+        replica is None
+        or replica.process.fetch != fetched.request
+        or not bootstrap.pending(replica)
+    ):
         return
     if fetched.error:
         turn.decide("origin not fetched", replica, fetched.error[: limits.DETAIL], "H6")

@@ -87,9 +87,7 @@ def checked(scenario: Scenario, twins: Twins) -> Outcome:
 
 
 @pytest.mark.parametrize("every", [1, 7, 50])
-@pytest.mark.parametrize(
-    "name", ["sleep_and_wake", "failover", "start_fails", "concurrent_create"]
-)
+@pytest.mark.parametrize("name", ["sleep_and_wake", "failover", "start_fails", "concurrent_create"])
 def test_a_restored_engine_behaves_like_the_original(
     name: str, every: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

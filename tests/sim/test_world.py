@@ -60,9 +60,9 @@ def test_F24_a_crash_keeps_whole_transactions_up_to_some_point_and_everything_sy
     assert kept == {("a1", "b1"), ("a1", "b2", "c2"), ("b2", "c2")}
 
 
-def rqlited(host: Host, run: int = 1) -> Rqlited:
-    """The only member of a new database."""
-    groups, voters = Groups(), (("n.s-1-x.0", ":7001"),)
+def rqlited(host: Host, run: int = 1, groups: Groups | None = None) -> Rqlited:
+    """The only member of a new database. A later run needs the ``groups`` of the first."""
+    groups, voters = groups or Groups(), (("n.s-1-x.0", ":7001"),)
     start = Start("app_users", "s-1-x", run, "restart", "n.s-1-x.0", 5001, 7001, voters=voters)
     if run == 1:
         bootstrap(groups, host, start)
@@ -118,8 +118,8 @@ def test_F45_a_second_rqlited_on_a_directory_is_a_violation() -> None:
 
 
 def test_a_stop_waits_for_the_statements_in_flight_and_a_kill_does_not() -> None:
-    machine = host()
-    process = rqlited(machine)
+    machine, groups = host(), Groups()
+    process = rqlited(machine, 1, groups)
     machine.schedule.run(SECOND)
     seen = list[str]()
     process.read(lambda _, outcome, *__: seen.append(outcome), None, lasts=3 * SECOND)
@@ -129,7 +129,7 @@ def test_a_stop_waits_for_the_statements_in_flight_and_a_kill_does_not() -> None
     assert not process.listening
     machine.schedule.run(5 * SECOND)
     assert (process.alive, seen) == (False, ["ok"])
-    other = rqlited(machine, 2)
+    other = rqlited(machine, 2, groups)
     machine.schedule.run(6 * SECOND)
     other.read(lambda _, outcome, *__: seen.append(outcome), None, lasts=3 * SECOND)
     other.kill()

@@ -75,7 +75,7 @@ def test_F12_a_client_waits_while_the_process_does_not_serve(state: str) -> None
 def test_R38_each_client_gets_one_answer() -> None:
     trial = starting(queries(1)).take(queries(2)).take(ready())
     assert (actions(trial, fx.Answer), trial.replica.waiters) == ([fx.Answer(1), fx.Answer(2)], [])
-    ended = active(queries(), database(state="dropped"))
+    ended = active(queries(), database(state="quarantined"))
     assert [one.problem for one in actions(ended, fx.Answer)] == ["instance-failed"]
     assert not snapshotting(queries(1)).take(queries(2)).emitted
 
