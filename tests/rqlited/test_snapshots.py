@@ -38,13 +38,13 @@ async def test_F46_a_snapshot_that_was_cut_off_is_repaired_and_no_row_is_lost(
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
         await run.insert(1)
-        made = await snapshot(w, run)
         if which == "next":
-            kept = tmp_path / "before"
-            shutil.copytree(made, kept)
-            await run.insert(2)
-            before, made = made, await snapshot(w, run)
-            kept.rename(before)  # it goes after the description of the next one was written
+            await snapshot(w, run)
+        (before,) = (meta.parent for meta in run.files.rqlite.glob("rsnapshots/*/meta.json"))
+        kept = shutil.copytree(before, tmp_path / "before")
+        await run.insert(2)
+        made = await snapshot(w, run)
+        kept.rename(before)  # it goes after the description of the next one was written
         await run.insert(3)
         await run.stop()
         whole = json.loads(made.joinpath("meta.json").read_bytes())
@@ -56,12 +56,11 @@ async def test_F46_a_snapshot_that_was_cut_off_is_repaired_and_no_row_is_lost(
             assert (ended.cause, "failed to read meta" in ended.detail) == ("crashed", True)
 
         run = await w.start("restart")
-        expected = [[1], [3]] if which == "first" else [[1], [2], [3]]
+        expected = [[1], [2], [3]]
         assert await run.rows() == expected
-        if which == "next":
-            repaired = json.loads(made.joinpath("meta.json").read_bytes())
-            for key in ("Version", "ID", "Index", "Term", "Configuration", "ConfigurationIndex"):
-                assert repaired[key] == whole[key]
+        repaired = json.loads(made.joinpath("meta.json").read_bytes())
+        for key in ("Version", "ID", "Index", "Term", "Configuration", "ConfigurationIndex"):
+            assert repaired[key] == whole[key]
         await run.insert(4)
         await snapshot(w, run)
         await run.stop()
