@@ -1,7 +1,7 @@
 title: A creation and a wake do not wait for Raft's timer (F361)
 story: |
-  Raft's own timer would start an election after one to two seconds. The founder campaigns as soon
-  as its rqlited is up. At the wake, one member does so after a pre-vote.
+  Raft's own timer would start an election after one to two seconds. At the creation and at the wake,
+  one member campaigns as soon as its rqlited is up.
 seed: 1
 lasts: 12s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 2s}

@@ -48,7 +48,7 @@ class Finding:
 
 
 _KINDS: Final = (
-    *("replicas-lost", "creation-lost", "node-down", "under-replicated", "unresponsive"),
+    *("replicas-lost", "node-down", "under-replicated", "unresponsive"),
     "",  # all others
     "shared-zone",
 )

@@ -102,10 +102,10 @@ class Usage:
             self._durations["sleep"].observe((now - self._falling.pop(internal)) / 1e6)
 
     def _woken(self, decision: Decision) -> None:
-        """The last member to start in a creation is *woken* too, but that database has never
-        slept."""
+        """A member that restarts before a new database has ever slept is *woken* too, but that is
+        no wake. A fork begins asleep, so its first start is one."""
         record = directory.chosen(self._engine.state, decision.database)
-        if record is None or record.version.epoch == _FIRST_EPOCH:
+        if record is None or (record.version.epoch, record.phase) == (_FIRST_EPOCH, "active"):
             return
         self._durations["wake"].observe(_seconds(decision, "wakeup_ms"))
         use, hour = self.databases.setdefault(record.incarnation, Use()), self.hour

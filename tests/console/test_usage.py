@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 from protocol.effects import Decision
+from protocol.inputs import CreateFrom
+from protocol.limits import SECOND
+from protocol.wire.records import Origin, Position
+from tests.protocol.setups import formed
 from runtime.gateway.frames import Served
 from runtime.histogram import Histogram
 from runtime.monitoring.usage import HOUR, HOURS, Usage, Use
@@ -24,6 +28,18 @@ def test_R62_a_creation_is_no_wake_and_old_hours_are_forgotten() -> None:
     assert usage.totals()["database_hourly_wakes_max"] == 2
     now[0] += 2 * HOUR
     assert usage.totals()["database_hourly_wakes_max"] == 0
+
+
+def test_R62_the_first_start_of_a_fork_is_a_wake() -> None:
+    world = formed()
+    origin = Origin("aa-1-00", Position(1, 42))
+    world.step("p1", CreateFrom, request=-1, app="myapp", name="users", origin=origin)
+    world.run(SECOND)
+    node = world.machines["p1"].node
+    assert node is not None
+    usage = Usage(node, {}, lambda: 0)
+    usage.decided(Decision("woken", "myapp_users", "", "", (("wakeup_ms", 400),)))
+    assert [use.wakes for use in usage.databases.values()] == [1]
 
 
 def test_R62_databases_that_do_not_exist_take_no_memory() -> None:

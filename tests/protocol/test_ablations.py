@@ -213,7 +213,7 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
         test_lifecycle.test_P7_deadlines_expire_before_the_input_is_looked_at
     ),
     "P11 the members start before the creation is durable": (
-        test_lifecycle.test_P11_creation_promise_and_record_are_durable_before_the_founder_starts
+        test_lifecycle.test_P11_creation_promise_and_record_are_durable_before_rqlited_starts
     ),
     "P11 a coordinator ignores the nodes that responses name": (
         test_creation.test_F104_P11_nodes_that_join_between_a_denial_and_the_creation_are_counted

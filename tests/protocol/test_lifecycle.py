@@ -56,7 +56,7 @@ def test_F12_nobody_is_answered_before_a_strong_read_passed() -> None:
     assert solo.answers[request].problem is None
 
 
-def test_P11_creation_promise_and_record_are_durable_before_the_founder_starts() -> None:
+def test_P11_creation_promise_and_record_are_durable_before_rqlited_starts() -> None:
     solo = Solo(hold={fx.ReservePorts})
     solo.query()
     ticket = solo.release(fx.ReservePorts).ticket

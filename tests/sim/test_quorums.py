@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from protocol.cluster import epochs
-from protocol.create import coordinator, decision
+from protocol.create import coordinator
 from protocol.replica import process
 from sim.scenario import loader
 from sim.scenario.play import play
@@ -34,10 +34,9 @@ def always(*_: object) -> bool:
     [
         (epochs, "enough", always, "create", "P2"),
         (coordinator, "majority", one, "create", "P11"),
-        (decision, "enough", always, "create_coordinator_dies", "P12"),
         (process, "enough", always, "taken_port", "P6"),
     ],
-    ids=["epochs", "creations", "outcomes", "addresses"],
+    ids=["epochs", "creations", "addresses"],
 )
 def test_a_majority_of_one_is_noticed(
     monkeypatch: pytest.MonkeyPatch,

@@ -3,7 +3,6 @@
 export const KINDS = {
   awake: "awake",
   asleep: "asleep",
-  new: "being created",
   replacing: "replacing",
   degraded: "under-replicated",
   unavailable: "cannot answer",
