@@ -203,7 +203,7 @@ class Rebuild:
         internal = DatabaseName.internal_of(app, name)
         # A smaller cluster, as for a drill, gives it the replicas that the settings say.
         replicas = wish.replicas if wish.replicas <= len(self._live()) else 0
-        while not (found := [one for one in self._state.living(internal) if _is_created(one)]):
+        while not (found := self._state.living(internal)):
             answer = await self._operate(
                 lambda n: CreateFrom(
                     0, n, app, name, origin, (), replicas, database.expires, evicted=True
@@ -211,7 +211,7 @@ class Rebuild:
             )
             if answer.problem is not None:
                 self._creating = f"{app}/{name} is not created yet: {answer.detail}"
-            if not any(map(_is_created, self._state.living(internal))):
+            if not self._state.living(internal):
                 await trio.sleep(_POLL_S if answer.problem else _POLL_S / 50)
         record = found[0]
         if record.creation.origin != origin:
@@ -242,7 +242,6 @@ class Rebuild:
                 if one.record.generation.evicted
                 and key not in self._fetched
                 and not (self._bucket and self._bucket.has(key))  # or it is evicted on purpose
-                and _is_created(one.record)
                 and self._is_old(one.record.generation.origin.history)
             }
             for key in [*self._unfetched]:
@@ -317,7 +316,3 @@ class Rebuild:
                 await thread(shutil.copyfile, spooled, path)
                 return
         await source.download(old, segment, path)
-
-
-def _is_created(record: Record) -> bool:
-    return record.phase != "creating"

@@ -6,10 +6,10 @@ from protocol.effects import Decision
 from protocol.inputs import CreateFrom
 from protocol.limits import SECOND
 from protocol.wire.records import Origin, Position
-from tests.protocol.setups import formed
 from runtime.gateway.frames import Served
 from runtime.histogram import Histogram
 from runtime.monitoring.usage import HOUR, HOURS, Usage, Use
+from tests.protocol.setups import formed
 from tests.protocol.solo import Solo
 
 

@@ -132,7 +132,7 @@ class Changes:
         databases = {
             key: Database.of(record)
             for key, record in state.records.items()
-            if self._records.get(key) is not record and record.phase != "creating"
+            if self._records.get(key) is not record
         }
         self._records = dict(state.records)
         absent = self.known.databases.keys() - state.records.keys()

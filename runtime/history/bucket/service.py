@@ -466,8 +466,7 @@ class Bucket:
         return [
             key
             for key, one in self._state.replicas.items()
-            if one.record.phase != "creating"
-            and min(live.intersection(one.record.peers), default=me) == me
+            if min(live.intersection(one.record.peers), default=me) == me
         ]
 
     def _is_stale(self, history: str) -> bool:
