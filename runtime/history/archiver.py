@@ -233,6 +233,8 @@ class Archiver:
         # Below its snapshot, a log may be cut, or have entries that the leader has replaced.
         if archived := first < (through := snapshot_index(files)):
             await self.archive(replica.internal, incarnation, number, through, False)
+        elif (await self.thread(last_entry, files))[1] <= first:
+            return [], Position(number, first)  # an idle database costs rqlited no request
         else:
             through = max(first, await self._applied(files))
 

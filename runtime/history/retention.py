@@ -95,7 +95,6 @@ class Retention:
                 "history-shortened",
                 f"History is shorter than history.keep, because {because}",
                 "The oldest positions of the largest histories were deleted early.",
-                node=self._state.config.peer,
                 databases=count,
             )
             for because, count in counts.items()

@@ -387,7 +387,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     )
     erasures.elsewhere.append(control.past.erase)
     histories.wake = control.wake
-    control.findings.append(histories.retention.problems)
+    monitor.findings.append(histories.retention.problems)
     rebuild = Rebuild(
         engine.state, data_dir, histories, network, monitor.live, control.operate, feed, bucket
     )

@@ -135,8 +135,6 @@ class Control:
         self._monitor = monitor
         self._recoveries = recoveries
         self._erasures = erasures
-        self.findings: list[Callable[[], Iterable[Finding]]] = []
-        """Each returns the problems of another part of this node."""
         self._names = monitor.names.shown
         self._console = console
         self._requests = 0
@@ -371,7 +369,6 @@ class Control:
     def _shown_problems(self, findings: Iterable[Finding]) -> list[dict[str, Any]]:
         own = (*self._recoveries.problems(), *self._monitor.problems(), *self._monitor.forecast())
         own += tuple(self._erasures.problems())
-        own += tuple(finding for part in self.findings for finding in part())
         return status.problems((*findings, *own), self._names(), time.time())
 
     def _node(self, view: views.NodeView) -> dict[str, Any]:

@@ -40,8 +40,14 @@ class _Cursor:
     sent: int
     read: int
     """``(sent, read]`` has no write."""
-    behind_since: float = 0.0
-    """Unix seconds since which the log could not be read to its end, or 0."""
+
+
+@define
+class _Behind:
+    """A log that was not read to its end. ``since``: Unix seconds. ``because``: any error."""
+
+    since: float
+    because: str = ""
 
 
 class Journal:
@@ -70,22 +76,28 @@ class Journal:
         self.sent = 0
         """Objects so far."""
         self._cursors: dict[str, _Cursor] = {}
+        self._behind: dict[str, _Behind] = {}
         self._entry = Entry()
         self._since = 0.0
 
     @property
     def behind_since(self) -> float:
         """Unix seconds of the oldest write or change that it has seen and not sent, or 0."""
-        times = (self._since, *(one.behind_since for one in self._cursors.values()))
+        times = (self._since, *(one.since for one in self._behind.values()))
         return min(filter(None, times), default=0.0)
+
+    @property
+    def errors(self) -> list[str]:
+        """Why logs cannot be read."""
+        return [one.because for one in self._behind.values() if one.because]
 
     async def run(self, lag: float) -> None:
         """Until cancelled."""
         while True:
-            due = trio.current_time() + lag
+            due, recent = trio.current_time() + lag, time.time() - RETRY_S
             if not await self.flush():
                 due = trio.current_time() + RETRY_S
-            elif any(one.behind_since for one in self._cursors.values()):
+            elif any(not one.because or one.since > recent for one in self._behind.values()):
                 due = min(due, trio.current_time() + RETRY_S / 10)
             await trio.sleep_until(due)
 
@@ -113,8 +125,9 @@ class Journal:
         self._cursors = {
             key: one for key, one in self._cursors.items() if leading.get(key) == one.generation
         }
+        self._behind = {key: one for key, one in self._behind.items() if key in leading}
         # If there is more than one object takes, those go first that have waited longest.
-        waiting = {key: one.behind_since for key, one in self._cursors.items() if one.behind_since}
+        waiting = {key: one.since for key, one in self._behind.items()}
         queue = iter(sorted(leading, key=lambda key: waiting.get(key, time.time())))
 
         async def read() -> None:
@@ -129,43 +142,40 @@ class Journal:
             self._since = min([now, *(one.writes[0].time / 1e9 for one in entry.ranges)])
 
     async def _read(self, incarnation: str, generation: int) -> None:
-        cursor = self._cursors.get(incarnation) or await self._begin(incarnation, generation)
-        if cursor is None:
-            return
+        """Whatever keeps it from the log's end leaves the database in ``_behind``."""
         began, ranges = time.time(), self._entry.ranges
-        cursor.behind_since = cursor.behind_since or began
-        while sum(one.size for one in ranges) < BATCH:
-            try:
+        try:
+            while sum(one.size for one in ranges) < BATCH:
                 with trio.fail_after(_READ_S):
+                    if (cursor := self._cursors.get(incarnation)) is None:
+                        cursor = await self._begin(incarnation, generation)
                     after = Position(generation, cursor.read)
                     writes, through = await self._histories.committed(incarnation, after)
-            except Gap:  # a snapshot has cut the log, so the segments have these writes (H2)
-                del self._cursors[incarnation]
-                return
-            except (HistoryError, OSError, trio.TooSlowError) as error:
-                log.debug("log not read", incarnation=incarnation, because=str(error))
-                return
-            if through.generation != generation:
-                return
-            cursor.read = max(cursor.read, through.index)
-            if writes:
-                ranges.append(Range(incarnation, generation, cursor.sent, cursor.read, writes))
-                cursor.sent = cursor.read
-            if not writes or writes[-1].time / 1e9 >= began - RETRY_S / 10:
-                cursor.behind_since = 0.0
-                return
-            cursor.behind_since = writes[-1].time / 1e9
+                if through.generation != generation:
+                    break
+                cursor.read = max(cursor.read, through.index)
+                if writes:
+                    ranges.append(Range(incarnation, generation, cursor.sent, cursor.read, writes))
+                    cursor.sent = cursor.read
+                if not writes or writes[-1].time / 1e9 >= began - RETRY_S / 10:
+                    self._behind.pop(incarnation, None)
+                    return
+                self._behind[incarnation] = _Behind(writes[-1].time / 1e9)
+        except (HistoryError, OSError, trio.TooSlowError) as error:
+            if isinstance(error, Gap):  # a snapshot has cut the log, so segments have these (H2)
+                self._cursors.pop(incarnation, None)
+            because = f"the log of {incarnation} is not read: {str(error) or 'it takes too long'}"
+            self._behind.setdefault(incarnation, _Behind(began)).because = because
+        self._behind.setdefault(incarnation, _Behind(began))
 
-    async def _begin(self, incarnation: str, generation: int) -> _Cursor | None:
+    async def _begin(self, incarnation: str, generation: int) -> _Cursor:
         """A new leader does not know what its predecessor has sent. So it begins where its own
         segments end, and makes sure that the bucket has those."""
-        try:
-            ours = await trio.to_thread.run_sync(self._histories.history(incarnation).timeline)
-        except OSError:
-            return None
-        sent = Timeline(incarnation, ours.published()).archived(generation)
-        if not sent:
-            return None
+        archiver = self._histories.archiver
+        await archiver.link(incarnation)
+        ours = await archiver.thread(archiver.history(incarnation).timeline)
+        if not (sent := Timeline(incarnation, ours.published()).archived(generation)):
+            raise Gap(f"its history lacks the generation {generation}")
         self._upload(incarnation, Position(generation, sent))
         self._cursors[incarnation] = _Cursor(generation, sent, ours.archived(generation))
         return self._cursors[incarnation]

@@ -211,7 +211,7 @@ class Bucket:
     def problems(self) -> list[Finding]:
         found, behind = list[Finding](), self.behind
         if self._errors or behind > self._schedule.lag + LATE_S:
-            because = next(iter(self._errors.values()), "it is slow")
+            because = next(iter((*self._errors.values(), *self._journal.errors)), "it is slow")
             summary, age = "The bucket is not maintained", None
             if behind:
                 summary, age = "The bucket lacks writes", round(behind * 1e6)
