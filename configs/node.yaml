@@ -63,7 +63,6 @@ gateway:
   max_parameters: 32766         # of a statement
   max_statements: 1000          # of a transaction
   max_transfers: 4              # exports of one worker at one time, and as many imports
-  max_import: 64MiB             # one request of an import; rqlited may need 20 times as much memory
   max_waiting: 2000             # queries that wait for one database to open, for each worker
   max_requests_per_second: 0    # of one key, for each worker; 0: no limit
   max_concurrent_requests: 0    # of one key at one time, for each worker; 0: no limit

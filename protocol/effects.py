@@ -28,6 +28,7 @@ from protocol.wire.records import (
     Generation,
     Phase,
     Position,
+    Record,
     Seal,
 )
 
@@ -313,12 +314,16 @@ class Terminate:
 
 @frozen
 class Trash:
-    """Move the directory of a dropped incarnation to the trash."""
+    """Give up a stopped replica's directory. If its database was dropped, the rest of its log goes
+    into its history, for an undrop. Otherwise it is set aside (F80)."""
 
     internal: str
     incarnation: str
-    members: tuple[str, ...] = ()
-    """All members, if this node was one to the end. A majority of them has each write (F263)."""
+    record: Record | None = None
+    """The last one, if this node was a member. A majority of its members has each write (F263)."""
+    log: Literal["complete", "partial", "unstarted"] = "partial"
+    """``partial``: it may lack what this member has acknowledged. ``unstarted``: there is none,
+    because this member has not bootstrapped the record's generation."""
 
 
 @frozen

@@ -125,6 +125,9 @@ class Restore:
     """If one of the record's receipts has it, nothing is done again (F410)."""
     sources: tuple[str, ...] = ()
     """Nodes that have the origin's history, besides the members."""
+    unless_after: Position | None = None
+    """If the log ends after this position, the contents stay. The receipt's ``undo`` is that end,
+    so it tells which happened (F122)."""
 
 
 @frozen
@@ -154,14 +157,6 @@ class Retire:
     """It has just responded to the runtime. It stays live for three heartbeats after it dies."""
     sole_writes: tuple[str, ...] = ()
     """With ``running``: ``app/name`` of databases whose newest log it alone has (F324)."""
-
-
-@frozen
-class Recovering:
-    """The databases that operators recover now, as (``app/name``, the node that does it) (F297)."""
-
-    now: int
-    names: tuple[tuple[str, str], ...]
 
 
 @frozen
@@ -238,8 +233,8 @@ class SetBookmark:
 
 @frozen
 class DropDatabase:
-    """An operator drops a database (R8). ``without_data``: in a recovery, the members that have
-    just reported that they have no replica (F298)."""
+    """An operator drops a database (R8). ``without_data``: of a quarantined one, the members that
+    have just reported that they have no replica (F11)."""
 
     now: int
     request: int
@@ -247,7 +242,6 @@ class DropDatabase:
     without_data: tuple[str, ...] = ()
     sent: int = 0
     """When the request was sent, on the clock of ``now``; 0: unknown (F264)."""
-    recovery: bool = False
 
 
 @frozen
@@ -602,7 +596,6 @@ Input = (
     | SetBookmark
     | DropDatabase
     | DataFound
-    | Recovering
     | SetLimits
     | CreateKey
     | RevokeKey

@@ -76,11 +76,31 @@ class SetDatabase(OneDatabase, frozen=True, kw_only=True):
     replicas: Annotated[int, Meta(ge=1, le=99)] | UnsetType = UNSET
 
 
+class Undrop(OneDatabase, frozen=True, kw_only=True):
+    """`incarnation`: which one, if several of this name were dropped. `into`: another name for it.
+    `replace`: also if that name is taken. `force`: also if most of its members are missing, so that
+    it may lack writes."""
+
+    into: Text = ""
+    replace: bool = False
+    force: bool = False
+
+
 class Erase(OneDatabase, frozen=True, kw_only=True):
     """All dropped databases of this name, or only the `incarnation`. `drop`: first drop the one
     that has the name now. Without `drop`, the request can be repeated until it is `done`."""
 
     drop: bool = False
+
+
+class Recover(OfApp, frozen=True, kw_only=True):
+    """Either one database, or `all` that have lost half of their replicas or more. `dry_run`: only
+    list them. `without_bucket`: ignore the bucket, although it may have newer writes."""
+
+    name: Text = ""
+    all: bool = False
+    dry_run: bool = False
+    without_bucket: bool = False
 
 
 class Sleep(OfApp, frozen=True, kw_only=True):
@@ -168,21 +188,21 @@ class Restore(AtPoint, frozen=True, kw_only=True):
     """The client's idempotency key."""
 
 
-class LogEnds(Arguments, frozen=True, kw_only=True):
-    internal: str
-    incarnation: str
+class Stage(OneDatabase, frozen=True, kw_only=True):
+    upload: Annotated[str, Meta(pattern=r"^[0-9a-f]{32}$")]
+    """The name of its directory; see :mod:`runtime.machine.uploads`."""
 
 
-class OfRecovery(Arguments, frozen=True, kw_only=True):
-    database: str
-    """APP/NAME."""
+class Import(OneDatabase, frozen=True, kw_only=True):
+    """An origin that the node ``source`` has staged. ``size``: bytes."""
 
-
-class Inherit(OneDatabase, frozen=True, kw_only=True):
-    """What a recovered database had, as in :class:`protocol.wire.records.Preference`."""
-
-    sleep_after: int = -1
-    replicas: int
+    history: Annotated[str, Meta(pattern=r"^staged-[0-9a-f]+$")]
+    position: str
+    source: str
+    size: int
+    replace: bool = False
+    unless_after: str = ""
+    """A position. If the database's log ends after it, nothing is replaced."""
 
 
 # Results. An operator gets further members, which may change between releases. An application's
@@ -221,10 +241,32 @@ class DatabaseInfo(Struct, frozen=True):
     sleep_after: float | str
 
 
+class DroppedInfo(Struct, frozen=True):
+    """A dropped database. `dropped`: Unix seconds. `size`: bytes. `complete`: most of its members
+    are up and have it, so it comes back with every write."""
+
+    app: str
+    name: str
+    incarnation: str
+    dropped: int
+    size: int
+    complete: bool
+
+
+class Recovered(Changed, frozen=True):
+    """If `recovered`, `detail` says which writes may be lost. Otherwise it says why not."""
+
+    app: str
+    name: str
+    recovered: bool
+
+
 class Erased(Changed, frozen=True):
-    """`done`: no node has any of its data. Otherwise the erasure goes on by itself."""
+    """`done`: no node has any of it, nor does the bucket. Otherwise the erasure goes on by itself.
+    `forks`: the databases that began with its rows, dropped ones too. They are not erased."""
 
     done: bool
+    forks: list[str]
 
 
 class Inspected(Struct, frozen=True):
@@ -440,8 +482,15 @@ OPERATIONS: Final = {one.name: one for one in (
               summary="Wake a database before its clients come", example=_DATABASE),
     Operation("drop", OneDatabase, True, "admin", "database/drop", Changed,
               summary="Drop a database, or one incarnation of its name", example=_DATABASE),
+    Operation("dropped", OfApp, False, "admin", "database/dropped", DroppedInfo, many=True,
+              summary="Dropped databases that can be brought back"),
+    Operation("undrop", Undrop, True, "admin", "database/undrop", Changed,
+              summary="Bring a dropped database back", example=_DATABASE),
     Operation("erase", Erase, True, "admin", "database/erase", Erased,
-              summary="Erase the data of a dropped database on all nodes", example=_DATABASE),
+              summary="Erase a dropped database with its history, everywhere", example=_DATABASE),
+    Operation("recover", Recover, True, "operator", "database/recover", Recovered, many=True,
+              summary="Continue databases from a minority of their replicas, which may lose writes",
+              example={"all": True, "dry_run": True}),
     Operation("key create", CreateKey, True, "admin", "key/create", NewKey,
               summary="Create an API key",
               example={"scope": "read", "databases": "docs-example", "name": "example"}),
@@ -479,12 +528,12 @@ OPERATIONS: Final = {one.name: one for one in (
     Operation("databases", Paged),
     Operation("uses", Paged),
     Operation("replicas", OneDatabase),
-    Operation("log ends", LogEnds),
-    Operation("recovery", OfRecovery),
-    Operation("recovery begin", OneDatabase, True),
-    Operation("recovery imports", OfRecovery, True),
-    Operation("recovery settings", Inherit, True),
-    Operation("recovery end", OfRecovery, True),
+    # The steps of an import, which its gateway authorizes and audits.
+    Operation("import stage", Stage),
+    Operation("import", Import),
+    Operation("import end", Import),
+    # Also to an even number, as a resize leaves it for a moment. Tests keep a database there.
+    Operation("resize", SetDatabase, True),
 )}
 # fmt: on
 
@@ -492,7 +541,8 @@ OPERATIONS: Final = {one.name: one for one in (
 def timeout_of(name: str) -> float:
     """Seconds for one operation. A forced retirement compares the logs of all of a node's
     replicas. A gateway has its own deadline for what may copy a whole database."""
-    if name in OPERATIONS and OPERATIONS[name].access == "gateway":
+    copies = name in ("import stage", "import", "undrop", "recover")
+    if copies or (name in OPERATIONS and OPERATIONS[name].access == "gateway"):
         return 3600.0
     return {"retire": 600.0, "erase": 60.0}.get(name, 30.0)
 

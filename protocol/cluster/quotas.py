@@ -35,10 +35,9 @@ def trash_limit(state: NodeState, now: int, app: str, default: int) -> int:
 
 
 def may_create(state: NodeState, app: str, name: str) -> bool:
-    """Whether the application may have this database. Creations in progress here count. A recovery
-    only puts back a database that was there, so it is exempt."""
+    """Whether the application may have this database. Creations in progress here count."""
     most, names = value(state, app, "databases"), state.catalog.names
-    if most <= 0 or f"{app}/{name}" in names or f"{app}/{name}" in state.recovering:
+    if most <= 0 or f"{app}/{name}" in names:
         return True
     pending = {one.name for one in state.pending.values() if one.app == app}
     pending |= {one.name for one in state.creations.values() if one.order and one.app == app}

@@ -18,7 +18,7 @@ writes (F165). Members that still serve write that record soon, while they know 
 prepared (F344).
 
 Two cases need no agreement. If so many members are retired that no majority is left, the operator's
-order suffices; ``torpor recover`` restores the data from the trash (F67). And an only member that
+order suffices (F67). And an only member that
 has lost its store announces the drop itself, once it is sure to have the newest record (F328)."""
 
 from __future__ import annotations

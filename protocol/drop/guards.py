@@ -11,24 +11,17 @@ from attrs import evolve
 from protocol import limits
 from protocol.cluster import directory_sync
 from protocol.drop import dropping
-from protocol.inputs import DropDatabase, Recovering, Retire
+from protocol.inputs import DropDatabase, Retire
 from protocol.turn import Turn
 
 
-def on_recovering(turn: Turn, recovering: Recovering) -> None:
-    turn.state.recovering = dict(recovering.names)
-
-
 def on_drop(turn: Turn, order: DropDatabase) -> None:
-    """Only a recovery may drop a database that is being recovered (F297). Members without a replica
-    lose their say only then, or in a quarantine, where nobody would rebuild them (F11, F298)."""
+    """Members without a replica lose their say only in a quarantine, where nobody would rebuild
+    them (F11)."""
     record = turn.state.records.get(order.incarnation)
-    name = f"{record.creation.app}/{record.creation.name}" if record else ""
     if order.sent and turn.now - order.sent > limits.DROP_STALE:
         turn.answer(order.request, "busy", "it is not dropped: the request arrived too late")
-    elif name in turn.state.recovering and not order.recovery:
-        turn.answer(order.request, "busy", f"{name} is being recovered; see torpor status")
-    elif order.recovery or (record and record.phase == "quarantined"):
+    elif record and record.phase == "quarantined":
         dropping.on_order(turn, order)
     else:
         dropping.on_order(turn, evolve(order, without_data=()))
@@ -43,21 +36,17 @@ def on_retire(turn: Turn, order: Retire) -> None:
 
 def _objection(turn: Turn, order: Retire) -> str:
     """A node that runs and has replicas was most likely named by mistake (F299). It may have the
-    only log with the last writes, or have the rows of a recovery in its trash (F324)."""
+    only log with the last writes (F324)."""
     peer, count = order.peer, turn.state.catalog.per_node[order.peer]
-    recovers = min((name for name, on in turn.state.recovering.items() if on == peer), default="")
     if order.force and count and not order.responds:
         return "it does not say which writes it has. Try again; if it is dead, leave out --force"
     if order.sole_writes:
         return (
             f"it may have writes that no other member has, for example of {order.sole_writes[0]}. "
-            f"Retire another node, or first run there: torpor recover {order.sole_writes[0]}; if "
+            f"Retire another node, or first: torpor recover {order.sole_writes[0]}; if "
             f"that is not needed: torpor node decommission {peer}. Failing that, use --lose-writes "
             "and keep its data directory, which torpor import can read"
         )
-    if recovers and (order.force or order.responds):
-        then = f"First finish there: torpor recover {recovers}; --lose-writes gives them up"
-        return f"it has the rows of {recovers}. {then}"
     if count and order.responds and not order.force:
         then = f"torpor node decommission {peer} moves them away; --force gives up its replicas"
         return f"it runs, and is a member of {count} of the databases; {then}"

@@ -14,7 +14,7 @@ from protocol.cluster import epochs, replica_status
 from protocol.effects import Problem
 from protocol.ids import Peer
 from protocol.inputs import Recover, Restore
-from protocol.reconfigure import coordinator
+from protocol.reconfigure import coordinator, successor
 from protocol.state.rounds import Restoring
 from protocol.turn import Turn
 from protocol.wire.messages import Goal, RestoreCheck, RestoreFailed, RestoreRequest
@@ -24,7 +24,9 @@ from protocol.wire.records import Receipt, Record
 
 
 def on_restore(turn: Turn, order: Restore) -> None:
-    goal = Goal(origin=order.origin, sources=order.sources, key=order.key)
+    goal = Goal(
+        origin=order.origin, sources=order.sources, key=order.key, unless_after=order.unless_after
+    )
     _order(turn, order.request, order.incarnation, goal)
 
 
@@ -70,6 +72,8 @@ def _recoverer(turn: Turn, record: Record) -> Peer:
 def _result(receipt: Receipt, goal: Goal) -> str:
     if goal.recovers:
         return f"it continues from {receipt.restored}; any write after that position is lost"
+    if successor.overtaken(goal.unless_after, receipt.undo):
+        return f"it is not restored: its log went on to {receipt.undo}"
     return f"it is restored to {receipt.restored}; a restore to {receipt.undo} undoes that"
 
 

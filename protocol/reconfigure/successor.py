@@ -63,11 +63,18 @@ def choose(
     if earlier is not None:
         return earlier
     assert end is not None
+    origin = None if overtaken(goal.unless_after, end.position) else goal.origin
     if stays_in_bucket(record, goal) and not end.term:
         generation = evolve(record.generation, number=version.generation, evicted=True)
     else:
-        generation = _after(record, end, goal.origin, version.generation)
+        generation = _after(record, end, origin, version.generation)
     return _first_record(record, goal, offers, generation, version)
+
+
+def overtaken(expected: Position | None, end: Position) -> bool:
+    """Whether a conditional restore would overwrite an entry that its requester has not seen. Only
+    after the fence can no further one commit, so this is decided here (F122)."""
+    return expected is not None and end > expected
 
 
 def stays_in_bucket(record: Record, goal: Goal) -> bool:

@@ -407,7 +407,9 @@ def on_backoff(turn: Turn, replica: Replica) -> None:
 
 def remove(turn: Turn, replica: Replica) -> None:
     """Delete a discarded replica's rows, ports and directory. Its process must have exited."""
-    incarnation = replica.incarnation
+    incarnation, own = replica.incarnation, replica.membership
+    log = "partial" if own.lost or (own.joining and not own.copied) else "complete"
+    log = "unstarted" if bootstrap.pending(replica) else log
     sealed.revoke(turn, replica)
     for kind in TIMERS:
         turn.cancel(kind, incarnation)
@@ -425,6 +427,5 @@ def remove(turn: Turn, replica: Replica) -> None:
         turn.erase(f"withdrawn/{incarnation}")
     turn.act(ReleasePorts(replica.ticket))
     del turn.state.by_ticket[replica.ticket]
-    members = tuple(one.peer for one in replica.record.joined)
-    turn.act(Trash(replica.internal, incarnation, members if turn.me in members else ()))
+    turn.act(Trash(replica.internal, incarnation, replica.record, log))
     turn.state.remove_replica(incarnation)

@@ -97,14 +97,11 @@ def _lost(state: NodeState) -> Iterator[Finding]:
     """Databases that only an operator can bring back (F67)."""
     if lost := [group for group in state.catalog.groups() if quorum_lost(state, group.example)]:
         first = max((one.example for one in lost), key=lambda it: bool({*it.peers} - state.retired))
-        left, count = " or ".join(sorted({*first.peers} - state.retired)), size_of(lost)
+        left, count = {*first.peers} - state.retired, size_of(lost)
         summary = f"{_have(count)} lost {'most' if left else 'all'} replicas for good"
         then = f"torpor drop {_name(first)} frees its name, for the import of a backup"
-        then = (
-            f"To go on with what is left: torpor recover {_name(first)}, on {left}"
-            if left
-            else then
-        )
+        which = "--all" if count > 1 else _name(first)
+        then = f"To go on with what is left: torpor recover {which}" if left else then
         yield Finding("critical", "replicas-lost", summary, then, databases=count)
 
 
@@ -157,7 +154,7 @@ def _outlook(turn: Turn, down: list[Peer], records: list[Record], peer: Peer) ->
     able = [one for one in records if enough(_up(state, down, one), one)]
     if not able:
         pair = next((_name(one) for one in records if len(one.joined) == 2), "")
-        then = f" After a retirement, run on the node that is left: torpor recover {pair}."
+        then = f" After a retirement: torpor recover {pair}."
         return f"Nothing can be replaced without a quorum.{then if pair else ''}"
     # A candidate that is joining is a member already, so the number of members would mislead.
     if _staying(turn, down) < min(one.wanted for one in able):
@@ -314,7 +311,7 @@ def _incomplete(turn: Turn) -> Iterator[Finding]:
     ]
     if alone:  # no other member could rebuild it (F326)
         summary = f"This node has lost its store, and is the only member of {len(alone)} databases"
-        then = f"They are unavailable. Run on this node: torpor recover {_name(alone[0])}"
+        then = f"They are unavailable until: torpor recover {_name(alone[0])}"
         yield Finding("critical", "store-lost", summary, then, databases=len(alone))
 
 
@@ -399,8 +396,8 @@ def _damaged(turn: Turn, replica: Replica) -> Finding | None:
         return None
     files = f"the data directory's {replica.internal}/{replica.incarnation}/rqlite/db.sqlite*"
     then = f"keep {files} elsewhere, torpor drop {name}, and import that db.sqlite or a backup"
-    for other in {member.peer for member in record.joined} - {turn.me}:
-        then = f"move {replica.internal} out of this node's data directory, and run on {other}: "
+    if len(record.joined) > 1:
+        then = f"move {replica.internal} out of this node's data directory, and run "
         then += f"torpor recover {name}"
     then = f"If its files are damaged or missing: {then}"
     return Finding("critical", "damaged", f"{name} cannot start on this node", then, databases=1)

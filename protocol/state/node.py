@@ -281,8 +281,6 @@ class NodeState:
     """The living incarnations whose token generation a gateway worker may have cached (P24)."""
     trash_grace: dict[str, int] = Factory(dict[str, int])
     """Application → until when its new size limit does not apply to its trash (F308)."""
-    recovering: dict[str, Peer] = Factory(dict[str, Peer])
-    """``app/name`` → the node on which an operator recovers it (F297)."""
     key_leaves: dict[int, int] = Factory(dict[int, int])
     """The leaves of the digest tree of the API keys."""
     root: bytes = b""

@@ -804,6 +804,8 @@ class Goal:
     """It proceeds without a majority (P68)."""
     bucket: Position | None = None
     """For a recovery: the newest position that the bucket has."""
+    unless_after: Position | None = None
+    """The origin is ignored if the newest log ends after this position (F122)."""
 
 
 @frozen

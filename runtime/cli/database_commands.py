@@ -1,4 +1,4 @@
-"""The commands for one database: ``torpor sql``, ``settings``, ``export``, ``undrop``.
+"""The commands for one database: ``torpor sql``, ``settings``, ``export``.
 
 When one of them cannot do its work, it prints one line and ends with an exit code (R61): 0 done; 1
 refused; 2 no gateway is reachable, or it rejects this key.
@@ -7,31 +7,21 @@ refused; 2 no gateway is reachable, or it rejects this key.
 from __future__ import annotations
 
 import sys
-import tempfile
-import time
 from collections.abc import Iterable
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
 
 import click
 from rich.console import Console
 
-from protocol.drop.newest import newest
-from protocol.ids import DatabaseName, InvalidName
-from runtime.cli.admin import Admin, Unreachable, json_too
+from runtime.cli.admin import Admin, json_too
 from runtime.cli.results import MODES
 from runtime.cli.session import Quit, Session
 from runtime.cli.statements import joined, statements
 from runtime.cli.target import Failed, Target, at_option, failed, options, target
 from runtime.cli.transfers import export
-from runtime.machine.directories import Directories, ReplicaFiles
-from runtime.rqlited.binary import RqlitedMissing, find_binary
 from torpor import Client, TorporError, dbapi
-
-_TRASHED_WITHIN_S: Final = 2.0
-"""A database that was dropped just now comes to the trash once its rqlited has ended."""
 
 
 @click.command("sql")
@@ -162,136 +152,6 @@ def export_(
     changed."""
     size = export(_target(context, database, url, key, key_file), file, at)
     click.echo(f"{file}: {size} bytes")
-
-
-@click.command("undrop")
-@click.argument("database", metavar="APP/NAME")
-@click.option(
-    "--file",
-    "into",
-    type=click.Path(path_type=Path, dir_okay=False),
-    help="Only write a SQLite database to this file, and change nothing else.",
-)
-@click.option(
-    "--copy",
-    "number",
-    type=click.IntRange(1),
-    help="Which copy in the trash, also if it may be old: 1 came there last.",
-)
-@click.option("--replace", is_flag=True, help="Drop the tables that the name has got since.")
-@options
-@click.pass_context
-def undrop(
-    context: click.Context,
-    database: str,
-    *,
-    into: Path | None,
-    number: int | None,
-    replace: bool,
-    url: str | None,
-    key: str | None,
-    key_file: Path | None,
-) -> None:
-    """Bring a dropped database back, from the copy in the trash of the local node. Run it on a
-    machine that had a replica. The key needs the scope admin."""
-    admin: Admin = context.obj
-    admin.on_node("undrop")
-    data_dir = admin.data_dir
-    internal = _internal(database)
-    directories, until = Directories(data_dir), time.monotonic() + _TRASHED_WITHIN_S
-    while not (copies := directories.in_trash(internal)) and time.monotonic() < until:
-        time.sleep(0.1)
-    if not copies:
-        raise Failed(
-            f"the trash of this node ({data_dir}) has no copy of {database}: try it on the other "
-            "nodes; a copy is kept for 7 days"
-        )
-    copy = _chosen(context.obj, copies, number)
-    if into is not None:
-        click.echo(f"{into}: {_salvage(copy, into)} bytes")
-        return
-    restore(_target(context, database, url, key, key_file), copy, replace=replace)
-    click.echo(f"{database}: back again ({_since(copy)})")
-    had = f"; it had {count} replicas" if (count := len(_members(copy))) > 1 else ""
-    click.echo(f"what `torpor set` had changed is not brought back{had}")
-
-
-def _members(copy: ReplicaFiles) -> list[str]:
-    return copy.members.read_text().split() if copy.members.exists() else []
-
-
-def _chosen(admin: Admin, copies: list[ReplicaFiles], number: int | None) -> ReplicaFiles:
-    """An old copy, or that of another database of this name, never comes back by default (F263)."""
-    if number is not None and number <= len(copies):
-        return copies[number - 1]
-    doubts = [_doubt(admin, copy) for copy in copies]
-    if number is None and doubts == [""]:
-        return copies[0]
-    lines = [
-        f"  --copy {n}  {_since(copy)}{doubt}"
-        for n, (copy, doubt) in enumerate(zip(copies, doubts, strict=True), 1)
-    ]
-    raise Failed("\n".join(["say which copy you want, or try another node:", *lines]))
-
-
-def _doubt(admin: Admin, copy: ReplicaFiles) -> str:
-    """Why this copy may not be the newest one of its database. Only Raft's logs can show it: a
-    member that stood still believes that it leads, or that the database sleeps."""
-    from runtime.rqlited.raft_log import end_of
-
-    try:
-        nodes = admin.request("nodes")
-        ends = admin.request("log ends", internal=copy.name, incarnation=copy.incarnation)
-    except Unreachable:
-        return "; it may lack writes: this node does not run, so it cannot query the others"
-    others = {one["name"]: ends[one["peer"]] for one in nodes if one["peer"] in ends}
-    best = newest({"": end_of(copy)} | others)
-    if best and best[0]:
-        return f"; it may lack writes: {best[0]} has a newer replica"
-    members = _members(copy)
-    if not members:
-        return "; it may lack writes: this node was no member when it came there"
-    if 2 * sum(any(ends.get(peer, ())) for peer in members) <= len(members):
-        return "; it may lack writes: most other replicas are missing or unreachable"
-    return ""
-
-
-def _since(copy: ReplicaFiles) -> str:
-    since = time.localtime(copy.path.stat().st_ctime)
-    return time.strftime("in the trash since %Y-%m-%d %H:%M:%S", since)
-
-
-def restore(where: Target, copy: ReplicaFiles, **how: Any) -> None:
-    """Import a copy from the trash. ``how`` is for ``sending.send``. Raises :class:`Failed`."""
-    from runtime.cli.importing import reading, sending, sources
-
-    with tempfile.TemporaryDirectory(prefix="torpor-") as beside:
-        file = Path(beside) / "database.sqlite"
-        _salvage(copy, file)
-        with sources.opened(file) as source:
-            sending.send(where, source, reading.read(source.database), **how)
-
-
-def _salvage(copy: ReplicaFiles, into: Path) -> int:
-    # Loaded here: no other command has to wait for trio.
-    from runtime.rqlited.salvage import SalvageFailed, salvage
-
-    try:
-        return salvage(find_binary(), copy, into)
-    except (SalvageFailed, RqlitedMissing) as error:
-        raise Failed(str(error)) from None
-    except FileExistsError:
-        raise Failed(f"{into} is there already") from None
-    except OSError as error:
-        raise Failed(f"{error.filename or into}: {error.strerror}") from None
-
-
-def _internal(database: str) -> str:
-    app, _, name = database.partition("/")
-    try:
-        return DatabaseName.internal_of(app, name)
-    except InvalidName as error:
-        raise Failed(str(error)) from None
 
 
 def _target(

@@ -204,7 +204,7 @@ def set_(admin: Admin, database: str, sleep_after: Idle | None, replicas: int | 
 @click.option(
     "--erase",
     is_flag=True,
-    help="Also delete its data on all nodes, and that of earlier databases of this name.",
+    help="Also delete its history everywhere, and that of earlier databases of this name.",
 )
 @click.option("--yes", is_flag=True, help="Do not prompt.")
 @json_too
@@ -212,14 +212,16 @@ def set_(admin: Admin, database: str, sleep_after: Idle | None, replicas: int | 
 def drop(admin: Admin, database: str, incarnation: str, *, erase: bool, yes: bool) -> None:
     """Drop a database on all its nodes. Its name is free at once."""
     if not yes:
-        then = "This cannot be undone." if erase else "Its data stays in the trash for 7 days."
+        then = "This cannot be undone." if erase else "For a time, torpor undrop brings it back."
         click.confirm(f"Its clients lose it at once. {then} Drop it{admin.place}?", abort=True)
     if not erase:
         answer = admin.request("drop", incarnation=incarnation, **name_of(database))
         admin.show(answer, f"{database}: {answer['detail']}")
         return
     answer = admin.request("erase", incarnation=incarnation, drop=True, **name_of(database))
-    admin.show(answer, f"{database}: {answer['detail']}")
+    app = name_of(database)["app"]
+    forks = [f"{app}/{one} began with its rows, and is not erased" for one in answer["forks"]]
+    admin.show(answer, f"{database}: {answer['detail']}", *forks)
     if not answer["done"]:
         raise click.exceptions.Exit(1)
 

@@ -53,8 +53,9 @@ SECTIONS: Final = {
         "sleep": ("lifecycle_commands:sleep", "Let a database fall asleep now."),
         "wake": ("lifecycle_commands:wake", "Wake a database before its clients come."),
         "drop": ("lifecycle_commands:drop", "Drop a database."),
-        "undrop": ("database_commands:undrop", "Bring a dropped database back."),
-        "recover": ("recovery:recover", "Bring back one that lost most of its machines."),
+        "dropped": ("recovery:dropped", "List the dropped databases."),
+        "undrop": ("recovery:undrop", "Bring a dropped database back."),
+        "recover": ("recovery:recover", "Continue those that lost most of their machines."),
     },
     "Machines": {
         "status": ("node_commands:status", "Show the state of this node, and what is wrong."),

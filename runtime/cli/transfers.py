@@ -20,7 +20,7 @@ from torpor.errors import error_of
 from torpor.policy import Answered, problem_of
 from torpor.wire import timeouts, wire
 
-_SILENT_S: Final = 86_400.0
+LONGEST_S: Final = 86_400.0
 """The longest ``gateway.transfer_timeout``. A database is copied before its first byte comes."""
 
 
@@ -53,7 +53,7 @@ def _fetch(target: Target, into: BinaryIO, at: str | None) -> int:
             progress(f"Exporting {target.app}/{target.database}", unit="bytes") as advance,
             httpx.Client(**spoken.options()) as http,
             http.stream(
-                call.method, target.url.rstrip("/") + call.path, timeout=timeouts(_SILENT_S)
+                call.method, target.url.rstrip("/") + call.path, timeout=timeouts(LONGEST_S)
             ) as answer,
         ):
             if answer.status_code != 200:

@@ -215,13 +215,6 @@ class ExtendWake:
 
 
 @frozen
-class Closed:
-    """These databases, as APP/NAME, are being recovered, and no others (F297)."""
-
-    names: tuple[str, ...]
-
-
-@frozen
 class Writes:
     """Whether this node accepts writes now. It does not when its disk is nearly full (P37)."""
 
@@ -498,7 +491,6 @@ ToWorker = (
     | Keys
     | Writes
     | Full
-    | Closed
     | AppLimits
 )
 FromWorker = (

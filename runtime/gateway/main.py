@@ -47,7 +47,6 @@ from runtime.gateway.frames import (
     Alive,
     Answer,
     ChannelBroken,
-    Closed,
     Described,
     ExtendWake,
     Forget,
@@ -85,7 +84,6 @@ from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.stalls import StallDetector
 from runtime.gateway.routing.storage import Storage
 from runtime.gateway.routing.write_lock import Services
-from runtime.gateway.sandbox.files import FileChecks
 from runtime.gateway.sql.messages import Limits
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.worker_config import WorkerConfig
@@ -102,7 +100,6 @@ class Components:
     queues: Queues
     sealed_reader: SealedReader
     sandboxes: Sandboxes
-    checks: FileChecks
     exports: Exports
     upstream: Upstream
     router: Router
@@ -150,16 +147,15 @@ def assemble(
     services = Services(gates, sandboxes, storage, peers, round(config.idempotency_ttl_s))
     router = Router(config, services, queues, upstream, routes, forwarding, siblings, send)
     past = Past(queues, storage, Slots(config.transfers * 4))
-    exports = Exports(config, gates, queues, router, storage, forwarding, sealed_reader, past)
+    exports = Exports(config, gates, queues, router, forwarding, sealed_reader, past)
     rate_limits = RateLimits(
         config.requests_per_second,
         config.concurrent_requests,
         time.monotonic,
         lambda app: storage.limits.rates.get(app, 0),
     )
-    checks = FileChecks(scheduler)
     sql = Handlers(
-        config, queues, router, sandboxes, sealed_reader, storage, exports, checks, scheduler, past
+        config, queues, router, sandboxes, sealed_reader, storage, exports, scheduler, past
     )
     sessions = Sessions(config, services, router, siblings)
     of_sessions = SessionEndpoints(config, sql, sessions)
@@ -171,7 +167,6 @@ def assemble(
         queues,
         sealed_reader,
         sandboxes,
-        checks,
         exports,
         upstream,
         router,
@@ -283,7 +278,6 @@ class Worker:
             for helper in helpers:
                 helper.cancel()
             await parts.sandboxes.end()
-            await parts.checks.end()
 
     def _listen(
         self,
@@ -343,14 +337,11 @@ class Worker:
         if isinstance(frame, WorkerConfig):
             if not self._configured.done():
                 self._storage.takes_writes, self._storage.full = frame.writes, frame.full
-                self._storage.closed, self._storage.limits = frame.closed, frame.limits
+                self._storage.limits = frame.limits
                 self._configured.set_result(frame)
             return
         if isinstance(frame, Writes):
             self._storage.takes_writes = frame.taken
-            return
-        if isinstance(frame, Closed):
-            self._storage.closed = frame.names
             return
         if isinstance(frame, Full):
             self._storage.full = frame

@@ -79,10 +79,10 @@ class WorkerConfig:
     transfers: int = 4
     """How many exports, and how many imports, one worker runs at the same time; beyond it,
     `busy`."""
-    import_bytes: int = 64 << 20
-    step_bytes: int = 64 << 20
-    """Of one step of an import. A blob is twice as long there, so no limit of a database's size
-    holds for it."""
+    import_bytes: int = 0
+    """The largest database that an import makes; 0 means no limit."""
+    uploads: str = ""
+    """The directory for the files of imports; see :mod:`runtime.machine.uploads`."""
     rows: int = 100_000
     result_bytes: int = 32 << 20
     change_bytes: int = 64 << 20
@@ -117,8 +117,6 @@ class WorkerConfig:
     """Who holds as much as it may when the worker starts."""
     limits: AppLimits = field(factory=AppLimits)
     """Those of single applications when the worker starts."""
-    closed: tuple[str, ...] = ()
-    """The databases that are being recovered when the worker starts."""
     cold_reads: bool = False
     """Whether databases that sleep answer reads of their newest rows (P35)."""
     writes_create: bool = True

@@ -128,7 +128,7 @@ class Archiver:
         files = self._directories.replica(internal, incarnation)
         older = (self._directories.generation(files) or generation.number) < generation.number
         if older and self._run_of(incarnation) is None:
-            self._directories.to_trash(files)
+            self._directories.set_aside(files)
 
     async def link(self, incarnation: str) -> None:
         """Make sure that a member's history has the link of its record's generation. So a link need

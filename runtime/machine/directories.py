@@ -5,7 +5,7 @@ Each replica has ``<data_dir>/<internal name>/<incarnation>/`` (R50); see :class
 - Names are validated here again, so none can escape the data directory (F82).
 - A directory is *intact* if it has its own marker and Raft state. Otherwise it is never restarted,
   because an empty member could displace the real data (P54, F54).
-- Directories are moved to ``.trash``, and deleted only after a retention time (F80)."""
+- A directory is deleted only if history has its log. Otherwise it is set aside for days (F80)."""
 
 from __future__ import annotations
 
@@ -14,8 +14,9 @@ import json
 import os
 import re
 import shutil
+import tempfile
 import time
-from collections.abc import Container, Iterator, Set
+from collections.abc import Container, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, cast
@@ -23,7 +24,7 @@ from typing import Any, Final, cast
 from attrs import frozen
 
 _PART: Final = re.compile(r"[a-z0-9_-]{1,255}")
-_TRASH: Final = ".trash"
+_ASIDE: Final = "aside"
 _FORMAT: Final = 1
 TEMPORARY: Final = "tmp"
 
@@ -43,11 +44,6 @@ class ReplicaFiles:
     @property
     def marker(self) -> Path:
         return self.path / "marker"
-
-    @property
-    def members(self) -> Path:
-        """In the trash: the members of the database when it was dropped, if this node was one."""
-        return self.path / "members"
 
     @property
     def run(self) -> Path:
@@ -144,6 +140,19 @@ class ReplicaFiles:
                 file.unlink()
 
 
+@frozen
+class Aside:
+    """A replica that was set aside at ``since`` (Unix seconds)."""
+
+    files: ReplicaFiles
+    since: int
+
+    @property
+    def place(self) -> Path:
+        """A directory that has nothing else."""
+        return self.files.path.parent
+
+
 class Directories:
     """The replica directories below one data directory. Disk errors raise OSError."""
 
@@ -151,6 +160,8 @@ class Directories:
         self.data_dir: Final = Path(data_dir).expanduser().absolute()
         self.histories: Final = self.data_dir / ".history"
         """Has a directory for each history; see :mod:`runtime.history.directory`."""
+        self.moves = 0
+        """How many replicas this object has set aside."""
 
     def prepare(self) -> None:
         """Make the data directory, and check that it can be written. No other user of the machine
@@ -242,92 +253,43 @@ class Directories:
             and (incarnation not in with_raft_log or _exists(f"{path}/rqlite/raft.db"))
         ]
 
-    def to_trash(self, files: ReplicaFiles) -> Path | None:
-        """Move a replica's directory to the trash, under the time of the move (Unix seconds).
-        Returns None if there is no such directory."""
-        stamp = int(time.time())
-        for n in range(1000):
-            # Two levels below the time: name and incarnation in one file name could be longer than
-            # NAME_MAX.
-            target = self.data_dir / _TRASH / f"{stamp}-{n}" / files.name / files.incarnation
-            try:
-                target.parent.parent.mkdir(parents=True)
-                break
-            except FileExistsError:
-                continue
-        else:
-            raise OSError(f"too much trash within one second in {self.data_dir / _TRASH}")
-        target.parent.mkdir()
-        try:
-            files.path.rename(target)
-        except FileNotFoundError:
-            target.parent.rmdir()
-            target.parent.parent.rmdir()
+    def set_aside(self, files: ReplicaFiles) -> Path | None:
+        """Move a replica's directory into that of its history, under the time of the move. Returns
+        None if there is no such directory."""
+        if not files.path.exists():
             return None
+        aside = self.histories / files.incarnation / _ASIDE
+        aside.mkdir(parents=True, exist_ok=True)
+        target = Path(tempfile.mkdtemp(prefix=f"{int(time.time())}-", dir=aside), files.name)
+        files.path.rename(target)
+        self.moves += 1
         sync_directory(target.parent)
-        try:
-            files.path.parent.rmdir()  # the name's directory, if this was its last incarnation
-        except OSError:
-            sync_directory(files.path.parent)
+        _left(files)
         return target
 
-    def erase(self, name: str, incarnation: str) -> None:
-        """Durably delete a stopped replica's directory, and all of its copies in the trash. The
-        trash comes last, since the directory may be moved there meanwhile."""
-        files = self.replica(name, incarnation)
-        with suppress(FileNotFoundError):
+    def aside(self) -> list[Aside]:
+        """The replicas that were set aside. It lists every history's directory."""
+        return [
+            Aside(ReplicaFiles(path.name, path.parents[2].name, path), int(since))
+            for path in self.histories.glob(f"*/{_ASIDE}/*/*")
+            if (since := path.parent.name.partition("-")[0]).isdecimal()
+        ]
+
+    def delete(self, files: ReplicaFiles) -> None:
+        """Durably delete a stopped replica's directory, if it is there. The marker goes last, so
+        that what a crash leaves is still found (F80)."""
+        if files.path.exists():
+            with suppress(FileNotFoundError):
+                shutil.rmtree(files.rqlite)
             shutil.rmtree(files.path)
-            sync_directory(files.path.parent)
-        with suppress(OSError):
-            files.path.parent.rmdir()  # the name's directory, if this was its last incarnation
-        for copy in self.in_trash(name):
-            if copy.incarnation == incarnation:
-                shutil.rmtree(copy.path.parent.parent)
-                sync_directory(self.data_dir / _TRASH)
+            _left(files)
 
-    def in_trash(self, name: str = "*") -> list[ReplicaFiles]:
-        """The replicas of this name in the trash, or of all names. The one that was moved there
-        last comes first."""
-        since: dict[Path, int] = {}
-        for path in (self.data_dir / _TRASH).glob(f"*/{name}/*"):
-            if _PART.fullmatch(path.name):
-                with suppress(FileNotFoundError):  # the node deletes it just now
-                    since[path] = path.stat().st_ctime_ns
-        paths = sorted(since, key=since.__getitem__, reverse=True)
-        return [ReplicaFiles(path.parent.name, path.name, path) for path in paths]
 
-    @property
-    def trash_changed_at(self) -> float:
-        """When something last came into the trash or left it (Unix seconds); 0: there is none."""
-        try:
-            return (self.data_dir / _TRASH).stat().st_mtime
-        except FileNotFoundError:
-            return 0.0
-
-    def sweep_trash(
-        self, retention_s: float, needed: Set[str] = frozenset()
-    ) -> tuple[int, list[OSError]]:
-        """Delete trash older than ``retention_s`` seconds, except the incarnations in ``needed``.
-        Returns the number of deleted entries, and the errors for those that could not be
-        deleted."""
-        limit = time.time() - retention_s
-        deleted, failed = 0, list[OSError]()
-        try:
-            entries = list(os.scandir(self.data_dir / _TRASH))
-        except FileNotFoundError:
-            return 0, failed
-        except OSError as error:
-            return 0, [error]
-        for entry in entries:
-            stamp = entry.name.partition("-")[0]
-            held = {path.name for path in Path(entry.path).glob("*/*")}
-            if stamp.isdigit() and int(stamp) <= limit and not needed & held:
-                try:
-                    shutil.rmtree(entry.path)
-                    deleted += 1
-                except OSError as error:
-                    failed.append(error)
-        return deleted, failed
+def _left(files: ReplicaFiles) -> None:
+    try:
+        files.path.parent.rmdir()  # the name's directory, if this was its last incarnation
+    except OSError:
+        sync_directory(files.path.parent)
 
 
 def _size(file: Path) -> int:

@@ -296,8 +296,7 @@ class Monitor:
         }
 
     async def log_ends(self, internal: str, incarnation: str) -> dict[str, tuple[int, int]]:
-        """The (term, index) at which each responding node's log ends, also in its trash (F263,
-        F301)."""
+        """The (term, index) at which each responding node's log ends (F324)."""
         return await self._log_end.send(self.live(), f"{internal}/{incarnation}")
 
     async def lacking(self, record: Record) -> tuple[str, ...]:
@@ -328,14 +327,8 @@ class Monitor:
         internal, _, incarnation = subject.partition("/")
         directories = Directories(self._directory)
 
-        def read() -> tuple[int, int]:
-            # The trash is listed last, since the replica may be moved there meanwhile.
-            ends = [raft_log.end_of(directories.replica(internal, incarnation))]
-            trashed = directories.in_trash(internal)
-            ends += [raft_log.end_of(one) for one in trashed if one.incarnation == incarnation]
-            return next((ends[at] for at in newest(dict(enumerate(ends)))), (0, 0))
-
-        return await trio.to_thread.run_sync(read, abandon_on_cancel=True)
+        files = directories.replica(internal, incarnation)
+        return await trio.to_thread.run_sync(raft_log.end_of, files, abandon_on_cancel=True)
 
     def _own_counts(self, incarnations: str) -> Counts:
         lacking = advice.lacking(self._state) | health.forgotten(self._state)

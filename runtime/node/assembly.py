@@ -22,7 +22,8 @@ import trio
 from attrs import asdict, evolve, frozen
 
 from protocol.cluster import quotas
-from protocol.inputs import Archived, Boot, DiskChanged, Input, LeaderChanged, Recovering
+from protocol.effects import Answer
+from protocol.inputs import Archived, Boot, DiskChanged, Input, LeaderChanged
 from protocol.node import Config, Node
 from protocol.replica import admission
 from protocol.report import views
@@ -40,6 +41,7 @@ from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.service import DIRECTORY as BUCKET
 from runtime.history.bucket.service import Bucket, Schedule
 from runtime.history.service import Histories
+from runtime.machine import uploads
 from runtime.machine.directories import Directories
 from runtime.machine.ports import Ports
 from runtime.machine.quota import AT_ITS_LIMIT, Quota
@@ -52,13 +54,17 @@ from runtime.node.audit import AuditLog
 from runtime.node.console import ConsoleHost
 from runtime.node.control import Control
 from runtime.node.driver import Driver, monotonic
+from runtime.node.dropped import Dropped
 from runtime.node.erasure import Erasures
 from runtime.node.execute import Executor
+from runtime.node.imports import Imports
+from runtime.node.leftovers import Leftovers
+from runtime.node.origins import Origins
 from runtime.node.past import Past
 from runtime.node.rebuild import Rebuild
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.node.recorder import Recorder
-from runtime.node.recoveries import Recoveries
+from runtime.node.recovery import Recovery
 from runtime.node.store import Store
 from runtime.node_names import name_of
 from runtime.rqlited.binary import Binary
@@ -148,13 +154,12 @@ class Parts:
     gateway: GatewayHost
     control: Control
     monitor: Monitor
-    recoveries: Recoveries
+    dropped: Dropped
+    leftovers: Leftovers
     erasures: Erasures
     histories: Histories
     bucket: Bucket | None
     rebuild: Rebuild
-    trash_size: Callable[[str], int]
-    """Bytes that the dropped databases of an application may hold; 0: unlimited."""
     console: ConsoleHost | None
     recorder: Recorder | None
     """None if it is switched off."""
@@ -219,6 +224,9 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     def offer(message: Input) -> bool:
         return driver.offer(message)
 
+    async def operate(make: Callable[[int], Input]) -> Answer:
+        return await control.operate(make)
+
     def deliver(frame: FromWorker) -> None:
         executor.deliver(frame)
 
@@ -259,6 +267,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
             worker_config(settings),
             identity=str(certificate.file),
             authority=certificate.authority,
+            uploads=str(data_dir / uploads.DIRECTORY),
             peer=means.identity.peer,
             token_key=signing_key(means.identity.secret),
         ),
@@ -274,14 +283,10 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     def size_of(app: str) -> int:
         return quotas.value(engine.state, app, "size", settings.database.max_size_per_app)
 
-    def trash_size(app: str) -> int:
+    def history_limit(app: str) -> int:
         default = settings.database.max_size_per_app
         limit = quotas.trash_limit(engine.state, monotonic(), app, default)
         return 0 if status.unreadable_limits(data_dir) else limit
-
-    def recovering(names: Mapping[str, str]) -> None:
-        gateway.close(tuple(names))
-        feed(Recovering(0, tuple(names.items())))
 
     def stored() -> int:
         return monitors.sizes.total
@@ -333,8 +338,6 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     if settings.console.listen is not None:
         listener = await bound(str(settings.console.listen), "console.listen")
         console = ConsoleHost(listener, data_dir, config.host)
-    recoveries = Recoveries(engine.state, monitor.live, network, data_dir, recovering)
-    erasures = Erasures(engine.state, means.directories, network, monitor.live, monitor.names.shown)
     histories = Histories(
         engine.state,
         means.directories,
@@ -344,16 +347,21 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         tasks=processes,
         live=monitor.live,
         keep_s=settings.history.keep,
-        limit=trash_size,
+        limit=history_limit,
     )
     supervisor.archiver = histories.archiver
     histories.archiver.on_archived = lambda incarnation, at: feed(Archived(0, incarnation, at))
-
-    async def erase_history(incarnation: str) -> str:
-        await histories.erase(incarnation)
-        return ""
-
-    erasures.elsewhere.append(erase_history)
+    origins = Origins(engine.state, operate, monitors.sizes.room)
+    dropped = Dropped(means.directories, histories, origins, network, monitor.live)
+    erasures = Erasures(
+        engine.state,
+        means.directories,
+        histories,
+        dropped,
+        network,
+        monitor.live,
+        monitor.names.shown,
+    )
     audit = AuditLog(data_dir, network, config.peer, monitor.names.shown, monitor.live)
     bucket = None
     if means.history_secret is not None:
@@ -379,8 +387,12 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         about,
         gateway=gateway,
         monitor=monitor,
-        recoveries=recoveries,
+        dropped=dropped,
         erasures=erasures,
+        imports=Imports(data_dir, histories, origins),
+        recovery=Recovery(
+            engine.state, operate, bucket, network, monitor.live, monitor.names.shown
+        ),
         console=console,
         audit=audit,
         past=partial(Past, engine.state, histories, network, monitor.live, audit, data_dir),
@@ -388,6 +400,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     erasures.elsewhere.append(control.past.erase)
     histories.wake = control.wake
     monitor.findings.append(histories.retention.problems)
+    monitor.findings.append(erasures.problems)
     rebuild = Rebuild(
         engine.state, data_dir, histories, network, monitor.live, control.operate, feed, bucket
     )
@@ -405,6 +418,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         incarnation=engine.incarnation,
         directories=means.directories,
         histories=histories,
+        give_up=dropped.take,
         bucket=bucket,
         operator=control.answered,
         decided=monitor.usage.decided,
@@ -426,7 +440,6 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     new = all(key.startswith("limit/") for key, _ in rows)
     # The first input, before any other can come.
     driver.feed(Boot(0, os.urandom(32), rows, found=new and not means.joined))
-    recoveries.publish()
     known = len(
         {
             means.identity.peer,
@@ -444,12 +457,19 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         gateway,
         control,
         monitor,
-        recoveries,
+        dropped,
+        Leftovers(
+            engine.state,
+            means.directories,
+            histories,
+            dropped,
+            settings.history.keep,
+            history_limit,
+        ),
         erasures,
         histories,
         bucket,
         rebuild,
-        trash_size,
         console,
         recorder,
         known,

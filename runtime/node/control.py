@@ -32,8 +32,6 @@ import trio
 
 from protocol import limits
 from protocol.cluster import quotas
-from protocol.cluster.known_nodes import quorum_lost
-from protocol.drop.newest import newest
 from protocol.effects import Answer
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import (
@@ -60,10 +58,12 @@ from runtime.monitoring import status
 from runtime.monitoring.monitor import Monitor
 from runtime.node.audit import AuditLog
 from runtime.node.console import ConsoleHost
+from runtime.node.dropped import Dropped
 from runtime.node.erasure import Erasures
+from runtime.node.imports import Imports
 from runtime.node.past import Past
 from runtime.node.reconfiguration import Operate
-from runtime.node.recoveries import Recoveries, Recovery
+from runtime.node.recovery import Recovery
 from runtime.node.rpc import SOCKET, short
 from runtime.node_names import with_names
 from runtime.operations import OPERATIONS, OPERATOR, PAGE, Identity, Operation, Rejected, timeout_of
@@ -88,9 +88,6 @@ _BUCKET_FIGURES: Final = ("lag_seconds", "faults", "requests", "restore_tests")
 _COUNTED: Final = ("size", "queries", "wakes", "last_used", "replicas")
 _IDLE: Final = {"never": 0, "default": -1}
 """As in :class:`protocol.wire.records.Preference`, whose other values are microseconds."""
-_POLLS: Final = 20
-_POLL_S: Final = 0.1
-"""How often, and how far apart, a recovery compares the replicas."""
 
 
 @attrs.frozen
@@ -121,8 +118,10 @@ class Control:
         about: Callable[[], Mapping[str, Any]],
         gateway: GatewayHost,
         monitor: Monitor,
-        recoveries: Recoveries,
+        dropped: Dropped,
         erasures: Erasures,
+        imports: Imports,
+        recovery: Recovery,
         console: ConsoleHost | None,
         audit: AuditLog,
         past: Callable[[Operate], Past],
@@ -133,7 +132,6 @@ class Control:
         self._about = about
 
         self._monitor = monitor
-        self._recoveries = recoveries
         self._erasures = erasures
         self._names = monitor.names.shown
         self._console = console
@@ -167,14 +165,13 @@ class Control:
             "set": self._set,
             "drop": self._drop,
             "erase": self._erase,
-            "recovery": lambda request: recoveries.of(request.given.database),
-            "log ends": lambda request: monitor.log_ends(
-                request.given.internal, request.given.incarnation
-            ),
-            "recovery begin": self._begin_recovery,
-            "recovery imports": lambda request: recoveries.importing(request.given.database),
-            "recovery settings": self._inherit,
-            "recovery end": lambda request: recoveries.end(request.given.database),
+            "dropped": lambda request: dropped.listed(request.given),
+            "undrop": lambda request: dropped.undrop(request.given),
+            "recover": lambda request: recovery.recover(request.given),
+            "import stage": lambda request: imports.stage(request.given),
+            "import": lambda request: imports.apply(request.given),
+            "import end": lambda request: imports.end(request.given),
+            "resize": self._resize,
             "restart-gateway": self._restart_gateway,
             "apps": self._apps,
             "app set": self._app_set,
@@ -367,8 +364,7 @@ class Control:
         )
 
     def _shown_problems(self, findings: Iterable[Finding]) -> list[dict[str, Any]]:
-        own = (*self._recoveries.problems(), *self._monitor.problems(), *self._monitor.forecast())
-        own += tuple(self._erasures.problems())
+        own = (*self._monitor.problems(), *self._monitor.forecast())
         return status.problems((*findings, *own), self._names(), time.time())
 
     def _node(self, view: views.NodeView) -> dict[str, Any]:
@@ -475,11 +471,12 @@ class Control:
             lambda number: SetPreference(0, number, record.incarnation, after, replicas)
         )
 
-    async def _inherit(self, request: _Request[operations.Inherit]) -> Any:
-        given, chosen = request.given, self._chosen(request.given)
+    async def _resize(self, request: _Request[operations.SetDatabase]) -> Any:
+        record = self._record(request.given)
+        after, replicas = record.preference.sleep_after, request.given.replicas or 0
         return await self._done(
             lambda number: SetPreference(
-                0, number, chosen, given.sleep_after, given.replicas, inherited=True
+                0, number, record.incarnation, after, replicas, inherited=True
             )
         )
 
@@ -503,57 +500,6 @@ class Control:
             one = operations.OneDatabase(app=given.app, name=given.name, incarnation=chosen)
             await self._drop(_Request(one, request.caller, request.sent_at))
         return await self._erasures.erase(given, dropped)
-
-    async def _begin_recovery(self, request: _Request[operations.OneDatabase]) -> Any:
-        """Close the name, and drop the database. This may be repeated."""
-        app, name, state = request.given.app, request.given.name, self._engine.state
-        database = f"{app}/{name}"
-        recovery = self._recoveries.of(database)
-        if recovery is None:
-            record = self._record(request.given)
-            recovery = Recovery(record.incarnation, record.preference.sleep_after, record.wanted)
-            needed = max(record.wanted, state.config.replication_factor)
-            if len(self._monitor.live()) < needed:
-                raise Rejected(f"{database} needs {needed} nodes: let other machines join first")
-        await self._recoveries.begin(database, recovery)
-        for record in state.living(DatabaseName(app, name).internal):
-            if record.incarnation == recovery.incarnation:
-                await self._check_newest(database, record)
-            # That of an earlier try may have lost its machines too.
-            if record.incarnation == recovery.incarnation or quorum_lost(state, record):
-                await self._give_up(record)
-        if (
-            recovery.incarnation
-            in state.orphans.keys() - state.records.keys() - state.replicas.keys()
-        ):
-            # The node has ended between the drop of an earlier try and the move to the trash.
-            await self._done(
-                lambda number: DropDatabase(0, number, recovery.incarnation, recovery=True)
-            )
-        return recovery
-
-    async def _check_newest(self, database: str, record: Record) -> None:
-        """The database may have served until its name was closed. Then the last writes reach this
-        replica a moment later (F320). If they do not, the name is opened again."""
-        newer: list[str] = []
-        for _ in range(_POLLS):
-            ends = await self._monitor.log_ends(record.creation.internal, record.incarnation)
-            me = self._engine.state.config.peer
-            newer = newest({peer: ends[peer] for peer in (me, *record.peers) if peer in ends})
-            if not newer or me in newer:
-                return
-            await trio.sleep(_POLL_S)
-        await self._recoveries.end(database)
-        raise Rejected(
-            f"{database} is not recovered: run the command on {newer[0]}, which has more"
-        )
-
-    async def _give_up(self, record: Record) -> Any:
-        """Drop a database, also if too few of its members have a replica to agree on that."""
-        lacking = await self._monitor.lacking(record)
-        return await self._done(
-            lambda number: DropDatabase(0, number, record.incarnation, lacking, recovery=True)
-        )
 
     def _of_database(self, run: Callable[[Record, Any], Any]) -> Callable[[_Request[Any]], Any]:
         return lambda request: run(self._record(request.given), request.given)

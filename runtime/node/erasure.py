@@ -1,4 +1,4 @@
-"""Erases dropped databases on all nodes (``torpor drop --erase``, F425).
+"""Erases dropped databases on all nodes and in the bucket (``torpor drop --erase``, F425).
 
 Any node may have some of a database, since members change. So an erasure is done only when every
 node of the cluster has confirmed it. All live nodes store the order, and each repeats it to those
@@ -10,20 +10,22 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
 import trio
 
-from protocol.cluster import directory
-from protocol.ids import DatabaseName, InvalidName
 from protocol.report.advice import Finding
 from protocol.state.node import NodeState
 from runtime import operations
+from runtime.history.errors import HistoryError
+from runtime.history.service import Histories
+from runtime.machine import uploads
 from runtime.machine.directories import Directories
 from runtime.monitoring import state_files
 from runtime.monitoring.peer_query import PeerQuery
+from runtime.node.dropped import STAGED_FOR, Dropped, latest, origins_of
+from runtime.node.origins import internal_of
 from runtime.operations import Rejected
 from runtime.transport.network import Network
 
@@ -52,12 +54,14 @@ class Erasures:
         self,
         state: NodeState,
         directories: Directories,
+        histories: Histories,
+        dropped: Dropped,
         network: Network,
         live: Callable[[], set[str]],
         shown: Callable[[], dict[str, str]],
     ) -> None:
-        self._state, self._directories = state, directories
-        self._live, self._shown = live, shown
+        self._state, self._directories, self._histories = state, directories, histories
+        self._dropped, self._live, self._shown = dropped, live, shown
         self.elsewhere: list[Callable[[str], Awaitable[str]]] = []
         """Each erases an incarnation in another place, and returns why it is not done, or ""."""
         self._file = state_files.Durable(directories.data_dir / FILE)
@@ -65,23 +69,18 @@ class Erasures:
         self._answers: dict[str, dict[str, str]] = {}
         """Order → peer → why it is not done there, or "" if it is."""
         self._lock = trio.Lock()
-        self._known = PeerQuery(network, state.config.peer, "dropped", list[str], self._on_known)
         self._keep = PeerQuery(network, state.config.peer, "keep erasure", str, self._on_keep)
         self._erase = PeerQuery(network, state.config.peer, "erase", str, self._on_erase)
 
     async def erase(self, given: operations.Erase, dropped: Iterable[str]) -> dict[str, Any]:
         """Erase the dropped databases of a name. ``dropped``: incarnations that were dropped just
-        now, which their members may not have removed yet. Raises :class:`Rejected`."""
-        try:
-            internal = DatabaseName(given.app, given.name).internal
-        except InvalidName as error:
-            raise Rejected(str(error), "invalid-name") from None
-        if (database := f"{given.app}/{given.name}") in self._state.recovering:
-            raise Rejected(f"{database} is being recovered; see torpor status", "busy")
-        found = await self._known.send(self._live(), internal)
+        now, which their members may not have noted yet. Raises :class:`Rejected`."""
+        internal, database = internal_of(given.app, given.name), f"{given.app}/{given.name}"
+        notes = [*map(latest, await self._dropped.everywhere(given.app))]
         pending = [one for one in self._orders.values() if one.internal == internal]
         # An incarnation is erased only if it is known to belong to this name, whoever names it.
-        known = set(dropped).union(*found.values(), *(one.incarnations for one in pending))
+        known = {one.incarnation for one in notes if one.internal == internal}
+        known = known.union(dropped, *(one.incarnations for one in pending))
         erased = known & {given.incarnation} if given.incarnation else known
         before = 0.0 if given.incarnation else time.time()
         order = Order(secrets.token_hex(8), database, internal, tuple(sorted(erased)), before)
@@ -93,12 +92,17 @@ class Erasures:
             if trio.current_time() > until:
                 break
             await trio.sleep(_POLL_S)
+        children = [(one.incarnation, one.origins, one.name) for one in notes] + [
+            (one.incarnation, origins_of(one), one.creation.name)
+            for one in self._state.records.values()
+            if one.creation.app == given.app
+        ]
         detail = f"it is erased on all {len(self._state.known)} nodes"
         if waiting:
             detail = f"it is not erased yet; this goes on by itself: {self._why(waiting)}"
         elif not erased:
             detail = "no node has a dropped database of this name"
-        return {"detail": detail, "done": not waiting}
+        return {"detail": detail, "done": not waiting, "forks": _descendants(erased, children)}
 
     def problems(self) -> list[Finding]:
         waiting = {one.database: self._waiting(one) for one in self._orders.values()}
@@ -136,18 +140,6 @@ class Erasures:
         self._answers.setdefault(order.id, {}).update(answers)
         return self._waiting(order)
 
-    async def _on_known(self, internal: str) -> list[str]:
-        return [*await self._dropped(internal)]
-
-    async def _dropped(self, internal: str) -> dict[str, float]:
-        """The dropped incarnations of a name in the trash → since when, in Unix seconds."""
-        since: dict[str, float] = {}
-        for one in await trio.to_thread.run_sync(self._directories.in_trash, internal):
-            with suppress(FileNotFoundError, ValueError):
-                if directory.dropped(self._state, one.incarnation):
-                    since.setdefault(one.incarnation, one.path.stat().st_ctime)
-        return since
-
     async def _on_keep(self, subject: str) -> str:
         order = msgspec.json.decode(subject, type=Order)
         self._orders[order.id], self._file.changed = order, True
@@ -160,7 +152,7 @@ class Erasures:
                     shield=True
                 ):  # a large one takes longer than its sender waits
                     return await self._erase_here(msgspec.json.decode(subject, type=Order))
-        except OSError as error:
+        except (OSError, HistoryError) as error:
             return f"cannot delete it: {error}"
         raise AssertionError
 
@@ -170,10 +162,32 @@ class Erasures:
             one in state.records or one in state.replicas for one in order.incarnations
         ):
             return "has not dropped it yet"
-        since = await self._dropped(order.internal)
-        erased = {one for one, at in since.items() if at < order.before}.union(order.incarnations)
+        aside = await trio.to_thread.run_sync(directories.aside)
+        since: dict[str, float] = {
+            one.files.incarnation: one.since for one in aside if one.files.name == order.internal
+        }
+        since |= {
+            one.incarnation: one.time
+            for one in self._dropped.notes.values()
+            if one.internal == order.internal
+        }
+        earlier = {one for one, at in since.items() if at < order.before} - state.records.keys()
+        erased = earlier.union(order.incarnations)
+        for file in [*directories.histories.glob(f"staged-*/{STAGED_FOR}")]:
+            if file.read_text() == order.internal and file.stat().st_mtime < order.before:
+                await self._histories.erase(file.parent.name)
+        await trio.to_thread.run_sync(uploads.sweep, directories.data_dir / uploads.DIRECTORY)
         left: list[str] = []
         for incarnation in sorted(erased):
-            await trio.to_thread.run_sync(directories.erase, order.internal, incarnation)
+            await self._dropped.delete(order.internal, incarnation)
             left += [await erase(incarnation) for erase in self.elsewhere]
         return next(filter(None, left), "")
+
+
+def _descendants(erased: set[str], children: list[tuple[str, tuple[str, ...], str]]) -> list[str]:
+    """The names of the databases that have begun with their rows, also through other forks."""
+    found, names = set(erased), set[str]()
+    while new := [one for one in children if one[0] not in found and found.intersection(one[1])]:
+        found.update(incarnation for incarnation, _, _ in new)
+        names.update(name for _, _, name in new)
+    return sorted(names)

@@ -70,7 +70,7 @@ class Transport(Protocol):
 class Executor:
     """``feed`` is :meth:`runtime.node.driver.Driver.feed`. ``processes`` is the nursery for rqlited
     tasks, which outlives the driver's. ``names`` returns a page of an application's databases
-    (R35). ``operator`` gets the answers to
+    (R35). ``give_up`` takes a replica that the engine has removed. ``operator`` gets the answers to
     requests with negative numbers, and ``decided`` each decision. ``transport`` is None while this
     node knows no other."""
 
@@ -86,6 +86,7 @@ class Executor:
         incarnation: Callable[[str, str], str | None],
         directories: Directories,
         histories: Histories,
+        give_up: Callable[[effects.Trash], None],
         bucket: Bucket | None,
         operator: Callable[[effects.Answer], None],
         decided: Callable[[effects.Decision], None],
@@ -102,6 +103,7 @@ class Executor:
         self._limits: dict[str, dict[str, int]] = {"databases": {}, "rate": {}, "size": {}}
         self._directories = directories
         self._histories = histories
+        self._give_up = give_up
         self._bucket = bucket
         self._operator = operator
         self._decided = decided
@@ -476,15 +478,11 @@ class Executor:
     def _trash(self, action: effects.Trash) -> None:
         self._sealed_files.forget(action.incarnation)
         try:
-            place = self._directories.replica(action.internal, action.incarnation)
-            if action.members:
-                with suppress(OSError):  # a full disk needs the move most of all
-                    place.members.write_text(" ".join(action.members))
-            self._directories.to_trash(place)
+            self._give_up(action)
         except OSError as error:
             # The data stays where it is. Nothing is lost, and no later database uses this
             # incarnation's directory.
-            log.warning("not moved to the trash", database=action.internal, because=str(error))
+            log.warning("replica not given up", database=action.internal, because=str(error))
 
     # History.
 

@@ -19,7 +19,6 @@ import os
 import signal
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from functools import partial
 from typing import Final
 
 import structlog
@@ -33,7 +32,6 @@ from runtime.node.assembly import Parts, Prerequisites, assemble
 from runtime.node.collector import short_pauses
 from runtime.node.execute import Halted
 from runtime.rqlited.supervisor import Supervisor
-from runtime.rqlited.trash import TrashLimit
 
 STATUS: Final = "node.json"
 """A file for tools in the data directory, which exists while the node serves. It has the node's
@@ -127,15 +125,11 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         _log_start(means, parts)
         control.start_soon(_drive, parts, stop)
         await control.start(parts.control.run, means.directories.data_dir)
-        needed = partial(housekeeping.needed, parts.engine, parts.recoveries)
-        control.start_soon(
-            housekeeping.run, means.directories, parts.engine, needed, parts.driver.feed
-        )
-        trash = TrashLimit(means.directories, parts.trash_size)
-        control.start_soon(housekeeping.bound, trash, parts.engine, needed)
+        control.start_soon(housekeeping.run, means.directories, parts.engine, parts.driver.feed)
         control.start_soon(parts.monitors.run)
         control.start_soon(parts.monitor.run)
-        control.start_soon(parts.recoveries.run)
+        control.start_soon(parts.dropped.run)
+        control.start_soon(parts.leftovers.run)
         control.start_soon(parts.erasures.run)
         control.start_soon(parts.histories.run)
         control.start_soon(parts.control.past.run)

@@ -25,12 +25,14 @@ async def restore(
     origin: Origin,
     sources: Sequence[str] = (),
     key: str = "",
+    unless_after: Position | None = None,
 ) -> Receipt:
     """Give a database the contents of ``origin``, in a new generation (H4).
 
     Args:
         sources: Nodes that have the origin's history, besides the database's members.
         key: An idempotency key. If a recent restore had it, that one's receipt is returned.
+        unless_after: See :class:`protocol.inputs.Restore`.
 
     Raises:
         Rejected: ``origin-unavailable`` if too few members could fetch the origin: nothing has
@@ -39,7 +41,7 @@ async def restore(
     """
     key = key or _new_key()
     answer = await operate(
-        lambda number: Restore(0, number, incarnation, origin, key, tuple(sources))
+        lambda number: Restore(0, number, incarnation, origin, key, tuple(sources), unless_after)
     )
     return _receipt(state, incarnation, key, answer)
 

@@ -58,7 +58,7 @@ def _clear(directories: Directories, files: ReplicaFiles, snapshot: Path) -> Non
     """The marker is written last, so without one and without a log, this is a bootstrap that was
     interrupted. It may be large, and has nothing to keep."""
     if files.marker.exists() or files.raft_log.exists():
-        directories.to_trash(files)
+        directories.set_aside(files)
     elif files.path.exists():
         shutil.rmtree(files.path)
     snapshot.mkdir(parents=True)

@@ -179,7 +179,7 @@ def prepare(directories: Directories, spec: StartSpec) -> ReplicaFiles:
                 f"{files.path} has no intact marker and Raft state of {spec.node_id}: "
                 "it does not start by itself"
             )
-        directories.to_trash(files)
+        directories.set_aside(files)
         directories.create(spec.name, spec.incarnation, spec.node_id, spec.generation)
     repair(files)
     if spec.mode == "restart" and not (spec.join or spec.waits) and raft_log.is_blank(files):

@@ -1,4 +1,4 @@
-"""Extracts a SQLite file from a replica in the trash, or from a plain rqlite's data directory.
+"""Extracts a SQLite file from a plain rqlite's data directory.
 
 The latest writes may exist only in the Raft log, so a temporary rqlited replays it as a single-node
 cluster and writes a backup. It runs on a copy; the original is never modified."""
@@ -6,7 +6,6 @@ cluster and writes a backup. It runs on a copy; the original is never modified."
 from __future__ import annotations
 
 import fcntl
-import json
 import shutil
 import subprocess
 import tempfile
@@ -25,13 +24,10 @@ from runtime.rqlited.binary import Binary
 from runtime.rqlited.preparation import (
     FOREIGN,
     LOOPBACK,
-    DataForeign,
-    DataMissing,
     StartSpec,
     Timers,
     arguments,
     environment,
-    prepare,
     write_peers,
 )
 
@@ -46,24 +42,6 @@ _CRASHED: Final = ("panic:", "fatal error:")
 
 class SalvageFailed(Exception):
     """The database could not be extracted. The message is one line."""
-
-
-def salvage(binary: Binary, source: ReplicaFiles, file: Path) -> int:
-    """Write the database to ``file``, and return the number of bytes. Raises :class:`SalvageFailed`
-    and OSError."""
-    try:
-        node_id = str(json.loads(source.marker.read_bytes())["node_id"])
-    except (FileNotFoundError, ValueError, KeyError, TypeError):
-        raise SalvageFailed(f"{source.path} is not a complete replica") from None
-    with tempfile.TemporaryDirectory(dir=file.parent, prefix=f".{file.name}.") as beside:
-        directories = Directories(beside)
-        shutil.copytree(source.path, directories.replica(source.name, source.incarnation).path)
-        spec = _single_node(source, node_id)
-        try:
-            files = prepare(directories, spec)
-        except (DataMissing, DataForeign) as error:
-            raise SalvageFailed(str(error)) from None
-        return _back_up(binary, spec, files, file)
 
 
 @contextmanager
@@ -85,8 +63,9 @@ def stopped(directory: Path) -> Generator[None]:
 
 
 def replay(binary: Binary, directory: Path, file: Path) -> int:
-    """As :func:`salvage`, for a directory that is :func:`stopped`. Its log is applied without
-    foreign keys: in such a recovery, rqlited passes over ``-fk``."""
+    """Write the database of a :func:`stopped` directory to ``file``, and return its bytes. Its log
+    is applied without foreign keys: in such a recovery, rqlited passes over ``-fk``. Raises
+    :class:`SalvageFailed` and OSError."""
     with tempfile.TemporaryDirectory(dir=file.parent, prefix=f".{file.name}.") as beside:
         files = Directories(beside).replica("rqlite_copy", 32 * "0")
         # rqlited makes db.sqlite anew, from its snapshot and its log.

@@ -318,12 +318,6 @@ class GatewaySettings:
         "The maximum number of concurrent exports per worker, and separately of imports. Further "
         "ones get the error `busy`.",
     )
-    max_import: int = setting(
-        size(1 << 10, 512 << 20),
-        64 << 20,
-        "The largest request of an import. rqlited may need 20 times as much memory for it "
-        "(`rqlite.max_memory`).",
-    )
     max_waiting: int = setting(
         integer(1, 10_000),
         2_000,

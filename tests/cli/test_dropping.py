@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import sqlite3
 from pathlib import Path
 
 import pytest
@@ -12,7 +11,7 @@ import trio
 
 from protocol import limits
 from runtime.node import rpc
-from tests.cli.command import torpor
+from tests.cli.command import answer, torpor
 from tests.node import features
 from tests.node.node_world import APP, event, until_asleep, world
 
@@ -25,35 +24,35 @@ async def test_R8_F10_F263_a_dropped_database_is_gone_and_can_be_brought_back(
     async with world(tmp_path, hibernation_timeout="1h") as w:
         await w.execute("orders", "CREATE TABLE t (n INTEGER, at DEFAULT CURRENT_TIMESTAMP)")
         await w.execute("orders", "INSERT INTO t(n) VALUES (1), (2)")
-        name, keyed = f"{APP}/orders", ("--key", w.key, "--url", w.node.gateway)
-        code, text = await torpor(w, "undrop", name, *keyed)
-        assert (code, "no copy" in text) == (1, True), text
+        name = f"{APP}/orders"
+        assert await answer(w, "dropped") == []
         assert (await torpor(w, "drop", f"{APP}/other", "--yes"))[0] != 0
+        await answer(w, "set", name, "--sleep-after", "never")
         code, text = await torpor(w, "drop", name, "--yes")
         assert (code, "its name is free" in text) == (0, True), text
         assert (await w.post("query", "orders", "SELECT 1")).status_code == 404
-        file = tmp_path / "orders.sqlite"
-        code, text = await torpor(w, "undrop", name, "--file", str(file))
-        assert code == 0, text
-        with sqlite3.connect(file) as copy:
-            assert copy.execute("SELECT n FROM t").fetchall() == [(1,), (2,)]
-            copy.execute("INSERT INTO t(n) VALUES (3)")  # its default works outside, too (R26)
-        copy.close()
-        code, text = await torpor(w, "undrop", name, "--file", str(file))
-        assert (code, "there already" in text) == (1, True), text
-        code, text = await torpor(w, "undrop", name, *keyed)
-        assert (code, "back again" in text) == (0, True), text
+        code, text = await torpor(w, "undrop", name)
+        assert (code, "it is back" in text) == (0, True), text
+        assert (await answer(w, "inspect", name))[0]["sleep_after"] == "never"
         await w.execute("orders", "INSERT INTO t(n) VALUES (4)")
         rows = await w.rows("orders", "SELECT n FROM t WHERE at > '2' ORDER BY n")
         assert [row["n"] for row in rows] == [1, 2, 4]
 
-        await torpor(w, "drop", name, "--yes")
+        await answer(w, "drop", name, "--yes")
+        await w.node.stop()
+        await w.start()
+        await answer(w, "undrop", name, "--into", "second")  # the first one was brought back before
+        assert len(await w.rows("second", "SELECT n FROM t")) == 3
         await w.execute("orders", "CREATE TABLE t (n)")  # the application goes on
-        for unclear in ((), ("--copy=3",)):
-            code, text = await torpor(w, "undrop", name, *unclear, *keyed)
-            assert (code, "--copy 2  in the trash" in text) == (1, True), text
-        code, text = await torpor(w, "undrop", name, "--copy=2", "--replace", *keyed)
-        assert code == 0, text
+        await answer(w, "drop", name, "--yes")
+        await w.execute("orders", "CREATE TABLE t (n)")
+        code, text = await torpor(w, "undrop", name)
+        assert (code, "name the incarnation" in text) == (1, True), text
+        first = ("--incarnation", (await answer(w, "dropped"))[-1]["incarnation"])
+        code, text = await torpor(w, "undrop", name, *first)
+        assert (code, "exists" in text) == (1, True), text
+        code, text = await torpor(w, "undrop", name, *first, "--replace")
+        assert (code, "to undo this: torpor restore" in text) == (0, True), text
         assert await w.rows("orders", "SELECT n FROM t") == [{"n": 1}, {"n": 2}]
 
 
@@ -83,11 +82,11 @@ async def test_R8_R80_export_import_and_undrop_keep_the_setting_and_virtual_tabl
         assert reply.status_code == 200, reply.text
         await features.check(w, "whole")
         for options in ((), ("--replace",)):
-            await run("import", str(awake), f"{APP}/steps", *options)
-            await features.check(w, "steps")
-        await w.execute("orders", "CREATE TABLE last (n)")  # the trash gets it in the log
+            await run("import", str(awake), f"{APP}/copy", *options)
+            await features.check(w, "copy")
+        await w.execute("orders", "CREATE TABLE last (n)")  # only the log has it
         assert (await torpor(w, "drop", name, "--yes"))[0] == 0
-        await run("undrop", name)
+        await answer(w, "undrop", name)
         await features.check(w, "orders")
 
 
@@ -123,16 +122,3 @@ async def test_F264_a_node_that_has_stood_still_begins_no_old_drop(tmp_path: Pat
         await torpor(w, "sleep", f"{APP}/orders")
         await until_asleep([w], "orders")
         assert not w.count(event("database dropped"))
-
-
-async def test_F332_a_blob_of_more_than_half_the_limit_of_its_database_comes_back(
-    tmp_path: Path,
-) -> None:
-    async with world(tmp_path, hibernation_timeout="1h", database={"max_size": "2MiB"}) as w:
-        await w.execute("orders", "CREATE TABLE t (b BLOB)")
-        await w.execute("orders", "INSERT INTO t VALUES (zeroblob(1200000))")
-        name = f"{APP}/orders"
-        assert (await torpor(w, "drop", name, "--yes"))[0] == 0
-        code, text = await torpor(w, "undrop", name, "--key", w.key, "--url", w.node.gateway)
-        assert code == 0, text
-        assert await w.rows("orders", "SELECT length(b) AS n FROM t") == [{"n": 1_200_000}]

@@ -1,36 +1,41 @@
-"""``torpor import`` on real nodes: all of it or nothing, whatever its size."""
+"""Imports on real nodes: all of a file or nothing, whatever its size."""
 
 from __future__ import annotations
 
-import base64
 import os
+import re
 import shutil
 import sqlite3
 import subprocess
 import sys
 import tracemalloc
-from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+import httpx
 import pytest
 import trio
 from attrs import evolve
 
-from runtime.cli.importing.reading import read
-from runtime.cli.importing.sending import send
-from runtime.cli.importing.sources import opened
-from runtime.cli.target import Failed, Target
+from runtime.cli.target import Target
 from runtime.cli.transfers import export
 from tests.cluster.cluster_world import cluster
 from tests.gateway.odd_file import contents, the_file
 from tests.node.node_world import APP
-from torpor import Client, TorporError, calls
+from torpor import TorporError
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 NEW = "CREATE TABLE t (a CHECK (t.a > 0)); INSERT INTO t VALUES (2), (3); CREATE INDEX i ON t (a)"
+SEARCHABLE = """
+    CREATE TABLE parent (id INTEGER PRIMARY KEY);
+    CREATE TABLE child (parent REFERENCES parent);
+    CREATE VIRTUAL TABLE notes USING fts5(body);
+    CREATE VIRTUAL TABLE vectors USING vec0(v float[2], chunk_size=8);
+    INSERT INTO notes VALUES ('first note'), ('second note');
+    INSERT INTO vectors(rowid, v) VALUES (1, '[0, 0]'), (2, '[5, 5]');
+"""
 
 
 def made(place: Path, script: str) -> Path:
@@ -40,9 +45,9 @@ def made(place: Path, script: str) -> Path:
     return file
 
 
-def bring(where: Target, file: Path, **options: Any) -> None:
-    with opened(file) as source:
-        send(where, source, read(source.database), replace=True, **options)
+def bring(where: Target, file: Path, **options: Any) -> str | None:
+    with where.client() as client:
+        return client.database(where.database).import_file(file, **options)
 
 
 def values(where: Target, sql: str = "SELECT a FROM t") -> list[Any]:
@@ -50,25 +55,19 @@ def values(where: Target, sql: str = "SELECT a FROM t") -> list[Any]:
         return [row[0] for row in client.database(where.database).query(sql).rows]
 
 
+def post(where: Target, path: str, once: str = "", **body: Any) -> httpx.Response:
+    headers = {"authorization": f"Bearer {where.key}"} | ({"idempotency-key": once} if once else {})
+    given = {"database": where.database} | body
+    return httpx.post(f"{where.url}/v1/database/{path}", json=given, headers=headers, timeout=60)
+
+
 def execute(where: Target, sql: str) -> None:
-    with where.client() as client:
-        client.database(where.database).execute(sql)
-
-
-def hidden(where: Target) -> list[str]:
-    return values(where, "SELECT name FROM sqlite_schema WHERE name GLOB '*torpor_import*'")
+    assert (reply := post(where, "exec", sql=sql)).is_success, reply.text
 
 
 def command(where: Target, *words: object) -> tuple[int, str]:
     done = subprocess.run(
-        [
-            sys.executable,
-            "-m",
-            "runtime.cli.torpor",
-            "import",
-            *map(str, words),
-            f"{APP}/{where.database}",
-        ],
+        [sys.executable, "-m", "runtime.cli.torpor", *map(str, words)],
         env=os.environ | {"TORPOR_URL": where.url, "TORPOR_KEY": where.key},
         capture_output=True,
         text=True,
@@ -79,16 +78,12 @@ def command(where: Target, *words: object) -> tuple[int, str]:
 
 def everything_comes_in_exactly(where: Target, place: Path) -> None:
     the_file(place)
-    for _replaces_itself in range(2):
-        bring(where, place / "given.db")
-    for file in place.glob("node*/data/*/*/rqlite/db.sqlite*"):  # an export would give new rowids
+    assert bring(where, place / "given.db") is None
+    assert values(where, "SELECT count(*) FROM inside('word7')") == [1]
+    execute(where, "DROP VIEW IF EXISTS wakes_it")
+    for file in place.glob("node*/data/*/*/rqlite/db.sqlite*"):
         shutil.copy(file, place)
     given, got = contents(place / "given.db"), contents(place / "db.sqlite")
-    for one in (given, got):
-        # A table that was renamed has its name in quotes.
-        one["schema"] = [
-            str(row).replace('"', "").replace("'", "").replace("\\", "") for row in one["schema"]
-        ]
     assert got.keys() == given.keys()
     for name in given:
         assert got[name] == given[name], name
@@ -97,6 +92,10 @@ def everything_comes_in_exactly(where: Target, place: Path) -> None:
         assert values(where, f"SELECT count(*) FROM {table} WHERE {table} MATCH 'word7'") == [2]
     execute(where, f"INSERT INTO boxes VALUES (1000{10 * ', 7'})")
     assert sorted(values(where, "SELECT id FROM boxes WHERE a >= 7 AND b <= 7")) == [7, 1000]
+    assert "FOREIGN KEY" in post(where, "exec", sql="INSERT INTO seen VALUES ('new')").text
+    post(where, "settings", foreign_keys=False)
+    execute(where, "INSERT INTO seen VALUES ('new')")
+    assert values(where, "SELECT id FROM counted WHERE v = 'new'") == [4], "no id is given twice"
 
 
 def a_file_is_larger_than_a_request_and_than_the_memory(where: Target, place: Path) -> None:
@@ -104,134 +103,95 @@ def a_file_is_larger_than_a_request_and_than_the_memory(where: Target, place: Pa
     file = made(place, f"CREATE TABLE t AS {rows} AS a FROM n")
     tracemalloc.start()
     try:
-        bring(where, file)
+        assert bring(where, file, replace=True)
         _now, most = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
     assert most < file.stat().st_size
     assert values(where, "SELECT sum(length(a)) FROM t") == [16_000_000]
+    assert post(where, "settings").json() == {"foreign_keys": False}
 
 
-def the_command_says_what_it_does(where: Target, place: Path) -> None:
-    file = made(place, "CREATE TABLE t (a); INSERT INTO t VALUES (1)")
-    assert command(where, file, "--dry-run", "--replace") == (
-        0,
-        "would drop table t\nwould create table t, rows: 1\n",
-    )
-    code, said = command(where, file)
-    assert (code, said.count("\n"), "--replace" in said) == (1, 1, True)
-    assert values(where, "SELECT count(*) FROM t") == [1600]
-    assert "created table t, rows: 1" in command(where, file, "--replace")[1]
-    assert values(where) == [1]
+def the_command_prints_an_undo_that_works(where: Target, place: Path) -> None:
+    given = ("import", made(place, "CREATE TABLE t AS SELECT 1 AS a"), f"{APP}/users")
+    listed = "would drop table t\nwould create table t, rows: 1\n"
+    assert command(where, *given, "--dry-run", "--replace") == (0, listed)
+    code, said = command(where, *given)
+    assert (code, said.count("\n"), "--replace" in said) == (1, 1, True), said
+    code, said = command(where, *given, "--replace")
+    assert (code, "created table t, rows: 1" in said, values(where)) == (0, True, [1]), said
+    (undo,) = re.findall(r"to undo it: torpor (.*)", said)
+    code, said = command(where, *undo.split(), "--yes")
+    assert (code, values(where, "SELECT count(*) FROM t")) == (0, [1600]), said
 
 
 def what_fails_changes_nothing(where: Target, place: Path) -> None:
     file = made(place, NEW)
-
-    def interrupt(_rows: int) -> None:
-        assert hidden(where)
-        assert values(where) == [1]
-        with pytest.raises(TorporError, match="may not be modified"):
-            execute(where, f"DELETE FROM {hidden(where)[-1]}")
-        raise KeyboardInterrupt
-
-    with pytest.raises(Failed, match="nothing was imported: it was interrupted"):
-        bring(where, file, progress=interrupt)
-    assert hidden(where) == []
-    with pytest.raises(Failed, match="was changed while it was read"):
-        bring(where, file, progress=lambda _rows: os.utime(file, (1, 1)))
-    with pytest.raises(Failed, match="nothing was imported: import-over"):
-        bring(where, file, progress=lambda _rows: command(where, "--abandon"))
-    with opened(file) as source, pytest.raises(Failed, match="not got exactly 3 rows"):
-        send(where, source, evolve(read(source.database), counts={"t": 3}), replace=True)
-    # This fails in the last transaction, after it has dropped the old table.
+    with pytest.raises(ValueError, match="was changed while it was read"):
+        bring(where, file, replace=True, progress=lambda _sent: os.utime(file, (1, 1)))
     unique = "UPDATE sqlite_schema SET sql = 'CREATE UNIQUE INDEX i ON t (a)' WHERE name = 'i'"
     twice = made(place, f"{NEW}; INSERT INTO t VALUES (2); PRAGMA writable_schema = ON; {unique}")
-    with pytest.raises(Failed, match="UNIQUE constraint failed"):
-        bring(where, twice)
-    assert (values(where), hidden(where)) == ([1], [])
+    with pytest.raises(TorporError, match="UNIQUE constraint failed"):
+        bring(where, twice, replace=True)
+    with pytest.raises(TorporError, match="it has the table 't'"):
+        bring(where, file)
+    assert values(where, "SELECT count(*) FROM t") == [1600]
+    assert not [*place.glob("node*/data/.uploads/*/*"), *place.glob("node*/data/.history/staged*")]
 
 
-def an_interrupted_finish_is_told_as_it_was(where: Target, place: Path) -> None:
-    request = Client.request
-
-    def interrupted(*, arrives: bool) -> Callable[..., Any]:
-        first = iter([True])
-
-        def instead(client: Client, call: calls.Call[Any], *more: Any) -> Any:
-            if b'"do":"finish"' in call.body and next(first, False):
-                if arrives:
-                    request(client, call)
-                    execute(where, "INSERT INTO t VALUES (4)")
-                raise KeyboardInterrupt
-            return request(client, call, *more)
-
-        return instead
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Client, "request", interrupted(arrives=False))
-        with pytest.raises(Failed, match="nothing was imported"):
-            bring(where, made(place, NEW))
-        assert values(where) == [1]
-        patch.setattr(Client, "request", interrupted(arrives=True))
-        bring(where, made(place, NEW))
-    assert values(where) == [2, 3, 4]
+def an_export_keeps_vectors_settings_and_keys(where: Target, place: Path) -> None:
+    one, two = (evolve(where, database=name) for name in ("one", "two"))
+    orphan = "INSERT INTO child VALUES (7)"
+    execute(one, SEARCHABLE)
+    post(one, "settings", foreign_keys=False)
+    first = post(one, "exec", "exported", sql=orphan)
+    export(one, place / "export.db")
+    assert post(two, "exec", "replaced", sql="CREATE TABLE old (v)").is_success
+    bring(two, place / "export.db", replace=True)
+    assert post(two, "settings").json() == {"foreign_keys": False}
+    assert post(two, "exec", "exported", sql=orphan).json() == first.json() | {"repeated": True}
+    more = "INSERT INTO notes VALUES ('third note'); "
+    more += f"{orphan}; INSERT INTO vectors(rowid, v) VALUES (3, '[4, 4]')"
+    written = post(two, "exec", "replaced", sql=more)
+    assert (written.status_code, written.json().get("repeated")) == (200, None), written.text
+    assert values(two, "SELECT rowid FROM vectors WHERE v MATCH '[3, 3]' AND k = 2") == [3, 2]
+    assert values(two, "SELECT count(*) FROM notes('note')") == [3]
+    assert values(two, "SELECT count(*) FROM child") == [2]
+    assert values(two, "PRAGMA integrity_check") == ["ok"]
 
 
-def a_hostile_client_brings_in_nothing_else(where: Target, place: Path) -> None:
-    def step(do: str, script: str = NEW, **members: Any) -> str:
-        if do != "rows":
-            members["outline"] = base64.b64encode(made(place, script).read_bytes()).decode()
-        usual = {"id": 16 * "a", "table": "t", "columns": ["rowid", "a"], "counts": {"t": 1}}
-        try:
-            client.request(calls.import_step("other", do, **usual | members))
-        except TorporError as error:
-            return error.type
-        return "done"
+def turso_uploads_into_an_empty_database(where: Target, place: Path) -> None:
+    """Its definitions can do no more than those of a statement (F85)."""
+    script = f"{NEW}; CREATE VIEW w AS SELECT load_extension('x')"
+    file, where = made(place, script).read_bytes(), evolve(where, database="up")
+    api, key = f"/v1/organizations/{APP}/databases", {"authorization": f"Bearer {where.key}"}
+    with httpx.Client(base_url=where.url, headers=key, timeout=60) as http:
 
-    where = evolve(where, database="other")
-    with where.client() as client:
-        assert step("begin", "CREATE TABLE t (a CHECK (sqrt(a)))") == "invalid-file"
-        assert step("abandon") == "no-such-database"
-        assert step("begin", id="a (a); --") == "bad-request"
-        assert step("begin") == "done"
-        for text in (
-            "",
-            "(",
-            "()",
-            "(1,random())",
-            "(1,1);SELECT(1)",
-            "(1,'\0')",
-            "(1,1)--)",
-            "(1,'a'')",
-            "(1,1),(",
-            "'1,1)",
-        ):
-            assert step("rows", values=text) == "bad-request", text
-        assert step("rows", columns=["a"], values="(1)") == "invalid-file"
-        assert step("rows", values="(1,1)") == "done"
-        assert step("finish", "CREATE TABLE t (b)") == "import-over"
-        execute(where, "CREATE TABLE meanwhile (a)")
-        assert step("finish") == "not-empty"
-        # Its client is gone. What it has left is not imported with an export, and is removed.
-        export(where, place / "unfinished.db")
-        bring(where, place / "unfinished.db")
-        assert step("finish", replace=True) == "import-over"
-    assert (hidden(where), values(where, "SELECT count(*) FROM meanwhile")) == ([], [0])
+        def upload(token: str) -> int:
+            given = {"authorization": f"Bearer {token}"}
+            return http.post("/db/up/v1/upload", content=file, headers=given).status_code
+
+        assert http.post(api, json={"name": "up", "seed": {"type": "database_upload"}}).is_success
+        reads = http.post(f"{api}/up/auth/tokens?authorization=read-only").json()["jwt"]
+        writes = http.post(f"{api}/up/auth/tokens").json()["jwt"]
+        assert [upload(reads), upload(writes), upload(writes)] == [403, 200, 409]
+        assert values(where) == [2, 3]
+        assert post(where, "query", sql="SELECT * FROM w").status_code == 400
+        assert http.delete(f"{api}/up").is_success
+        assert upload(writes) == 401, "a token creates nothing (F398)"
 
 
-@pytest.mark.slow
-async def test_R80_F232_F85_an_import_in_steps_happens_whole_or_not_at_all(tmp_path: Path) -> None:
+async def test_R80_F232_F85_an_import_happens_whole_or_not_at_all(tmp_path: Path) -> None:
     """Each story goes on with what the one before has left. One of the two nodes has no copy."""
-    settings = {"database": {"replication_factor": 1}, "gateway": {"max_import": "1MiB"}}
+    settings = {"database": {"replication_factor": 1}}
     async with cluster(tmp_path, 2, hibernation_timeout="10m", **settings) as nodes:
         stories = (
             everything_comes_in_exactly,
             a_file_is_larger_than_a_request_and_than_the_memory,
-            the_command_says_what_it_does,
+            the_command_prints_an_undo_that_works,
             what_fails_changes_nothing,
-            an_interrupted_finish_is_told_as_it_was,
-            a_hostile_client_brings_in_nothing_else,
+            an_export_keeps_vectors_settings_and_keys,
+            turso_uploads_into_an_empty_database,
         )
         for story, node in zip(stories, 3 * nodes, strict=True):
             where = Target(APP, "users", node.node.gateway, node.key)

@@ -11,9 +11,9 @@ from pathlib import Path
 import httpx
 import pytest
 
-from runtime.cli.importing.reading import read
 from runtime.cli.importing.sources import Trust, opened
 from runtime.cli.target import Failed
+from runtime.gateway.sandbox.import_check import definitions
 from tests.gateway.gateway_world import Rqlited
 
 
@@ -23,7 +23,7 @@ def rows(path: Path, trust: Trust | None = None) -> list[object]:
 
     before = files()
     with opened(path, trust) as source:
-        read(source.database)
+        definitions(source.database)
         found = [a for (a,) in source.database.execute("SELECT a FROM t")]
     assert files() == before
     return found

@@ -231,7 +231,7 @@ def starts_held(*nodes: World) -> Generator[None]:
 
 async def two_replicas(nodes: list[World]) -> None:
     """Give the database ``users`` a replica on both nodes, as earlier versions allowed."""
-    await node_rpc(nodes[0].node, "recovery settings", app=APP, name="users", replicas=2)
+    await node_rpc(nodes[0].node, "resize", app=APP, name="users", replicas=2)
     for node in nodes:
         await until_one(node, lambda one: sum(bool(it["raft"]) for it in one["members"]) == 2)
     for node in nodes:  # the record lists the new one a moment before it has its vote

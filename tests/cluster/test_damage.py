@@ -39,7 +39,7 @@ async def damage(nodes: list[World], files: str, content: bytes, advice: str) ->
 
 
 async def brings_back(node: World, *command: str) -> None:
-    code, text = await torpor(node, *command, "--key", node.key, "--url", node.node.gateway)
+    code, text = await torpor(node, *command)
     assert code == 0, text
     assert await node.rows("users", "SELECT n FROM t") == [{"n": 1}]
 

@@ -44,7 +44,9 @@ async def test_F425_an_erased_database_is_on_no_disk_even_of_a_node_that_was_dow
         for n in (1, 2):
             await first.execute("users", f"CREATE TABLE t AS SELECT {n} AS n, 'tenant-{n}-secret'")
             await until(lambda n=n: holders(nodes, f"tenant-{n}-secret") == nodes)
-            if n == 1:
+            if n == 2:
+                await answer(first, "fork", NAME, f"{APP}/early", "--at", "1.1")
+            else:
                 await answer(first, "drop", NAME, "--yes")
         await die(down)
         await until_down(first, down)
@@ -52,7 +54,9 @@ async def test_F425_an_erased_database_is_on_no_disk_even_of_a_node_that_was_dow
         assert first in holders(nodes, "tenant-1-secret")
 
         code, text = await torpor(first, "drop", NAME, "--erase", "--yes")
-        assert (code, "not erased yet" in text) == (1, True), text
+        assert (code, "not erased yet" in text, f"{APP}/early began" in text) == (1, True, True), (
+            text
+        )
         assert holders(nodes, "tenant-1-secret") + holders(nodes, "tenant-2-secret") == [down, down]
         assert f"{NAME} is not erased yet" in (await torpor(second, "status"))[1]
         await second.execute("users", "CREATE TABLE t AS SELECT 3 AS n")

@@ -170,7 +170,7 @@ def test_R70_a_cluster_is_managed_from_a_machine_that_is_no_node(
     torpor("app", "set", "laptop", "--max-databases", "5")
     assert "laptop" in torpor("app", "list").output
     key = three.known(torpor("key", "create", "--app", "laptop", "--scope", "admin").stdout.strip())
-    assert "on a node" in torpor("undrop", "laptop/acme", code=2).output
+    assert "on a node" in torpor("console", code=2).output
     assert three.urls[1] in torpor("drop", "laptop/copy", input="y\n").output
 
     torpor(*login, "--name", "app", input=key)
@@ -189,7 +189,7 @@ def test_R70_a_cluster_is_managed_from_a_machine_that_is_no_node(
 
     entries = json.loads(torpor("audit", "--app", "laptop", "--json").stdout)["entries"]
     assert [(one["operation"], one["key"], one["outcome"]) for one in reversed(entries)] == [
-        *((do, id_of(three.operator), "ok") for do in ("create", "import", "import", "settings")),
+        *((do, id_of(three.operator), "ok") for do in ("create", "import", "settings")),
         *((do, id_of(three.operator), "ok") for do in ("token create", "token revoke")),
         *((do, id_of(three.operator), "ok") for do in ("set", "app set", "key create", "drop")),
         ("key create", id_of(key), "ok"),
@@ -218,7 +218,7 @@ def test_R70_on_a_node_with_tls_commands_need_no_url_no_ca_and_no_key(
     local("create", "onnode/c", env=reader, code=2)
     with three.admin() as operator:
         entries = operator.audit(app="onnode", key="local").entries
-    assert [one.operation for one in entries] == ["drop", "import", "import", "create"]
+    assert [one.operation for one in entries] == ["drop", "import", "create"]
     assert {one.node for one in entries} == {"node2"}
     own = three.shared.run(node_rpc, three.shared.nodes[2].node, "gateway")["key"]
     assert [three.send(own, "nodes", node).status_code for node in range(3)] == [401, 401, 200]
@@ -349,7 +349,11 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster) -> None:
         await call("sleep_all")
         with pytest.raises(NoSuchDatabase):
             await call("drop", "none", app="python")
-        assert (await call("erase", "none", app="python")).done
+        await call("drop", "b", app="python")
+        await call("undrop", "b", app="python")
+        assert [one.name for one in await call("list_dropped", app="python")] == ["b"]
+        assert (await call("erase", "b", app="python")).done
+        assert await call("recover", all=True) == ()
         await call("set_limits", "python", max_databases=9, max_size="none")
         assert managed.AppInfo("python", 2, 0, 9, None) in await call("list_apps")
         key = await call("create_key", app="python")

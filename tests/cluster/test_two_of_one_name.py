@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import sqlite3
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -67,14 +65,10 @@ async def test_F11_P15_an_operator_gets_the_rows_of_a_quarantined_database_and_c
         assert listed[old["incarnation"]] == 1
 
         await answer(kept, *advised, "--yes")
-        file = tmp_path / "rows.sqlite"
-        code, text = await torpor(kept, "undrop", NAME, "--copy", "1", "--file", str(file))
-        assert code == 0, text
-        with closing(sqlite3.connect(file)) as copy:
-            assert copy.execute("SELECT n FROM t").fetchall() == [(1,)]
+        await answer(kept, "undrop", NAME, "--force", "--into", "other")
+        assert await kept.rows("other", "SELECT n FROM t") == [{"n": 1}]
         assert await kept.rows("users", "SELECT n FROM t") == [{"n": 2}]
-        keyed = ("--key", kept.key, "--url", kept.node.gateway)
-        code, text = await torpor(kept, "undrop", NAME, "--copy", "1", "--replace", *keyed)
+        code, text = await torpor(kept, "undrop", NAME, "--force", "--replace")
         assert code == 0, text
         assert await kept.rows("users", "SELECT n FROM t") == [{"n": 1}]
         assert "CONFLICT" not in (await torpor(kept, "status"))[1]

@@ -5,6 +5,7 @@ every frame.
 from __future__ import annotations
 
 import functools
+import json
 import os
 import resource
 import ssl
@@ -45,6 +46,7 @@ from runtime.gateway.frames import (
     ListNames,
     Names,
     Operate,
+    Operated,
     ReadSealed,
     RevokeTokens,
     Routed,
@@ -179,6 +181,7 @@ class FakeEngine:
     """(app, name) → the sealed replica that a worker gets on request."""
     outdated: dict[tuple[str, str], str] = field(factory=dict)
     """(app, name) → a dropped incarnation that the directory still has under this name."""
+    imported: list[tuple[str, str]] = field(factory=list)
     refuse: Problem | None = None
     silent: bool = False
     directory: tuple[Key, ...] = ()
@@ -217,6 +220,8 @@ class FakeEngine:
             self.host.send(
                 frame.worker, found if known else Answer(frame.request, "no-such-database")
             )
+        if isinstance(frame, Operate) and frame.operation.startswith("import"):
+            self.host.send(frame.worker, self._import(frame))
         if isinstance(frame, RevokeTokens):
             self.host.send(frame.worker, Answer(frame.request))
         if isinstance(frame, ListNames):
@@ -228,6 +233,19 @@ class FakeEngine:
                 )
             )
             self.host.send(frame.worker, Names(frame.request, names))
+
+    def _import(self, frame: Operate) -> Operated | Answer:
+        """It has no history: an import ends in ``imported``, and reaches no rqlited."""
+        given = json.loads(frame.arguments)
+        key = given["app"], given["name"]
+        if frame.operation == "import stage":
+            staged = {"history": "staged-0", "position": "1.1", "source": "me", "size": 0}
+            return Operated(frame.request, json.dumps(staged).encode())
+        if frame.operation == "import":
+            if key in self.urls and not given["replace"]:
+                return Answer(frame.request, "not-empty", "it exists")
+            self.imported.append(key)
+        return Operated(frame.request, b'{"success":true}')
 
     def reply(self, ask: DatabaseRequest) -> None:
         assert self.host is not None
@@ -448,7 +466,7 @@ def _described() -> dict[tuple[str, str], tuple[str, ...]]:
     endpoint can."""
     nothing: Any = SimpleNamespace(run=None)
     config = WorkerConfig({})
-    sql = Handlers(config, *[nothing] * 8, Past(nothing, nothing, nothing))
+    sql = Handlers(config, *[nothing] * 7, Past(nothing, nothing, nothing))
     table = endpoints_of(sql) + history_endpoints(sql)
     table += SessionEndpoints(config, nothing, nothing).table()
     table += TokenEndpoints(config, nothing, nothing).table()

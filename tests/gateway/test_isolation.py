@@ -39,7 +39,6 @@ REQUESTS: dict[str, tuple[str, dict[str, Any]]] = HISTORY | {
     "drop": ("POST", {}),
     "export": ("GET", {}),
     "import": ("POST", {}),
-    "import-step": ("POST", {"do": "abandon"}),
 }
 ENDS = ("transaction/commit", "transaction/rollback", "transaction/outcome")
 """They name a transaction, and no database."""

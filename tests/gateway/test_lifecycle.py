@@ -54,19 +54,6 @@ async def rqlited(tmp_path: Path) -> AsyncIterator[Rqlited]:
         yield running["one"]
 
 
-async def test_F297_a_query_that_has_waited_through_the_drop_of_a_recovery_may_come_again() -> None:
-    async with gateway({}) as world, world.client() as client, trio.open_nursery() as nursery:
-
-        async def recover() -> None:
-            (ask,) = await world.engine.until(lambda: world.engine.of(DatabaseRequest))
-            world.host.close(("one/users",))
-            world.engine.reply(ask)
-
-        world.engine.silent = True
-        nursery.start_soon(recover)
-        assert kind_of(await post(client, "query", sql="SELECT 1")) == "unavailable"
-
-
 async def test_F41_P30_a_query_during_the_drain_is_answered_and_the_vote_waits_for_it(
     rqlited: Rqlited,
 ) -> None:

@@ -42,7 +42,6 @@ async def test_every_endpoint_is_described_with_its_problems() -> None:
                 "drop-table",
                 "drop",
                 "import",
-                "import-step",
                 "session",
                 "settings",
                 "create-token",

@@ -227,9 +227,6 @@ async def test_F289_writes_that_nobody_waits_for_leave_room_for_another_applicat
 
 async def test_F281_no_request_has_a_huge_number_of_names() -> None:
     async with gateway() as world, world.client() as client:
-        step = {"do": "rows", "id": 16 * "0", "table": "t", "values": "(1)"}
-        answer = await post(client, "import-step", **step, columns=1_000_000 * ["ab"])
-        assert kind_of(answer) == "body-too-large"
         assert "query parameters" in (await client.get("/healthz?" + 1000 * "a&")).text
 
 

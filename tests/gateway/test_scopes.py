@@ -39,7 +39,7 @@ def test_R36_each_endpoint_needs_its_scope_and_each_scope_implies_the_smaller_on
     exports: Any = type("Exports", (), {"run": None})
     table = endpoints_of(
         Handlers(
-            WorkerConfig({}), nothing, nothing, nothing, nothing, nothing, exports, *[nothing] * 3
+            WorkerConfig({}), nothing, nothing, nothing, nothing, nothing, exports, nothing, nothing
         )
     )
     assert {each.path: each.scope for each in table} == NEEDS

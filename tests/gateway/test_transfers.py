@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import base64
 import sqlite3
-from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import closing
 from pathlib import Path
@@ -16,18 +14,13 @@ import httpx
 import pytest
 import trio
 
-from runtime.cli.importing.reading import read
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.calls import Call, Caller
 from runtime.gateway.frames import GateAck, Trusted
 from runtime.gateway.node_side.certificates import Certificate, provide
 from runtime.gateway.problems import ApiError
-from runtime.gateway.sandbox.dump import by_kind, columns_of, values_of, with_rows
-from runtime.gateway.sandbox.import_check import definitions
-from runtime.gateway.sandbox.sqlite_file import connected
 from runtime.gateway.upstream.connection import Broken, Incoming
-from tests.gateway.gateway_world import World, gateway, keyed, kind_of, post, prepare, rqliteds
-from tests.gateway.transactions_world import rows
+from tests.gateway.gateway_world import World, gateway, kind_of, post, rqliteds
 
 pytestmark = pytest.mark.real
 
@@ -65,42 +58,6 @@ def rows_of(file: bytes, sql: str, directory: Path) -> list[tuple[object, ...]]:
         return opened.execute(sql).fetchall()
 
 
-async def test_a_database_goes_out_and_into_another(served: World, tmp_path: Path) -> None:
-    async with served.client("one") as one, served.client("two") as two:
-        await post(one, "create-table", schema="CREATE TABLE t (id INTEGER PRIMARY KEY, v BLOB)")
-        await one.post(
-            "/v1/database/exec",
-            json={
-                "database": "users",
-                "sql": "INSERT INTO t(v) VALUES (?), ('x')",
-                "args": [{"base64": "AP8="}],
-            },
-            headers={"Idempotency-Key": "k"},
-        )
-        out = await one.get(EXPORT)
-        assert out.headers["content-type"] == "application/vnd.sqlite3"
-        assert rows_of(out.content, "SELECT id, v FROM t", tmp_path) == [(1, b"\0\xff"), (2, "x")]
-        done = await two.post(IMPORT, content=out.content)
-        assert done.json() == {"success": True}
-        found = await post(two, "query", sql="SELECT v FROM t ORDER BY id")
-        assert found.json()["items"] == [{"v": {"base64": "AP8="}}, {"v": "x"}]
-        assert (await post(two, "exec", sql="INSERT INTO t(v) VALUES (3)")).json()[
-            "last_insert_id"
-        ] == 3
-        again = await two.post(IMPORT, content=out.content)
-        assert (kind_of(again), again.status_code) == ("not-empty", 409)
-        repeated = await two.post(
-            "/v1/database/exec",
-            json={
-                "database": "users",
-                "sql": "INSERT INTO t(v) VALUES (?), ('x')",
-                "args": [{"base64": "AP8="}],
-            },
-            headers={"Idempotency-Key": "k"},
-        )
-        assert repeated.json()["repeated"] is True, "keys go along"
-
-
 def damaged(file: bytes) -> bytes:
     page = int.from_bytes(file[16:18], "big")
     return file[:page] + bytes(100) + file[page + 100 :]
@@ -122,92 +79,14 @@ async def test_F85_what_is_damaged_or_not_allowed_never_reaches_rqlited(served: 
             refused = await client.post(IMPORT, content=file)
             assert (kind_of(refused), refused.status_code) == ("invalid-file", 422)
             assert reason in refused.json()["detail"]
-        assert (await post(client, "schema")).json() == {"tables": []}
-
-
-async def test_F85_a_definition_in_a_file_can_do_no_more_than_a_statement(served: World) -> None:
-    endless = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x FROM c) SELECT x FROM c"
-    file = database(
-        "CREATE TABLE t (v)",
-        "INSERT INTO t VALUES ('now')",
-        "CREATE VIEW w AS SELECT load_extension('x')",
-        f"CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT max(x) FROM ({endless}); END",
-    )
-    async with served.client() as client:
-        assert (await client.post(IMPORT, content=file)).json() == {"success": True}
-        assert (await post(client, "query", sql="SELECT * FROM w")).status_code == 400
-        found = await post(client, "query", sql="SELECT date(v) = date() AS today FROM t")
-        assert found.json()["items"] == [{"today": 1}]
-
-
-SEARCHABLE = """
-    CREATE TABLE parent (id INTEGER PRIMARY KEY);
-    CREATE TABLE child (parent REFERENCES parent);
-    CREATE VIRTUAL TABLE notes USING fts5(body);
-    CREATE VIRTUAL TABLE vectors USING vec0(v float[2], chunk_size=8);
-    INSERT INTO notes VALUES ('first note'), ('second note');
-    INSERT INTO vectors(rowid, v) VALUES (1, '[0, 0]'), (2, '[5, 5]');
-"""
-
-
-async def import_in_steps(client: httpx.AsyncClient, path: Path, *, replace: bool) -> None:
-    with connected(path) as source:
-        outline = base64.b64encode(read(source).outline).decode()
-        tables = with_rows(by_kind(source, definitions(source)))
-        steps: list[dict[str, Any]] = [{"do": "begin", "outline": outline, "replace": replace}]
-        counts = Counter[str]()
-        for table in tables:
-            columns = columns_of(source, table.name)
-            for count, values in values_of(source, table.name, columns):
-                counts[table.name] += count
-                steps.append(
-                    {"do": "rows", "table": table.name, "columns": columns, "values": values}
-                )
-    steps.append({"do": "finish", "outline": outline, "replace": replace, "counts": counts})
-    for n, step in enumerate(steps):
-        for _ in range(2):
-            answer = await keyed(client, f"step-{n}", "import-step", id=16 * "a", **step)
-            assert answer.json() == {"success": True}, step["do"]
-
-
-@pytest.mark.parametrize("how", ["at once", "in steps", "replace"])
-async def test_R80_vectors_full_text_settings_and_keys_survive_an_export_and_an_import(
-    served: World, tmp_path: Path, how: str
-) -> None:
-    orphan = "INSERT INTO child VALUES (7)"
-    async with served.client("one") as one, served.client("two") as two:
-        await prepare(served, SEARCHABLE)
-        assert (await post(one, "settings", foreign_keys=False)).status_code == 200
-        first = await keyed(one, "exported", "exec", sql=orphan)
-        file = (await one.get(EXPORT)).content
-        if how == "replace":
-            old = await keyed(two, "replaced", "exec", sql=f"{SEARCHABLE} CREATE TABLE old (v)")
-            assert old.status_code == 200
-        if how == "at once":
-            assert (await two.post(IMPORT, content=file)).json() == {"success": True}
-        else:
-            await trio.Path(tmp_path / "file").write_bytes(file)
-            await import_in_steps(two, tmp_path / "file", replace=how == "replace")
-        names = "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' ORDER BY name"
-        assert await rows(two, names) == await rows(one, names)
-        assert (await post(two, "settings")).json() == {"foreign_keys": False}
-        again = await keyed(two, "exported", "exec", sql=orphan)
-        assert again.json() == first.json() | {"repeated": True}
-        more = f"{orphan}; INSERT INTO notes VALUES ('third note'); "
-        more += "INSERT INTO vectors(rowid, v) VALUES (3, '[4, 4]')"
-        written = await keyed(two, "replaced", "exec", sql=more)
-        assert (written.status_code, written.json().get("repeated")) == (200, None), written.text
-        nearest = "SELECT rowid FROM vectors WHERE v MATCH '[3, 3]' AND k = 2"
-        assert await rows(two, nearest) == [[3], [2]]
-        assert await rows(two, "SELECT count(*) FROM notes('note')") == [[3]]
-        assert await rows(two, "SELECT count(*) FROM child") == [[2]]
-        assert await rows(two, "PRAGMA integrity_check") == [["ok"]]
+    assert not served.engine.imported
 
 
 async def test_F85_the_file_is_bounded(served: World) -> None:
     async with served.client() as client:
-        refused = await client.post(IMPORT, content=bytes(300_001))
-        assert (kind_of(refused), refused.status_code) == ("file-too-large", 413)
+        for file in (bytes(1_200_001), database("CREATE TABLE t AS SELECT zeroblob(300000)")):
+            refused = await client.post(IMPORT, content=file)
+            assert (kind_of(refused), refused.status_code) == ("file-too-large", 413)
         for target in ("/v1/database/import", f"{IMPORT}&x=1", f"{IMPORT}&database=b"):
             assert kind_of(await client.post(target, content=b"x")) == "bad-request"
         assert kind_of(await client.get("/v1/database/export?database=../x")) == "invalid-name"
@@ -299,9 +178,12 @@ async def test_F93_both_go_over_the_hop(tmp_path: Path) -> None:
             outside.client() as client,
         ):
             outside.engine.hops[users] = [(member.hop,)]
+            outside.engine.urls[users] = ""  # it knows the name
             member.host.send(None, Trusted((made[0].fingerprint,)))
             file = database("CREATE TABLE t (v)", "INSERT INTO t VALUES (5)")
             assert (await client.post(IMPORT, content=file)).json() == {"success": True}
+            assert (outside.engine.imported, member.engine.imported) == ([], [users])
+            await post(client, "exec", sql="CREATE TABLE t AS SELECT 5 AS v")
             out = await client.get(EXPORT)
             assert rows_of(out.content, "SELECT v FROM t", tmp_path) == [(5,)]
             assert kind_of(await client.post(IMPORT, content=file)) == "not-empty"
@@ -336,9 +218,6 @@ def test_an_export_tries_the_next_way_where_a_member_cannot_give_it(
     ways: list[int] = []
 
     class Queries:
-        def admit(self, *_given: object) -> None:
-            pass
-
         async def way(self, _call: object, _name: str, refused: int) -> tuple[str]:
             ways.append(refused)
             return ("a hop",)
@@ -357,7 +236,7 @@ def test_an_export_tries_the_next_way_where_a_member_cannot_give_it(
 
         nothing: Any = SimpleNamespace(hops=SimpleNamespace(best_first=list), result_bytes=1)
         queries = cast("Any", Queries())
-        exports = Exports(nothing, nothing, nothing, queries, queries, nothing, AWAKE)
+        exports = Exports(nothing, nothing, nothing, queries, nothing, AWAKE)
         await exports.run(an_export(), sink)
         return got
 

@@ -2,9 +2,7 @@
 F82, P54)."""
 
 import json
-import shutil
 import stat
-import time
 from pathlib import Path
 
 import pytest
@@ -40,7 +38,7 @@ def test_R50_the_layout_is_name_incarnation_rqlite(directories: Directories) -> 
 
 
 @pytest.mark.parametrize(
-    "bad", ["", ".", "..", ".trash", "a/b", "a\\b", "A", "a\x00", "a b", "é", "a" * 256, "a\n"]
+    "bad", ["", ".", "..", ".history", "a/b", "a\\b", "A", "a\x00", "a b", "é", "a" * 256, "a\n"]
 )
 def test_F82_no_name_leads_out_of_the_data_directory(directories: Directories, bad: str) -> None:
     for name, incarnation in ((bad, INCARNATION), (NAME, bad)):
@@ -66,50 +64,27 @@ def test_P54_intact_is_marker_and_raft_state_and_nothing_less(directories: Direc
     assert not directories.intact(place)
 
 
-def test_F80_a_directory_moves_to_the_trash_whole_and_its_name_is_free_again(
+def test_F80_a_directory_is_set_aside_whole_and_its_name_is_free_again(
     directories: Directories,
 ) -> None:
     path = with_raft_state(directories)
-    aim = directories.to_trash(directories.replica(NAME, INCARNATION))
+    aim = directories.set_aside(directories.replica(NAME, INCARNATION))
     assert aim is not None
     assert not path.parent.exists()
     assert (aim / "rqlite" / "raft.db").read_bytes() == b"raft"
-    assert aim.parts[-2:] == (NAME, INCARNATION), "it says where it belongs"
+    assert [(it.files.name, it.files.incarnation) for it in directories.aside()] == [
+        (NAME, INCARNATION)
+    ]
     again = with_raft_state(directories)
-    assert directories.to_trash(directories.replica(NAME, INCARNATION)) not in (None, aim)
+    assert directories.set_aside(directories.replica(NAME, INCARNATION)) not in (None, aim)
     assert not again.exists()
-    assert directories.to_trash(directories.replica(NAME, INCARNATION)) is None
-    assert list(directories.replicas()) == [], "the trash holds no instances"
+    assert directories.set_aside(directories.replica(NAME, INCARNATION)) is None
+    assert list(directories.replicas()) == []
 
 
-def test_F80_the_longest_names_fit_into_the_trash(directories: Directories) -> None:
+def test_F80_the_longest_names_can_be_set_aside(directories: Directories) -> None:
     place = directories.create("a" * 190, "b" * 200, NODE)
-    assert directories.to_trash(place) is not None
-
-
-def test_F80_trash_is_swept_only_after_its_retention_and_only_what_is_ours(
-    directories: Directories,
-) -> None:
-    with_raft_state(directories)
-    aim = directories.to_trash(directories.replica(NAME, INCARNATION))
-    assert aim is not None
-    foreign = directories.data_dir / ".trash" / "notes"
-    foreign.mkdir()
-    assert directories.sweep_trash(3600) == (0, [])
-    entry = aim.parent.parent
-    entry.rename(entry.with_name(f"{int(time.time()) - 7200}-0"))
-    assert directories.sweep_trash(3600) == (1, [])
-    assert [each.name for each in (directories.data_dir / ".trash").iterdir()] == ["notes"]
-
-
-def test_F80_what_may_be_the_last_replica_stays_in_the_trash(directories: Directories) -> None:
-    with_raft_state(directories)
-    aim = directories.to_trash(directories.replica(NAME, INCARNATION))
-    assert aim is not None
-    entry = aim.parent.parent
-    entry.rename(entry.with_name(f"{int(time.time()) - 7200}-0"))
-    assert directories.sweep_trash(3600, {INCARNATION}) == (0, [])
-    assert directories.sweep_trash(3600, {"another"}) == (1, [])
+    assert directories.set_aside(place) is not None
 
 
 def test_F80_only_a_marker_makes_a_directory_ours(directories: Directories) -> None:
@@ -119,22 +94,6 @@ def test_F80_only_a_marker_makes_a_directory_ours(directories: Directories) -> N
     assert directories.marked() == [], "its marker names another one"
     (path.with_name("s1-8-0000") / "marker").unlink()
     assert directories.marked() == []
-
-
-def test_F80_trash_that_cannot_be_deleted_keeps_none_of_the_rest(
-    directories: Directories, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    for n in range(3):
-        (directories.data_dir / ".trash" / f"{int(time.time()) - 7200}-{n}").mkdir(parents=True)
-    rmtree, denied = shutil.rmtree, PermissionError(13, "Permission denied")
-
-    def refuse(path: str) -> None:
-        if path.endswith("-1"):
-            raise denied
-        rmtree(path)
-
-    monkeypatch.setattr(shutil, "rmtree", refuse)
-    assert directories.sweep_trash(3600) == (2, [denied])
 
 
 def test_F80_only_what_is_recognisably_ours_is_listed(directories: Directories) -> None:

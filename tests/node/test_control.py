@@ -11,14 +11,11 @@ import trio
 
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.worker_config import WorkerConfig
-from runtime.machine.directories import Directories
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.monitor import Monitor
 from runtime.node.audit import AuditLog
 from runtime.node.control import Control
-from runtime.node.erasure import Erasures
 from runtime.node.past import Past
-from runtime.node.recoveries import Recoveries
 from runtime.node.rpc import Rejected, request
 from runtime.transport.rpc import Rpc
 from tests.protocol.solo import Solo
@@ -29,7 +26,7 @@ async def test_R61_a_view_that_cannot_be_written_down_is_one_error(tmp_path: Pat
     node = Solo().node
     about = {"stuck": [], "stalled": [], "full": [], "shortage": "", "tls": None, "odd": {1, 2}}
     monitor = Monitor("one", node, lambda: 0, Rpc(), {}, Consumption(tmp_path, dict), lambda: about)
-    recoveries = Recoveries(node.state, monitor.live, Rpc(), tmp_path, lambda _: None)
+    unused = cast("Any", None)
     audit = AuditLog(tmp_path, Rpc(), "one", monitor.names.shown, monitor.live)
     control = Control(
         node,
@@ -38,11 +35,13 @@ async def test_R61_a_view_that_cannot_be_written_down_is_one_error(tmp_path: Pat
         lambda: about,
         GatewayHost("", 0, WorkerConfig({}), lambda _: None),
         monitor,
-        recoveries,
-        Erasures(node.state, Directories(tmp_path), Rpc(), monitor.live, monitor.names.shown),
+        unused,
+        unused,
+        unused,
+        unused,
         None,
         audit,
-        partial(Past, node.state, cast("Any", None), Rpc(), monitor.live, audit, tmp_path),
+        partial(Past, node.state, unused, Rpc(), monitor.live, audit, tmp_path),
     )
     async with trio.open_nursery() as nursery:
         await nursery.start(control.run, tmp_path)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import shutil
-import sqlite3
 from pathlib import Path
 
 import pytest
@@ -44,13 +43,11 @@ async def test_F80_R51_what_no_node_knows_stays_until_an_operator_drops_it(tmp_p
         assert (await torpor(w, *command.split()[1:], "--yes"))[0] == 0
         with trio.fail_after(20):
             await w.until(lambda line: not other.exists())
-        file = tmp_path / "orders.sqlite"
-        code, text = await torpor(w, "undrop", f"{APP}/orders", "--file", str(file))
+        undrop = ("undrop", f"{APP}/orders", "--into", "found")
+        code, text = await torpor(w, *undrop)
         assert (code, "may lack writes" in text) == (1, True), text  # F263
-        code, text = await torpor(w, "undrop", f"{APP}/orders", "--copy=1", "--file", str(file))
+        code, text = await torpor(w, *undrop, "--force")
         assert code == 0, text
-        with sqlite3.connect(file) as copy:
-            assert copy.execute("SELECT n FROM t").fetchall() == [(1,), (2,)]
-        copy.close()
+        assert await w.rows("found", "SELECT n FROM t") == [{"n": 1}, {"n": 2}]
         rows = await w.rows("orders", "SELECT n FROM t ORDER BY n")
         assert [row["n"] for row in rows] == [1, 2], "the database itself goes on"

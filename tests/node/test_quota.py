@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import sqlite3
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 import trio
 
 from runtime.gateway.node_side.settings import worker_config
-from runtime.machine.directories import Directories
 from runtime.settings.load import load
 from tests.cli.command import answer, torpor
 from tests.gateway.gateway_world import kind_of
@@ -42,7 +39,7 @@ async def test_F144_who_is_full_deletes_rows_and_can_write_again(tmp_path: Path)
 
 
 def test_F144_no_file_is_imported_that_is_larger_than_a_database_may_be() -> None:
-    for limit, most in (("1MiB", MIB), ("0B", 64 * MIB), ("10GiB", 64 * MIB)):
+    for limit, most in (("1MiB", MIB), ("0B", 0)):
         settings = load(None, [f"database.max_size={limit}"])
         assert worker_config(settings).import_bytes == most
 
@@ -77,12 +74,10 @@ async def test_F186_who_fills_and_drops_databases_again_and_again_does_not_fill_
             for _ in range(11 + number):
                 await w.execute("mine", INSERT)
             assert (await torpor(w, "drop", f"{APP}/mine", "--yes"))[0] == 0
-        directories = Directories(w.data)
         with trio.fail_after(20):
-            while len(directories.in_trash(f"{APP}_mine")) > 2:  # noqa: ASYNC110 (the node calls nobody back)
+            while len(kept := await answer(w, "dropped", "--app", APP)) > 2:  # noqa: ASYNC110
                 await trio.sleep(LOOK)
-        assert len(directories.in_trash(f"{ELSE}_theirs")) == 1
-        file = tmp_path / "mine.sqlite"
-        assert (await torpor(w, "undrop", f"{APP}/mine", "--copy=1", "--file", str(file)))[0] == 0
-        with closing(sqlite3.connect(file)) as copy:
-            assert copy.execute("SELECT count(*) FROM t").fetchall() == [(15,)], "the last one"
+        assert len(await answer(w, "dropped", "--app", ELSE)) == 1
+        assert len([*w.data.glob(".history/*")]) == len(kept) + 1
+        await answer(w, "undrop", f"{APP}/mine", "--incarnation", kept[0]["incarnation"])
+        assert await w.rows("mine", "SELECT count(*) AS n FROM t") == [{"n": 15}], "the last one"

@@ -132,7 +132,7 @@ def test_F67_the_status_promises_no_repair_without_a_quorum() -> None:
     for peer in ("p2", "p3"):
         world.retire("p1", peer)
     assert "of 3 replicas" not in message_with(world)
-    assert "torpor recover myapp/users, on p1" in message_with(world)
+    assert "torpor recover myapp/users" in message_with(world)
 
 
 def test_F298_the_status_of_the_last_copy_names_the_way_out() -> None:
@@ -206,7 +206,7 @@ def test_R9_a_second_copy_that_is_complete_is_not_missed() -> None:
     assert not message_with(world)
 
 
-def test_F67_the_status_names_first_what_can_be_recovered() -> None:
+def test_F67_the_status_advises_a_recovery_if_anything_is_left() -> None:
     world = Several(5, 1, hibernation_timeout=0)
     world.run(2 * SECOND)
     world.query("p1")
@@ -221,7 +221,7 @@ def test_F67_the_status_names_first_what_can_be_recovered() -> None:
     creation = evolve(lost.creation, incarnation="later", name="two")
     state.records["later"] = evolve(lost.of(members), creation=creation)
     state.catalog.put(state.records["later"])
-    assert f"torpor recover myapp/two, on {other}" in message_with(world, other)
+    assert "torpor recover --all" in message_with(world, other)
 
 
 def test_F33_a_node_that_has_reached_nobody_blames_no_store() -> None:

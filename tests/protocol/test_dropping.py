@@ -68,7 +68,7 @@ def test_F67_what_no_majority_can_agree_on_any_more_is_dropped_by_the_operator()
     assert drop(world, "p3") == "members-unheard", "they may come back"
     world.retire("p3", "p1")
     world.retire("p3", "p2")
-    assert "torpor recover myapp/users, on p3" in message_with(world, "p3")
+    assert "torpor recover myapp/users" in message_with(world, "p3")
     assert drop(world, "p3") == ""
     world.run(SECOND)
     assert not world.incarnations()

@@ -101,7 +101,7 @@ def test_F308_a_new_size_does_not_bound_the_trash_for_an_hour_even_across_a_rest
     assert (trash("shop", 0), trash("shop", limits.TRASH_GRACE)) == (0, 9)
 
 
-def test_R69_creations_in_progress_count_and_a_recovery_is_exempt() -> None:
+def test_R69_creations_in_progress_count() -> None:
     solo = Solo()
     effects = solo.step(ip.SetLimits, request=-1, app="myapp", values=(("databases", 2),))
     (passed,) = [one for one in effects.actions if isinstance(one, fx.Limits)]
@@ -114,5 +114,3 @@ def test_R69_creations_in_progress_count_and_a_recovery_is_exempt() -> None:
     solo.wait(2 * SECOND)
     solo.now = solo.node.now
     assert [solo.answers[one].problem for one in requests] == [None, None, "no-such-database", None]
-    solo.step(ip.Recovering, names=(("myapp/c", "p1"),))
-    assert solo.answers[solo.query("c")].problem is None

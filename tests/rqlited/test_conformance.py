@@ -128,7 +128,7 @@ class Real:
     async def _lose(self, what: str) -> str:
         files = self._running().files
         if what == "directory":
-            self.world.directories.to_trash(files)
+            self.world.directories.set_aside(files)
         else:
             (files.marker if what == "marker" else files.raft_log).unlink()
         return ""

@@ -30,7 +30,7 @@ async def lose(g: Group, member: int) -> None:
     """The member's machine and its disk are gone."""
     g.worlds[member].supervisor.kill(g.incarnation, g.specs[member].run)
     await g.runs[member].until_ended()
-    g.worlds[member].directories.to_trash(g.runs[member].files)
+    g.worlds[member].directories.set_aside(g.runs[member].files)
 
 
 async def test_F16_all_three_are_voters_at_the_end_of_a_creation_and_the_founders_disk_is_no_loss(
@@ -184,7 +184,7 @@ async def test_F54_a_wiped_member_never_starts_by_itself_and_joins_again_under_a
         await g.create()
         await g.insert(1)
         await g.stop()
-        g.worlds[2].directories.to_trash(g.runs[2].files)
+        g.worlds[2].directories.set_aside(g.runs[2].files)
         refused = g.launch(2)  # it receives the wake first
         assert (await refused.until_ended()).cause == "data_missing"
         assert refused.ready is None

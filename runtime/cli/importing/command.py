@@ -2,33 +2,31 @@
 
 from __future__ import annotations
 
-import signal
-import sys
+import tempfile
 from pathlib import Path
 from typing import Final, get_args
 
 import click
 
 from runtime.cli.admin import Admin, pass_admin
-from runtime.cli.importing.reading import Contents, read
-from runtime.cli.importing.sending import send
-from runtime.cli.importing.sources import Trust, opened
-from runtime.cli.target import LATE_S, Failed, Target, failed, options, target
-from runtime.gateway.sql.messages import STAGING
-from torpor import TorporError, calls
+from runtime.cli.importing.sources import Source, Trust, count, opened
+from runtime.cli.progress import progress
+from runtime.cli.target import Failed, Target, failed, options, target
+from runtime.cli.transfers import LONGEST_S
+from runtime.gateway.sandbox.import_build import build
+from runtime.gateway.sandbox.import_check import definitions
+from torpor import TorporError
 
-_THERE: Final = (
-    "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' AND name NOT GLOB ?"
-)
+_THERE: Final = "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'"
 
 
 @click.command("import")
-@click.argument("sources", metavar="SOURCE", nargs=-1, type=click.Path(path_type=Path, exists=True))
+@click.argument("path", metavar="SOURCE", type=click.Path(path_type=Path, exists=True))
 @click.argument("database", metavar="APP/NAME")
 @click.option(
     "--replace",
     is_flag=True,
-    help="Drop all that the database has, for good, at the moment when the import is complete.",
+    help="Also if the database is not empty. The command prints how to undo this.",
 )
 @click.option("--dry-run", is_flag=True, help="Check SOURCE, list what would change, and end.")
 @click.option(
@@ -36,22 +34,16 @@ _THERE: Final = (
     type=click.Choice(get_args(Trust)),
     help="If Raft's log and db.sqlite in the directory of an rqlite differ: which one is imported.",
 )
-@click.option(
-    "--abandon",
-    is_flag=True,
-    help="Without SOURCE: remove the hidden rows of an import that was killed.",
-)
 @options
 @pass_admin
 def import_(
     admin: Admin,
-    sources: tuple[Path, ...],
+    path: Path,
     database: str,
     *,
     replace: bool,
     dry_run: bool,
     trust: Trust | None,
-    abandon: bool,
     url: str | None,
     key: str | None,
     key_file: Path | None,
@@ -60,49 +52,68 @@ def import_(
 
     SOURCE is a SQLite file or a dump in SQL, also packed with gzip, or the data directory of an
     rqlite 8 that was stopped. It is never changed."""
-    if len(sources) != (0 if abandon else 1) or (abandon and dry_run):
-        raise click.UsageError("give SOURCE and APP/NAME, or only --abandon and APP/NAME")
     where = target(database, admin, url, key, key_file)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # it tidies up as after Ctrl-C
     try:
-        with where.client(LATE_S) as client:  # a wrong key is found before a large file is read
-            if abandon:
-                client.request(calls.import_step(where.database, "abandon"))
-                click.echo(f"{database}: no import is under way any more")
-                return
-        with opened(sources[0], trust) as source:
-            contents = read(source.database)
+        # A wrong key or name is found before a large file is read.
+        changes = _changes(where, replace=replace) if dry_run or not replace else []
+        with opened(path, trust) as source:
+            contents = _contents(source)
             if dry_run:
-                _list_changes(where, contents, replace=replace)
+                with tempfile.TemporaryDirectory(prefix="torpor-import-") as place:
+                    build(source.file, Path(place) / "built")
+                click.echo("\n".join([*changes, *(f"would create {one}" for one in contents)]))
                 return
-            with click.progressbar(
-                length=sum(contents.counts.values()),
-                file=sys.stderr,
-                hidden=not sys.stderr.isatty(),
-            ) as bar:
-                send(where, source, contents, replace=replace, progress=bar.update)
+            undo = _upload(where, source, replace=replace)
     except TorporError as error:
-        raise failed(error) from None
-    _list(contents, "created")
-    click.echo(f"{database}: imported; each table has as many rows as in the source")
+        unknown = "it is not known whether the import has happened; see torpor history"
+        outcome = unknown if error.may_have_committed else "nothing was imported"
+        raise type(failed(error))(f"{outcome}: {error.type}: {error.detail}") from None
+    for one in contents:
+        click.echo(f"created {one}")
+    undone = f"; to undo it: torpor restore {database} --at {undo}" if undo and replace else ""
+    click.echo(f"{database}: imported{undone}")
 
 
-def _list_changes(where: Target, contents: Contents, *, replace: bool) -> None:
+def _upload(where: Target, source: Source, *, replace: bool) -> str | None:
+    size, done = source.file.stat().st_size, 0
+    with (
+        where.client(LONGEST_S) as client,
+        progress(f"Importing {source.path.name}", size, unit="bytes") as advance,
+    ):
+
+        def read(sent: int) -> None:
+            nonlocal done
+            if sent == size:
+                source.check_unchanged()
+            advance(sent - done)
+            done = sent
+
+        try:
+            target = client.database(where.database)
+            return target.import_file(source.file, replace=replace, progress=read)
+        except KeyboardInterrupt:
+            if done < size:
+                raise Failed("nothing was imported: it was interrupted") from None
+            raise Failed("the file was sent, so the import goes on; see torpor history") from None
+
+
+def _changes(where: Target, *, replace: bool) -> list[str]:
     with where.client() as client:
         if where.database not in client.list(prefix=where.database, limit=1):
-            click.echo(f"would create database {where.app}/{where.database}")
-        else:
-            there = client.database(where.database).query(_THERE, [f"{STAGING}*"], wake=False).rows
-            if replace:
-                for kind, name in there:
-                    click.echo(f"would drop {kind} {name}")
-            elif any(kind == "table" for kind, _name in there):
-                raise Failed("not-empty: the database has tables; --replace drops them")
-    _list(contents, "would create")
+            return [f"would create database {where.app}/{where.database}"]
+        there = client.database(where.database).query(_THERE, wake=False).rows
+    if there and not replace:
+        kind, name = there[0]
+        raise Failed(f"not-empty: the database has the {kind} {name}; --replace replaces it")
+    return [f"would drop {kind} {name}" for kind, name in there]
 
 
-def _list(contents: Contents, verb: str) -> None:
-    for kind in ("table", "virtual", "index", "view", "trigger"):
-        for one in contents.kinds[kind]:
-            rows = f", rows: {contents.counts[one.name]:,}" if kind == "table" else ""
-            click.echo(f"{verb} {one.kind} {one.name}{rows}")
+def _contents(source: Source) -> list[str]:
+    """The checks are the gateway's own, so most files that it would reject are not sent."""
+    kinds = definitions(source.database)
+    return [
+        f"{one.kind} {one.name}"
+        + (f", rows: {count(source.database, one.name):,}" if kind == "table" else "")
+        for kind in ("table", "virtual", "index", "view", "trigger")
+        for one in kinds[kind]
+    ]

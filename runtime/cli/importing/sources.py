@@ -22,9 +22,8 @@ from attrs import frozen
 
 from runtime.cli.target import Failed
 from runtime.gateway.problems import ApiError
-from runtime.gateway.sandbox.dump import statements
-from runtime.gateway.sandbox.import_check import check_whole, definitions
-from runtime.gateway.sandbox.sqlite_file import HEADER, MAGIC, Database, connected
+from runtime.gateway.sandbox.import_check import check_whole
+from runtime.gateway.sandbox.sqlite_file import HEADER, MAGIC, Database, connected, immutable
 from runtime.gateway.sql.lexer import quoted
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.rqlited.salvage import RAFT_LOG, SalvageFailed, replay, stopped
@@ -35,6 +34,8 @@ _GZIP: Final = b"\x1f\x8b"
 _DUMP: Final = (b"PRAGMA foreign_keys=OFF;", b"BEGIN TRANSACTION;")
 _REFERS: Final = "SELECT 1 FROM sqlite_schema AS s, pragma_foreign_key_list(s.name)"
 _TABLES: Final = "SELECT name FROM pragma_table_list WHERE type = 'table' AND schema = 'main'"
+_STORED: Final = """SELECT name, wr FROM pragma_table_list WHERE type IN ('table', 'shadow')
+    AND schema = 'main' AND name != 'sqlite_schema' ORDER BY name"""
 _NAMED: Final = 5
 """So many tables are named in an error."""
 _SEQUENCE: Final = re.compile(r'\s*(DELETE FROM|INSERT INTO) "?sqlite_sequence\b')
@@ -55,7 +56,10 @@ class Source:
     """An open database."""
 
     database: Database
+    file: Path
+    """The SQLite file that has all of it."""
     path: Path
+    """What the user has named."""
     stamps: _Stamps
     """Of its file and its logs, before the first byte was read."""
 
@@ -74,9 +78,9 @@ def opened(path: Path, trust: Trust | None = None) -> Generator[Source]:
         with tempfile.TemporaryDirectory(prefix="torpor-import-") as place:
             stamps = _stamps(path)
             file = _as_file(path, Path(place), trust)
-            check_whole(_head(file), file.stat().st_size)
+            check_whole(file)
             with _reading(file) as database:
-                yield Source(database, path, stamps)
+                yield Source(database, file, path, stamps)
     except ApiError as problem:
         raise Failed(f"{path}: {problem.type}: {problem.detail}") from None
     except (SalvageFailed, RqlitedMissing) as error:
@@ -166,23 +170,31 @@ def _difference(replayed: Path, file: Path) -> str:
 
 def _counts(file: Path) -> dict[str, int]:
     with _reading(file) as database:
-        return {name: _count(database, name) for (name,) in database.execute(_TABLES).fetchall()}
+        return {name: count(database, name) for (name,) in database.execute(_TABLES).fetchall()}
 
 
-def _count(database: Database, table: str) -> int:
+def count(database: Database, table: str) -> int:
     return database.execute(f"SELECT count(*) FROM {quoted(table)}").fetchall()[0][0]  # noqa: S608 (quoted)
 
 
 def _digest(file: Path) -> bytes:
     digest = hashlib.sha256()
     with _reading(file) as database:
-        for sql in statements(database, definitions(database)):
-            digest.update(sql.encode())
+        schema = "SELECT name, sql FROM sqlite_schema ORDER BY name"
+        digest.update(repr(database.execute(schema).fetchall()).encode())
+        for table, without_rowid in database.execute(_STORED).fetchall():
+            names = database.execute("SELECT name FROM pragma_table_info(?)", [table]).fetchall()
+            columns = [quoted(name) for (name,) in names] + ["_rowid_"] * (not without_rowid)
+            # Text need not be Unicode, so it is read as hexadecimal digits, marked as text.
+            values = ",".join(f"iif(typeof({c}) = 'text', hex({c}), {c})" for c in columns[:2000])
+            for row in database.execute(f"SELECT {values} FROM {quoted(table)} NOT INDEXED"):  # noqa: S608 (quoted)
+                digest.update(repr(row).encode())
+            digest.update(b";")
     return digest.digest()
 
 
 def _reading(file: Path) -> AbstractContextManager[Database]:
-    return connected(f"{file.as_uri()}?immutable=1")
+    return connected(immutable(file))
 
 
 def _run_dump(dump: Path, into: Path) -> None:
@@ -201,7 +213,7 @@ def _run_dump(dump: Path, into: Path) -> None:
                 detail = f"{error}, in {statement.strip()[:80]!r}: {_BINARY}"
                 raise ApiError("invalid-file", detail) from None
         for (table,) in database.execute(_NOT_DUMPED).fetchall():
-            if not _count(database, table):
+            if not count(database, table):
                 detail = f"table {table} is empty, and rqlite dumps no rows of such a table"
                 raise ApiError("invalid-file", f"{detail}: {_BINARY}")
 

@@ -13,6 +13,7 @@ from torpor.managed import (
     AppInfo,
     AuditPage,
     DatabaseInfo,
+    DroppedInfo,
     Erased,
     Force,
     Identity,
@@ -23,12 +24,13 @@ from torpor.managed import (
     NewKey,
     NodeInfo,
     Page,
+    Recovered,
     Scope,
     Status,
 )
 
-ERASE_S: Final = 65.0
-"""An erasure may first drop the database, and then waits for the nodes."""
+COPY_S: Final = 3605.0
+"""Bringing a database back copies it to its members, for up to an hour."""
 RETIRE_S: Final = 605.0
 """A forced retirement compares the logs of all of the node's replicas, for up to ten minutes."""
 
@@ -164,7 +166,7 @@ class Admin:
         return self._client.request(managed.change("database/wake", app=app, name=name))
 
     def drop(self, name: str, *, app: str | None = None, incarnation: str | None = None) -> str:
-        """Drop a database. Its data stays in the trash of its nodes for 7 days.
+        """Drop a database. Its history stays for ``history.keep``, 7 days by default.
 
         Args:
             name: The database's name.
@@ -178,6 +180,42 @@ class Admin:
             managed.change("database/drop", app=app, name=name, incarnation=incarnation)
         )
 
+    def list_dropped(self, *, app: str | None = None) -> tuple[DroppedInfo, ...]:
+        """List the dropped databases that can be brought back, the last one first.
+
+        Args:
+            app: Only this application's. An application's key sees only its own.
+        """
+        call = managed.page("database/dropped", DroppedInfo, app=app)
+        return (self._client.request(call)).items
+
+    def undrop(
+        self,
+        name: str,
+        *,
+        app: str | None = None,
+        incarnation: str | None = None,
+        into: str | None = None,
+        replace: bool = False,
+        force: bool = False,
+    ) -> str:
+        """Bring a dropped database back, with every write that it had.
+
+        Args:
+            name: The name that it had.
+            app: The application. Defaults to the key's; an operator has to name one.
+            incarnation: Which one, if several of this name were dropped.
+            into: Another name for it.
+            replace: Also if the name is taken. What that database had stays in its history.
+            force: Also if most of its members are missing. It may then lack writes.
+
+        Returns:
+            What has happened, for people.
+        """
+        which = {"app": app, "name": name, "incarnation": incarnation}
+        call = managed.change("database/undrop", **which, into=into, replace=replace, force=force)
+        return self._client.request(call, COPY_S)
+
     def erase(
         self,
         name: str,
@@ -186,19 +224,42 @@ class Admin:
         incarnation: str | None = None,
         drop: bool = False,
     ) -> Erased:
-        """Erase the data of the dropped databases of a name on all nodes. This cannot be undone.
+        """Erase the dropped databases of a name with their history, on all nodes and in the bucket.
+
+        If it is not ``done``, it goes on by itself. Call this without ``drop`` to check again.
 
         Args:
             name: The name that they had.
             app: The application. Defaults to the key's; an operator has to name one.
             incarnation: Erase only this one.
             drop: First drop the database that has the name now.
-
-        Returns:
-            Whether it is done. If not, it goes on by itself: call this without ``drop`` to check.
         """
         call = managed.erase(app=app, name=name, incarnation=incarnation, drop=drop)
-        return self._client.request(call, ERASE_S)
+        return self._client.request(call, COPY_S)
+
+    def recover(
+        self,
+        name: str | None = None,
+        *,
+        app: str | None = None,
+        all: bool = False,
+        dry_run: bool = False,
+        without_bucket: bool = False,
+    ) -> tuple[Recovered, ...]:
+        """Continue databases that have lost half of their replicas or more, from the newest copy.
+
+        Writes that only the lost machines had are lost. Retire those machines first. This needs an
+        operator key.
+
+        Args:
+            name: One database. If it cannot be recovered, that is raised.
+            app: Its application; with ``all``, only this application's databases.
+            all: Every database that needs it. Check ``recovered`` of each.
+            dry_run: Only list them.
+            without_bucket: Ignore the bucket, although it may have newer writes.
+        """
+        how = {"all": all, "dry_run": dry_run, "without_bucket": without_bucket}
+        return self._client.request(managed.recover(app=app, name=name, **how), COPY_S)
 
     def create_key(
         self,
@@ -464,7 +525,7 @@ class AsyncAdmin:
     async def drop(
         self, name: str, *, app: str | None = None, incarnation: str | None = None
     ) -> str:
-        """Drop a database. Its data stays in the trash of its nodes for 7 days.
+        """Drop a database. Its history stays for ``history.keep``, 7 days by default.
 
         Args:
             name: The database's name.
@@ -478,6 +539,42 @@ class AsyncAdmin:
             managed.change("database/drop", app=app, name=name, incarnation=incarnation)
         )
 
+    async def list_dropped(self, *, app: str | None = None) -> tuple[DroppedInfo, ...]:
+        """List the dropped databases that can be brought back, the last one first.
+
+        Args:
+            app: Only this application's. An application's key sees only its own.
+        """
+        call = managed.page("database/dropped", DroppedInfo, app=app)
+        return (await self._client.request(call)).items
+
+    async def undrop(
+        self,
+        name: str,
+        *,
+        app: str | None = None,
+        incarnation: str | None = None,
+        into: str | None = None,
+        replace: bool = False,
+        force: bool = False,
+    ) -> str:
+        """Bring a dropped database back, with every write that it had.
+
+        Args:
+            name: The name that it had.
+            app: The application. Defaults to the key's; an operator has to name one.
+            incarnation: Which one, if several of this name were dropped.
+            into: Another name for it.
+            replace: Also if the name is taken. What that database had stays in its history.
+            force: Also if most of its members are missing. It may then lack writes.
+
+        Returns:
+            What has happened, for people.
+        """
+        which = {"app": app, "name": name, "incarnation": incarnation}
+        call = managed.change("database/undrop", **which, into=into, replace=replace, force=force)
+        return await self._client.request(call, COPY_S)
+
     async def erase(
         self,
         name: str,
@@ -486,19 +583,42 @@ class AsyncAdmin:
         incarnation: str | None = None,
         drop: bool = False,
     ) -> Erased:
-        """Erase the data of the dropped databases of a name on all nodes. This cannot be undone.
+        """Erase the dropped databases of a name with their history, on all nodes and in the bucket.
+
+        If it is not ``done``, it goes on by itself. Call this without ``drop`` to check again.
 
         Args:
             name: The name that they had.
             app: The application. Defaults to the key's; an operator has to name one.
             incarnation: Erase only this one.
             drop: First drop the database that has the name now.
-
-        Returns:
-            Whether it is done. If not, it goes on by itself: call this without ``drop`` to check.
         """
         call = managed.erase(app=app, name=name, incarnation=incarnation, drop=drop)
-        return await self._client.request(call, ERASE_S)
+        return await self._client.request(call, COPY_S)
+
+    async def recover(
+        self,
+        name: str | None = None,
+        *,
+        app: str | None = None,
+        all: bool = False,
+        dry_run: bool = False,
+        without_bucket: bool = False,
+    ) -> tuple[Recovered, ...]:
+        """Continue databases that have lost half of their replicas or more, from the newest copy.
+
+        Writes that only the lost machines had are lost. Retire those machines first. This needs an
+        operator key.
+
+        Args:
+            name: One database. If it cannot be recovered, that is raised.
+            app: Its application; with ``all``, only this application's databases.
+            all: Every database that needs it. Check ``recovered`` of each.
+            dry_run: Only list them.
+            without_bucket: Ignore the bucket, although it may have newer writes.
+        """
+        how = {"all": all, "dry_run": dry_run, "without_bucket": without_bucket}
+        return await self._client.request(managed.recover(app=app, name=name, **how), COPY_S)
 
     async def create_key(
         self,

@@ -8,10 +8,12 @@ import random
 import ssl
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from os import PathLike
 from types import TracebackType
 from typing import Any, Final, Self, TypeVar
 
 import anyio
+import anyio.to_thread
 import httpx
 
 from torpor import calls
@@ -20,6 +22,7 @@ from torpor.errors import Conflict, TorporError
 from torpor.policy import Answered, Failed, Gateways, Pause, Rested, Send, conversation
 from torpor.steps import TRIES, Exchange, Steps, pauses
 from torpor.stream import Pages
+from torpor.upload import IMPORT_S, Progress, Upload
 from torpor.values import (
     Arguments,
     Forked,
@@ -63,6 +66,21 @@ class _Body(httpx.AsyncByteStream):
         if not self._left:
             raise StopAsyncIteration
         return self._left.pop()
+
+
+class _File(httpx.AsyncByteStream):
+    """As :class:`_Body`, for a file, which is read in a thread."""
+
+    def __init__(self, upload: Upload) -> None:
+        self._pieces = upload.pieces()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> bytes:
+        if piece := await anyio.to_thread.run_sync(next, self._pieces, b""):
+            return piece
+        raise StopAsyncIteration
 
 
 class AsyncTransaction:
@@ -457,6 +475,34 @@ class AsyncDatabase:
         chosen = (await self.info(timeout=timeout)).id if id is None else id
         await self._client.request(calls.drop(self.name, chosen), timeout)
 
+    async def import_file(
+        self,
+        path: str | PathLike[str],
+        *,
+        replace: bool = False,
+        progress: Progress | None = None,
+        timeout: float = IMPORT_S,
+    ) -> str | None:
+        """Create the database from a SQLite file of any size, or fill it if it is empty.
+
+        All of the file is imported, or nothing. The key needs the scope ``admin``.
+
+        Args:
+            path: The file. Nothing may write to it meanwhile.
+            replace: Also if the database is not empty. What it had stays in its history.
+            progress: Is called with the number of bytes that have been read.
+            timeout: Seconds for the whole call.
+
+        Returns:
+            The position to which a restore undoes the import. None if the database is new.
+
+        Raises:
+            OSError: The file cannot be read.
+            ValueError: It has a write-ahead log or a journal, or was changed meanwhile.
+        """
+        call = calls.import_file(self.name, path, replace, progress)
+        return await self._client.request(call, timeout)
+
     async def create_token(
         self,
         *,
@@ -828,7 +874,7 @@ class AsyncClient:
         request = http.build_request(
             call.method, path, content=call.body, headers=call.headers, timeout=limit
         )
-        request.stream = _Body(call.body)
+        request.stream = _Body(call.body) if call.upload is None else _File(call.upload)
         try:
             with anyio.fail_after(send.timeout + _GRACE_S):
                 response = await http.send(request)

@@ -9,6 +9,7 @@ import ssl
 import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
+from os import PathLike
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
@@ -20,6 +21,7 @@ from torpor.errors import Conflict, Problem, Refused, TorporError
 from torpor.policy import Answered, Failed, Gateways, Pause, Rested, Send, conversation
 from torpor.steps import TRIES, Exchange, Steps, pauses
 from torpor.stream import Pages
+from torpor.upload import IMPORT_S, Progress
 from torpor.values import (
     Arguments,
     Forked,
@@ -421,6 +423,34 @@ class Database:
         chosen = (self.info(timeout=timeout)).id if id is None else id
         self._client.request(calls.drop(self.name, chosen), timeout)
 
+    def import_file(
+        self,
+        path: str | PathLike[str],
+        *,
+        replace: bool = False,
+        progress: Progress | None = None,
+        timeout: float = IMPORT_S,
+    ) -> str | None:
+        """Create the database from a SQLite file of any size, or fill it if it is empty.
+
+        All of the file is imported, or nothing. The key needs the scope ``admin``.
+
+        Args:
+            path: The file. Nothing may write to it meanwhile.
+            replace: Also if the database is not empty. What it had stays in its history.
+            progress: Is called with the number of bytes that have been read.
+            timeout: Seconds for the whole call.
+
+        Returns:
+            The position to which a restore undoes the import. None if the database is new.
+
+        Raises:
+            OSError: The file cannot be read.
+            ValueError: It has a write-ahead log or a journal, or was changed meanwhile.
+        """
+        call = calls.import_file(self.name, path, replace, progress)
+        return self._client.request(call, timeout)
+
     def create_token(
         self,
         *,
@@ -784,10 +814,10 @@ class Client:
     def _send(self, call: Call[Any], send: Send) -> Answered | Failed:
         deadline = time.monotonic() + send.timeout
         path, limit = send.peer + call.path, timeouts(send.timeout)
-        http = self._opened()
+        http, content = self._opened(), call.upload.pieces() if call.upload else call.body
         try:
             with http.stream(
-                call.method, path, content=call.body, headers=call.headers, timeout=limit
+                call.method, path, content=content, headers=call.headers, timeout=limit
             ) as response:
                 parts: list[bytes] = []
                 for part in response.iter_bytes():

@@ -10,6 +10,7 @@ import re
 import secrets
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime, timedelta
+from os import PathLike
 from typing import Any, Final, Generic, Literal, TypeAlias, TypeVar, cast
 from urllib.parse import quote, urlencode
 
@@ -17,6 +18,7 @@ import orjson
 from attrs import fields, frozen
 
 from torpor.errors import PREFIX, Problem
+from torpor.upload import Progress, Upload
 from torpor.values import (
     Arguments,
     Forked,
@@ -75,11 +77,15 @@ class Call(Generic[T]):
     idempotency_key: str | None = None
     once: bool = False
     """However often it is sent, it happens once."""
+    upload: Upload | None = None
+    """Is sent in place of ``body``."""
 
     @property
     def headers(self) -> dict[str, str]:
         """The headers of this call, in addition to those of every request."""
-        given = {"content-type": self.kind} if self.body else {}
+        given = {"content-type": self.kind} if self.body or self.upload else {}
+        if self.upload is not None:
+            given["content-length"] = str(self.upload.size)
         if self.idempotency_key is not None:
             given["idempotency-key"] = self.idempotency_key
         return given
@@ -293,12 +299,13 @@ def databases(
     return Call("GET", f"{_BASE}list{query and '?'}{query}", _names)
 
 
-def import_step(database: str, do: str, **members: object) -> Call[bool]:
-    """One step of an import. However often this call is sent, it happens once."""
-    body = orjson.dumps({"database": database, "do": do, **members})
-    return Call(
-        "POST", f"{_BASE}import-step", _success, body, writes=True, idempotency_key=_key(True)
-    )
+def import_file(
+    database: str, path: str | PathLike[str], replace: bool, progress: Progress | None
+) -> Call[str | None]:
+    """Raises OSError and ValueError."""
+    query = urlencode({"database": database} | ({"replace": "true"} if replace else {}))
+    upload, kind = Upload.of(path, progress), "application/vnd.sqlite3"
+    return Call("POST", f"{_BASE}import?{query}", _undo, kind=kind, writes=True, upload=upload)
 
 
 def backup(database: str, at: Point | None = None) -> Call[bytes]:
@@ -467,6 +474,10 @@ def _committed(body: bytes) -> bool:
 
 def _success(body: bytes) -> bool:
     return orjson.loads(body)["success"] is True
+
+
+def _undo(body: bytes) -> str | None:
+    return orjson.loads(body).get("undo")
 
 
 def _affected(body: bytes) -> int:

@@ -163,11 +163,36 @@ class AuditPage:
 
 
 @frozen
+class DroppedInfo:
+    """A dropped database. ``dropped``: Unix seconds. ``size``: bytes. ``complete``: most of its
+    members are up and have it, so it comes back with every write."""
+
+    app: str
+    name: str
+    incarnation: str
+    dropped: int
+    size: int
+    complete: bool
+
+
+@frozen
+class Recovered:
+    """If ``recovered``, ``detail`` says which writes may be lost. Otherwise it says why not."""
+
+    app: str
+    name: str
+    recovered: bool
+    detail: str
+
+
+@frozen
 class Erased:
-    """``done``: no node has any of its data. ``detail`` says what is left, for people."""
+    """``done``: no node has any of it, nor does the bucket. ``forks``: the databases that began
+    with its rows, and are not erased."""
 
     detail: str
     done: bool
+    forks: list[str]
 
 
 @frozen
@@ -198,6 +223,13 @@ def erase(**arguments: object) -> Call[Erased]:
     return calls.manage(
         "POST", "database/erase", arguments, lambda body: calls.made(Erased, orjson.loads(body))
     )
+
+
+def recover(**arguments: object) -> Call[tuple[Recovered, ...]]:
+    def read(body: bytes) -> tuple[Recovered, ...]:
+        return _each(Recovered)(orjson.loads(body)["items"])
+
+    return calls.manage("POST", "database/recover", arguments, read)
 
 
 def create_key(**arguments: object) -> Call[NewKey]:

@@ -2,7 +2,7 @@
 
 - ``app``: the ASGI application. ``endpoint``: from a request to a call. ``routes``: the table.
 - ``handlers``: SQL and databases. ``sessions``: sessions and open transactions.
-- ``transfers``, ``import_steps``: export and import. ``rqlite_interface``: rqlite's own API.
+- ``transfers``, ``imports``: export and import. ``rqlite_interface``: rqlite's own API.
 - ``management``: the endpoints of :mod:`runtime.operations`, which the node runs.
 - ``tokens``: issuing and revoking tokens. ``platform``: Turso's Platform API, on top of the others.
 - ``bodies``: JSON types. ``statements``: from SQL text to statements, and from results to JSON.

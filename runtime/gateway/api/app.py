@@ -51,7 +51,6 @@ from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.hrana import http as hrana
 from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.hrana.socket import Sockets
-from runtime.gateway.api.import_steps import ImportSteps
 from runtime.gateway.api.management import Management
 from runtime.gateway.api.metrics import RequestMetrics
 from runtime.gateway.api.openapi import Description
@@ -116,7 +115,6 @@ class Gateway:
             *endpoints_of(sql),
             *sessions.table(),
             *TokenEndpoints(config, sql.queues, callers).table(),
-            ImportSteps(config, sql.router, sql.storage, sql.checks).endpoint(),
         )
         rqlite = self._rqlite_interface = RqliteInterface(config, sql, self._ready)
         bounds = Bounds(config.query_timeout_s, config.body_bytes)
@@ -145,7 +143,7 @@ class Gateway:
         hello = Route(HELLO, Endpoint(HELLO, ("GET",), "", self._hello, bounds), methods=["GET"])
         position = Endpoint(divergence.ENDPOINT, ("POST",), "read", sql.position, bounds)
         runs = Runs(sessions)
-        self._hrana = hrana.Http(runs, callers)
+        self._hrana = hrana.Http(runs, callers, self._at["POST", public_path("import")])
         self.sockets = Sockets(runs, callers, self._of_socket, Slots(config.of_one_application))
         run = runs.endpoint()
         self._by_path = {endpoint.path: endpoint for endpoint in (*endpoints, run)}

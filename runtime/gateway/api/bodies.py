@@ -149,19 +149,17 @@ class Settings(Named, frozen=True):
     foreign_keys: bool | None = None
 
 
-class ImportStep(Struct, frozen=True, forbid_unknown_fields=True):
-    """One step of an import of any size. `begin` and `finish` take `outline` and `replace`, and
-    `finish` also `counts`. `rows` takes `table`, `columns` and `values`."""
+class Import(Named, frozen=True):
+    """`replace`: also if the database is not empty. What it had stays in its history."""
 
-    database: Name
-    do: Literal["abandon", "begin", "rows", "finish"]
-    id: str = ""
-    outline: bytes = b""
     replace: bool = False
-    counts: dict[str, int] = {}
-    table: str = ""
-    columns: list[str] = []
-    values: str = ""
+
+
+class Imported(Struct, frozen=True, omit_defaults=True):
+    """`undo`: if the database existed, the position to which a restore undoes the import."""
+
+    success: bool
+    undo: str = ""
 
 
 class Query(Struct, frozen=True, forbid_unknown_fields=True):

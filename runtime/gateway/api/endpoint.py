@@ -8,16 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Awaitable, Callable, MutableMapping
+from collections.abc import AsyncIterator, Awaitable, Callable, MutableMapping
 from enum import Enum
 from typing import Any, Final, cast
-from urllib.parse import urlencode
 
 import orjson
 from attrs import frozen
 from starlette.datastructures import QueryParams
 
-from runtime.gateway.api.bodies import Named, decode
 from runtime.gateway.callers.scheduler import Slots
 from runtime.gateway.calls import IDEMPOTENCY_KEY, JSON, ByName, Call, Caller
 from runtime.gateway.problems import RETRY_AFTER, ApiError
@@ -63,6 +61,8 @@ Run = Callable[[Call], Awaitable[bytes | Page]]
 """Answers a call with a JSON body or another page. Raises :class:`ApiError`."""
 Stream = Callable[[Call, Callable[[bytes], Awaitable[None]]], Awaitable[None]]
 """Answers a call with a file, piece by piece."""
+Upload = Callable[[Call, AsyncIterator[bytes]], Awaitable[bytes]]
+"""Answers a call whose body is a file. The call itself has the query parameters, as for a GET."""
 
 
 class File(Enum):
@@ -103,7 +103,7 @@ class Endpoint:
     methods: tuple[str, ...]
     scope: str
     """The scope that a key needs; empty when no key is needed."""
-    run: Run | Stream
+    run: Run | Stream | Upload
     bounds: Bounds
     takes: type | None = None
     """The type of the request's JSON body."""
@@ -143,7 +143,7 @@ class Endpoint:
             await self._stream(call, receive, send, request_id)
         else:
             run: Any = self.run
-            body: bytes | Page = await run(call)
+            body: bytes | Page = await (run(call, _pieces(receive)) if self.file else run(call))
             if isinstance(body, bytes):
                 await respond(send, 200, JSON, body, [request_id])
             else:
@@ -179,16 +179,10 @@ class Endpoint:
 
     async def _call(self, caller: Caller, scope: Scope, receive: Receive) -> Call:
         timeout_s = min(self.bounds.timeout_s, scope.get(LEFT, self.bounds.timeout_s))
-        endpoint, database, content_type = self.path, "", JSON
-        if self.file is File.IN:
-            database, content_type = (
-                decode(query_as_json(scope["query_string"]), Named).database,
-                "application/octet-stream",
-            )
-            endpoint = f"{endpoint}?{urlencode({'database': database})}"
-        elif (
+        if (
             scope["query_string"]
             and self.scope
+            and self.file is not File.IN
             and (scope["method"] == "POST" or self.takes is None)
         ):
             # Otherwise `?database=…` would be ignored silently, and the request reach another
@@ -196,26 +190,34 @@ class Endpoint:
             raise ApiError("bad-request", "this request takes no parameters in its address")
         if self.keyed is None and IDEMPOTENCY_KEY in scope[GIVEN]:
             raise ApiError("bad-request", f"{self.path} takes no Idempotency-Key")
-        if scope["method"] == "POST":
-            too_large = "file-too-large" if self.file else "body-too-large"
+        if scope["method"] == "POST" and self.file is not File.IN:
             # Transfers are bounded by their number.
             counted = scope if self.bounds.slots is None else None
-            body = await body_of_request(receive, self.bounds.body_bytes, too_large, counted)
+            body = await body_of_request(receive, self.bounds.body_bytes, scope=counted)
         else:
             body = query_as_json(scope["query_string"])
         return Call(
             caller,
             scope[REQUEST],
-            endpoint,
+            self.path,
             body,
             timeout_s,
             scope[CLOCK]() + timeout_s,
             self.writes,
             _idempotency_key(scope[GIVEN]) if self.keyed else "",
-            content_type,
-            database,
             creates=self.creates,
         ).as_forwarded(scope[GIVEN])
+
+
+async def _pieces(receive: Receive) -> AsyncIterator[bytes]:
+    """The body of a request. Raises :class:`ApiError` if it is incomplete."""
+    more = True
+    while more:
+        message = await receive()
+        if message["type"] == "http.disconnect":
+            raise ApiError("bad-request", "the client left before its request was complete")
+        more = message.get("more_body", False)
+        yield message.get("body", b"")
 
 
 async def _disconnected(receive: Receive) -> None:
@@ -246,9 +248,7 @@ def query_as_json(query_string: bytes) -> bytes:
     return orjson.dumps(members)
 
 
-async def body_of_request(
-    receive: Receive, limit: int, too_large: str = "body-too-large", scope: Scope | None = None
-) -> bytes:
+async def body_of_request(receive: Receive, limit: int, scope: Scope | None = None) -> bytes:
     """Read the whole body, at most ``limit`` bytes. With ``scope``, a large body counts towards its
     application's memory until the response is sent. Raises :class:`ApiError`."""
     message = await receive()
@@ -267,7 +267,7 @@ async def body_of_request(
     if message["type"] == "http.disconnect":
         raise ApiError("bad-request", "the client left before its request was complete")
     if len(body) > limit:
-        raise ApiError(too_large, f"more than {limit} bytes")
+        raise ApiError("body-too-large", f"more than {limit} bytes")
     return body
 
 

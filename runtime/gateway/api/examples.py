@@ -51,10 +51,9 @@ EXAMPLES: Final[dict[str, tuple[str, dict[str, Any]]]] = {
     ),
     "revoke-tokens": ("Revoke all tokens of a database", _DATABASE),
     "export": ("The database as an SQLite file", _DATABASE),
-    "import": ("Fill an empty database from an SQLite file", {"database": "docs-example-copy"}),
-    "import-step": (
-        "One step of an import of any size, as `torpor import` sends it",
-        _DATABASE | {"do": "abandon"},
+    "import": (
+        "Create or replace a database from an SQLite file",
+        {"database": "docs-example-copy"},
     ),
     "history": ("The writes of a database, newest first", _DATABASE),
     "resolve": ("The position of a time, of a bookmark, or of now", _DATABASE),

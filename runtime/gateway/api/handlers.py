@@ -31,11 +31,9 @@ from runtime.gateway.routing.sandboxes import EMPTY, Crashed, Sandboxes, Source,
 from runtime.gateway.routing.sealed import SealedReader
 from runtime.gateway.routing.storage import Storage
 from runtime.gateway.routing.write_lock import Rejected
-from runtime.gateway.sandbox.files import FileChecks
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.batch import unmarked
 from runtime.gateway.sql.messages import (
-    STAGING,
     STATE,
     Form,
     Outcome,
@@ -46,10 +44,10 @@ from runtime.gateway.sql.messages import (
 )
 from runtime.gateway.worker_config import WorkerConfig
 
-_TABLES: Final = f"""
+_TABLES: Final = """
     SELECT m.name, m.sql, (SELECT json_group_array(name) FROM pragma_table_info(m.name))
     FROM sqlite_schema AS m WHERE m.type = 'table'
-    AND m.name NOT GLOB 'sqlite_*' AND m.name NOT GLOB '{STAGING}*' ORDER BY m.name"""  # noqa: S608
+    AND m.name NOT GLOB 'sqlite_*' ORDER BY m.name"""
 _SUCCESS: Final = b'{"success":true}'
 _REPEATED: Final = b'"repeated":true'
 
@@ -80,7 +78,6 @@ class Handlers:
     sealed_reader: SealedReader
     storage: Storage
     exports: Exports
-    checks: FileChecks
     scheduler: Scheduler
     past: Past
 
@@ -137,7 +134,6 @@ class Handlers:
             return None
         newest = self.config.cold_reads and reading.wake is not True
         for max_stale_s in [reading.max_stale_s] * bool(reading.max_stale_s) + [None] * newest:
-            self.storage.admit(call, name)
             found = await self.sealed_reader.read(
                 call, name, max_stale_s, lambda files: self._in_sandbox(call, name, files, request)
             )
@@ -349,7 +345,6 @@ class Handlers:
         body = bodies.decode(call.body, bodies.Drop)
         name, incarnation = checked(call, body.database), body.id or ""
         call.audit("drop", name=name, **({"incarnation": incarnation} if incarnation else {}))
-        self.storage.admit(call, name)
         if incarnation:
             found = await self.queues.describe(call.app, name, call.deadline, incarnation)
             if found.phase is None:

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import orjson
 
-from runtime.gateway.api.bodies import Export, Listing, Problem, Resolve, Search
+from runtime.gateway.api.bodies import Export, Import, Listing, Problem, Resolve, Search
 from runtime.gateway.api.endpoint import Bounds, Endpoint, File, Page
 from runtime.gateway.api.examples import EXAMPLES
 from runtime.gateway.calls import Call, public_path
@@ -137,7 +137,9 @@ def describe(endpoints: Sequence[Endpoint]) -> dict[str, Any]:
         kind for each in endpoints for kind in (each.takes, each.gives) if kind is not None
     } | {Problem}
     types -= {each.takes for each in endpoints if _has_parameters(each)}
-    types |= {each.takes for each in endpoints if each.takes and "POST" in each.methods}
+    types |= {
+        each.takes for each in endpoints if each.takes and "POST" in each.methods and not each.file
+    }
     ordered = sorted(types, key=lambda kind: kind.__name__)
     in_order = sorted(endpoints, key=lambda each: list(EXAMPLES).index(each.path))
     _refs, components = schema_components(ordered, ref_template=_REF)
@@ -196,7 +198,7 @@ def _operation(endpoint: Endpoint, method: str) -> dict[str, Any]:
 
 def _has_parameters(endpoint: Endpoint) -> bool:
     """Whether the members of its type are described as query parameters."""
-    return endpoint.takes in (Listing, Export, Search, Resolve) or (
+    return endpoint.takes in (Listing, Export, Import, Search, Resolve) or (
         endpoint.path in _MANAGED and "GET" in endpoint.methods
     )
 
@@ -212,7 +214,7 @@ def _parameters(endpoint: Endpoint, method: str) -> list[dict[str, Any]]:
             if name in whole["required"]:
                 parameter |= {"required": True, "example": EXAMPLES[endpoint.path][1][name]}
             parameters.append(parameter)
-    elif (method == "GET" and endpoint.takes is not None) or endpoint.file is File.IN:
+    elif method == "GET" and endpoint.takes is not None:
         described = {
             "schema": {"type": "string"},
             "example": EXAMPLES[endpoint.path][1]["database"],

@@ -203,9 +203,9 @@ class Platform:
         _host_of(request)  # before anything has changed
         if body.is_schema:
             raise ApiError("bad-request", "schema databases are not supported: leave is_schema out")
-        if seed is not None:
+        if seed is not None and seed.type != "database_upload":  # its file follows in v1/upload
             if seed.type != "database" or seed.url:
-                detail = "only a seed of type database is supported"
+                detail = "only seeds of type database and database_upload are supported"
                 raise ApiError("bad-request", f"{detail}: for a file, use `torpor import`")
             at = seed.timestamp or NOW
             forked = await self._run(request, "fork", database=seed.name, name=name, at=at)

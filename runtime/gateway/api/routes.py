@@ -10,7 +10,7 @@ from runtime import operations
 from runtime.gateway.api import bodies
 from runtime.gateway.api.endpoint import Bounds, Endpoint, File, Run
 from runtime.gateway.api.handlers import Handlers
-from runtime.gateway.api.transfers import Imports
+from runtime.gateway.api.imports import Imports
 from runtime.gateway.callers.scheduler import Slots
 from runtime.gateway.problems import NODE
 
@@ -48,7 +48,7 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
     json = Bounds(config.query_timeout_s, config.body_bytes)
     several = Bounds(config.transaction_timeout_s, config.body_bytes)
     out = Bounds(config.transfer_timeout_s, config.body_bytes, Slots(config.transfers))
-    into = Bounds(config.transfer_timeout_s, config.import_bytes, Slots(config.transfers))
+    into = Bounds(config.transfer_timeout_s, config.body_bytes, Slots(config.transfers))
     write = (*DATABASE, *SQL, "may-have-committed")
     key = "idempotency-key-reused"
     definition = (*DATABASE, *SQL, "wrong-endpoint", "may-have-committed", key)
@@ -199,13 +199,12 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
             "import",
             ("POST",),
             "admin",
-            Imports(sql.router, sql.storage, sql.checks, config.import_bytes).run,
+            Imports(sql).run,
             into,
-            None,
-            bodies.Success,
+            bodies.Import,
+            bodies.Imported,
             writes=True,
             file=File.IN,
-            creates=True,
             problems=(
                 *DATABASE,
                 "may-have-committed",
@@ -213,7 +212,6 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
                 "not-empty",
                 "file-too-large",
                 "invalid-file",
-                "value-not-exact",
             ),
         ),
     )

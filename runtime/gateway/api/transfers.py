@@ -1,14 +1,10 @@
-"""Exports and imports whole databases as SQLite files (``GET export``, ``POST import``).
+"""Exports whole databases as SQLite files (``GET export``).
 
 - An export is one consistent state, streamed at its client's pace within ``transfer_timeout``
   (R37). It holds a permit until it ends (P30). A hibernating database is exported from a sealed
   replica, if that has the newest rows (P35).
 - The leader's node makes the file from its replica. rqlited's own backup would renumber the rows of
   a table without a key.
-- An import is one transaction that only adds, and fails if a table exists. rqlited may run it long
-  after its client has disconnected, so it must not overwrite later writes (F122).
-- A sandbox validates the file and converts it to statements, so a file cannot bring in what SQL
-  could not (F85). rqlited runs them as one batch, under the write lock.
 """
 
 from __future__ import annotations
@@ -16,8 +12,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import BinaryIO, Final
-
-from attrs import frozen
 
 from runtime.gateway.api.bodies import Export, decode
 from runtime.gateway.api.past import Past
@@ -28,23 +22,14 @@ from runtime.gateway.routing.forwarding import Forwarding, error_of
 from runtime.gateway.routing.gates import Gates, Permit
 from runtime.gateway.routing.hops import Hops
 from runtime.gateway.routing.queues import Queues
-from runtime.gateway.routing.router import Local, Router
+from runtime.gateway.routing.router import Router
 from runtime.gateway.routing.sealed import SealedReader
-from runtime.gateway.routing.storage import Storage
-from runtime.gateway.routing.write_lock import Rejected
 from runtime.gateway.sandbox import files
-from runtime.gateway.sandbox.files import FileChecks
-from runtime.gateway.sql import batch
 from runtime.gateway.upstream.connection import Broken, Incoming, NotSent, Response
 from runtime.gateway.worker_config import WorkerConfig
-from runtime.machine.quota import ANYTHING
 
 SQLITE: Final = "application/vnd.sqlite3"
 OCTETS: Final = "application/octet-stream"
-_TEXT: Final = 3
-"""The SQL of an import may be this many times the file limit. A blob doubles in size as SQL."""
-_EXISTS: Final = ("already exists", "there is already ")
-"""Errors of definitions whose name is taken. A database without tables may still have a view."""
 _CHUNK: Final = 1 << 18
 _TRIES: Final = 5
 _TRIED_ELSEWHERE: Final = ("unavailable", "not-a-member", "not-leading", "stopping")
@@ -60,7 +45,6 @@ class Exports:
         gates: Gates,
         queues: Queues,
         router: Router,
-        storage: Storage,
         forwarding: Forwarding,
         sealed_reader: SealedReader,
         past: Past,
@@ -69,7 +53,7 @@ class Exports:
         self._sealed = sealed_reader
         self._gates = gates
         self._queues = queues
-        self._router, self._storage = router, storage
+        self._router = router
         self.reading: list[str] = []
         """The files of awake databases that are being exported. A Raft snapshot would abort
         that."""
@@ -87,7 +71,6 @@ class Exports:
                 if isinstance(body.at, str):
                     await _send(await self._past.exported(call, name, body.at), sink)
                     return
-                self._storage.admit(call, name)
                 if file := await self._sealed.whole(call, name):
                     await _send(file, sink)
                     return
@@ -182,37 +165,3 @@ class _TrackedSink:
     async def __call__(self, chunk: bytes) -> None:
         self.begun = True
         await self._sink(chunk)
-
-
-def import_error(error: str) -> ApiError:
-    """The error for an import that rqlited has rejected and rolled back."""
-    return ApiError(
-        "not-empty" if any(known in error for known in _EXISTS) else "invalid-file", error
-    )
-
-
-@frozen
-class Imports:
-    router: Router
-    storage: Storage
-    checks: FileChecks
-    file_bytes: int
-    """The largest file."""
-
-    async def run(self, call: Call) -> bytes:
-        name = checked(call, call.database)
-        call.audit("import", name=name)
-        # Before its database is created, so that a bad file leaves nothing behind.
-        body = await self.checks.body_of(call, _TEXT * self.file_bytes)
-
-        async def work(call: Call, local: Local, permit: Permit) -> bytes:
-            self.storage.check(call.app, permit.incarnation, ANYTHING)
-            try:
-                await local.writer.execute(call, permit, [[batch.CHECKS_ON], body[1:-1]])
-            except Rejected as rejected:
-                if (rejected.index, rejected.error) == (1, batch.FAILED):
-                    raise ApiError("not-empty", "it has tables already") from None
-                raise import_error(rejected.error) from None
-            return b'{"success":true}'
-
-        return await self.router.run(call, name, "writer", work)

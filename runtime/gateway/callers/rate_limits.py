@@ -61,11 +61,8 @@ class RateLimits:
         ``charge`` applies the application's rate. Raises :class:`ApiError` (``rate-limited``).
 
         Forwarded requests were counted by the first gateway, and anonymous ones are not counted.
-        Import steps count only for their key, so other clients cannot starve a recovery (F317).
         """
         rate = self._of_app(caller.app)
-        if rate and path.endswith("/import-step") and caller.may("admin"):
-            rate = 0
         limited = caller.key_id and (self._rates or self._at_once or rate)
         return self._counted(caller, rate, path) if limited else nullcontext(caller)
 

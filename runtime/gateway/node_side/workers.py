@@ -30,7 +30,6 @@ from runtime.gateway.frames import (
     Alive,
     Audited,
     ChannelBroken,
-    Closed,
     FromWorker,
     Leave,
     NewCertificate,
@@ -312,10 +311,6 @@ class GatewayHost:
     def allow(self, limits: AppLimits) -> None:
         """These applications have limits of their own, and no others."""
         self._reconfigure(limits, limits=limits)
-
-    def close(self, names: tuple[str, ...]) -> None:
-        """These databases are being recovered, and no others."""
-        self._reconfigure(Closed(names), closed=names)
 
     def _use_certificate(self, pair: Pair) -> None:
         """Use this certificate for clients from now on."""

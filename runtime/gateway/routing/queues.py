@@ -229,15 +229,20 @@ class Queues:
             unknown = problem.type in _UNKNOWN
             raise ApiError(problem.type, problem.detail, may_have_committed=unknown) from None
 
-    async def operate(self, operation: Operation, call: Call, arguments: bytes) -> bytes:
-        """Have the node run a management operation. Returns the body of the response. Raises
-        :class:`ApiError`."""
+    async def operate(
+        self, operation: Operation, call: Call, arguments: bytes, *, changes: bool = False
+    ) -> bytes:
+        """Have the node run a management operation. Returns the body of the response. ``changes``:
+        although the operation is not audited. Raises :class:`ApiError`."""
         what = (operation.name, arguments, call.caller.who, call.request_id)
         order = Operate(self._config.worker, self._next(), *what, time.monotonic())
         try:
             return (await self._answer(order, call.deadline)).body
         except ApiError as problem:
-            unknown = operation.changes and problem.type in (*_UNKNOWN, "internal-error")
+            unknown = (changes or operation.changes) and problem.type in (
+                *_UNKNOWN,
+                "internal-error",
+            )
             raise ApiError(problem.type, problem.detail, may_have_committed=unknown) from None
 
     async def others(self, app: str, name: str, deadline: float) -> tuple[Hop, ...]:

@@ -32,7 +32,6 @@ from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.replica import Replica
 from runtime.gateway.routing.sandboxes import Source
 from runtime.gateway.routing.siblings import Siblings
-from runtime.gateway.routing.storage import recovers
 from runtime.gateway.routing.write_lock import FINAL, Services, Writer
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.worker_config import WorkerConfig
@@ -336,14 +335,12 @@ class Router:
         if not self._room(call.app):
             raise ApiError("busy", f"{self._in_flight} queries are in flight: retry shortly")
         storage = self._storage
-        if not (tries or storage.closed or recovers(call)):
-            if (permit := self._gates.enter(call.app, name)) is not None:
-                return self._if_reached(call, permit)
+        if not tries and (permit := self._gates.enter(call.app, name)) is not None:
+            return self._if_reached(call, permit)
         by_write = self._config.writes_create
         wanted = call.writes and by_write if call.creates is None else call.creates
         wanted = wanted and not call.caller.incarnation
-        room = recovers(call) or not storage.is_full(call.app)
-        storage.admit(call, name)
+        room = not storage.is_full(call.app)
         try:
             way = await self._queues.way(
                 call.app,
@@ -359,19 +356,12 @@ class Router:
                 raise ApiError("not-leading", problem.detail) from None
             if problem.type != "no-such-database":
                 raise
-            storage.admit(call, name)  # a recovery may have dropped it meanwhile
             if call.caller.incarnation:
                 raise unauthorized(DROPPED) from None
             if wanted:
                 storage.check_new(call)
             how = "its first write, or `torpor create`," if by_write else "`torpor create`"
             raise ApiError(problem.type, f"{problem.detail}: {how} creates it") from None
-        try:
-            storage.admit(call, name)  # it may have waited since before the recovery
-        except ApiError:
-            if isinstance(way, Permit):
-                self._gates.leave(way)
-            raise
         return self._if_reached(call, way) if isinstance(way, Permit) else way
 
     def _if_reached(self, call: Call, permit: Permit) -> Permit:

@@ -17,8 +17,6 @@ from runtime.gateway.sql import lexer
 from runtime.gateway.sql.messages import Failure, Statement
 from runtime.machine.quota import ANYTHING, AT_ITS_LIMIT, KEYED, NOTHING, TRIGGERED, AppLimits, Full
 
-RECOVERY: Final = "recovery-"
-"""The idempotency keys of the import that ``torpor recover`` makes begin so."""
 _GROWTH: Final = {
     "delete": TRIGGERED,
     "drop": NOTHING,
@@ -32,11 +30,6 @@ _WHAT_TO_DO: Final = {
 }
 
 
-def recovers(call: Call) -> bool:
-    """Whether it is a step of a recovery. No quota holds for these: the rows were there before."""
-    return call.endpoint == "import-step" and call.idempotency_key.startswith(RECOVERY)
-
-
 @define
 class Storage:
     """What the node of this worker has room for."""
@@ -45,16 +38,6 @@ class Storage:
     """False when the disk is nearly full."""
     full: Full = field(factory=Full)
     limits: AppLimits = field(factory=AppLimits)
-    closed: tuple[str, ...] = ()
-    """The databases that an operator recovers, as APP/NAME."""
-
-    def admit(self, call: Call, name: str) -> None:
-        """Raises :class:`ApiError` if this database is being recovered, unless the call is a step
-        of that. Such a step is rejected at any other time, since clients may have written
-        (F297)."""
-        if (f"{call.app}/{name}" in self.closed) != recovers(call):
-            closed = "an operator is recovering this database"
-            raise ApiError("unavailable", "its recovery is over" if recovers(call) else closed)
 
     def is_full(self, app: str) -> bool:
         """Whether the databases of this application hold as much as they may."""

@@ -141,7 +141,7 @@ def stored(found: tuple[str, bytes], digest: str) -> Outcome:
     try:
         packed = found[1].startswith(_DEFLATED)
         outcome = _decode(zlib.decompress(found[1]) if packed else found[1])
-    except (msgspec.MsgspecError, zlib.error):  # the key of an import
+    except (msgspec.MsgspecError, zlib.error):  # an imported file may have any
         outcome = Outcome()
     outcome.repeated = True
     return outcome
@@ -346,23 +346,21 @@ class Writer:
         except Rejected as rejected:
             raise rejected.problem() from None
 
-    async def execute(self, call: Call, permit: Permit, statements: Sequence[Sql | bytes]) -> None:
-        """Have rqlited itself run statements of ours, as one batch under the write lock. One that
-        is bytes is JSON for any number of them. Raises :class:`Rejected`, :class:`Retry` and
-        :class:`ApiError`."""
+    async def execute(self, call: Call, permit: Permit, statements: Sequence[Sql]) -> None:
+        """Have rqlited itself run statements of ours, as one batch under the write lock. Raises
+        :class:`Rejected`, :class:`Retry` and :class:`ApiError`."""
         await self.acquire(call.deadline)
         try:
             await self._ready(call, permit)
-            fragments = [orjson.Fragment(s) if isinstance(s, bytes) else s for s in statements]
             about = {"request": call.request_id, "key": call.key_id, "endpoint": call.endpoint}
-            await self._send(permit, fragments, [about], call.deadline)
+            await self._send(permit, statements, [about], call.deadline)
         finally:
             self.release()
 
     async def _send(
         self,
         permit: Permit,
-        statements: Sequence[Sql | orjson.Fragment],
+        statements: Sequence[Sql],
         origins: Sequence[object],
         deadline: float,
         *,

@@ -5,6 +5,6 @@ which in a worker would hit all its clients. ``session/`` is the program that ru
 
 - ``limits``: the confinement. ``processes``, ``fork_server``: a pool of forked processes.
 - ``child``, ``framing``: the socket to a process, on the worker's side and on its own.
-- ``files``: starts import checks and exports. ``import_check``: validates an uploaded file.
-- ``dump``: a database as SQL. ``import_plan``: staged imports. ``sqlite_file``: opens a file.
+- ``files``: starts imports and exports. ``sqlite_file``: opens a file.
+- ``import_check``: validates an uploaded file. ``import_build``: builds a new one from it.
 """

@@ -1,34 +1,24 @@
-"""The process that checks one SQLite file, and writes it as statements for rqlited.
+"""Validates the schema and the pages of an untrusted SQLite file.
 
 A file must not bring in what a statement could not (F85), and nothing of a damaged file may come
-in. To find out, SQLite has to read the file, and to evaluate some of its definitions.
+in. To find out, SQLite has to read the file, and to evaluate some of its definitions. So a gateway
+does this only in a confined process (:mod:`runtime.gateway.sandbox.import_build`).
 """
 
 from __future__ import annotations
 
-import json
-import socket
-import sys
-from collections.abc import Generator
-from contextlib import contextmanager
+from collections import defaultdict
+from pathlib import Path
 from typing import Final
 
-import apsw
-import msgspec
+from attrs import frozen
 
 from runtime.gateway.problems import ApiError
-from runtime.gateway.sandbox import fork_server, limits
-from runtime.gateway.sandbox.dump import Definition, statements
-from runtime.gateway.sandbox.framing import receive, send
-from runtime.gateway.sandbox.import_plan import STAGED, plan
-from runtime.gateway.sandbox.sqlite_file import MAGIC, Database, connected, page_size, plain
+from runtime.gateway.sandbox.sqlite_file import HEADER, MAGIC, Database, page_size
 from runtime.gateway.sql import batch, lexer
 from runtime.gateway.sql.definitions import MODULES, why_not_storable
 from runtime.gateway.sql.messages import RESERVED
 
-REJECTED: Final = b"-"
-"""The first byte of a response that gives the type and the detail of an error, with a space between
-them. Every other response is the body for rqlited."""
 _INTERNAL: Final = frozenset(
     {
         "CREATE TABLE sqlite_sequence(name,seq)",
@@ -51,50 +41,36 @@ _HARMLESS: Final = (
 )
 """SQLite reports these for healthy files too: after ADD COLUMN with some defaults, and for a
 full-text index that lags behind its content. A real NULL fails at its INSERT."""
-_MEMORY: Final = 1 << 30
-"""Bytes that the process may take, besides those for the file and for its statements."""
-_SECONDS: Final = 5
-_BYTES_A_SECOND: Final = 1 << 20
-"""What a slow CPU checks and writes. An ordinary one does 5 to 50 MiB."""
 
 
-def body_of_file(file: bytes, limit: int) -> bytearray:
-    """The body with which rqlited makes the same database: a JSON array of statements, of at most
-    ``limit`` bytes. Raises :class:`ApiError`."""
-    with _opened(file) as database:
-        body = bytearray()
-        for sql in statements(database, definitions(database)):
-            body += b"," if body else b"["
-            body += json.dumps(sql, ensure_ascii=False).encode()
-            if len(body) >= limit:
-                raise ApiError("file-too-large", f"as SQL it has more than {limit} bytes")
-        body += b"]"
-        return body
+@frozen
+class Definition:
+    """An entry of a database's schema."""
+
+    kind: str
+    """``table``, ``index``, ``view`` or ``trigger``."""
+    name: str
+    sql: str
 
 
-@contextmanager
-def _opened(file: bytes) -> Generator[Database]:
-    check_whole(file, len(file))
-    try:
-        with connected() as database:
-            database.deserialize("main", plain(file))
-            yield database
-    except (apsw.Error, UnicodeDecodeError) as error:
-        raise ApiError("invalid-file", f"SQLite cannot read it: {error}") from None
+Kinds = defaultdict[str, list[Definition]]
+"""Definitions by their kind. That of a table may also be ``virtual`` or ``shadow``."""
 
 
-def check_whole(head: bytes, size: int) -> None:
-    """Check a file by its first bytes and its size. Raises :class:`ApiError`."""
+def check_whole(file: Path) -> None:
+    """Check a file by its first bytes and its size. Raises :class:`ApiError` and OSError."""
+    with file.open("rb") as start:
+        head, size = start.read(HEADER), file.stat().st_size
     if not head.startswith(MAGIC) or size < 512:
         raise ApiError("invalid-file", "it is not an SQLite database")
     if size % page_size(head):
         raise ApiError("invalid-file", "it is cut short: its last page is not whole")
 
 
-def definitions(database: Database, *, rows: bool = True) -> list[Definition]:
-    """The schema of a database that is not damaged. It may only contain what could also come in as
-    statements. An import that had not finished is left out. ``rows``: False for an outline, whose
-    virtual tables cannot be opened. Raises :class:`ApiError` and apsw.Error."""
+def definitions(database: Database) -> Kinds:
+    """The schema of a database that is not damaged, without the tables of SQLite and of Torpor. It
+    may only contain what could also come in as statements. Raises :class:`ApiError` and
+    apsw.Error."""
     database.execute("PRAGMA cell_size_check = ON")
     if odd := database.execute(_ODD).fetchone():
         raise ApiError("invalid-file", f"its entry {odd[0]} in sqlite_schema was changed by hand")
@@ -105,16 +81,19 @@ def definitions(database: Database, *, rows: bool = True) -> list[Definition]:
     schema = [
         Definition(kind, name, _validated(name, sql))
         for kind, name, sql in found
-        if sql and sql not in _INTERNAL and not name.startswith((STAGED, _OLD_KEYS))
+        if sql and sql not in _INTERNAL and not name.startswith(_OLD_KEYS)
     ]
-    known = {name for _place, name, *_ in database.execute("PRAGMA main.table_list")}
+    tables = {name: kind for _place, name, kind, *_ in database.execute("PRAGMA main.table_list")}
+    kinds: Kinds = defaultdict(list)
     for one in schema:
-        if one.kind == "table" and one.name not in known:
+        if one.kind == "table" and one.name not in tables:
             raise ApiError("invalid-file", f"its table {one.name!r} was renamed by hand")
-    for (finding,) in database.execute("PRAGMA quick_check(2147483647)") if rows else ():
+        if one.name not in batch.TABLES:
+            kinds[tables[one.name] if one.kind == "table" else one.kind].append(one)
+    for (finding,) in database.execute("PRAGMA quick_check(2147483647)"):
         if finding != "ok" and not finding.startswith(_HARMLESS):
             raise ApiError("invalid-file", f"it is damaged: {' '.join(finding[:200].split())}")
-    return schema
+    return kinds
 
 
 def _validated(name: str, sql: str) -> str:
@@ -134,28 +113,3 @@ def _validated(name: str, sql: str) -> str:
     if reason := why_not_storable(sql):
         raise ApiError("invalid-file", f"{name!r}: {reason}")
     return sql
-
-
-def _answer(file: bytes, limit: int, import_id: str) -> bytes | bytearray:
-    try:
-        if not import_id:
-            return body_of_file(file, limit)
-        with _opened(file) as outline:
-            return msgspec.json.encode(plan(outline, definitions(outline, rows=False), import_id))
-    except ApiError as problem:
-        return REJECTED + f"{problem.type} {problem.detail}".encode(errors="replace")
-
-
-def _serve(channel: socket.socket) -> None:
-    """One file. Before it the worker names the largest body for rqlited, in bytes; no file is
-    larger. If it also names an import, the file is an outline, and the response is its plan."""
-    limit, _, import_id = (receive(channel) or b"0").decode().partition(" ")
-    limits.confine(_MEMORY + 3 * int(limit))
-    file = receive(channel)
-    if file is not None:
-        limits.allow_seconds(_SECONDS + len(file) // _BYTES_A_SECOND)
-        send(channel, _answer(file, int(limit), import_id))
-
-
-if __name__ == "__main__":
-    sys.exit(fork_server.main(_serve))

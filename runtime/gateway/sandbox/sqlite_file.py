@@ -5,7 +5,7 @@ It uses apsw, as sessions do. Python's own SQLite may be too old to read a schem
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import AbstractContextManager, closing
 from pathlib import Path
 from typing import Any, Final, Protocol
@@ -19,6 +19,7 @@ class Database(Protocol):
     """What is used of a connection. apsw's own hints name a class that Python 3.11 has not."""
 
     def execute(self, sql: str, arguments: Sequence[Any] = ..., /) -> Any: ...
+    def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> Any: ...
     def serialize(self, name: str, /) -> bytes: ...
     def deserialize(self, name: str, file: bytes, /) -> None: ...
     def limit(self, which: int, limit: int, /) -> int: ...
@@ -29,15 +30,14 @@ def connected(file: Path | str = ":memory:") -> AbstractContextManager[Database]
     return closing(apsw.Connection(str(file), _FLAGS))
 
 
+def immutable(file: Path) -> str:
+    """The URI with which SQLite reads this file without locks, and writes nothing beside it."""
+    return f"{file.absolute().as_uri()}?immutable=1"
+
+
 MAGIC: Final = b"SQLite format 3\0"
 HEADER: Final = 100
 """Its bytes."""
-
-
-def plain(file: bytes) -> bytes:
-    """The same database, marked as one without a write-ahead log, because the file comes without
-    that log. The two bytes at 18 are 2 with such a log, and 1 without."""
-    return file[:18] + b"\x01\x01" + file[20:]
 
 
 def page_size(header: bytes) -> int:

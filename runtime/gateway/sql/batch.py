@@ -43,8 +43,6 @@ Sql = list[Any]
 
 FENCED: Final = f"NOT NULL constraint failed: {STATE}.epoch"
 """The error of a batch whose writer has been replaced."""
-KEY_TAKEN: Final = f"UNIQUE constraint failed: {KEYS}."
-"""The beginning of the error for a key that exists. SQLite may name either index."""
 POSITION: Final = f"SELECT epoch, batches, began, writer FROM {STATE}"
 """``began``: how many batches there were when the epoch began. ``writer``: a random number that
 names the takeover."""
@@ -161,18 +159,14 @@ def vacuum(epoch: int) -> Sql:
     return [f"{sql}; VACUUM", *args]
 
 
-def store_key(
-    key: str, digest: str, outcome: bytes, now: int, ttl_s: int, *, replace: bool = True
-) -> list[Sql]:
-    """Stores an idempotency key, and deletes some that have expired. ``now``: Unix seconds. Without
-    ``replace``, it fails with :data:`KEY_TAKEN` if the key exists."""
+def store_key(key: str, digest: str, outcome: bytes, now: int, ttl_s: int) -> list[Sql]:
+    """Stores an idempotency key, and deletes some that have expired. ``now``: Unix seconds."""
     # A key is never older than those before it, or the next writer would delete the keys of one
     # whose clock is behind.
     at = f"max(?, coalesce((SELECT max(at) FROM {KEYS}), 0))"
-    verb = "REPLACE" if replace else "INSERT"
     expired = f"SELECT key FROM {KEYS} WHERE at < ? LIMIT {_KEYS_SWEPT}"
     return [
-        [f"{verb} INTO {KEYS} VALUES (?, {at}, ?, unhex(?))", key, now, digest, outcome.hex()],
+        [f"REPLACE INTO {KEYS} VALUES (?, {at}, ?, unhex(?))", key, now, digest, outcome.hex()],
         [f"DELETE FROM {KEYS} WHERE key IN ({expired})", now - ttl_s],
     ]
 

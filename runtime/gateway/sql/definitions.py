@@ -54,10 +54,13 @@ def why_not_storable(sql: str) -> str | None:
     """Why rqlited cannot store this CREATE or ALTER statement; None if no reason is known."""
     if number := next(filter(_SEPARATED.fullmatch, lexer.tokens(sql)), None):
         return f"a definition cannot have a number with underscores, such as {number}"
+    if _raises_an_expression(sql):
+        return "the message of RAISE() must be a string literal"
     head = lexer.words(sql, 2)
     if head[1] not in ("table", "index", "unique"):
         return None
     calls: list[str] = []  # the word before each parenthesis that is open
+    commas: list[int] = []
     previous = before = ""
     begun = False
     for token in lexer.tokens(sql):
@@ -66,10 +69,15 @@ def why_not_storable(sql: str) -> str | None:
             return None  # CREATE TABLE … AS SELECT stores only the rows
         if word == "(":
             calls.append(lexer.unquoted(previous) if begun and before != "references" else "")
+            commas.append(0)
             if evaluated and is_unavailable(calls[-1]):
                 return f"{calls[-1]}() {_WHERE}"
+        elif word == "," and commas:
+            commas[-1] += 1
         elif word == ")":
-            del calls[-1:]
+            if evaluated and calls[-1:] == ["iif"] and commas[-1] != 2:
+                return f"iif() without exactly three arguments {_WHERE}"
+            del calls[-1:], commas[-1:]
         elif word == "regexp" and "check" in calls:  # SQLite rejects it in the other places
             return f"REGEXP {_WHERE}"
         elif evaluated and calls and calls[-1] in _DATES and _NEWER_DATES.fullmatch(token):
@@ -77,6 +85,20 @@ def why_not_storable(sql: str) -> str | None:
         begun = begun or word in ("(", "add")
         before, previous = previous, word
     return None
+
+
+def _raises_an_expression(sql: str) -> bool:
+    """SQLite before 3.47 cannot parse that, and then reads none of the schema."""
+    words = [token.lower() for token in lexer.tokens(sql)] if "raise" in sql.lower() else []
+    return any(
+        words[at + 1 : at + 2] == ["("]
+        and words[at + 2 : at + 4] in (["abort", ","], ["fail", ","], ["rollback", ","])
+        and (
+            words[at + 5 : at + 6] != [")"] or words[at + 4][0].isdigit() or words[at + 4] == "null"
+        )
+        for at, word in enumerate(words)
+        if word == "raise"
+    )
 
 
 def computed_by_index(sql: str, virtual: Container[str]) -> list[str]:

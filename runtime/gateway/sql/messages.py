@@ -17,9 +17,7 @@ STATE: Final = "sqlite_torpor"
 that begin with ``sqlite_``."""
 KEYS: Final = "sqlite_torpor_keys"
 """The table of idempotency keys."""
-STAGING: Final = "_torpor_"
-"""The prefix of the tables of an import that has not finished."""
-RESERVED: Final = (STATE, STAGING)
+RESERVED: Final = (STATE, "_torpor_")
 """Clients cannot create or write tables with these prefixes."""
 RAW_TEXT: Final = 1
 """The MessagePack extension type for a text that is not UTF-8."""

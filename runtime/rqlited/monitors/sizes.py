@@ -92,6 +92,12 @@ class SizeMonitor:
             self.full = full
             self._on_full(full)
 
+    def room(self, app: str, without: str = "") -> int | None:
+        """The bytes that an application may still store, if the database ``without`` is left out.
+        None: it has no limit."""
+        limit = self._applications.limit(app)
+        return limit - self._held[app] + self._counts.get(without, 0) if limit else None
+
     def _measure_running(self, running: Mapping[str, Run]) -> None:
         for key, run in running.items():
             with contextlib.suppress(OSError):  # it has only just begun, or changes: check again

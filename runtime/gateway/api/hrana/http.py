@@ -13,9 +13,11 @@ from collections.abc import Generator
 from contextlib import contextmanager
 from itertools import islice
 from typing import Final
+from urllib.parse import urlencode
 
 import msgspec
 import orjson
+from attrs import evolve
 from msgspec import Raw, Struct
 
 from runtime.gateway.api.endpoint import (
@@ -25,6 +27,7 @@ from runtime.gateway.api.endpoint import (
     GIVEN,
     REQUEST,
     Application,
+    Endpoint,
     Receive,
     Scope,
     Send,
@@ -43,7 +46,9 @@ from runtime.gateway.problems import ApiError
 from runtime.gateway.worker_config import WorkerConfig
 
 SOCKET: Final = "/db/NAME/"
-_OPERATIONS: Final = ("v2/pipeline", "v3/pipeline", "v3/cursor", "v1/execute", "v1/batch")
+_UPLOAD: Final = "v1/upload"
+"""Not Hrana: Turso's import into an empty database, which is at the same address."""
+_OPERATIONS: Final = ("v2/pipeline", "v3/pipeline", "v3/cursor", "v1/execute", "v1/batch", _UPLOAD)
 PATHS: Final = frozenset(SOCKET + one for one in ("", *_OPERATIONS))
 """What logs and metrics show in place of the paths."""
 _PROBES: Final = ("v2", "v3", "health")
@@ -127,7 +132,8 @@ def doubt_after_a_bug(call: Call) -> Generator[None]:
 class Http:
     """The endpoints of one worker."""
 
-    def __init__(self, runs: Runs, callers: Callers) -> None:
+    def __init__(self, runs: Runs, callers: Callers, imports: Endpoint) -> None:
+        self._upload = evolve(imports, scope="write")
         self._runs, self._config, self._callers = runs, runs.config, callers
 
     async def identify(self, scope: Scope) -> tuple[Caller, Application]:
@@ -154,6 +160,9 @@ class Http:
         scope[_NAME] = database_of(found["name"], headers, self._config.domain)
         if scope["method"] != "POST":
             raise ApiError("method-not-allowed", "allowed: POST", headers=(("allow", "POST"),))
+        if operation == _UPLOAD:
+            scope["query_string"] = urlencode({"database": scope[_NAME]}).encode()
+            return caller, self._upload
         return caller, self._answer
 
     async def _answer(self, scope: Scope, receive: Receive, send: Send) -> None:

@@ -1,0 +1,50 @@
+"""A SQLite file as the body of a request, which is read piece by piece for each try."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Generator
+from pathlib import Path
+from typing import Final, TypeAlias
+
+from attrs import frozen
+
+Progress: TypeAlias = Callable[[int], object]
+"""Is called before each piece is sent, with the number of bytes up to its end."""
+
+IMPORT_S: Final = 3600.0
+"""The default timeout of an import."""
+_PIECE: Final = 1 << 18
+
+
+@frozen
+class Upload:
+    path: Path
+    size: int
+    changed: int
+    """The file's modification time, in nanoseconds."""
+    progress: Progress | None
+
+    @classmethod
+    def of(cls, path: str | os.PathLike[str], progress: Progress | None) -> Upload:
+        """Raises OSError, and ValueError if some of the database is in a log beside the file."""
+        file = Path(path).resolve()
+        for log in (Path(f"{file}-wal"), Path(f"{file}-journal")):
+            if log.exists() and log.stat().st_size:
+                raise ValueError(f"{log} is not empty: close the database, or use torpor import")
+        found = file.stat()
+        return cls(file, found.st_size, found.st_mtime_ns, progress)
+
+    def pieces(self) -> Generator[bytes]:
+        """Raises ValueError before the last piece if the file has changed, so that no gateway gets
+        a mixture of two states."""
+        sent = 0
+        with self.path.open("rb") as file:
+            while sent < self.size:
+                piece = file.read(min(_PIECE, self.size - sent))
+                sent += len(piece)
+                if self.progress is not None:
+                    self.progress(sent)
+                if not piece or os.fstat(file.fileno()).st_mtime_ns != self.changed:
+                    raise ValueError(f"{self.path} was changed while it was read")
+                yield piece

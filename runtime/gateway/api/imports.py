@@ -1,0 +1,172 @@
+"""Imports a SQLite file of any size (``POST import``; R80, decision 0062).
+
+    the upload goes to this node's disk → a confined process builds a new file from it
+    → the node makes that an origin → a database is created from it, or restored to it
+
+Nothing changes before the last step, which is atomic. Without ``replace``, an existing database
+must be empty at some position, and is restored only if its log still ends there. The engine decides
+that after the fence, so no write is overwritten, whatever happens to this worker (F122).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+import orjson
+from attrs import evolve, frozen
+
+from runtime import operations
+from runtime.gateway.api import bodies
+from runtime.gateway.api.handlers import Handlers
+from runtime.gateway.calls import Call, Caller, checked
+from runtime.gateway.problems import ApiError
+from runtime.gateway.sandbox import files
+from runtime.machine import uploads
+from runtime.machine.quota import ANYTHING
+
+_TRIES: Final = 3
+"""A log also grows without a write, for example by an election."""
+_CONTENTS: Final = "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' LIMIT 1"
+_FREE_PAGES: Final = 4
+"""An upload may be this many times the size of a database, since its free pages are not copied."""
+_ROOM: Final = 4
+"""A file may have this fraction of the free disk space. History and replica copy it (F146)."""
+_PIECE: Final = 1 << 20
+_NODE: Final = Caller("", key_id=operations.LOCAL, operator=True)
+"""The gateway has authorized and audited the import, so it calls the node's own operations."""
+
+
+@frozen
+class Imports:
+    sql: Handlers
+
+    async def run(self, call: Call, upload: AsyncIterator[bytes]) -> bytes:
+        given = bodies.parameters(call.body, bodies.Import)
+        name = checked(call, given.database)
+        call.audit("import", name=name, replace=given.replace)
+        self.sql.storage.check(call.app, "", ANYTHING)
+        try:
+            with uploads.place(Path(self.sql.config.uploads)) as place:
+                await self._receive(upload, place / uploads.UPLOADED)
+                now = asyncio.get_running_loop().time()
+                call = msgspec.structs.replace(call, deadline=now + call.timeout_s)
+                await self._build(call, place, foreign_keys=await self._target(call, given))
+                staged = await self._operate(call, "import stage", name, upload=place.name)
+        except OSError as error:
+            raise ApiError("storage-low", f"the file cannot be stored: {error.strerror}") from None
+        return await self._finish(call, given, orjson.loads(staged))
+
+    async def _receive(self, upload: AsyncIterator[bytes], path: Path) -> None:
+        limit, size, pending = _FREE_PAGES * self.sql.config.import_bytes, 0, bytearray()
+        with path.open("xb") as file:
+            async for piece in upload:
+                pending += piece
+                size += len(piece)
+                if 0 < limit < size:
+                    raise ApiError("file-too-large", f"more than {limit} bytes (database.max_size)")
+                if len(pending) >= _PIECE:
+                    await asyncio.to_thread(file.write, pending)
+                    pending.clear()
+                    if not self.sql.storage.takes_writes or size > await _room(path):
+                        raise ApiError("storage-low", "this node has no room for the file")
+            await asyncio.to_thread(file.write, pending)
+
+    async def _target(self, call: Call, given: bodies.Import) -> bool:
+        """The setting of foreign keys that the database has, or would get. Raises
+        :class:`ApiError` if the import is sure to fail, which spares building the file."""
+        try:
+            if not given.replace:
+                await self._check_empty(call, given.database)
+            read = _derived(call, "settings", database=given.database)
+            return orjson.loads(await self.sql.settings(read))["foreign_keys"]
+        except ApiError as problem:
+            if problem.type != "no-such-database" or not call.caller.may("admin"):
+                raise
+            return True
+
+    async def _build(self, call: Call, place: Path, *, foreign_keys: bool) -> None:
+        room = await _room(place)
+        limit = min(room, self.sql.config.import_bytes or room)
+        try:
+            async with self.sql.scheduler.heavy(call, "file"), asyncio.timeout_at(call.deadline):
+                await files.build(place, limit, foreign_keys=foreign_keys)
+        except TimeoutError:
+            raise ApiError("query-timeout", f"{call.too_late} (gateway.transfer_timeout)") from None
+        except ApiError as problem:
+            if problem.type != "file-too-large":
+                raise
+            if limit == room:
+                raise ApiError("storage-low", "this node has no room for its contents") from None
+            raise evolve(problem, detail=f"{problem.detail} (database.max_size)") from None
+
+    async def _finish(self, call: Call, given: bodies.Import, staged: dict[str, Any]) -> bytes:
+        name, in_doubt = given.database, False
+        try:
+            how = {"replace": given.replace, "incarnation": call.caller.incarnation}
+            try:
+                if call.caller.may("admin"):  # Turso's upload needs less, and creates nothing
+                    return await self._operate(call, "import", name, **how, **staged)
+            except ApiError as problem:
+                if problem.type != "not-empty":
+                    raise
+            return await self._fill(call, name, staged)
+        except ApiError as problem:
+            in_doubt = call.failure(problem).may_have_committed
+            raise
+        finally:
+            if not in_doubt:  # the members may still fetch it; then it expires
+                with suppress(ApiError):
+                    await self._operate(call, "import end", name, **staged)
+
+    async def _fill(self, call: Call, name: str, staged: dict[str, Any]) -> bytes:
+        """Restore a database that is empty."""
+        admin = msgspec.structs.replace(
+            call, caller=msgspec.structs.replace(call.caller, scope="admin")
+        )
+        for _ in range(_TRIES):
+            now = orjson.loads(
+                await self.sql.past.resolve(_derived(call, "resolve", database=name))
+            )
+            await self._check_empty(admin, name, at=now["position"])
+            which = {"incarnation": now["id"], "unless_after": now["position"]}
+            try:
+                return await self._operate(call, "import", name, replace=True, **which, **staged)
+            except ApiError as problem:
+                if problem.type != "not-empty":
+                    raise
+        raise _not_empty("others keep using it")
+
+    async def _check_empty(self, call: Call, name: str, **at: str) -> None:
+        read = _derived(call, "query", database=name, sql=_CONTENTS, **at)
+        for one in orjson.loads(await self.sql.query(read))["items"]:
+            raise _not_empty(f"it has the {one['type']} {one['name']!r}")
+
+    async def _operate(self, call: Call, operation: str, /, name: str, **given: object) -> bytes:
+        """Only ``import`` changes a database."""
+        as_node = msgspec.structs.replace(call, caller=_NODE)
+        arguments = orjson.dumps({"app": call.app, "name": name} | given)
+        what = operations.OPERATIONS[operation]
+        return await self.sql.queues.operate(
+            what, as_node, arguments, changes=operation == "import"
+        )
+
+
+def _derived(call: Call, endpoint: str, **body: object) -> Call:
+    """A request to another endpoint on behalf of this one, which may be forwarded."""
+    return msgspec.structs.replace(
+        call, endpoint=endpoint, body=orjson.dumps(body), writes=False, creates=False
+    )
+
+
+def _not_empty(why: str) -> ApiError:
+    return ApiError("not-empty", f"{why}: import into another name, or replace it")
+
+
+async def _room(path: Path) -> int:
+    return (await asyncio.to_thread(shutil.disk_usage, path)).free // _ROOM

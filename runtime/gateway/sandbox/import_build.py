@@ -1,0 +1,184 @@
+"""The process that builds a new SQLite file from an uploaded one (decision 0062).
+
+No page of an upload ever reaches a replica. Its definitions are validated and executed again, and
+its rows are inserted under their constraints, so the new file has only what statements could have
+made (F85). The contents of a virtual table are in its *shadow* tables, which are copied like any
+others. The virtual table itself is only a row of ``sqlite_schema``.
+"""
+
+from __future__ import annotations
+
+import os
+import resource
+import socket
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any, Final
+
+import apsw
+
+from runtime.gateway.problems import ApiError
+from runtime.gateway.sandbox import limits
+from runtime.gateway.sandbox.framing import READY, send
+from runtime.gateway.sandbox.import_check import Kinds, check_whole, definitions
+from runtime.gateway.sandbox.sqlite_file import Database, connected, immutable
+from runtime.gateway.sql import batch
+from runtime.gateway.sql.lexer import ROWIDS, quoted
+from runtime.gateway.sql.messages import KEYS, STATE
+from runtime.machine import landlock
+from runtime.machine.uploads import BUILT, UPLOADED
+
+_PAGE: Final = 4096
+_ARGUMENTS: Final = 127
+"""rqlited's SQLite cannot read a schema in which a function has more."""
+_MEMORY: Final = 1 << 30
+_SECONDS: Final = 5
+_BYTES_A_SECOND: Final = 1 << 20
+"""What a slow CPU checks and writes."""
+
+
+def build(source: Path, into: Path, max_bytes: int = 0, *, foreign_keys: bool = True) -> None:
+    """Write a new database with the contents of ``source``, which is not changed.
+
+    Values, rowids, sequences, statistics, idempotency keys, ``user_version`` and ``application_id``
+    are kept.
+
+    Args:
+        source: An untrusted SQLite file. A write-ahead log beside it is ignored.
+        into: The new file, which must not exist.
+        max_bytes: The largest size of the new file; 0: no limit.
+        foreign_keys: The database's setting, unless the source is an export, which has its own.
+
+    Raises:
+        ApiError: ``invalid-file`` or ``file-too-large``.
+    """
+    check_whole(source)
+    try:
+        with connected(immutable(source)) as old, connected(into) as new:
+            kinds = definitions(old)
+            new.limit(apsw.SQLITE_LIMIT_FUNCTION_ARG, _ARGUMENTS)
+            new.execute(
+                f"PRAGMA page_size = {_PAGE}; PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; "
+                f"PRAGMA max_page_count = {-(-max_bytes // _PAGE)}"
+            ).fetchall()
+            _own_tables(old, new, foreign_keys=foreign_keys)
+            _tables(old, new, source, kinds)
+            _after_the_rows(old, new, kinds)
+    except apsw.FullError:
+        raise ApiError("file-too-large", f"its contents need more than {max_bytes} bytes") from None
+    except (apsw.Error, UnicodeError) as error:
+        raise ApiError("invalid-file", f"SQLite cannot copy it: {error}") from None
+
+
+def _own_tables(old: Database, new: Database, *, foreign_keys: bool) -> None:
+    new.execute(
+        f"{batch.WRITABLE}; {'; '.join(batch.TABLES.values())}; PRAGMA writable_schema = OFF"
+    )
+    if _has(old, STATE):
+        for (enabled,) in old.execute(f"SELECT foreign_keys FROM {STATE} LIMIT 1").fetchall():
+            foreign_keys = bool(enabled)
+    new.execute(f"INSERT INTO {STATE} VALUES (0, 0, 0, 0, ?)", [foreign_keys])
+
+
+def _tables(old: Database, new: Database, source: Path, kinds: Kinds) -> None:
+    """OR ABORT overrides a table's own conflict clause, which could skip or replace rows."""
+    # SQLite attaches only a file of the same encoding. The rows of others pass through Python.
+    attached = old.execute("PRAGMA encoding").fetchall() == [("UTF-8",)]
+    tables = [*kinds["table"], *kinds["shadow"]]
+    for one in tables:
+        new.execute(one.sql)
+    if attached:
+        new.execute("PRAGMA trusted_schema = OFF; ATTACH ? AS upload", [immutable(source)])
+    new.execute("BEGIN")
+    for name in [one.name for one in tables] + [KEYS] * _has(old, KEYS):
+        columns = [*map(quoted, _columns(old, name))]
+        insert = f"INSERT OR ABORT INTO main.{quoted(name)}({', '.join(columns)})"
+        select = (
+            f"SELECT {', '.join(columns)} FROM {'upload.' * attached}{quoted(name)} NOT INDEXED"
+        )
+        if attached:
+            new.execute(f"{insert} {select}")
+        else:
+            new.executemany(
+                f"{insert} VALUES ({','.join('?' * len(columns))})", old.execute(select)
+            )
+    new.execute("COMMIT" + "; DETACH upload; PRAGMA trusted_schema = ON" * attached)
+
+
+def _after_the_rows(old: Database, new: Database, kinds: Kinds) -> None:
+    """Sequences, virtual tables, indexes, views, triggers, statistics, and the header's fields."""
+    if _has(old, "sqlite_sequence") and _has(new, "sqlite_sequence"):
+        counted = {one.name for one in kinds["table"] + kinds["shadow"]}
+        for name, last in old.execute("SELECT name, seq FROM sqlite_sequence").fetchall():
+            if name in counted and isinstance(last, int):
+                new.execute("DELETE FROM sqlite_sequence WHERE name = ?", [name])
+                new.execute("INSERT INTO sqlite_sequence VALUES (?, ?)", [name, last])
+    new.execute(batch.WRITABLE)
+    for one in kinds["virtual"]:
+        new.execute(
+            "INSERT INTO sqlite_schema VALUES ('table', ?1, ?1, 0, ?2)", [one.name, one.sql]
+        )
+    new.execute(batch.SCHEMA_EDITED).fetchall()
+    for one in (*kinds["index"], *kinds["view"], *kinds["trigger"]):
+        new.execute(one.sql)
+    if _has(old, "sqlite_stat1"):
+        # ANALYZE would also make sqlite_stat4, which rqlited's SQLite does not maintain.
+        new.execute(f"{batch.WRITABLE}; CREATE TABLE sqlite_stat1(tbl,idx,stat)")
+        rows = old.execute("SELECT rowid, tbl, idx, stat FROM sqlite_stat1")
+        new.executemany("INSERT INTO sqlite_stat1(rowid, tbl, idx, stat) VALUES (?,?,?,?)", rows)
+    for pragma in ("user_version", "application_id"):
+        ((value,),) = old.execute(f"PRAGMA {pragma}")
+        new.execute(f"PRAGMA {pragma} = {value}")
+
+
+def _has(database: Database, table: str) -> bool:
+    sql = "SELECT 1 FROM main.sqlite_schema WHERE name = ?"
+    return bool(database.execute(sql, [table]).fetchall())
+
+
+def _columns(database: Database, table: str) -> list[str]:
+    """The columns that are not computed, and the rowid."""
+    described: list[tuple[Any, ...]] = database.execute(
+        f"PRAGMA table_xinfo({quoted(table)})"
+    ).fetchall()
+    columns = [name for _n, name, *_rest, hidden in described if not hidden]
+    ((*_, has_no_rowid, _strict),) = database.execute(f"PRAGMA main.table_list({quoted(table)})")
+    if not has_no_rowid and not _names_its_rowid(database, table, described):
+        taken = {name.lower() for _n, name, *_rest in described}
+        columns[:0] = [name for name in ROWIDS if name not in taken][:1]
+    return columns
+
+
+def _names_its_rowid(database: Database, table: str, described: Iterable[tuple[Any, ...]]) -> bool:
+    """Whether a column is the rowid: an INTEGER PRIMARY KEY. Any other primary key has an index."""
+    return any(key for *_before, key, _hidden in described) and not any(
+        origin == "pk"
+        for _n, _name, _unique, origin, _partial in database.execute(
+            f"PRAGMA index_list({quoted(table)})"
+        )
+    )
+
+
+def main(place: Path, max_bytes: int, *, foreign_keys: bool) -> None:
+    """Sends one message when it is confined to ``place``. The second is empty, or has the type and
+    the detail of an error, with a space between them."""
+    channel = socket.socket(fileno=sys.stdin.fileno())
+    limits.end_with(os.getppid())
+    os.environ["SQLITE_TMPDIR"] = str(place)  # for sorting; SQLite reads it when it is initialized
+    apsw.shutdown()
+    apsw.initialize()
+    resource.setrlimit(resource.RLIMIT_FSIZE, (2 * max_bytes, 2 * max_bytes))
+    limits.allow_seconds(_SECONDS + (place / UPLOADED).stat().st_size // _BYTES_A_SECOND)
+    limits.confine_to(((place, landlock.OWN),), _MEMORY)
+    send(channel, READY)
+    try:
+        build(place / UPLOADED, place / BUILT, max_bytes, foreign_keys=foreign_keys)
+    except ApiError as problem:
+        send(channel, f"{problem.type} {problem.detail[:1000]}".encode(errors="replace"))
+    else:
+        send(channel, b"")
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]), int(sys.argv[2]), foreign_keys=sys.argv[3] == "1")

@@ -1,0 +1,53 @@
+"""The directories in which a gateway worker keeps the files of one import, for its node to read.
+
+The worker locks a directory while it uses it. So those of a worker that was killed can be told
+from the others, and deleted.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import secrets
+import shutil
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+DIRECTORY: Final = ".uploads"
+"""In the data directory."""
+UPLOADED: Final = "uploaded"
+"""The file as the client has sent it."""
+BUILT: Final = "built"
+"""The file that a confined process has built from that."""
+
+
+@contextmanager
+def place(uploads: Path) -> Generator[Path]:
+    """A new directory below ``uploads``, until the block ends. Raises OSError."""
+    uploads.mkdir(mode=0o700, exist_ok=True)
+    path = uploads / secrets.token_hex(16)
+    path.mkdir(mode=0o700)
+    try:
+        with _locked(path):
+            yield path
+    finally:
+        shutil.rmtree(path, ignore_errors=True)
+
+
+def sweep(uploads: Path) -> None:
+    """Delete the files that no worker uses. An empty directory may be about to be locked."""
+    for path in {file.parent for file in uploads.glob("*/*")}:
+        with suppress(OSError), _locked(path):
+            shutil.rmtree(path)
+
+
+@contextmanager
+def _locked(path: Path) -> Generator[None]:
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        yield
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,178 @@
+"""Deletes what an application no longer uses, after the retention or when it is too much.
+
+That is the histories of its dropped databases, and its replicas that were set aside. Both are kept
+for days (R8), so repeatedly filling and dropping databases could fill the disk (F186). Together
+they get the same limit as the application's live databases; beyond that, the oldest is deleted
+early. So dropping all databases at once can be undone, and neither later writes nor other
+applications evict anything."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Set
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import structlog
+import trio
+from attrs import define, field, frozen
+
+from protocol.ids import DatabaseName, InvalidName
+from protocol.report import views
+from protocol.state.node import NodeState
+from protocol.wire.records import Origin, Position
+from runtime.history.directory import last_entry
+from runtime.history.errors import HistoryError
+from runtime.history.service import Histories
+from runtime.machine.directories import Aside, Directories
+from runtime.node.driver import monotonic
+from runtime.node.dropped import Dropped
+from runtime.rqlited import wal
+from runtime.rqlited.monitors.sizes import MIN_BYTES
+
+FILES: Final = 4
+"""A database's files usually take twice its size. Beyond this multiple, the files count instead."""
+_ASIDE_S: Final = 86400.0
+"""A replica that was set aside is kept at least so long, whatever the retention (F80)."""
+_POLL_S: Final = 2.0
+_AGAIN_S: Final = 60.0
+"""Within this time a changed limit holds, and what has expired is deleted."""
+
+log = structlog.stdlib.get_logger("history")
+
+
+@frozen
+class Kept:
+    """A dropped database's history, or a replica that was set aside."""
+
+    app: str
+    incarnation: str
+    since: float
+    """Unix seconds."""
+    size: int
+    """Bytes of the database."""
+    files: int
+    """Bytes on the disk."""
+    aside: Aside | None = None
+
+
+def over_limit(
+    kept: Iterable[Kept], limit: Callable[[str], int], living: Set[str], needed: Set[str]
+) -> Iterator[Kept]:
+    """What does not fit. The newest of each application always does.
+
+    Args:
+        limit: The bytes that an application may keep; 0: no limit.
+        living: The incarnations that go first: old replicas of existing databases, expired forks.
+        needed: Incarnations that never go.
+    """
+    held = Counter[str]()
+    for one in sorted(kept, key=lambda one: (one.incarnation in living, -one.since)):
+        first = one.app not in held
+        held[one.app] += max(MIN_BYTES, one.size, one.files // FILES)
+        if not first and 0 < limit(one.app) < held[one.app] and one.incarnation not in needed:
+            yield one
+
+
+@define
+class Leftovers:
+    """``state`` is only read. ``keep_s``: the retention. ``limit``: as for :func:`over_limit`."""
+
+    state: NodeState
+    directories: Directories
+    histories: Histories
+    dropped: Dropped
+    keep_s: float
+    limit: Callable[[str], int]
+    _aside: dict[Path, Kept] = field(factory=dict[Path, Kept], init=False)
+    _files: dict[str, int] = field(factory=dict[str, int], init=False)
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        seen, due = (-1, -1), 0.0
+        while True:
+            await trio.sleep(_POLL_S)
+            changes = self.directories.moves, self.dropped.changes
+            if self.state.syncing or (changes == seen and trio.current_time() < due):
+                continue
+            try:
+                await self._sweep(scan=changes[0] != seen[0])
+            except (OSError, HistoryError) as error:  # they only take room
+                log.warning("leftovers not deleted", because=str(error))
+            seen, due = changes, trio.current_time() + _AGAIN_S
+
+    async def _sweep(self, *, scan: bool) -> None:
+        notes, records = dict(self.dropped.notes), self.state.records
+        if scan:
+            found = await trio.to_thread.run_sync(self.directories.aside)
+            self._aside = {
+                one.place: self._aside.get(one.place)
+                or await trio.to_thread.run_sync(_measure, one)
+                for one in found
+            }
+        self._files = {
+            key: self._files.get(key) or await trio.to_thread.run_sync(self.histories.usage, key)
+            for key, note in notes.items()
+            if note.archived
+        }
+        kept = [*self._aside.values()] + [
+            Kept(one.app, key, one.time, one.size, self._files.get(key, 0))
+            for key, one in notes.items()
+            if key not in records
+        ]
+        needless, now = list[Kept](), time.time()
+        needed = views.scarce(self.state, monotonic())
+        for one in kept:
+            keep_s = self.keep_s if one.aside is None else max(self.keep_s, _ASIDE_S)
+            if one.incarnation not in needed and (
+                one.since + keep_s <= now or await self._superseded(one)
+            ):
+                needless.append(one)
+        first = records.keys() | {key for key, one in notes.items() if one.expires}
+        for one in (*needless, *over_limit({*kept} - {*needless}, self.limit, first, needed)):
+            try:
+                await self._delete(one)
+            except OSError as error:
+                log.warning("leftover not deleted", incarnation=one.incarnation, because=str(error))
+
+    async def _superseded(self, kept: Kept) -> bool:
+        """Whether it is the replica of an earlier generation, and history has all of its log.
+        Otherwise each restore would leave a whole copy."""
+        record, aside = self.state.records.get(kept.incarnation), kept.aside
+        if record is None or aside is None:
+            return False
+        current, history = record.generation.number, self.histories.history(kept.incarnation)
+
+        def held() -> bool:
+            if (number := self.directories.generation(aside.files) or current) >= current:
+                return False
+            term, index = last_entry(aside.files)
+            return history.timeline().holds(Origin(history.id, Position(number, index), term))
+
+        with suppress(HistoryError, OSError):
+            return await trio.to_thread.run_sync(held)
+        return False
+
+    async def _delete(self, kept: Kept) -> None:
+        if kept.aside is not None:
+            with suppress(FileNotFoundError):
+                await trio.to_thread.run_sync(shutil.rmtree, kept.aside.place)
+            del self._aside[kept.aside.place]
+            with suppress(OSError):  # if it was the last one
+                kept.aside.place.parent.rmdir()
+        elif (note := self.dropped.notes.get(kept.incarnation)) is not None:
+            await self.dropped.delete(note.internal, note.incarnation)
+            log.info("dropped database deleted", database=note.internal)
+
+
+def _measure(aside: Aside) -> Kept:
+    app, size, files = "", 0, 0
+    with suppress(InvalidName):
+        app = DatabaseName.of_internal(aside.files.name).app
+    with suppress(OSError):  # it never had rows, or its process was killed
+        files = sum(file.stat().st_size for file in aside.place.rglob("*") if file.is_file())
+        size = wal.size(aside.files)
+    return Kept(app, aside.files.incarnation, aside.since, size, files, aside)

@@ -1,0 +1,127 @@
+"""Finds the databases that have lost half of their replicas or more, and has them recovered (F67).
+
+The engine decides whether a database needs it, and from which copy it continues (P68). This module
+only collects what the engine cannot see: which members lack their data, and what the bucket has.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+import trio
+
+from protocol.cluster.known_nodes import quorum_lost
+from protocol.report import advice
+from protocol.state.node import NodeState
+from protocol.wire.records import Position, Record
+from runtime import operations
+from runtime.history.bucket.service import Bucket
+from runtime.history.errors import HistoryError
+from runtime.monitoring.peer_query import PeerQuery
+from runtime.node import reconfiguration
+from runtime.node.origins import internal_of
+from runtime.node.reconfiguration import Operate
+from runtime.node_names import with_names
+from runtime.operations import PAGE, Recovered, Rejected
+from runtime.transport.network import Network
+
+_AT_ONCE: Final = 8
+
+
+class Recovery:
+    """``state`` is only read. ``shown`` gives the names of the nodes."""
+
+    def __init__(
+        self,
+        state: NodeState,
+        operate: Operate,
+        bucket: Bucket | None,
+        network: Network,
+        live: Callable[[], set[str]],
+        shown: Callable[[], dict[str, str]],
+    ) -> None:
+        self._state, self._operate, self._bucket = state, operate, bucket
+        self._live, self._shown = live, shown
+        self._lacking = PeerQuery(network, state.config.peer, "lacking", list[str], self._own)
+
+    async def recover(self, given: operations.Recover) -> list[Recovered]:
+        """Raises :class:`Rejected`, except for the failure of one among ``all``."""
+        if given.all == bool(given.name):
+            raise Rejected("give either a name, or all", "bad-request")
+        records = self._chosen(given)
+        if given.dry_run:
+            return [_result(one, False, why) for one, why in await self._lost(records)]
+        if not given.all:
+            return [await self._one(records[0], given)]
+        results: list[Recovered] = []
+        waiting = iter(await self._lost(records))
+
+        async def work() -> None:
+            for record, _ in waiting:
+                try:
+                    results.append(await self._one(record, given))
+                except Rejected as rejected:
+                    detail = with_names(str(rejected), self._shown())
+                    results.append(_result(record, False, detail))
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(_AT_ONCE):
+                nursery.start_soon(work)
+        return sorted(results, key=lambda one: (one.app, one.name))
+
+    def _chosen(self, given: operations.Recover) -> list[Record]:
+        state = self._state
+        if given.all:
+            return [
+                one
+                for one in state.records.values()
+                if given.app in ("", one.creation.app) and one.phase in ("active", "hibernating")
+            ]
+        found = state.living(internal_of(given.app, given.name))
+        if not found:
+            raise Rejected(f"no database {given.app}/{given.name} is known", "no-such-database")
+        return [min(found, key=lambda one: one.phase == "quarantined")]
+
+    async def _lost(self, records: Sequence[Record]) -> list[tuple[Record, str]]:
+        """Those without a quorum of members that have their data or may come back, and why."""
+        lost: list[tuple[Record, str]] = []
+        for at in range(0, len(records), PAGE):
+            page = records[at : at + PAGE]
+            subject = " ".join(one.incarnation for one in page)
+            answers = await self._lacking.send(self._live(), subject)
+            lacking = {peer: set(keys) for peer, keys in answers.items()}
+            for one in page:
+                without = tuple(peer for peer in lacking if one.incarnation in lacking[peer])
+                if quorum_lost(self._state, one, without):
+                    left = len({*one.peers}.difference(self._state.retired, without))
+                    lost.append((one, f"{left} of its {len(one.peers)} replicas are left"))
+        return sorted(lost, key=lambda one: one[0].creation.internal)
+
+    def _own(self, incarnations: str) -> list[str]:
+        """Those of which this node has lost the data, or its promises (P62)."""
+        state, lacking = self._state, advice.lacking(self._state)
+        return [
+            one
+            for one in incarnations.split()
+            if one in lacking or one in state.forgotten or one not in state.replicas
+        ] * (not state.syncing)
+
+    async def _one(self, record: Record, given: operations.Recover) -> Recovered:
+        bucket = None if given.without_bucket else await self._in_bucket(record.incarnation)
+        _, detail = await reconfiguration.recover(
+            self._state, self._operate, record.incarnation, bucket
+        )
+        return _result(record, True, with_names(detail, self._shown()))
+
+    async def _in_bucket(self, incarnation: str) -> Position | None:
+        try:
+            return self._bucket and await self._bucket.newest(incarnation)
+        except HistoryError as error:
+            detail = f"the bucket may have newer writes: {error}; retry, or go on without it"
+            raise Rejected(detail, "unavailable") from None
+
+
+def _result(record: Record, recovered: bool, detail: str) -> Recovered:
+    app, name = record.creation.app, record.creation.name
+    return Recovered(detail=detail, app=app, name=name, recovered=recovered)

@@ -1,0 +1,161 @@
+"""The file that an import builds has exactly what its source has, and only what SQL could make."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import sqlite3
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from runtime.gateway.problems import ApiError
+from runtime.gateway.sandbox import files
+from runtime.gateway.sandbox.import_build import build
+from runtime.gateway.sandbox.sqlite_file import connected
+from runtime.machine import uploads
+from tests.gateway.odd_file import contents, the_file
+
+NAMES = "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB '*sqlite_torpor*' ORDER BY name"
+ONE_ROW = "CREATE TABLE t (a); INSERT INTO t VALUES (1)"
+EDIT = "PRAGMA writable_schema = ON; UPDATE sqlite_schema SET"
+ROWS = "WITH n(i) AS (SELECT 1 UNION SELECT i + 1 FROM n LIMIT {})"
+
+
+def made(place: Path, script: str) -> Path:
+    with connected(place / uploads.UPLOADED) as database:
+        database.execute(script).fetchall()
+    return place / uploads.UPLOADED
+
+
+def test_R80_everything_is_copied_exactly(tmp_path: Path) -> None:
+    """Values, rowids, sequences, statistics, and the contents of virtual tables."""
+    file = the_file(tmp_path)
+    build(tmp_path / "given.db", tmp_path / "built")
+    given, got = contents(tmp_path / "given.db"), contents(tmp_path / "built")
+    assert got.keys() == given.keys()
+    for name, expected in given.items():
+        assert got[name] == expected, name
+    assert (tmp_path / "given.db").read_bytes() == file
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "CREATE VIRTUAL TABLE f USING fts5(a, content='', contentless_delete=1)",
+        "CREATE VIEW v AS SELECT group_concat(a ORDER BY a) FROM t",
+        "CREATE INDEX i ON t (concat(a, a), iif(a, max(1, 2), 3))",
+        "ALTER TABLE t ADD b REAL NOT NULL DEFAULT 0.5",
+        "ALTER TABLE t ADD b TEXT DEFAULT true",
+        "CREATE VIEW v AS SELECT a FROM t; CREATE VIRTUAL TABLE f USING fts4(content=v)",
+        "CREATE TABLE f_content (a); CREATE VIRTUAL TABLE f USING fts5(a, content=f_content)",
+        "CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT RAISE(ABORT, 'no'), RAISE(IGNORE); END",
+        "CREATE TABLE j (a CHECK (json_valid(a)), b AS (a ->> 'b')); INSERT INTO j VALUES ('{}')",
+        "CREATE TABLE upload (a CHECK (upload.a > 0)); INSERT INTO upload VALUES (1)",
+        "PRAGMA journal_mode = WAL",
+    ],
+)
+def test_F265_a_healthy_database_is_not_refused(script: str, tmp_path: Path) -> None:
+    source = made(tmp_path, f"{ONE_ROW}; {script}")
+    build(source, tmp_path / "built")
+    with connected(source) as given, connected(tmp_path / "built") as got:
+        assert got.execute(NAMES).fetchall() == given.execute(NAMES).fetchall()
+
+
+def test_F265_the_largest_numbers_stay_what_they_are(tmp_path: Path) -> None:
+    largest = (sys.float_info.max, -sys.float_info.max, math.nextafter(sys.float_info.max, 0))
+    with connected(tmp_path / "file") as given:
+        given.execute("CREATE TABLE t AS SELECT ? AS a, ? AS b, ? AS c", largest)
+    build(tmp_path / "file", tmp_path / "built")
+    with connected(tmp_path / "built") as got:
+        assert got.execute("SELECT * FROM t").fetchall() == [largest]
+
+
+def test_a_file_in_UTF_16_comes_in(tmp_path: Path) -> None:
+    table = 'CREATE TABLE "tü" (v); INSERT INTO "tü"(rowid, v) VALUES (7, \'grüße 🦊\')'
+    build(made(tmp_path, f"PRAGMA encoding = 'UTF-16le'; {table}"), tmp_path / "built")
+    with closing(sqlite3.connect(tmp_path / "built")) as got:
+        found = got.execute('SELECT rowid, CAST(v AS BLOB) FROM "tü"').fetchall()
+    assert found == [(7, "grüße 🦊".encode())]
+
+
+def test_F423_no_page_of_the_upload_is_kept(tmp_path: Path) -> None:
+    source = made(tmp_path, f"{ONE_ROW}, ('a deleted secret'), (2); DELETE FROM t WHERE rowid = 2")
+    build(source, tmp_path / "built")
+    assert b"deleted secret" in source.read_bytes()
+    assert b"deleted secret" not in (tmp_path / "built").read_bytes()
+
+
+@pytest.mark.parametrize(
+    ("script", "reason"),
+    [
+        ("CREATE VIRTUAL TABLE pages USING dbstat", "not available"),
+        ("CREATE TABLE u (v CHECK (sqrt(v) > 0))", "sqrt"),
+        ("CREATE TABLE _torpor_mine (key)", "reserved"),
+        # rqlited's SQLite could not read these schemas.
+        ("CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT RAISE(FAIL, 'a' || 1); END", "RAISE"),
+        ("CREATE INDEX i ON t (iif(a, 1))", "iif"),
+        (f"CREATE VIEW v AS SELECT max({200 * '1, '}1)", "too many arguments"),
+        # The rows break their constraints.
+        (
+            (
+                "INSERT INTO t VALUES (1); CREATE INDEX i ON t (a); "
+                f"{EDIT} sql = 'CREATE UNIQUE INDEX i ON t (a)' WHERE name = 'i'"
+            ),
+            "UNIQUE constraint failed",
+        ),
+        (
+            f"INSERT INTO t VALUES (NULL); {EDIT} sql = 'CREATE TABLE t (a NOT NULL ON CONFLICT IGNORE)'",
+            "NOT NULL constraint failed",
+        ),
+        (f"{EDIT} sql = 'CREATE TABLE t (a CHECK (a > 1))'", "CHECK constraint failed"),
+    ],
+)
+def test_F85_F423_what_statements_could_not_make_is_rejected(
+    script: str, reason: str, tmp_path: Path
+) -> None:
+    with pytest.raises(ApiError) as rejected:
+        build(made(tmp_path, f"{ONE_ROW}; {script}"), tmp_path / "built")
+    assert (rejected.value.type, reason in rejected.value.detail) == ("invalid-file", True)
+
+
+def test_F85_a_damaged_file_is_rejected(tmp_path: Path) -> None:
+    whole = made(tmp_path, ONE_ROW).read_bytes()
+    for n, (file, reason) in enumerate(
+        (
+            (b"", "not an SQLite"),
+            (b"SQLite format 3\0garbage" * 100, ""),
+            (whole[:-4096], "malformed"),
+            (whole[:4096] + bytes(100) + whole[4196:], "damaged"),
+            (whole[:-1000], "cut short"),
+        )
+    ):
+        (tmp_path / "damaged").write_bytes(file)
+        with pytest.raises(ApiError) as rejected:
+            build(tmp_path / "damaged", tmp_path / f"built-{n}")
+        assert (rejected.value.type, reason in rejected.value.detail) == ("invalid-file", True)
+
+
+def test_F85_the_confined_process_sorts_on_disk_and_keeps_its_limit(tmp_path: Path) -> None:
+    """The default of an added column makes a small file large."""
+    table = f"CREATE TABLE t AS {ROWS.format(3000)} SELECT i FROM n"
+    grown = f"ALTER TABLE t ADD b DEFAULT '{2000 * 'x'}'; CREATE INDEX i ON t (i)"
+    made(tmp_path, f"{table}; {grown}; {EDIT} sql = 'CREATE INDEX i ON t (b)' WHERE name = 'i'")
+    with pytest.raises(ApiError) as rejected:
+        asyncio.run(files.build(tmp_path, 1 << 20, foreign_keys=True))
+    assert rejected.value.type == "file-too-large"
+    (tmp_path / uploads.BUILT).unlink()
+    asyncio.run(files.build(tmp_path, 1 << 30, foreign_keys=True))
+    assert contents(tmp_path / uploads.BUILT)["integrity_check"] == [(("text", b"ok"),)]
+
+
+def test_only_the_uploads_of_a_dead_worker_are_swept(tmp_path: Path) -> None:
+    (tmp_path / "dead").mkdir()
+    made(tmp_path / "dead", ONE_ROW)
+    with uploads.place(tmp_path) as used:
+        made(used, ONE_ROW)
+        uploads.sweep(tmp_path)
+        assert [*tmp_path.iterdir()] == [used]
+    assert not [*tmp_path.iterdir()]

@@ -1,0 +1,32 @@
+"""Dropped databases hold as much as the living ones of their application may, and no more (F186)."""
+
+from __future__ import annotations
+
+import pytest
+
+from runtime.node.leftovers import FILES, Kept, over_limit
+
+MIB = 1 << 20
+
+
+@pytest.mark.parametrize(
+    ("sizes", "limit", "living", "needed", "deleted"),
+    [
+        ({"a1": 1, "a2": 1, "a3": 1, "a4": 1, "b1": 1, "b2": 1}, 2, "", "", "a1 a2"),
+        ({"a1": 1, "a2": 1, "a3": 9}, 1, "", "a1", "a2"),
+        ({"a1": 1, "a2": 1, "a3": 1}, 2, "a2 a3", "", "a2"),
+        ({"a1": 0, "a2": 0, "a3": 0}, 0.25, "", "", "a1"),
+        ({"a1": 9, "a2": 9}, 0, "", "", ""),
+    ],
+    ids=["oldest first", "last and needed stay", "old replicas first", "empty counts", "no limit"],
+)
+@pytest.mark.parametrize("by", ["size", "files"])
+def test_F186_what_exceeds_the_limit_goes_early(
+    sizes: dict[str, int], limit: float, living: str, needed: str, deleted: str, by: str
+) -> None:
+    kept = [
+        Kept(name[0], name, at, MIB * size * (by == "size"), MIB * size * FILES * (by == "files"))
+        for at, (name, size) in enumerate(sizes.items())
+    ]
+    found = over_limit(kept, lambda _: int(limit * MIB), {*living.split()}, {*needed.split()})
+    assert sorted(one.incarnation for one in found) == deleted.split()
