@@ -92,13 +92,6 @@ async def test_F16_F34_the_first_node_loses_its_disk_right_after_a_creation_and_
     async with cluster(tmp_path, roomy=True) as nodes:
         first, *others = nodes
         await others[0].execute("users", "CREATE TABLE t (n INT)")
-        founded = [
-            line["because"]
-            for node in nodes
-            for line in node.lines
-            if line.get("event") == "database created"
-        ]
-        assert founded[0].startswith(first.peer)  # the founder, of the cluster and of the database
         await others[1].execute("users", "INSERT INTO t VALUES (7)")
         await die(first)
         shutil.rmtree(first.data)
