@@ -49,6 +49,7 @@ Problem = Literal[
     "members-unheard",
     "no-such-database",
     "exists",
+    "quota-reached",
     "origin-unavailable",
 ]
 """Why a request is rejected. Each comes with a detail that names the cause (R61)."""

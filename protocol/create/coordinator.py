@@ -66,7 +66,7 @@ def on_order(turn: Turn, order: CreateFrom) -> None:
         turn.answer(order.request, "busy", f"{name} is just being created")
     elif not quotas.may_create(state, order.app, order.name):
         detail = f"{order.app} has as many databases as its limit allows"
-        turn.answer(order.request, "max-databases", detail)
+        turn.answer(order.request, "quota-reached", detail)
     else:
         held = state.names.get(internal)
         attempt = Attempt(held.attempt.n + 1 if held else 1, turn.me)

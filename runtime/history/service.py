@@ -109,6 +109,16 @@ class Histories:
         """Bytes on this node."""
         return self.history(history).usage()
 
+    def origin_size(self, record: Record) -> int | None:
+        """An estimate of the bytes of a database whose generation has not run here. None: it
+        has, or this node lacks its origin. It blocks, and may be called in any thread."""
+        generation, incarnation = record.generation, record.incarnation
+        files = self._directories.replica(record.creation.internal, incarnation)
+        if generation.origin.history and self._directories.generation(files) != generation.number:
+            with suppress(HistoryError):
+                return self.history(incarnation).size(generation.origin)
+        return None
+
     def members(self, history: str) -> tuple[Peer, ...]:
         """Who should have it. Without a record, as after a drop, any live node may."""
         record = self._state.records.get(history)

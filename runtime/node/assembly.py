@@ -28,6 +28,7 @@ from protocol.node import Config, Node
 from protocol.replica import admission
 from protocol.report import views
 from protocol.wire import codec
+from protocol.wire.records import Record
 from runtime import __version__, logs
 from runtime.gateway.callers.tokens import signing_key
 from runtime.gateway.frames import FromWorker, NewLeader
@@ -40,6 +41,7 @@ from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.service import DIRECTORY as BUCKET
 from runtime.history.bucket.service import Bucket, Schedule
+from runtime.history.segment import Segment
 from runtime.history.service import Histories
 from runtime.machine import uploads
 from runtime.machine.directories import Directories
@@ -291,6 +293,13 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     def stored() -> int:
         return monitors.sizes.total
 
+    def origin_size(record: Record) -> int | None:
+        return histories.origin_size(record)
+
+    def on_segment(history: str, segment: Segment) -> None:
+        if segment.kind == "link":
+            monitors.sizes.changed(history)
+
     monitors = Monitors(
         StuckMonitor(supervisor),
         StallMonitor(supervisor),
@@ -311,6 +320,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
             Quota(lambda _: settings.database.max_size),
             Quota(size_of),
             gateway.limit,
+            origin_size,
         ),
         CpuShareMonitor(
             supervisor,
@@ -395,9 +405,19 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         ),
         console=console,
         audit=audit,
-        past=partial(Past, engine.state, histories, network, monitor.live, audit, data_dir),
+        past=partial(
+            Past,
+            engine.state,
+            histories,
+            network,
+            monitor.live,
+            audit,
+            data_dir,
+            monitors.sizes.fits_again,
+        ),
     )
     erasures.elsewhere.append(control.past.erase)
+    histories.on_segment.append(on_segment)
     histories.wake = control.wake
     monitor.findings.append(histories.retention.problems)
     monitor.findings.append(erasures.problems)

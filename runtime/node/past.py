@@ -59,7 +59,8 @@ log = structlog.stdlib.get_logger("history")
 
 
 class Past:
-    """Every public method raises :class:`~runtime.operations.Rejected`. ``state`` is only read."""
+    """Every public method raises :class:`~runtime.operations.Rejected`. ``state`` is only read.
+    ``fits_again``: whether this node's quota has room for a copy of a database."""
 
     def __init__(
         self,
@@ -69,6 +70,7 @@ class Past:
         live: Callable[[], set[str]],
         audit: AuditLog,
         data_dir: Path,
+        fits_again: Callable[[str], bool],
         operate: Operate,
     ) -> None:
         self._state, self._histories, self._operate = state, histories, operate
@@ -78,6 +80,7 @@ class Past:
         """The files that workers were given → when they are deleted, by trio's clock."""
         self._expiring: set[str] = set()
         self._spread = PeerQuery(network, state.config.peer, "bookmark", bool, self._knows)
+        self._room = PeerQuery(network, state.config.peer, "fork room", bool, fits_again)
 
     # Points in the past.
 
@@ -185,6 +188,11 @@ class Past:
         """The source's members are preferred as the fork's, since they only make hard links."""
         origin = Origin(record.incarnation, await self._position(record, given.at))
         app, sources = record.creation.app, self._histories.members(record.incarnation)
+        # Each node counts its own replicas, and this one may have none of them.
+        room = await self._room.send(self._live() & {*sources}, record.incarnation)
+        if not all(room.values()):
+            detail = f"the size limit of {app} has no room for a copy of this database"
+            raise Rejected(f"{detail}: drop one, or have the limit raised", "quota-reached")
         expires = math.ceil(time.time() + given.ttl) if given.ttl else 0
         incarnation = await self._done(
             lambda number: CreateFrom(0, number, app, given.fork, origin, sources, expires=expires)

@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import shlex
 import sqlite3
+import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -21,19 +23,22 @@ from attrs import define, field
 
 from runtime.spawned_cluster import node_rpc
 from tests.cli.command import answer, torpor
-from tests.cluster.cluster_world import SharedCluster, shared_cluster
+from tests.cluster.cluster_world import SharedCluster, die, shared_cluster, until_down, until_heard
 from tests.gateway.gateway_world import NO_TLS, kind_of
-from tests.node.node_world import APP, World, until_asleep
+from tests.node.node_world import APP, ELSE, World, until_asleep
 from torpor import (
     AsyncClient,
     Client,
     Conflict,
     Database,
     Forbidden,
+    MayHaveCommitted,
     NoSuchDatabase,
     NotInHistory,
     Refused,
+    SQLError,
     Unauthorized,
+    Unavailable,
 )
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -326,6 +331,29 @@ def test_R93_a_fork_is_dropped_after_its_ttl(three: SharedCluster, clients: list
     until(lambda: any(one["key"] == "ttl" for one in audited(three, "drop", "template-brief")))
 
 
+def test_F440_forks_that_never_woke_count_towards_the_quota(three: SharedCluster) -> None:
+    node = three.nodes[0]
+    three.run(node_rpc, node.node, "app set", app=ELSE, size=2_500_000)
+
+    def rejected(source: Database, because: str) -> bool:
+        """Sizes are measured four times a second, and limits take a moment to spread."""
+        try:
+            source.fork("more")
+        except Refused as error:
+            return error.type == "quota-reached" and because in error.detail
+        client.database("more").drop()
+        return False
+
+    with Client(ELSE, [node.node.gateway], node.keys[ELSE]) as client:
+        source = client.database("large")
+        source.execute("CREATE TABLE t AS SELECT randomblob(1000000)")
+        source.fork("fits")
+        until(lambda: rejected(source, "no room for a copy"))
+        assert client.list() == ("fits", "large")
+        three.run(node_rpc, node.node, "app set", app=ELSE, size=0, databases=2)
+        until(lambda: rejected(source, "as many databases"))
+
+
 def test_R91_a_seed_of_the_platform_api_is_a_fork(
     three: SharedCluster, clients: list[Client]
 ) -> None:
@@ -410,3 +438,266 @@ def test_R94_idempotency_keys_go_back_with_the_rows_and_open_transactions_end(
     assert database.execute(STORY[1], idempotency_key="kept").repeated
     assert not database.execute(INSERT, idempotency_key="undone").repeated
     assert rows(database) == plain(*STORY[:2], INSERT)
+
+
+def test_R94_no_kind_of_read_gets_the_rows_of_before_a_restore(
+    three: SharedCluster, clients: list[Client]
+) -> None:
+    """Each node has read the sealed file of the old generation, and may still have it open."""
+    every = [client.database("sealed") for client in clients]
+    every[0].execute(";".join(STORY[:2]))
+    at, contents = every[0].position(), [plain(*STORY[:2]), plain(*STORY[:2], INSERT)]
+    every[0].execute(INSERT)
+    for number, options in enumerate(({"wake": False}, {"consistency": "none"})):
+        sleep(three, "sealed")
+        assert [[*one.query(ROWS, wake=False).rows] for one in every] == [contents[1 - number]] * 3
+        at = every[number].restore(at=at).undo
+        for one in (every[number], *every):
+            assert [*one.query(ROWS, **options).rows] == contents[number]  # pyright: ignore[reportArgumentType]
+            assert [*one.query(ROWS, max_stale=0).rows] == contents[number]
+
+
+# As an application would use it.
+
+SHOP = (
+    "CREATE TABLE customers (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT UNIQUE COLLATE NOCASE)",
+    """CREATE TABLE orders (id INTEGER PRIMARY KEY, customer REFERENCES customers ON DELETE CASCADE,
+        cents INT CHECK (cents > 0), euros AS (cents / 100.0) STORED)""",
+    "CREATE TABLE log (what TEXT, n INT, PRIMARY KEY (what, n)) WITHOUT ROWID",
+    "CREATE TRIGGER gone AFTER DELETE ON orders BEGIN INSERT INTO log VALUES ('gone', old.id); END",
+    "INSERT INTO customers (name) VALUES ('Ada'), ('Grace'), ('Ève')",
+    "INSERT INTO orders (customer, cents) SELECT id, id * 150 FROM customers",
+    "CREATE INDEX large ON orders (cents * 2) WHERE cents > 200",
+    "CREATE VIRTUAL TABLE notes USING fts5(text)",
+    "INSERT INTO notes VALUES ('green tea'), ('brown rice')",
+    "DELETE FROM customers WHERE name = 'ADA'",
+    "CREATE VIEW totals AS SELECT customer, sum(euros) FROM orders GROUP BY 1",
+    "ALTER TABLE customers RENAME TO people",
+    "INSERT INTO people (name) VALUES ('grace') ON CONFLICT DO UPDATE SET name = 'Hopper'",
+    "CREATE TABLE copied AS SELECT * FROM orders",
+    "ALTER TABLE copied DROP COLUMN euros",
+    "VACUUM",
+    "DROP TRIGGER gone",
+    "DROP TABLE people",
+)
+AFTERWARDS = (
+    "INSERT INTO customers (name) VALUES ('Linus')",
+    "DELETE FROM customers WHERE id = 2",
+    "INSERT INTO notes VALUES ('black tea')",
+)
+TABLES = (
+    "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT GLOB 'notes_*'"
+    " AND name NOT GLOB '*torpor*' ORDER BY 1"
+)
+OBJECTS = "SELECT type, name, tbl_name FROM sqlite_schema WHERE name NOT GLOB '*torpor*' ORDER BY 2"
+
+
+def dump(query: Callable[[str], Any]) -> list[Any]:
+    tables = [name for (name,) in query(TABLES)]
+    found = ["SELECT text FROM notes('tea')"] if "notes" in tables else []
+    reads = (OBJECTS, *(f"SELECT * FROM {name}" for name in tables), *found)
+    return [[tuple(row) for row in query(sql)] for sql in reads]
+
+
+def plain_dump(*statements: str) -> list[Any]:
+    with closing(sqlite3.connect(":memory:")) as database:
+        database.executescript(";".join(("PRAGMA foreign_keys = ON", *statements)))
+        return dump(lambda sql: database.execute(sql).fetchall())
+
+
+def dumped(database: Database, **options: Any) -> list[Any]:
+    return dump(lambda sql: database.query(sql, **options).rows)
+
+
+@pytest.mark.long
+def test_R94_schemas_triggers_and_foreign_keys_go_back_and_work_afterwards(
+    three: SharedCluster, clients: list[Client]
+) -> None:
+    database, positions = clients[0].database("schema"), list[str]()
+    for number, sql in enumerate(SHOP):
+        database.execute(sql)
+        positions.append(database.position())
+        if number == 7:
+            sleep(three, "schema")  # so that later positions begin with a checkpoint
+    for number, at in enumerate(positions):
+        assert dumped(database, at=at) == plain_dump(*SHOP[: number + 1]), SHOP[number]
+    database.configure(foreign_keys=False)
+    for number in (16, 3, 9):
+        database.restore(at=positions[number])
+        assert dumped(database) == plain_dump(*SHOP[: number + 1])
+    assert database.settings().foreign_keys
+    for sql in AFTERWARDS:
+        database.execute(sql)
+    with pytest.raises(SQLError, match="FOREIGN KEY"):
+        database.execute("INSERT INTO orders (customer, cents) VALUES (1, 1)")
+    expected = plain_dump(*SHOP[:10], *AFTERWARDS)
+    assert dumped(database) == dumped(database, at="now") == expected
+    database.fork("schema-2")
+    clients[1].database("schema-2").execute(SHOP[10])
+    clients[2].database("schema-2").fork("schema-3")
+    for name in ("schema", "schema-2"):
+        clients[0].database(name).drop()
+    third = clients[1].database("schema-3")
+    began = third.position()
+    third.execute(SHOP[11])
+    third.restore(at=began)
+    assert dumped(third) == plain_dump(*SHOP[:10], *AFTERWARDS, SHOP[10])
+
+
+@pytest.mark.long
+def test_R94_a_transaction_is_one_position_and_sessions_end_with_a_restore(
+    three: SharedCluster, clients: list[Client]
+) -> None:
+    database, node = clients[0].database("sessions"), three.nodes[1]
+
+    def hrana(baton: str | None, *statements: str) -> httpx.Response:
+        requests = [{"type": "execute", "stmt": {"sql": sql}} for sql in statements]
+        url = f"{node.node.gateway}/db/sessions/v2/pipeline"
+        headers = {"Authorization": f"Bearer {node.key}"}
+        body = {"baton": baton, "requests": requests}
+        return httpx.post(url, json=body, headers=headers, timeout=60, verify=NO_TLS)
+
+    database.execute(STORY[0])
+    with database.begin() as transaction:
+        transaction.execute(STORY[1])
+        transaction.execute(STORY[2])
+    baton = hrana(None, "BEGIN", INSERT).json()["baton"]
+    assert hrana(baton, STORY[DELETE], "COMMIT").json()["results"][1]["type"] == "ok"
+    second, first, _ = database.history().entries
+    assert (first.statements[:2], second.statements[:2]) == ([*STORY[1:3]], [INSERT, STORY[3]])
+
+    reader = database.begin()
+    reader.query(ROWS)
+    baton = hrana(None, "BEGIN", INSERT).json()["baton"]
+    database.restore(before=second.position)
+    reply = hrana(baton, "COMMIT")
+    assert not reply.is_success or reply.json()["results"][0]["type"] == "error", reply.text
+    with pytest.raises(Conflict):
+        reader.execute(INSERT)
+    assert rows(database) == plain(*STORY[:3])
+    assert hrana(None, INSERT).json()["results"][0]["type"] == "ok"
+    database.restore(before=first.position)
+    assert rows(database) == plain(STORY[0])
+
+
+@pytest.mark.long
+def test_H4_restores_under_load_keep_every_acknowledged_write_in_some_generation(
+    clients: list[Client],
+) -> None:
+    database, over = clients[0].database("load"), threading.Event()
+    database.execute("CREATE TABLE t (id TEXT)")
+    empty = database.position()
+
+    def write(number: int) -> dict[str, tuple[float, float]]:
+        """Each row, and when its request began and ended."""
+        done: dict[str, tuple[float, float]] = {}
+        own = clients[number % 3].database("load")
+        while not over.is_set():
+            row, began = f"{number}-{len(done)}", time.monotonic()
+            own.execute("INSERT INTO t VALUES (?)", [row], idempotency_key=True)
+            done[row] = began, time.monotonic()
+        return done
+
+    undo, spans = list[str](), list[tuple[float, float]]()
+    with ThreadPoolExecutor() as threads:
+        writers = [threads.submit(write, number) for number in range(4)]
+        try:
+            for number in range(5):
+                until(lambda: len(rows(database)) > 20)
+                began = time.monotonic()
+                undo.append(clients[number % 3].database("load").restore(at=empty).undo)
+                spans.append((began, time.monotonic()))
+        finally:
+            over.set()
+    written = {row: span for one in writers for row, span in one.result().items()}
+    generations = [[row for (row,) in rows(database, at=at)] for at in (*undo, "now")]
+    assert [row for (row,) in rows(database)] == generations[-1]
+    assert {row for one in generations for row in one} == written.keys()
+    for number, one in enumerate(generations):
+        assert len(one) == len({*one})
+        assert all(written[row][1] > began for row in one for began, _ in spans[:number])
+        assert all(written[row][0] < ended for row in one for _, ended in spans[number:])
+
+
+@pytest.mark.long
+def test_R94_history_forks_and_restores_need_only_a_majority(
+    three: SharedCluster, clients: list[Client]
+) -> None:
+    written, down = write_story(clients, "awake"), three.nodes[2]
+    asleep = write_story(clients, "asleep")
+    sleep(three, "asleep")
+    assert [*clients[2].database("asleep").query(ROWS, wake=False).rows] == plain(*STORY)
+    three.run(die, down)
+    for name, at in (("awake", written.positions[1]), ("asleep", asleep.positions[1])):
+        database = clients[0].database(name)
+        assert len(database.history().entries) == len(STORY)
+        database.bookmark("mark", at=at)
+        database.restore(at="mark")
+        assert rows(clients[1].database(name)) == plain(*STORY[:2])
+        database.execute(INSERT)
+    for node in three.nodes[:2]:
+        three.run(until_down, node, down)
+    clients[1].database("awake").fork("awake-fork")
+    three.run(down.start)
+    with Client(APP, [down.node.gateway], down.key) as returned:
+        for name in ("asleep", "awake", "awake-fork"):
+            database = returned.database(name)
+            assert [*database.query(ROWS, wake=False).rows] == plain(*STORY[:2], INSERT)
+        three.run(until_heard, three.nodes)
+        for name in ("asleep", "awake", "awake-fork"):
+            until(lambda name=name: rows_on(down, name) == plain(*STORY[:2], INSERT))
+        assert rows(returned.database("awake"), at=written.positions[-1]) == plain(*STORY)
+
+
+@pytest.mark.long
+def test_H3_a_time_means_the_contents_at_that_time_across_restores_and_forks(
+    clients: list[Client],
+) -> None:
+    written, database = write_story(clients, "times"), clients[0].database("times")
+    moments = [(written.times[-1], plain(*STORY))]
+    for count in (2, 3):  # the first of these generations never runs
+        database.restore(at=written.times[count - 1])
+        moments.append((datetime.now(UTC), plain(*STORY[:count])))
+    database.execute(INSERT)
+    moments.append((datetime.now(UTC), plain(*STORY[:3], INSERT)))
+    newest, second, first = database.history(limit=3).entries
+    database.restore(before=first.position)
+    for at, contents in moments:
+        assert rows(clients[1].database("times"), at=at) == contents
+    assert rows(database) == plain(*STORY)
+    database.restore(before=newest.position)
+    assert rows(database) == rows(database, at=second.position) == plain(*STORY[:3])
+    database.fork("times-fork", at=moments[1][0])
+    fork, forked = clients[2].database("times-fork"), datetime.now(UTC)
+    fork.execute(STORY[DELETE])
+    with pytest.raises(NotInHistory):
+        fork.restore(at=moments[1][0])
+    fork.restore(at=forked)
+    assert rows(fork) == plain(*STORY[:2])
+
+
+@pytest.mark.long
+def test_H4_a_restore_without_a_majority_fails_and_can_be_repeated(
+    three: SharedCluster, clients: list[Client]
+) -> None:
+    at, database = write_story(clients, "alone").positions[1], clients[0].database("alone")
+    three.run(die, *three.nodes[1:])
+    try:
+        with pytest.raises(MayHaveCommitted):
+            database.restore(at=at, idempotency_key="k", timeout=20)
+        with pytest.raises((Unavailable, MayHaveCommitted)):
+            database.fork("alone-never", timeout=8)
+        assert len(database.history().entries) == len(STORY)
+        assert rows(database, at=at) == plain(*STORY[:2])
+    finally:
+        for node in three.nodes[1:]:
+            three.run(node.start)
+    three.run(until_heard, three.nodes)
+    undo = database.restore(at=at, idempotency_key="k").undo
+    assert (rows(database), rows(database, at=undo)) == (plain(*STORY[:2]), plain(*STORY))
+    assert "alone-never" not in clients[0].list()
+
+
+def rows_on(node: World, name: str) -> list[tuple[Any, ...]]:
+    with Client(APP, [node.node.gateway], node.key) as client:
+        return [*client.database(name).query(ROWS, consistency="none", wake=True).rows]

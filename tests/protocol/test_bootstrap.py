@@ -252,7 +252,7 @@ def test_R69_forks_count_for_the_limit_of_their_application() -> None:
     world.command("p1", ip.SetLimits, app="myapp", values=(("databases", 1),))
     requests = [order(world, name=name) for name in ("a", "b")]
     world.run(2 * SECOND)
-    assert [world.problem(request) for request in requests] == [None, "max-databases"]
+    assert [world.problem(request) for request in requests] == [None, "quota-reached"]
 
 
 def test_H6_the_nodes_that_have_the_origin_are_preferred() -> None:

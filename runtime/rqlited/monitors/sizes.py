@@ -14,7 +14,8 @@ from typing import Final
 import trio
 
 from protocol.state.replica import Replica
-from runtime.machine.directories import Directories
+from protocol.wire.records import Record
+from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.quota import NOTHING, TRIGGERED, Full, Quota
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
@@ -35,7 +36,8 @@ REQUEST_TIMEOUT_S: Final = 1.0
 
 class SizeMonitor:
     """``replicas`` is the engine's live mapping by incarnation. ``on_full`` is called whenever the
-    set of full databases or applications changes."""
+    set of full databases or applications changes. ``origin_size`` estimates a database whose
+    generation has not run here, such as a new fork, and returns None for others. It may block."""
 
     def __init__(
         self,
@@ -45,6 +47,7 @@ class SizeMonitor:
         databases: Quota,
         applications: Quota,
         on_full: Callable[[Full], None],
+        origin_size: Callable[[Record], int | None] = lambda _: None,
     ) -> None:
         self._supervisor = supervisor
         self._directories = directories
@@ -52,6 +55,8 @@ class SizeMonitor:
         self._databases = databases
         self._applications = applications
         self._on_full = on_full
+        self._origin_size = origin_size
+        self._stale: set[str] = set()
         self._logs: dict[str, tuple[int, int]] = {}
         """Incarnation → size and modification time of its WAL at the last check."""
         self._triggers: set[str] = set()
@@ -98,6 +103,15 @@ class SizeMonitor:
         limit = self._applications.limit(app)
         return limit - self._held[app] + self._counts.get(without, 0) if limit else None
 
+    def changed(self, incarnation: str) -> None:
+        """A database has got other contents without running."""
+        self._stale.add(incarnation)
+
+    def fits_again(self, incarnation: str) -> bool:
+        """Whether its application has room here for a copy of this database."""
+        room = self.room(self._apps[incarnation]) if incarnation in self._apps else None
+        return room is None or self._counts[incarnation] <= room
+
     def _measure_running(self, running: Mapping[str, Run]) -> None:
         for key, run in running.items():
             with contextlib.suppress(OSError):  # it has only just begun, or changes: check again
@@ -108,7 +122,8 @@ class SizeMonitor:
                     self._logs[key] = written
 
     async def _measure_sleeping(self, running: Mapping[str, Run]) -> None:
-        changed = [*(self._logs.keys() - running.keys())]  # those that have ended
+        changed = [*((self._logs.keys() | self._stale) - running.keys())]  # or they have ended
+        self._stale.clear()
         if len(self.sizes) != len(self._replicas):
             for key in self.sizes.keys() - self._replicas.keys():
                 self._forget(key)
@@ -120,11 +135,17 @@ class SizeMonitor:
                 continue
             files = self._directories.replica(one.internal, key)
             try:
-                found = await trio.to_thread.run_sync(size, files)
+                found = await trio.to_thread.run_sync(self._size_at_rest, one.record, files)
             except OSError:  # it has no data yet, or its process was killed
                 found = self.sizes.get(key, 0)
             if key in self._replicas:
                 self._record(key, found)
+
+    def _size_at_rest(self, record: Record, files: ReplicaFiles) -> int:
+        """A fork counts from its creation. Otherwise an application could make any number of them,
+        and then wake them (F440)."""
+        estimate = self._origin_size(record)
+        return size(files) if estimate is None else estimate
 
     def _record(self, key: str, count: int) -> None:
         self._forget(key)
