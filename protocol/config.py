@@ -33,6 +33,8 @@ class Config:
     """How many databases may start concurrently (F129)."""
     replace_after: int = 0
     """A member is replaced once its node has been down this long (R44). 0: only when retired."""
+    rebalance_after: int = 0
+    """Replicas move to emptier nodes once the cluster has been healthy this long. 0: never."""
     maintenance: int = 0
     """How long the others wait for this node after a planned stop (R68)."""
     wake_behind: int = 0

@@ -62,12 +62,17 @@ ROOMLESS: Final = 60 * SECOND
 """The pause before the next search, when no node had room for a replacement."""
 REPAIR_POLL: Final = 1 * SECOND
 """The interval between scans for databases to repair, while there are some."""
-REPAIR_SCAN: Final = 500
-"""How many databases without a replica here one scan examines."""
+REPAIR_SCAN: Final = 200
+"""How many hibernating databases one scan queues for a repair, or reports as missing."""
+SLEEPER_REPAIRS: Final = 8
+"""How many hibernating databases one node repairs concurrently."""
+REBALANCE_GAP: Final = 2
+REBALANCE_PERCENT: Final = 10
+"""Two nodes' replica counts may differ by so many, or by this share of the higher one."""
 REPAIR_PACE: Final = 200 * MILLISECOND
-"""The time between two wakes for a repair, on one node."""
+"""The time between two removals of members from one awake database."""
 REPAIR_REPEAT: Final = 10 * SECOND
-"""The backoff between wakes of one database for a repair. It doubles with each failure."""
+"""The backoff after a failed repair of one database. It doubles with each failure."""
 REPAIR_REPEAT_MAX: Final = 3600 * SECOND
 CANDIDATE_TIMEOUT: Final = 60 * SECOND
 """A candidate that sends no join request for this long loses its place to another node."""

@@ -8,6 +8,7 @@ nodes: {count: 3, replication_factor: 1, health_interval: 1s, hibernation_timeou
 workload:
   - {database: myapp/users, node: n1, at: 3s, until: 7s, every: 500ms, writes: 1}
   - {database: myapp/users, node: n1, at: 13s, writes: 1}
+  - {database: myapp/users, node: n1, at: 25s, until: 50s, every: 1s}
 faults:
   - {resize: database, database: myapp/users, node: n1, replicas: 3, at: 6s}
   - {crash: machine, node: n3, at: 6050ms, back: 20s}

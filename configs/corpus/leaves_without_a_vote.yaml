@@ -9,7 +9,7 @@ workload:
   - {database: shop/orders, at: 4s, node: n3, queries: 3, writes: 0.7}
   - {database: shop/orders, at: 13776ms, node: n3, writes: 0.7}
   - {database: shop/orders, at: 12461ms, node: n1}
-  - {database: shop/orders, at: {event: "woken for a repair", after: 50ms}, node: n2}
+  - {database: shop/orders, at: {event: "repair begun"}, node: n2}
 faults:
   - {decommission: node, at: 8472ms, node: n3, source: n2}
   - {partition: out, at: {event: "copy complete"}, node: n4, side: [n2, n4]}

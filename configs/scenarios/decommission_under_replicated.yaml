@@ -20,7 +20,8 @@ faults:
   - {start: node, node: n4, at: 30s}
   - {start: node, node: n5, at: 60s}
 expect:
-  - {seen: copy complete, node: n4, at: 50s, times: 2}
+  - {seen: copy complete, node: n4, at: 50s, times: 1}
+  - {seen: generation begun, node: n4, database: shop/asleep, at: 50s, times: 1}
   - {never: replaced here, at: 60s}
   - {seen: replaced here, node: n1, after: 60s, times: 2}
   - {answered: all}

@@ -17,7 +17,7 @@ faults:
   - {decommission: node, node: n1, source: n1, at: 20s}
 expect:
   - {never: leader stepped down, at: 80s}
-  - {never: woken for a repair, at: 80s}
+  - {never: repair begun, at: 80s}
   - {never: candidate nominated, at: 80s}
   - {seen: replaced here, node: n1, after: 80s, times: 2}
   - {answered: all}

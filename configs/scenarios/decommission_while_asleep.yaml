@@ -1,7 +1,6 @@
-title: A node is decommissioned while its databases hibernate (R68)
+title: A node is decommissioned while its databases hibernate (R68, P69)
 story: |
-  The unused database is woken briefly, n4 gets a replica, and it hibernates again. Then n1 dies
-  without any effect.
+  n4 gets the replica of the unused database, which is not woken. Then n1 dies without any effect.
 nodes:
   count: 4
   replication_factor: 3
@@ -15,7 +14,7 @@ faults:
   - {crash: machine, node: n1, at: 50s, back: never}
 expect:
   - {state: hibernating, node: n2, database: shop/orders, at: 14s}
-  - {seen: woken for a repair, after: 15s}
-  - {seen: copy complete, node: n4, at: 30s}
+  - {seen: replaced here, node: n1, at: 20s}
+  - {never: woken, at: 59s}
   - {state: hibernating, node: n4, database: shop/orders, at: 45s}
   - {answered: all}

@@ -12,7 +12,7 @@ workload:
   - {database: myapp/users, node: n3, at: 40s, until: 44s, every: 100ms, writes: 0.5}
 faults:
   - {wipe: disk, node: n3, at: 10s, back: 1s}
-  - {wipe: disk, node: n1, at: 32s, back: 1s}
+  - {wipe: disk, node: n1, at: 39900ms, back: 1s}
 expect:
   - {seen: copy complete, node: n3, at: 14s, times: 1}
   - {seen: sleep sealed, after: 14s, at: 32s, times: 1}

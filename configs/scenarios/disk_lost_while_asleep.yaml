@@ -1,8 +1,7 @@
-title: A disk is lost while its unused database hibernates (R44, P54, F70)
+title: A disk is lost while its unused database hibernates (R44, P69, F70)
 story: |
-  n3 restarts with an empty disk, and learns from the directory that it is a member. It wakes the
-  database and is rebuilt, and all hibernate again. Otherwise one more lost disk would lose the
-  majority.
+  n3 restarts with an empty disk, and learns from the directory that it is a member. It notifies the
+  others, and gets the data without a wake. Otherwise one more lost disk would lose the majority.
 seed: 44
 lasts: 70s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 10s}
@@ -11,6 +10,6 @@ workload:
 faults:
   - {wipe: disk, node: n3, at: 30s}
 expect:
-  - {seen: copy complete, node: n3, at: 60s, times: 1}
-  - {seen: sleep sealed, after: 40s, times: 1}
+  - {seen: generation begun, node: n3, at: 40s, times: 1}
+  - {never: woken, at: 70s}
 final_clients: [nobody]

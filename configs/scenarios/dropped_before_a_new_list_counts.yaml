@@ -9,6 +9,7 @@ workload:
   - {database: shop/orders, at: 7368ms, node: n1, queries: 3}
   - {database: shop/orders, at: 11769ms, node: n3}
   - {database: shop/orders, at: 10459ms, node: n2}
+  - {database: shop/orders, node: n1, at: {event: repair begun}}
 faults:
   - {partition: out, at: 9736ms, node: n3, for: 9774ms}
   - {partition: both, at: {event: RemoveVoters, after: 5ms}, node: n1, for: 8s, side: [n1]}

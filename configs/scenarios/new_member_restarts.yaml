@@ -1,6 +1,6 @@
 title: A new member restarts before it has joined (R44, F24, F64)
 story: |
-  n3 dies while the database hibernates. n4 has just learned that it is the replacement when it
+  n3 dies, and the database is in use. n4 has just learned that it is the replacement when it
   loses power. After its restart it still has no replica, so it requests to join instead of
   reserving a Raft port that it never had.
 seed: 45
@@ -13,6 +13,7 @@ nodes:
   replace_after: 10s
 workload:
   - {database: myapp/users, node: n1, at: 4s, queries: 9}
+  - {database: myapp/users, node: n1, at: 28s, until: 55s, every: 1s}
 faults:
   - {crash: machine, node: n3, at: 20s, back: never}
   - {crash: machine, node: n4, at: {event: new member}, back: 8s}

@@ -8,6 +8,7 @@ lasts: 100s
 nodes: {count: 4, replication_factor: 3, health_interval: 3s, hibernation_timeout: 100ms, replace_after: 60s}
 workload:
   - {database: myapp/users, node: n1, at: 4s, queries: 3}
+  - {database: myapp/users, node: n1, at: {event: repair begun}}
 faults:
   - {crash: machine, node: n3, at: 10s, back: never}
   - {partition: in, node: n1, side: [n4], at: {event: VotersRemoved}, for: 20ms}

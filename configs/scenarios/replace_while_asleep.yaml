@@ -1,7 +1,7 @@
-title: A machine dies while its databases hibernate, and their replicas are replaced (R6, R44, F74)
+title: A machine dies while its databases hibernate, and their replicas are replaced (R6, R44, F74, F190, P69)
 story: |
-  Three unused databases hibernate, with three replicas each, when a machine dies. They are woken a
-  few at a time, get a new member, and hibernate again with three equal replicas.
+  Three unused databases hibernate, with three replicas each, when a machine dies. Those that it was
+  a member of get a new member, and no rqlited starts.
 seed: 45
 lasts: 90s
 nodes:
@@ -17,7 +17,7 @@ workload:
 faults:
   - {crash: machine, node: n2, at: 20s, back: never}
 expect:
-  - {seen: member replaced, after: 20s, at: 70s}
-  - {processes: 0, at: 88s}
-  - {never: "no replacement"}
+  - {seen: reconfigured, after: 20s, at: 40s}
+  - {never: woken, at: 90s}
+  - {never: reconfiguration failed}
   - answered: all

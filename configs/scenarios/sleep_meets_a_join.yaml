@@ -14,7 +14,7 @@ faults:
   - {decommission: node, at: 9070ms, node: n3, source: n2}
   - {partition: out, at: {event: "member readmitted", after: 1ms}, node: n3, for: 200us, side: [n3]}
   - {partition: in, at: {event: "database dropped", after: 1ms}, node: n1, for: 200us, side: [n1]}
-  - {partition: in, at: {event: "woken for a repair"}, node: n1, for: 200us, side: [n1]}
+  - {partition: in, at: {event: "repair begun"}, node: n1, for: 200us, side: [n1]}
   - {partition: out, at: {event: "copy begun"}, node: n4, for: 200us, side: [n4]}
   - {partition: in, at: {event: "replacement needed"}, node: n1, for: 200us, side: [n1]}
   - {partition: out, at: {event: "new member", after: 5ms}, node: n4, for: 200us, side: [n4]}

@@ -1,4 +1,4 @@
-title: Nothing is woken for a repair without a quorum (R44, F68)
+title: No repair begins without a quorum (R44, F68)
 story: |
   Two of a hibernating database's three machines die. Two others have room, but the remaining member
   has no quorum. So the database keeps hibernating, and an operator has to decide.
@@ -11,4 +11,4 @@ faults:
   - {crash: machine, node: n2, at: 20s, back: never}
   - {crash: machine, node: n3, at: 20s, back: never}
 expect:
-  - {never: woken for a repair}
+  - {never: repair begun}

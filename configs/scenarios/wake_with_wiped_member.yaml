@@ -11,7 +11,7 @@ workload:
   - {database: myapp/users, node: n1, at: 4s, until: 6s, every: 50ms, writes: 1}
   - {database: myapp/users, node: n3, at: 30s, until: 32s, every: 50ms, writes: 0.7}
 faults:
-  - {wipe: disk, node: n3, at: 25s, back: 1s}
+  - {wipe: disk, node: n3, at: 28900ms, back: 1s}
 expect:
   - {state: hibernating, database: myapp/users, node: n1, at: 24s}
   - {seen: database created, times: 1}

@@ -64,13 +64,14 @@ def _stored(state: NodeState, peer: Peer) -> int:
 
 
 def _replicas(state: NodeState, peer: Peer) -> int:
-    """Includes the creations that this node has placed but that have no record yet. Otherwise
-    concurrent creations would all choose the same nodes."""
+    """Includes the creations that this node has placed but that have no record yet, and its
+    repairs. Otherwise concurrent ones would all choose the same nodes."""
     placed = [one.creation for one in state.creations.values() if one.creation is not None]
     pending = [creation for creation in placed if creation.incarnation not in state.records]
-    return state.catalog.per_node[peer] + sum(
-        member.peer == peer for creation in pending for member in creation.members
-    )
+    created = sum(member.peer == peer for creation in pending for member in creation.members)
+    repairs = state.repairs.values()
+    moved = sum(peer in one.goal.members and not one.record.member(peer) for one in repairs)
+    return state.catalog.per_node[peer] + created + moved
 
 
 def choose(

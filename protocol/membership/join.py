@@ -62,7 +62,7 @@ def adopt(turn: Turn, record: Record) -> None:
     if turn.state.decommissioning and not own.raft:
         return  # another node will be named in its place
     if record.phase == "hibernating" and len(record.members) > 1:
-        turn.state.unreplicated.setdefault(incarnation, Backoff(turn.now + observe.pause(turn)))
+        turn.state.unreplicated.setdefault(incarnation, Backoff())
     if record.phase != "active" or record.fenced or len(record.members) < 2:
         return
     promise = EpochPromise(incarnation, record.version.epoch, promises.NOBODY)
@@ -251,6 +251,7 @@ def begin_anew(turn: Turn, replica: Replica) -> None:
     """A new generation has begun, so what was known about the old one's replicas is void."""
     own = replica.record.member(turn.me)
     replica.membership = MembershipState()
+    turn.state.vanished.discard(replica.incarnation)
     set_lost(turn, replica, "" if own is not None and own.raft else "missing")
 
 

@@ -157,6 +157,8 @@ def _request(turn: Turn, work: ReconfigurationRound, peer: Peer, request: Messag
 def end(turn: Turn, incarnation: str) -> None:
     turn.state.reconfigurations.pop(incarnation, None)
     turn.cancel("reconfigure", incarnation)
+    if incarnation in turn.state.repairs:
+        turn.after("sleeper", "", 0)
 
 
 def on_record(turn: Turn, record: Record) -> None:
@@ -243,19 +245,26 @@ def _advance(turn: Turn, work: ReconfigurationRound, *, overdue: bool) -> None:
 def _prefetch(turn: Turn, work: ReconfigurationRound) -> None:
     record, goal = work.record, work.goal
     old = [one.peer for one in record.joined]
+    wanted = _prefetched(turn, record, goal)
     for peer in dict.fromkeys((*old, *goal.members)):
-        wanted = _prefetched(record, goal) if goal.origin is not None or peer not in old else None
         _request(turn, work, peer, PrefetchRequest(record, work.token, wanted, _sources(work)))
 
 
-def _prefetched(record: Record, goal: Goal) -> Generation | None:
-    """What can be fetched before the fence, while clients are still served."""
+def _prefetched(turn: Turn, record: Record, goal: Goal) -> Generation | None:
+    """What can be fetched before the fence, while clients are still served. For other members that
+    is the last position known here. Old ones fetch it too, which shows that they can accept."""
+    generation, replica = record.generation, turn.state.replicas.get(record.incarnation)
     if goal.recovers or successor.stays_in_bucket(record, goal):
         return None
-    number, origin = record.generation.number, goal.origin
-    if origin is None and record.seal is not None:
-        origin = Origin(record.incarnation, Position(number, record.seal.applied))
-    return record.generation if origin is None else Generation(number + 1, origin)
+    if goal.origin is not None:
+        return Generation(generation.number + 1, goal.origin)
+    if not goal.members or replica is None:
+        return None
+    if record.seal is None and bootstrap.pending(replica):
+        return generation
+    index = record.seal.applied if record.seal else max(generation.index, replica.process.applied)
+    origin = Origin(record.incarnation, Position(generation.number, index))
+    return Generation(generation.number + 1, origin)
 
 
 def _sources(work: ReconfigurationRound, first: tuple[Peer, ...] = ()) -> tuple[Peer, ...]:
@@ -266,11 +275,8 @@ def _after_prefetch(turn: Turn, work: ReconfigurationRound, complete: bool) -> N
     """Fence only if the reconfiguration can be expected to finish: a fence is never taken back."""
     goal = work.goal
     got = {peer: one for peer, one in work.responses.items() if isinstance(one, PrefetchResponse)}
-    # Without an origin the fetch only saves time: the end is fetched after the fence anyway.
     work.offers = {
-        peer: one.offer
-        for peer, one in got.items()
-        if one.offer is not None and (goal.origin is None or not one.error)
+        peer: one.offer for peer, one in got.items() if one.offer is not None and not one.error
     }
     witnesses = {peer for peer in work.offers if got[peer].has_log}
     if _abandoned(turn, work):
@@ -299,8 +305,16 @@ def _can_finish(turn: Turn, work: ReconfigurationRound, witnesses: set[Peer], as
     return (
         successor.stop_it(record, witnesses, turn.state.retired, idle)
         and 2 * len(ready) > len(members)
-        and all(peer in ready or record.counts(peer) for peer in members)
+        and all(peer in ready for peer in _required(turn, record, work.goal.members))
     )
+
+
+def _required(turn: Turn, record: Record, members: tuple[Peer, ...]) -> tuple[Peer, ...]:
+    """Which of the next ``members`` must have their copy before the fence: the new ones, and the
+    live ones. A live member that leaves deletes its replica, so then it is all of them (F429)."""
+    if epochs.live(turn, {one.peer for one in record.joined}.difference(members)):
+        return members
+    return (*epochs.live(turn, members), *(peer for peer in members if not record.counts(peer)))
 
 
 def _force(turn: Turn, work: ReconfigurationRound, witnesses: set[Peer], complete: bool) -> None:

@@ -97,11 +97,13 @@ def on_prefetch(turn: Turn, sender: Peer, message: PrefetchRequest) -> None:
         return
     task = Task(message.record.incarnation, sender, message)
     request, own = fence.add_task(turn, task), message.record.member(turn.me)
-    if own is not None and own.raft:
+    joined = own is not None and own.raft != 0
+    copies = not _has_log(turn, turn.state.replicas.get(task.incarnation))
+    if (copies and admission.disk_short(turn)) or (turn.state.decommissioning and not joined):
+        _prefetched(turn, request, "it takes no new replica")
+    elif own is not None and joined:
         task.raft = own.raft
         _prefetch(turn, request, task)
-    elif turn.state.decommissioning or admission.disk_short(turn):
-        _prefetched(turn, request, "it takes no new replica")
     else:
         task.waits, task.ticket = "ports", offers.next_ticket(turn)
         turn.act(ReservePorts(task.ticket))

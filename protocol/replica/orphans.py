@@ -12,8 +12,8 @@ Nothing is moved at the first scan or while this node syncs, except that a drop 
 takes effect at once (F325). A node that has rejoined does not know earlier drops, so it requests
 the records of unknown databases.
 
-The scan also shows if a hibernating replica's data has vanished, and it is then woken for a repair.
-The scan may be wrong, so only the start of its rqlited decides that the data is lost."""
+The scan also shows if a hibernating replica's data has vanished, and it is then repaired. If the
+scan was wrong, that costs a needless reconfiguration, and no data."""
 
 from __future__ import annotations
 

@@ -286,15 +286,8 @@ def _incomplete(turn: Turn) -> Iterator[Finding]:
     state, lacked = turn.state, lacking(turn.state)
     groups = [one for one in state.catalog.groups() if len(one.example.members) > 1]
     if sets := [keys for group in groups if (keys := group.records.keys() & lacked)]:
-        count, wait = (
-            sum(map(len, sets)),
-            min((it.until for it in state.unreplicated.values()), default=0),
-        )
+        count = sum(map(len, sets))
         severity, then = "warning", "Stop no further node until they are rebuilt."
-        if wait > turn.now:
-            then += (
-                f" Hibernating ones follow at their next wake, or in {roughly(wait - turn.now)}."
-            )
         for record in (state.records[min(keys)] for keys in sets):
             down = sorted({*record.peers} - {*epochs.live(turn, record.peers)} - state.retired)
             if quorum_lost(state, record, (turn.me, *down)):

@@ -237,10 +237,14 @@ class NodeState:
     """Nodes in a planned stop → when they expect to be back (R68)."""
     down_since: dict[Peer, int] = Factory(dict[Peer, int])
     """Known nodes that are down → when this node noticed it."""
-    repairs: set[str] = Factory(set[str])
-    """Databases that this node woke to replace a member (R44)."""
+    repairs: dict[str, ReconfigurationRound] = Factory(dict[str, ReconfigurationRound])
+    """The reconfigurations that this node has begun to change members (P69), by incarnation."""
+    repair_queue: list[str] = Factory(list[str])
+    """The hibernating databases that follow them. The last is the next."""
+    rebalancing: Backoff = Factory(Backoff)
+    """It may begin at ``until``, if the nodes are still the same (F432)."""
     unreplicated: dict[str, Backoff] = Factory(dict[str, Backoff])
-    """Sleeping databases of which this node is a member without data → when it next wakes them."""
+    """Sleeping databases of which this node is a member without data → when it next says so."""
     uploads: dict[str, UploadRound] = Factory(dict[str, UploadRound])
     """By incarnation."""
     evict_at: dict[str, int] = Factory(dict[str, int])

@@ -236,8 +236,10 @@ class MembershipState:
     """No node had room for another replica."""
     returned: tuple[Peer, ...] = ()
     """The members that were back without a vote at that time."""
-    wake: rounds.Backoff = Factory(rounds.Backoff)
-    """It was woken for a repair."""
+    repair: rounds.Backoff = Factory(rounds.Backoff)
+    """Its repair during a sleep has failed."""
+    refused: set[Peer] = Factory(set[Peer])
+    """The nodes that could not take a copy, since the last backoff."""
     lead: rounds.Backoff = Factory(rounds.Backoff)
     """This node has stepped down (R68)."""
 

@@ -188,6 +188,7 @@ def engine_config(means: Prerequisites) -> Config:
         hibernation_timeout=round(database.hibernation_timeout * 1e6),
         wake_behind=round(WAKE_BEHIND * 1e6) if database.wake_on == "query" else 0,
         replace_after=round(database.replace_after * 1e6),
+        rebalance_after=round(database.rebalance_after * 1e6),
         maintenance=round(settings.node.maintenance * 1e6),
         max_databases=database.max_databases,
         starts=STARTS_PER_CORE * (os.cpu_count() or 1),

@@ -125,6 +125,12 @@ class DatabaseSettings:
         "The replicas of a node that has been down for this long are replaced on other nodes. "
         "With 0, that happens only after `torpor node retire`.",
     )
+    rebalance_after: float = setting(
+        duration(1.0, 30 * 86400.0, zero="never"),
+        600.0,
+        "Once all nodes have been up for this long, replicas of hibernating databases move from "
+        "nodes with many to nodes with few, about one a second. Set it alike on all nodes.",
+    )
     max_databases: int = setting(
         integer(1, 10_000),
         100,

@@ -10,7 +10,7 @@ from protocol.cluster import epochs, liveness, maintenance, rollback
 from protocol.hibernate import seal, voting, wake
 from protocol.ids import Peer
 from protocol.inputs import VotersRemoved
-from protocol.membership import change, join, observe, plan, schedule
+from protocol.membership import change, join, observe, plan, schedule, sleepers
 from protocol.replica import admission, orphans, reconcile, startup
 from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound
@@ -185,8 +185,8 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "R44",
-        "nothing is woken for a repair",
-        replaced(schedule, "_wake", nothing),
+        "a hibernating database is not repaired",
+        replaced(sleepers, "begin", nothing),
         ("replace_while_asleep",),
     ),
     Ablation(
@@ -198,8 +198,8 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "R44",
         "a lost replica of a sleeping database is not rebuilt until a client comes",
-        replaced(schedule, "_wake_unknown", nothing),
-        ("disk_lost_while_asleep", "candidate_cut_off"),
+        replaced(sleepers, "_report_missing", nothing),
+        ("disk_lost_while_asleep",),
     ),
     Ablation(
         "F303",
@@ -265,7 +265,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         "F349",
         "a member without data waits for ever for others that sleep",
         replaced(startup, "_nobody_woke", never),
-        ("wake_for_a_repair_is_lost",),
+        ("awake_alone_without_a_replica",),
     ),
     Ablation(
         "F350",
@@ -327,12 +327,6 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         replaced(limits, "CANDIDATE_TIMEOUT", 1 << 60),
         ("candidate_without_a_port",),
     ),
-    Ablation(
-        "F68",
-        "a database without a quorum is woken for a repair",
-        replaced(schedule, "enough", always),
-        ("two_of_three_dead",),
-    ),
 )
 
 REBUILDING_BENEATH: Final[tuple[Ablation, ...]] = (
@@ -345,11 +339,6 @@ REBUILDING_BENEATH: Final[tuple[Ablation, ...]] = (
         "F187",
         "two members wait for the answer of a dead one",
         replaced(epochs, "_lost", all_have_answered),
-    ),
-    Ablation(
-        "F190",
-        "a repaired database stays awake as if a client had woken it",
-        replaced(schedule, "_let_sleep", nothing),
     ),
     Ablation(
         "F189",

@@ -54,6 +54,7 @@ from sim.ablations.overload import OVERLOAD
 from sim.ablations.rebuilding import REBUILDING, REPLACEMENT
 from sim.ablations.reconfiguration import RECONFIGURATION
 from sim.ablations.sealing import SEALING
+from sim.ablations.sleepers import SLEEPERS
 from sim.ablations.tokens import TOKENS
 from sim.rqlite.host import Ports
 from sim.world.execute import Executor
@@ -349,6 +350,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     *ELECTION,
     *DROPPING,
     *RECONFIGURATION,
+    *SLEEPERS,
     *TOKENS,
     *HISTORY,
     Ablation(

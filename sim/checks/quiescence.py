@@ -44,7 +44,7 @@ def uploaded(world: World) -> bool:
 
 
 def repairing(world: World) -> bool:
-    """Whether a database was woken because it is under-replicated (R44)."""
+    """Whether the members of a hibernating database are being changed (P69)."""
     return any(state.repairs for state in _states(list(world.machines.values())))
 
 

@@ -21,7 +21,9 @@ ENDS: Final = 24 * SECOND
 REPLICAS: Final = 3
 STEPS: Final = (
     *(
-        "woken for a repair",
+        "repair begun",
+        "fenced",
+        "reconfigured",
         "replacement needed",
         "candidate nominated",
         "new member",

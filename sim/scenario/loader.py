@@ -224,6 +224,7 @@ def _machines(node: yaml.Node) -> Machines:
             "stop_timeout": _duration,
             "wake_deadline": _duration,
             "replace_after": _duration,
+            "rebalance_after": _duration,
             "maintenance": _duration,
             "wake_behind": _duration,
             "bucket": _flag,

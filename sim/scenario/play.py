@@ -125,6 +125,7 @@ def settings(machines: Machines, name: str, rng: Random | None = None) -> Settin
         wake_deadline=machines.wake_deadline,
         leader_lease=timings.leader_lease(machines.heartbeat),
         replace_after=machines.replace_after,
+        rebalance_after=machines.rebalance_after,
         maintenance=machines.maintenance,
         wake_behind=machines.wake_behind,
         bucket=machines.bucket,

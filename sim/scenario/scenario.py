@@ -165,6 +165,7 @@ class Machines:
     stop_timeout: int = 5 * limits.SECOND
     wake_deadline: int = limits.WAKE_DEADLINE
     replace_after: int = 0
+    rebalance_after: int = 0
     maintenance: int = 0
     wake_behind: int = 0
     bucket: bool = False

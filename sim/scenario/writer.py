@@ -35,6 +35,7 @@ _DURATIONS = frozenset(
         "stop_timeout",
         "wake_deadline",
         "replace_after",
+        "rebalance_after",
         "maintenance",
         "wake_behind",
         "evict_after",

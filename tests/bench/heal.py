@@ -46,7 +46,6 @@ from tests.bench.figures import Figure, Objective
 NODES: Final = 4
 REPLICAS: Final = 3
 HIBERNATION: Final = "8s"
-"""Long enough for a repair to begin before its database sleeps again."""
 WAKES: Final = 9
 """Wakes before the machine is lost."""
 HEALED_WITHIN: Final = 900.0
@@ -56,7 +55,7 @@ AT_ONCE: Final = 2
 ROW_BYTES: Final = 50_000
 
 JOIN: Final = Objective(most=1.5, of="ratio")
-SLEEPING: Final = Objective(most=300)
+SLEEPING: Final = Objective(most=30)
 WAKE: Final = Objective(most=2, of="ratio")
 """What is accepted, of the figures for 1,000 databases."""
 
@@ -231,4 +230,4 @@ async def _until_whole(ours: Measured, lost: str, database: str) -> None:
 
     # A list of all databases takes a node some time, which its clients would miss.
     otherwise = f"{database or 'a database'} lacks a replica"
-    await eventually(healed, HEALED_WITHIN, otherwise, _POLL_INTERVAL if database else 3)
+    await eventually(healed, HEALED_WITHIN, otherwise, _POLL_INTERVAL if database else 1)

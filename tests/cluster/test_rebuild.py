@@ -122,7 +122,7 @@ async def test_F70_P62_a_node_that_lost_its_disk_has_its_databases_again(tmp_pat
 async def test_F296_other_nodes_do_not_count_a_replica_that_is_not_there_yet(
     tmp_path: Path,
 ) -> None:
-    """The database sleeps, so the node that lost its disk has no new replica before the next wake."""
+    """The node that lost its disk has no room for a new replica at first."""
     async with cluster(tmp_path, hibernation_timeout="2s") as nodes:
         asked, _, lost = nodes
         await asked.execute("users", "CREATE TABLE t (n INT)")
@@ -130,26 +130,23 @@ async def test_F296_other_nodes_do_not_count_a_replica_that_is_not_there_yet(
         await die(lost)
         lose_disk(lost)
         at = len(lost.lines)
+        lost.configure(node={"disk_reserve": 1 << 40})
         await lost.start()
         await lost.until(merged, since=at)
         await _until_shown(asked, "status", "1 database has no complete replica")
         await _until_shown(asked, "databases", "2/3")
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(keep_querying, asked)
-            await _until_shown(asked, "databases", "3/3")
-            nursery.cancel_scope.cancel()
-        await lost.until(event("copy complete"), since=at)
+        await die(lost)
+        lost.configure(node={"disk_reserve": 0})
+        await lost.start()
+        await lost.until(event("generation begun"), since=at, within=60)
+        await _until_shown(asked, "databases", "3/3")
 
 
 @pytest.mark.parametrize("gone", ["shop_users", "shop_users/*/rqlite"])
 async def test_F300_a_sleeping_database_whose_directory_was_deleted_gets_a_new_replica(
     tmp_path: Path, gone: str
 ) -> None:
-    """On a slow machine the others may sleep again before the replica is rebuilt. The next try comes
-    after ``replace_after``."""
-    async with cluster(
-        tmp_path, hibernation_timeout="2s", database={"replace_after": "5s"}
-    ) as nodes:
+    async with cluster(tmp_path, hibernation_timeout="2s") as nodes:
         await nodes[0].execute("users", "CREATE TABLE t AS SELECT 7 AS n")
         await until_asleep(nodes, sealed=True)
         lost = nodes[2]
@@ -157,7 +154,7 @@ async def test_F300_a_sleeping_database_whose_directory_was_deleted_gets_a_new_r
         shutil.rmtree(next(lost.data.glob(gone)))
         at = len(lost.lines)
         await lost.start()
-        await lost.until(event("copy complete"), since=at, within=60)
+        await lost.until(event("generation begun"), since=at, within=60)
         await until_rows(lost, [7])
 
 

@@ -11,8 +11,16 @@ import trio
 
 from runtime.spawned_cluster import node_rpc
 from tests.cli.command import torpor
-from tests.cluster.cluster_world import cluster, die, holdable, members, starts_held, until_rows
-from tests.node.node_world import LOOK, World, event, until_asleep, until_one
+from tests.cluster.cluster_world import (
+    cluster,
+    die,
+    holdable,
+    lose_disk,
+    members,
+    starts_held,
+    until_rows,
+)
+from tests.node.node_world import APP, LOOK, World, action, event, until_asleep, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -55,6 +63,47 @@ async def test_R44_P51_P53_a_dead_machine_is_replaced_and_its_old_replica_is_set
         rows = await dead.rows("users", "SELECT DISTINCT n FROM t ORDER BY n")
         assert [row["n"] for row in rows] == [7, 8]
         assert (await node_rpc(dead.node, "status"))["problems"] == []
+
+
+async def test_P69_F190_hibernating_databases_are_repaired_and_no_rqlited_starts(
+    tmp_path: Path,
+) -> None:
+    """One machine dies, and then another loses its disk. In the end, the two that serve have got
+    their data only from repairs."""
+    names = ["users", "orders", "books"]
+    async with cluster(tmp_path, 4, hibernation_timeout="2s") as nodes:
+        first, wiped, dead, spare = nodes
+        await node_rpc(spare.node, "decommission", peer=spare.peer)
+        for number, name in enumerate(names):
+            await first.execute(name, f"CREATE TABLE t AS SELECT {number} AS n")
+            await first.execute(name, "INSERT INTO t VALUES (7)")
+        for name in names:
+            await until_asleep(nodes, name)
+        await node_rpc(spare.node, "decommission", peer=spare.peer, undo=True)
+        since = {node.peer: len(node.lines) for node in nodes}
+
+        async def repaired(node: World) -> None:
+            for name in names:
+                begun = event("generation begun", database=f"{APP}_{name}")
+                await node.until(begun, since=at, within=60)
+
+        at = len(spare.lines)
+        await die(dead)
+        await node_rpc(first.node, "retire", peer=dead.peer, force=True)
+        await repaired(spare)
+        await die(wiped)
+        lose_disk(wiped)
+        at = len(wiped.lines)
+        await wiped.start()
+        await repaired(wiped)
+        for node in (first, wiped, spare):
+            assert not any(map(action("Start"), node.lines[since[node.peer] :]))
+        await die(first)
+        for number, name in enumerate(names):
+            await spare.execute(name, "INSERT INTO t VALUES (8)")
+            rows = await wiped.rows(name, "SELECT n FROM t ORDER BY n")
+            assert [row["n"] for row in rows] == [number, 7, 8]
+        assert any(map(action("Start"), spare.lines[since[spare.peer] :]))
 
 
 @pytest.mark.parametrize("step", ["new member", "copy complete"])

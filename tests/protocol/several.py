@@ -18,6 +18,7 @@ from protocol.node import Config, Node
 from protocol.state import durable
 from protocol.state.node import NodeState
 from protocol.wire import codec
+from protocol.wire.records import LogEnd
 
 START = 40 * MILLISECOND
 ELECTION = 300 * MILLISECOND
@@ -47,6 +48,7 @@ class Group:
     has joined again."""
     first: set[str] = field(factory=set)
     """Node ids of its first voters that have never run."""
+    generation: int = 1
     applied: int = 3
     moved_at: int = 0
     yields: set[str] = field(factory=set)
@@ -303,11 +305,20 @@ class Several:
             case fx.Fetch(request, _, incarnation):
                 error = "history lacks it" if peer in self.without_origin else ""
                 back(START, ip.Fetched, request=request, incarnation=incarnation, error=error)
+            case fx.ReadLogEnd(request, _, incarnation, generation):
+                group, end = self.groups.get(incarnation), None
+                if group and group.generation == generation and peer not in self.wiped:
+                    end = LogEnd(generation, 2, group.applied)
+                back(MILLISECOND, ip.LogEndRead, request=request, incarnation=incarnation, end=end)
             case fx.Start(mode="bootstrap"):
-                if action.incarnation not in self.groups:
+                group, number = self.groups.get(action.incarnation), action.generation.number
+                if number > 1:
+                    self.wiped.discard(peer)
+                    self.trash.discard((peer, action.incarnation))
+                if group is None or group.generation < number:
                     ports = {one: int(at.rpartition(":")[2]) for one, at in action.voters}
                     self.groups[action.incarnation] = Group(
-                        set(ports), addresses=ports, first=set(ports)
+                        set(ports), addresses=ports, first=set(ports), generation=number
                     )
                 ended = {"code": None, "cause": "bootstrapped", "run": action.run}
                 back(MILLISECOND, ip.ProcessExited, incarnation=action.incarnation, **ended)

@@ -139,7 +139,7 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
         "damaged_replica_misses_the_wake"
     ),
     "F349 a member without data waits for ever for others that sleep": story(
-        "wake_for_a_repair_is_lost"
+        "awake_alone_without_a_replica"
     ),
     "F350 members without a quorum wake each other for ever": story("two_wake_without_quorum"),
     "F352 a member whose start has failed before wakes no member that returns": story(
@@ -159,17 +159,19 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F187 two members wait for the answer of a dead one": (
         test_replacement.test_F187_two_members_that_want_the_same_epoch_do_not_wait_for_a_dead_third
     ),
-    "F190 a repaired database stays awake as if a client had woken it": (
-        test_replacement.test_F190_a_database_sleeps_soon_after_its_repair
-    ),
     "F189 a database falls asleep before it has its missing replica": (
         test_replacement.test_F189_a_database_does_not_fall_asleep_while_its_new_copy_is_due
     ),
     "F68 a candidate that cannot request a join keeps its place": story("candidate_without_a_port"),
-    "F68 a database without a quorum is woken for a repair": story("two_of_three_dead"),
-    "R44 nothing is woken for a repair": (
-        test_replacement.test_R44_what_sleeps_is_woken_for_its_repair_and_sleeps_again
+    "R44 a hibernating database is not repaired": story("replace_while_asleep"),
+    "F428 a member leaves although the new one has no copy": story("sleeper_finds_no_room"),
+    "F429 a live member leaves while another is down": story("sleeper_leaves_as_another_dies"),
+    "F430 a database without a complete history is never repaired": story(
+        "sleeper_without_history"
     ),
+    "F431 replicas move back and forth": story("new_node_gets_its_share"),
+    "F431 a move puts two replicas into one zone": story("rebalancing_keeps_zones"),
+    "F432 replicas move while a node is down": story("new_node_gets_its_share"),
     "P50 a node that most can reach is replaced": (
         test_replacement.test_F73_P50_a_machine_that_the_others_hear_is_not_replaced
     ),

@@ -179,6 +179,7 @@ def test_F320_the_status_names_a_database_whose_members_cannot_promise() -> None
 def test_F327_the_status_says_that_a_sleeper_needs_a_member_that_is_silent() -> None:
     world = created(5, hibernation_timeout=5 * SECOND, replace_after=600 * SECOND)
     world.run(30 * SECOND)
+    world.without_origin.update(("p2", "p4", "p5"))  # so that it is not repaired
     lose_stores(world, "p2")
     assert "no quorum" not in message_with(world, "p2")
     world.crash("p3")

@@ -51,6 +51,7 @@ def test_F80_R51_data_of_a_dropped_database_goes_to_the_trash_at_the_second_look
 def test_F325_data_goes_to_the_trash_at_once_when_its_database_is_dropped() -> None:
     world = asleep()
     incarnation = record(world).incarnation
+    world.without_origin.add("p3")  # so that it is not repaired
     forgetful(world, "p3")
     poll(world, "p3", incarnation)
     assert incarnation in world.state("p3").orphans

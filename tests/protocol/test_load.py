@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 from protocol.invariants import violations
 from protocol.limits import SECOND
-from protocol.membership import schedule
+from protocol.membership import sleepers
 from tests.protocol.several import Several
 from tests.protocol.solo import Solo
 
@@ -47,8 +47,8 @@ def polls(databases: int) -> int:
     world.run(15 * SECOND)
     assert len(world.state("p1").replicas) == databases
     assert set(world.states().values()) == {"hibernating"}
-    curable = schedule._repairable
-    with patch.object(schedule, "_repairable", side_effect=curable) as poll:
+    curable = sleepers.next_members
+    with patch.object(sleepers, "next_members", side_effect=curable) as poll:
         world.run(10 * SECOND)
     return poll.call_count
 

@@ -48,7 +48,7 @@ def test_R68_a_leader_first_leaves_the_lead_to_another_member() -> None:
     agreed(world)
 
 
-def test_R68_what_sleeps_moves_too_and_sleeps_again() -> None:
+def test_R68_what_sleeps_moves_too_without_a_wake() -> None:
     world = created(hibernation_timeout=5 * SECOND)
     world.run(15 * SECOND)
     all_asleep(world)
@@ -57,7 +57,7 @@ def test_R68_what_sleeps_moves_too_and_sleeps_again() -> None:
     world.run(20 * SECOND)
     assert sorted(record(world).peers) == ["p2", "p3", "p4"]
     assert {state for peer, state in world.states().items() if peer != "p1"} == {"hibernating"}
-    assert record(world).seal is not None
+    assert not world.events("woken")
 
 
 def test_R68_F68_without_another_machine_nothing_moves_and_nothing_is_woken() -> None:
@@ -66,7 +66,7 @@ def test_R68_F68_without_another_machine_nothing_moves_and_nothing_is_woken() ->
     all_asleep(world)
     decommission(world, "p1", "p3")
     world.run(60 * SECOND)
-    assert not world.events("woken for a repair")
+    assert not world.events("repair begun")
     assert not world.events("leader stepped down")
     assert record(world).peers == ("p1", "p2", "p3")
     request = world.query("p3")

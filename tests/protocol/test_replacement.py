@@ -74,6 +74,7 @@ def test_F329_a_member_whose_new_disk_is_too_small_waits_for_room() -> None:
 def test_F329_another_node_takes_the_place_of_a_member_without_room(timeout: int) -> None:
     world = created(hibernation_timeout=timeout)
     world.step("p3", ip.DiskChanged, short=False, spare=0)
+    world.without_origin.add("p3")
     lose(world, "p3")
     world.run(3 * limits.COPY_WINDOW)
     assert record(world).peers == ("p1", "p2", "p4")
@@ -184,18 +185,6 @@ def test_P5_P6_P22_a_change_that_nobody_else_stored_gives_no_epoch_a_second_writ
     assert voters(world) == members
 
 
-def test_R44_what_sleeps_is_woken_for_its_repair_and_sleeps_again() -> None:
-    world = created(hibernation_timeout=5 * SECOND)
-    world.run(15 * SECOND)
-    all_asleep(world)
-    world.crash("p3")
-    until(world, "copy complete")
-    world.run(20 * SECOND)
-    assert {state for peer, state in world.states().items() if peer != "p3"} == {"hibernating"}
-    assert record(world).peers == ("p1", "p2", "p4")
-    assert record(world).seal is not None
-
-
 def test_P52_a_voter_that_no_record_names_is_removed() -> None:
     """A member joined when another one had taken its place already."""
     world = created(hibernation_timeout=5 * SECOND)
@@ -223,7 +212,8 @@ def test_R44_a_database_is_created_while_one_of_three_machines_is_down() -> None
     world.run(60 * SECOND)
     assert len(world.events("instance started")) == starts, "nobody is there who could join"
     world.boot("p3")
-    until(world, "copy complete")
+    until(world, "reconfigured")
+    world.query("p1")
     world.run(30 * SECOND)
     all_asleep(world)
     assert record(world).seal is not None
@@ -238,14 +228,14 @@ def test_R44_the_leader_of_a_database_that_never_sleeps_is_replaced_too() -> Non
     assert set(record(world).peers) == {"p2", "p3", "p4"}
 
 
-def test_F68_nothing_is_woken_for_a_repair_that_is_not_possible() -> None:
+def test_F68_no_repair_begins_that_is_not_possible() -> None:
     """Two of three nodes are left, so there is no other node."""
     world = created(3, hibernation_timeout=5 * SECOND)
     world.run(15 * SECOND)
     all_asleep(world)
     world.crash("p3")
     world.run(60 * SECOND)
-    assert not world.events("woken for a repair")
+    assert not world.events("repair begun")
 
 
 def test_F5_a_node_that_became_a_member_since_it_offered_is_not_taken_twice() -> None:
@@ -341,20 +331,6 @@ def test_R44_a_candidate_is_removed_when_the_machine_is_back() -> None:
     agreed(world)
 
 
-def test_R44_what_fell_asleep_before_a_new_member_had_its_copy_is_woken_for_that() -> None:
-    """Nobody orders p4 to join as long as the database is awake."""
-    world = created(hibernation_timeout=5 * SECOND)
-    world.crash("p3")
-    world.lose = only(JoinOrder)
-    until(world, "member readmitted")
-    until(world, "hibernated", 2)
-    world.lose = nothing
-    until(world, "copy complete")
-    world.run(20 * SECOND)
-    assert {state for peer, state in world.states().items() if peer != "p3"} == {"hibernating"}
-    assert record(world).seal is not None
-
-
 def test_F187_two_members_that_want_the_same_epoch_do_not_wait_for_a_dead_third() -> None:
     world = created(3)
     incarnation = record(world).incarnation
@@ -383,18 +359,6 @@ def test_F189_a_database_does_not_fall_asleep_while_its_new_copy_is_due() -> Non
         assert bool(world.events("sleep committed")) == slept, world.story()
         world.run(40 * SECOND)
         assert world.events("sleep committed")
-
-
-def test_F190_a_database_sleeps_soon_after_its_repair() -> None:
-    """However long it would stay awake for its clients."""
-    world = created(replace_after=0, hibernation_timeout=600 * SECOND)
-    world.run(700 * SECOND)
-    all_asleep(world)
-    world.crash("p3")
-    world.retire("p1", "p3")
-    until(world, "copy complete")
-    world.run(6 * SECOND)
-    all_asleep(world)
 
 
 @pytest.mark.parametrize("leads", [False, True])

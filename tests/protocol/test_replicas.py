@@ -15,7 +15,7 @@ from tests.protocol.several import Several
 def has(world: Several, replicas: int) -> None:
     """The record, the Raft group and the nodes agree on this number."""
     agreed(world)
-    named = {one.node_id(record(world).incarnation) for one in record(world).members}
+    named = {record(world).node_id(one) for one in record(world).members}
     assert len(named) == replicas
     assert voters(world) == named
     hosts = {peer for peer, state in world.states().items() if state}
@@ -35,7 +35,7 @@ def test_R9_a_database_gets_another_number_of_replicas(before: int, after: int) 
     has(world, after)
 
 
-def test_R9_a_sleeping_database_is_woken_for_its_new_replicas_and_sleeps_again() -> None:
+def test_R9_a_sleeping_database_gets_its_new_replicas_without_a_wake() -> None:
     world = created_with(3, 1, hibernation_timeout=5 * SECOND)
     world.run(15 * SECOND)
     assert world.phases() == {"hibernating"}
@@ -43,7 +43,9 @@ def test_R9_a_sleeping_database_is_woken_for_its_new_replicas_and_sleeps_again()
     world.run(60 * SECOND)
     assert world.phases() == {"hibernating"}
     assert len(record(world).joined) == 3
-    assert record(world).seal is not None
+    assert not world.events("woken")
+    world.query("p1")
+    world.run(3 * SECOND)
     has(world, 3)
 
 

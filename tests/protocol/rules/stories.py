@@ -136,8 +136,10 @@ def three_replaced() -> Recorded:
     return _three_lose_a_member(Recorded(more=2))
 
 
-def three_replaced_asleep() -> Recorded:
-    return _three_lose_a_member(Recorded(SECOND, more=2).after(1))
+def put_to_sleep() -> Recorded:
+    world = Recorded(60 * SECOND)
+    world.command("p1", ip.PutToSleep, incarnation=record(world).incarnation)
+    return world.after(3)
 
 
 def shrunk() -> Recorded:

@@ -8,7 +8,6 @@ from protocol import limits
 from protocol.limits import SECOND
 from protocol.wire import messages as ms
 from protocol.wire.records import Stamp
-from tests.protocol.replaced import REPLACE_AFTER
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
     ADMITS,
@@ -51,8 +50,7 @@ def test_P54_a_node_adopts_a_database_that_names_it_and_is_awake() -> None:
     adopts.unless(
         SYNCING, DECOMMISSIONING, asleep, message_with(record=but(members=lambda _, old: old[:3]))
     )
-    later = adopts.when(asleep)
-    assert [one.until - later.now for one in later.state.unreplicated.values()] == [REPLACE_AFTER]
+    assert adopts.when(asleep).state.unreplicated
     assert not adopts.when().state.unreplicated
     assert adopts.when().replica.membership.lost == "missing"
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from attrs import evolve
 
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
 from protocol.membership import join
-from protocol.state.rounds import Backoff
 from protocol.turn import Turn
 from protocol.wire import messages as ms
 from tests.protocol.replaced import REPLACE_AFTER
@@ -45,6 +45,7 @@ from tests.protocol.rules.moments import (
     both,
     but,
     database,
+    each,
     given,
     message_with,
     node,
@@ -203,11 +204,10 @@ def test_P52_only_a_leader_at_rest_removes_a_stray_voter() -> None:
         assert sample.when(stray, other).due("change") is None
 
 
-def test_F68_a_database_is_woken_for_a_repair_only_if_that_can_help() -> None:
-    wakes = Moment(stories.replaced_asleep, "p1", "woken for a repair")
-    wakes.unless(
+def test_F68_a_sleeping_database_is_repaired_only_if_that_can_help() -> None:
+    begins = Moment(stories.replaced_asleep, "p1", "repair begun")
+    begins.unless(
         SYNCING,
-        FULL,
         reachable("p3"),
         both(reachable("p5"), down("p2")),
         peer("p4", decommissioning=True),
@@ -215,27 +215,26 @@ def test_F68_a_database_is_woken_for_a_repair_only_if_that_can_help() -> None:
         down("p4"),
         database(process__state="stopping"),
         database(absent={"p1"}),
+        database(absent={"p2"}),
         recorded(phase="active"),
-        node(config=but(starts=0)),
     )
-    wakes.even_if(
-        node(config=but(starts=1)),
+    begins.even_if(
+        FULL,
         wanted(2),
+        both(reachable("p3"), wanted(4)),
         both(reachable("p3"), member("p3", raft=0), peer("p4", decommissioning=True)),
     )
-    assert wakes.when().state.repairs
-    for room in (both(), FULL, node(config=but(starts=0))):
-        assert wakes.when(room).due("repairs") == limits.REPAIR_POLL
-    assert wakes.when(reachable("p3")).due("repairs") is None
+    assert begins.when().due("repairs") == limits.REPAIR_POLL
+    assert begins.when(reachable("p3")).due("repairs") is None
 
 
-def test_F68_unsuccessful_wakes_back_off() -> None:
-    wakes = Moment(stories.replaced_asleep, "p1", "woken for a repair")
+def test_F68_unsuccessful_repairs_back_off() -> None:
+    begins = Moment(stories.replaced_asleep, "p1", "repair begun")
 
     def tried(over: int, pause: int, nodes: tuple[str, ...] = ("p1", "p2", "p4")) -> Change:
-        return database(membership=but(wake=but(until=ago(over), live=nodes, pause=pause)))
+        return database(membership=but(repair=but(until=ago(over), live=nodes, pause=pause)))
 
-    wakes.unless(tried(-SECOND, HOUR))
+    begins.unless(tried(-SECOND, HOUR))
     for before, pause in (
         (tried(SECOND, 20 * SECOND), 40 * SECOND),
         (tried(SECOND, HOUR), HOUR),
@@ -243,57 +242,38 @@ def test_F68_unsuccessful_wakes_back_off() -> None:
         (tried(-SECOND, HOUR, ("p1", "p2")), limits.REPAIR_REPEAT),
         (tried(-SECOND, HOUR, ("p1", "p5")), limits.REPAIR_REPEAT),
     ):
-        done = wakes.when(before)
-        assert done.replica.membership.wake.until == done.now + pause
+        done = begins.when(before).take(POLLS, node(reconfigurations={}))
+        assert done.replica.membership.repair.until == done.now + pause
 
 
-def test_P54_a_member_without_a_copy_has_its_database_woken_itself() -> None:
-    wakes = Moment(stories.replaced_asleep, "p1", "woken for a repair")
-    lacks = both(
-        reachable("p3"),
-        lambda trial: join.set_lost(Turn(trial.state, trial.now), trial.replica, "missing"),
-    )
-    wakes.even_if(lacks, both(lacks, database(copies_set_aside=1)))
+def test_P69_a_member_without_a_copy_reports_that_while_it_sleeps() -> None:
+    reports = Moment(stories.replaced_asleep, "p1", "repair begun")
+
+    def lacks(trial: Trial) -> None:
+        join.set_lost(Turn(trial.state, trial.now), trial.replica, "missing")
+
+    assert reports.when(lacks).emitted >= {"ReplicaStatus"}
+    assert "repair begun" not in reports.when(lacks).emitted
     for other in (
-        DECOMMISSIONING,
-        down("p3"),
         database(copies_set_aside=2),
-        database(woken_at=ago(SECOND)),
         database(lost="foreign"),
         database(process__state="stopping"),
     ):
-        wakes.unless(both(lacks, other))
+        assert "ReplicaStatus" not in reports.when(lacks, other).emitted
 
 
-def test_R44_a_member_that_has_nothing_of_a_sleeping_database_has_it_woken() -> None:
+def test_P69_a_member_that_has_nothing_of_a_sleeping_database_reports_that() -> None:
     named = Moment(stories.replaced, "p4", "new member")
-    due = node(unreplicated=lambda _, old: dict.fromkeys(old, Backoff()))
 
     def poll(*changes: Change) -> Trial:
-        return named.when(message_with(record=but(phase="hibernating"))).take(POLLS, *changes)
+        asleep = message_with(record=but(phase="hibernating"))
+        joined = node(records=each(members=lambda _, old: (*old[:2], evolve(old[3], raft=7))))
+        return named.when(asleep).take(POLLS, joined, *changes)
 
-    assert "WakeIntent" in poll(due).emitted
-    assert poll(due).due("repairs") == limits.REPAIR_POLL
-    assert not poll().emitted
-    assert not poll(due).take(POLLS).emitted
-    for other in (DECOMMISSIONING, node(config=but(starts=0)), without("p2")):
-        assert not poll(due, other).emitted
-    for over in (without("p4"), recorded(phase="active"), node(records={})):
-        assert not poll(due, over).state.unreplicated
-
-
-def test_F190_a_repaired_database_is_asked_to_sleep_for_a_while() -> None:
-    queries = Moment(stories.replaced_asleep, "p1", "SleepRequest")
-    queries.unless(voteless("p4", 0), wanted(4), node(repairs=set()), database(state="waking"))
-    assert "Probe" in queries.when(voteless("p4", 0), NO_CHANGE).emitted
-    assert "Probe" not in queries.when(voteless("p4", 0), ADMITS).emitted
-    assert queries.when().state.repairs
-    assert queries.when(database(state="hibernating", process__state="stopping")).state.repairs
-    for over in (
-        database(woken_at=ago(HOUR)),
-        database(state="hibernating", process__state="none"),
-    ):
-        assert not queries.when(over).state.repairs
+    assert poll().recipients(ms.ReplicaStatus) == ["p1", "p2"]
+    assert not poll().take(POLLS).emitted
+    for over in (node(records=each(phase="active")), node(records={})):
+        assert not poll(over).state.unreplicated
 
 
 def test_F189_a_database_stays_awake_only_for_a_copy_that_can_be_made() -> None:

@@ -107,10 +107,6 @@ def test_P34_without_all_votes_no_copies_are_compared() -> None:
 @pytest.mark.parametrize("starts", [1, 2, 4])
 def test_F129_only_some_databases_are_repaired_at_one_time(starts: int) -> None:
     room = node(config=but(starts=starts))
-    asleep = Moment(stories.three_replaced_asleep, "p1", "woken for a repair").when(room)
-    assert count(asleep, ms.WakeIntent) == 1
-    assert count(asleep.take(passes("sleeper")), ms.WakeIntent) == (starts > 2)
-    assert not asleep.take(passes("repairs")).emitted
     awake = Moment(stories.three_replaced, "p1", "ReplacementNeeded")
     assert count(awake.when(room, passes("repairs")), fx.Probe) == min(starts, 3)
     assert awake.when(room, passes("repairs")).due("repairs") == limits.REPAIR_POLL

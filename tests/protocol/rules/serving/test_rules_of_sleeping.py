@@ -293,10 +293,14 @@ def test_R39_the_first_read_sets_the_time_of_the_wake_behind_it() -> None:
 
 
 def test_R4_a_database_that_shall_never_sleep_sleeps_for_an_operator_alone() -> None:
-    polls = Moment(stories.replaced_asleep, "p2", "Probe", ms.SleepRequest)
+    polls = Moment(stories.put_to_sleep, "p2", "Probe", ms.SleepRequest)
     never = recorded(preference=Preference(1, "", 0))
     polls.unless(
-        UNKNOWN, CLOSING, never, database(state="waking"), database(process__state="stopping")
+        UNKNOWN,
+        CLOSING,
+        both(never, message_with(idle=SECOND)),
+        database(state="waking"),
+        database(process__state="stopping"),
     )
     polls.even_if(both(never, message_with(idle=0)))
 

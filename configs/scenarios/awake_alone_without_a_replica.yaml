@@ -1,8 +1,8 @@
-title: A member without a replica wakes alone (F349)
+title: A member without a replica is awake alone (F349)
 story: |
-  n2 has lost its replica, and the database hibernates before it is rebuilt. n2 sends a wake intent
-  for the repair, which is lost, so it hibernates again at its deadline. Later it retries, and is
-  rebuilt without any client.
+  n2 has lost its replica, and the database hibernates before it is rebuilt, while n2 is cut off. n2
+  does not wait for ever for members that sleep. It hibernates too, and is repaired without any
+  client.
 seed: 3
 lasts: 200s
 nodes: {count: 3, replication_factor: 3, hibernation_timeout: 3s, health_interval: 1s, replace_after: 30s}
@@ -12,7 +12,6 @@ workload:
 faults:
   - {wipe: databases, node: n2, at: 6s, back: 1s}
   - {partition: out, node: n2, at: 8100ms, for: 15s}
-  - {partition: out, node: n2, at: {event: woken for a repair}, for: 200ms}
 expect:
-  - {seen: copy complete, node: n2}
+  - {seen: generation begun, node: n2}
   - {state: hibernating, database: myapp/users}

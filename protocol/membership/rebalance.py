@@ -1,0 +1,92 @@
+"""Moves hibernating replicas from nodes with many to nodes with few, such as a new one (F431).
+
+Every node has every record, so all compute the same next move, and the node that would give up the
+replica makes it. So one replica moves at a time in the whole cluster, about one a second. A move
+narrows the difference between two nodes' replica counts and never reverses it, so the moves end.
+Nothing moves until the same nodes have been healthy for ``rebalance_after`` (F432)."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from protocol import limits
+from protocol.cluster import liveness, maintenance, placement
+from protocol.ids import Peer
+from protocol.membership import observe, sleepers
+from protocol.state.catalog import Group
+from protocol.state.rounds import Backoff
+from protocol.turn import Turn
+
+
+class Move(NamedTuple):
+    """Any database of ``group`` may move its replica on ``source`` to ``target``."""
+
+    source: Peer
+    target: Peer
+    group: Group
+
+
+def poll(turn: Turn) -> bool:
+    """Begin the next move if it is this node's. Returns whether the cluster has one to make."""
+    state = turn.state
+    if not state.config.rebalance_after:
+        return False
+    if _degraded(turn) or state.rebalancing.live != state.known:
+        state.rebalancing = Backoff(turn.now + state.config.rebalance_after, state.known)
+    if turn.now < state.rebalancing.until:
+        return False
+    move = _next_move(turn)
+    if move is not None and move.source == turn.me and not state.repairs:
+        _begin(turn, move)
+    return move is not None
+
+
+def _degraded(turn: Turn) -> bool:
+    """Whether a node is down, syncing or being decommissioned, or a repair is due."""
+    state, asleep = turn.state, turn.state.catalog.groups("hibernating")
+    return (
+        observe.available(turn) != state.known
+        or not liveness.eligible(turn, turn.me)
+        or any(maintenance.is_decommissioning(turn, peer) for peer in state.known)
+        or bool(state.unreplicated or state.incomplete)
+        or any(sleepers.next_members(turn, group.example) for group in asleep)
+    )
+
+
+def _next_move(turn: Turn) -> Move | None:
+    """From the node with the most replicas to the one with the fewest, as far as zones allow."""
+    state, counts = turn.state, turn.state.catalog.per_node
+    nodes = sorted(state.known, key=lambda peer: (counts[peer], peer))
+    groups = sorted(state.catalog.groups("hibernating"), key=lambda group: group.key)
+    for target in nodes:
+        for source in reversed(nodes):
+            if not _uneven(turn, source, target):
+                continue
+            fit = [one for one in groups if _may_move(turn, one.example.peers, source, target)]
+            if fit:
+                return Move(source, target, max(fit, key=lambda group: len(group.records)))
+    return None
+
+
+def _uneven(turn: Turn, source: Peer, target: Peer) -> bool:
+    """Counts alone would move replicas to a node that has few because they are large."""
+    counts = turn.state.catalog.per_node
+    loads = {peer: placement.rank(turn.state, peer, ()).load for peer in (source, target)}
+    gap = min(counts[source] - counts[target], loads[source] - loads[target])
+    return gap > max(limits.REBALANCE_GAP, counts[source] * limits.REBALANCE_PERCENT // 100)
+
+
+def _may_move(turn: Turn, members: tuple[Peer, ...], source: Peer, target: Peer) -> bool:
+    if source not in members or target in members:
+        return False
+    after = [target if peer == source else peer for peer in members]
+    return placement.zone_count(turn.state, after) >= placement.zone_count(turn.state, members)
+
+
+def _begin(turn: Turn, move: Move) -> None:
+    for incarnation, record in move.group.records.items():
+        replica = turn.state.replicas.get(incarnation)
+        if replica is not None and sleepers.due(turn, replica) and not replica.troubled:
+            members = tuple(move.target if peer == turn.me else peer for peer in record.peers)
+            sleepers.begin(turn, replica, members, "move begun")
+            return

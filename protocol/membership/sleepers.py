@@ -1,0 +1,218 @@
+"""Changes the members of hibernating databases, without a wake (P69, decision 0063).
+
+Each change is one reconfiguration (:mod:`protocol.reconfigure`): the next generation has the same
+contents and other members, and no rqlited starts. :func:`next_members` compares the members that a
+database has with those that it should have. Its coordinator queues the databases that differ, those
+with the fewest live members first, and runs a few reconfigurations at a time. After a failure it
+tries another node, or backs off (F68).
+
+The coordinator cannot see that a live member has lost its replica, so that member reports it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from itertools import islice
+
+from protocol import limits
+from protocol.cluster import epochs, liveness, maintenance, placement, replica_status
+from protocol.ids import Peer, derived
+from protocol.membership import observe
+from protocol.reconfigure import coordinator
+from protocol.replica import admission
+from protocol.state.replica import Replica
+from protocol.state.rounds import Backoff, ReconfigurationRound
+from protocol.turn import Turn
+from protocol.wire.messages import Goal, PrefetchResponse, ReplicaStatus, WakeIntent
+from protocol.wire.records import Record, enough
+
+
+def next_members(
+    turn: Turn, record: Record, absent: Collection[Peer] = (), refused: Collection[Peer] = ()
+) -> tuple[Peer, ...]:
+    """The members of the next generation, or none if nothing should or can be changed now.
+
+    ``absent``: members without a usable replica. ``refused``: nodes that could not take a copy.
+    At most one member leaves, and only for a replacement, unless there are too many."""
+    members = _joined(record)
+    live = epochs.live(turn, members)
+    if not enough([peer for peer in live if peer not in absent], record):
+        return ()
+    free = [
+        peer
+        for peer in observe.available(turn)
+        if not (peer in members or peer in refused or maintenance.is_decommissioning(turn, peer))
+    ]
+
+    def urgency(peer: Peer) -> tuple[bool, ...]:
+        return (
+            observe.dead_for_most(turn, record, peer),
+            peer in absent and peer in refused,
+            maintenance.is_decommissioning(turn, peer),
+        )
+
+    def rank(peer: Peer) -> tuple[placement.Rank, str]:
+        """A hash breaks ties, so that coordinators that choose at once spread their replicas."""
+        place = placement.rank(turn.state, peer, members)
+        return place, derived(record.incarnation.encode(), peer)
+
+    leaver = max(members, key=lambda one: (urgency(one), one not in live, one in absent, rank(one)))
+    replaced = any(urgency(leaver)) and bool(free)
+    if leaver not in live:
+        leaves = replaced or len(members) > record.wanted
+    else:  # it has a good copy, so it stays while that is needed (F154, F429)
+        spare = len(members) + (len(free) if replaced else 0) > record.wanted
+        leaves = spare and len(live) == len(members)
+    if leaves:
+        members.remove(leaver)
+    while free and len(members) < record.wanted:
+        members.append(min(free, key=rank))
+        free.remove(members[-1])
+    rebuilds = any(peer in absent and peer not in refused for peer in live)
+    unchanged = members == _joined(record) and len(members) == len(record.members)
+    return () if unchanged and not rebuilds else tuple(members)
+
+
+# --- as the coordinator ---------------------------------------------------------------------------
+
+
+def poll(turn: Turn) -> bool:
+    """Queue the databases to repair anew, and report this node's own missing replicas. Returns
+    whether there is work."""
+    turn.state.repair_queue = [*islice(_candidates(turn), limits.REPAIR_SCAN)][::-1]
+    queued = bool(turn.state.repair_queue)
+    advance(turn)
+    return _report_missing(turn) or queued
+
+
+def _candidates(turn: Turn) -> Iterator[str]:
+    """All databases with the same members are judged at once, so that thousands of healthy ones
+    cost no more than one (F159). Those with a member that is absent are among the troubled."""
+    state = turn.state
+    sets: list[tuple[int, Iterable[str]]] = []
+    for _, alike in sorted(state.alike.items()):
+        record = state.replicas[next(iter(alike))].record
+        if next_members(turn, record) and epochs.candidates(turn, _joined(record))[0] == turn.me:
+            sets.append((len(epochs.live(turn, _joined(record))), alike))
+    for incarnation in sorted(state.troubled):
+        replica = state.replicas[incarnation]
+        if replica.membership.absent and _goal(turn, replica):
+            sets.append((len(epochs.live(turn, epochs.present(replica))), (incarnation,)))
+    for _, incarnations in sorted(sets, key=lambda one: one[0]):
+        yield from (one for one in incarnations if due(turn, state.replicas[one]))
+
+
+def _joined(record: Record) -> list[Peer]:
+    return [one.peer for one in record.joined]
+
+
+def due(turn: Turn, replica: Replica) -> bool:
+    """Whether it hibernates with its data here, and neither a change nor a backoff is running."""
+    state = turn.state
+    return (
+        _sleeps(replica)
+        and not (replica.membership.lost or replica.incarnation in state.vanished)
+        and replica.incarnation not in state.repairs
+        and not observe.backs_off(turn, replica.membership.repair)
+    )
+
+
+def _sleeps(replica: Replica) -> bool:
+    return replica.state == replica.record.phase == "hibernating" and not replica.awake
+
+
+def _goal(turn: Turn, replica: Replica) -> tuple[Peer, ...]:
+    if epochs.coordinator(turn, replica) != turn.me:
+        return ()
+    return next_members(turn, replica.record, replica.membership.absent, replica.membership.refused)
+
+
+def advance(turn: Turn, _key: str = "") -> None:
+    """Note which reconfigurations have ended, and begin the next. Clients go first, but a busy node
+    still repairs one at a time, as it may stay busy (F286)."""
+    state = turn.state
+    for incarnation, work in sorted(state.repairs.items()):
+        if state.reconfigurations.get(incarnation) is not work:
+            del state.repairs[incarnation]
+            _on_end(turn, work)
+    if not state.repair_queue or not liveness.eligible(turn, turn.me):
+        return
+    limit = limits.SLEEPER_REPAIRS if admission.has_slack(turn) else 1
+    while state.repair_queue and len(state.repairs) < limit:
+        replica = state.replicas.get(state.repair_queue.pop())
+        if replica is not None and due(turn, replica) and (members := _goal(turn, replica)):
+            begin(turn, replica, members, "repair begun")
+
+
+def begin(turn: Turn, replica: Replica, members: tuple[Peer, ...], event: str) -> None:
+    """Begin the reconfiguration to these ``members``, and log it as ``event``."""
+    if coordinator.begin(turn, replica, Goal(members=members)):
+        turn.state.repairs[replica.incarnation] = turn.state.reconfigurations[replica.incarnation]
+        turn.decide(event, replica, f"its members will be {', '.join(members)}", "P69")
+
+
+def _on_end(turn: Turn, work: ReconfigurationRound) -> None:
+    """If it has failed, try again without the nodes that refused, or else after a backoff."""
+    replica = turn.state.replicas.get(work.record.incarnation)
+    if replica is None or replica.record.generation != work.record.generation:
+        return
+    own = replica.membership
+    refused = {
+        peer
+        for peer, one in work.responses.items()
+        if isinstance(one, PrefetchResponse) and one.error
+    }
+    if refused:
+        turn.state.rebalancing = Backoff()  # or it would offer them every database in turn
+    if refused >= {*epochs.live(turn, _joined(work.record))}:
+        _wake(turn, replica)
+    elif refused - own.refused:
+        own.refused |= refused
+        if _goal(turn, replica) not in ((), work.goal.members):
+            turn.state.repair_queue.append(replica.incarnation)
+            return
+    own.refused.clear()
+    own.repair = observe.next_backoff(turn, own.repair, limits.REPAIR_REPEAT)
+
+
+def _wake(turn: Turn, replica: Replica) -> None:
+    """No member's history reaches the sleep: their disks were full, or all died before they had
+    archived it. Only the Raft directories have the data, so it is repaired by joining (F430)."""
+    if _sleeps(replica) and admission.has_slack(turn) and admission.start_error(turn) is None:
+        turn.decide("woken for a repair", replica, "no member's history is complete", "F430")
+        turn.broadcast(WakeIntent(replica.incarnation, replica.sleep_epoch))
+
+
+# --- as a member without its replica --------------------------------------------------------------
+
+
+def _report_missing(turn: Turn) -> bool:
+    """Notify the other members of the hibernating databases whose data this node lacks: it lost its
+    disk or a directory (F300), or its copy was not complete. A report may be lost, or its receiver
+    restart, so it is repeated with a backoff. Returns whether more are due."""
+    state, reports = turn.state, 0
+    for incarnation in sorted(state.incomplete | state.vanished):
+        state.unreplicated.setdefault(incarnation, Backoff())
+    for incarnation, backoff in tuple(state.unreplicated.items()):
+        record = state.records.get(incarnation)
+        if record is None or not _missing(turn, record):
+            del state.unreplicated[incarnation]
+        elif not observe.backs_off(turn, backoff):
+            if (reports := reports + 1) > limits.REPAIR_SCAN:
+                return True
+            state.unreplicated[incarnation] = observe.next_backoff(
+                turn, backoff, limits.REPAIR_REPEAT
+            )
+            status = ReplicaStatus(incarnation, 0, replica_status.ABSENT, record=record)
+            for peer in epochs.live(turn, {*record.peers} - {turn.me}):
+                turn.send(peer, status)
+    return False
+
+
+def _missing(turn: Turn, record: Record) -> bool:
+    if record.phase != "hibernating" or not record.counts(turn.me):
+        return False
+    replica = turn.state.replicas.get(record.incarnation)
+    if replica is None or record.incarnation in turn.state.vanished:
+        return True
+    # What has made its copies diverge twice is probably still there.
+    return replica.needs_copy and _sleeps(replica) and replica.membership.copies_set_aside < 2
