@@ -53,7 +53,7 @@ def _at_rest(turn: Turn, replica: Replica) -> bool:
     """Whether it sleeps, and neither a start nor a reconfiguration needs this member's files."""
     return (
         replica.state == replica.record.phase == "hibernating"
-        and not (replica.awake or replica.ended or replica.membership.lost)
+        and not (replica.awake or replica.ended or replica.membership.lost != "")
         and all(task.incarnation != replica.incarnation for task in turn.state.tasks.values())
     )
 

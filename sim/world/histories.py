@@ -96,7 +96,7 @@ class Histories:
         history = self._disk.history(action.incarnation)
         history.merge(own)
         history.origins[origin] = rows
-        if end in own.tails:
+        if end is not None and end in own.tails:
             history.tails[end] = own.tails[end]
         if history.chain.get(generation.number) == generation:
             history.begin(generation)
