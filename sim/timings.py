@@ -61,6 +61,8 @@ RAFT_RETRY: Final = 50 * MILLISECOND
 """The interval at which a leader without a quorum retries the requests that it holds."""
 BOOTSTRAP: Final[Range] = (2 * MILLISECOND, 8 * MILLISECOND)
 """Writing and syncing the directory from which a member first starts."""
+HEAD_START: Final = 40 * MILLISECOND
+"""Of the node that a scenario names as ``leader``: more than the starts of two members differ."""
 EXIT_SEEN: Final[Range] = (200, 2 * MILLISECOND)
 PROBE_TIMEOUT: Final = 2 * SECOND
 

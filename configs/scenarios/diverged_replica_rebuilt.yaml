@@ -4,8 +4,7 @@ story: |
   is detected. After replaying its log, n3 still differs from the others. So its data goes to the
   trash and it is rebuilt under a new node id (F70). The next sleep is sealed, and no acknowledged
   write is lost.
-seed: 2
-nodes: {count: 3, replication_factor: 3, hibernation_timeout: 3s}
+nodes: {count: 3, replication_factor: 3, leader: n1, hibernation_timeout: 3s}
 workload:
   - {database: myapp/users, node: n1, at: 1s, every: 25ms, until: 8s, writes: 1.0}
   - {database: myapp/users, node: n3, at: 40s, every: 500ms, until: 45s, writes: 0.5, strong: true}

@@ -3,11 +3,11 @@ story: |
   n3 is down, and n4 has just been named to replace it when n1 dies. Only n2 and n3 have the data
   now, and n3 returns. It is still a member, so the two serve. n4 replaces n1 instead, which
   discards its replica when it returns.
-seed: 44
 lasts: 120s
 nodes:
   count: 4
   replication_factor: 3
+  leader: n1
   health_interval: 1s
   hibernation_timeout: 5s
   replace_after: 10s

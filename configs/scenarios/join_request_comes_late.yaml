@@ -3,9 +3,8 @@ story: |
   n3 has lost its replica, and sends a join request to both other members. The leader n1 admits it.
   The request to n2 is delayed for twenty seconds, and by then n2 leads. It sees that n3 has joined
   since, and leaves its vote and its replica alone.
-seed: 2
 lasts: 70s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0}
+nodes: {count: 3, replication_factor: 3, leader: n1, health_interval: 1s, hibernation_timeout: 0}
 workload:
   - {database: shop/orders, at: 2s, writes: 1.0}
   - {database: shop/orders, node: n2, at: 3s, every: 100ms, until: 65s, writes: 0.5}

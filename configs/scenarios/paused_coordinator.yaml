@@ -3,9 +3,8 @@ story: |
   n1 is paused just before it sends the commit, while its rqlited keeps running. The others time
   out, reopen their gates and fence the epoch. A minute later the database is busy again when n1
   resumes and sends the old commit. Nobody stops, and no write is lost.
-seed: 15
 lasts: 110s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 20s}
+nodes: {count: 3, replication_factor: 3, leader: n1, health_interval: 1s, hibernation_timeout: 20s}
 workload:
   - {database: myapp/users, node: n2, at: 4s, until: 5s, every: 50ms, writes: 1}
   - {database: myapp/users, node: n2, at: 70s, until: 108s, every: 100ms, writes: 0.5}

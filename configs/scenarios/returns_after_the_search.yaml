@@ -3,9 +3,8 @@ story: |
   n3 is down, and n4 is to replace it. n3's voter is removed, but then n4 is decommissioned. No
   other node has room, so the next search is due in a minute. n3 returns a few seconds later. As
   always, it rejoins after half a minute without a vote, and then serves its clients.
-seed: 95703711
 lasts: 75s
-nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, stop_timeout: 1s, replace_after: 2s}
+nodes: {count: 4, replication_factor: 3, leader: n1, health_interval: 2s, hibernation_timeout: 1s, stop_timeout: 1s, replace_after: 2s}
 workload:
   - {database: shop/orders, at: 4s, node: n2, queries: 3, writes: 0.7, strong: true}
   - {database: shop/orders, at: 3646ms, node: n3}

@@ -4,7 +4,7 @@ story: |
   Neither can detect that, so their client creates a second database of that name. When n3 returns,
   every node chooses the same winner, which serves all clients. The other is quarantined: its
   rqlited is stopped, its data is kept, and every node reports it.
-seed: 76
+seed: 1
 lasts: 60s
 nodes: {count: 3, replication_factor: 1, health_interval: 1s, hibernation_timeout: 6s}
 workload:

@@ -37,6 +37,12 @@ def asleep(world: World) -> bool:
     )
 
 
+def none_hangs(world: World) -> bool:
+    """Whether every start that a fault has made hang is over."""
+    machines = world.machines.values()
+    return not any(one.hangs for machine in machines for one in machine.processes.values())
+
+
 def uploaded(world: World) -> bool:
     """Whether no node has an upload or an eviction before it."""
     states = _states(list(world.machines.values()))

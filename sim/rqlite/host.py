@@ -49,6 +49,7 @@ class Host:
     binary: bool = True
     """Whether there is an rqlited that can be executed."""
     heartbeat: int = 250_000
+    start_lag: int = 0
     bound: dict[int, int] = Factory(dict[int, int])
     """Port → pid."""
     relayed: dict[int, int] = Factory(dict[int, int])

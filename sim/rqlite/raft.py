@@ -317,6 +317,8 @@ class Group:
         leader = self.leader
         if leader is None or member.host.schedule.now < self._stable_since + STABLE:
             return
+        if leader.stop_reason:  # it has got SIGTERM, and its node has said so
+            return
         followers = [one for one in self.quorum(leader) if one.known_leader == leader.start.node_id]
         if 2 * len(followers) > len(self.voters):
             what = f"{member.start.internal}, whose leader on {leader.host.name} has a majority"

@@ -70,6 +70,7 @@ class Rqlited(Member):
         self.listening = False
         self.restoring = True
         """It has not restored its snapshot yet, so it takes no part in Raft."""
+        self.hangs = False
         self.restores_until = 0
         """Until then a slow start makes progress."""
         self.counter = 0
@@ -128,6 +129,7 @@ class Rqlited(Member):
     def _begin(self, host: Host) -> None:
         fault = host.take_start_fault(self.start.internal)
         if fault is not None and fault.kind == "hang":
+            self.hangs = True
             return
         if fault is not None and fault.kind == "fail":
             self._later(self.end, 1, fault.cause, "injected by the scenario")
@@ -138,7 +140,8 @@ class Rqlited(Member):
             return
         if fault is not None:
             host.steal(self.start.http if fault.kind == "http" else self.start.raft, fault.lasts)
-        self.work(timings.PROCESS_UP, self._bind)
+        soonest, latest = timings.PROCESS_UP
+        self.work((soonest + host.start_lag, latest + host.start_lag), self._bind)
 
     def _bind(self) -> None:
         self.restoring = False

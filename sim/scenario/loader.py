@@ -231,6 +231,7 @@ def _machines(node: yaml.Node) -> Machines:
             "evict_after": _duration,
             "http_ports": _ports,
             "raft_ports": _ports,
+            "leader": _text,
             "narrow": _list(_text),
             "zones": _list(_text),
             "heartbeat": _duration,
@@ -402,6 +403,7 @@ def _scenario(root: yaml.Node) -> Scenario:
     for name in (
         *scenario.machines.late,
         *scenario.machines.narrow,
+        *filter(None, [scenario.machines.leader]),
         *sources,
         *(name for name in scenario.final_clients if name != NOBODY),
         *(name for fault in scenario.faults for name in fault.side),

@@ -142,6 +142,7 @@ def settings(machines: Machines, name: str, rng: Random | None = None) -> Settin
         founds=number == founder,
         cores=machines.cores,
         late=name in machines.late,
+        follows=machines.leader not in ("", name),
         offset=rng.randrange(machines.skew) if rng is not None and machines.skew else 0,
         drift=rng.randrange(-machines.drift, machines.drift + 1)
         if rng is not None and machines.drift
@@ -249,6 +250,9 @@ def _heal(world: World, scenario: Scenario, faults: Faults) -> None:
     _run(world, world.schedule.now + SCAN_EVERY)
     bound = RECOVERY + (_convergence_time(scenario) if scenario.machines.count else 0)
     _run(world, world.schedule.now + bound, quiescence.settled)
+    # A start that still hangs is a fault that has not ended. Its deadline has doubled with each
+    # one before it (F114), so it ends within the time that has passed.
+    _run(world, world.schedule.now + scenario.end, quiescence.none_hangs)
     _check_no_waiters(world)
 
 

@@ -172,6 +172,8 @@ class Machines:
     evict_after: int = 0
     http_ports: tuple[int, int] = (5001, 5999)
     raft_ports: tuple[int, int] = (7001, 7999)
+    leader: str = ""
+    """This node leads after a creation or a wake, since its rqlited starts before the others."""
     narrow: tuple[str, ...] = ()
     """The nodes that have only the first ``NARROW`` Raft ports."""
     zones: tuple[str, ...] = ()

@@ -145,6 +145,7 @@ def _one_node_less(scenario: Scenario) -> Scenario | None:
     named |= {name for fault in scenario.faults for name in (*fault.side, fault.source)} | {
         *machines.late,
         *machines.narrow,
+        machines.leader,
     }
     if count < max(1, machines.replication_factor) or machines.names[-1] in named:
         return None

@@ -46,6 +46,8 @@ class Settings:
     """0: unlimited."""
     late: bool = False
     """This machine is not started at the beginning; the scenario starts it later."""
+    follows: bool = False
+    """Its rqlited starts late, so that another machine wins the election."""
     offset: int = 0
     drift: int = 0
     """This machine's clock is ``offset`` µs ahead from the beginning, and gains ``drift`` µs more
@@ -134,6 +136,7 @@ class Site(ABC):
             self.disk,
             settings.binary,
             settings.heartbeat,
+            timings.HEAD_START if settings.follows else 0,
             name=name,
             cpu=Cpu(world.schedule, settings.cores) if settings.cores else None,
         )

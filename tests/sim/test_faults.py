@@ -49,17 +49,22 @@ def with_fault(verb: str, target: str) -> Scenario:
     while_asleep = dict.fromkeys(("steal", "fail", "hang", "fill", "remove", "damage"), 16)
     at = (while_asleep | {"repeat": 20}).get(verb, 6) * SECOND + SECOND // 2
     machines = evolve(THREE.machines, late=("n3",)) if verb == "start" else THREE.machines
+    if "bucket" in (verb, target):
+        machines = evolve(machines, bucket=True)
+        at = 16 * SECOND if verb == "fork" else at
+    named = ("steal", "fail", "hang", "drop", "resize", "fork", "restore", "recover")
     fault = Fault(
         verb,
         target,
         at,
         _victim(verb, target),
-        "a/b" if verb in ("steal", "fail", "hang", "drop", "resize") or target == "tokens" else "",
-        2 * SECOND,
+        "a/b" if verb in named or target == "tokens" else "",
+        (10 if verb == "bucket" else 2) * SECOND,
         source="n2" if verb == "clone" else "",
         replicas=2 if verb == "resize" else 0,
         loss=0.5 if verb == "disturb" else 0.0,
         slowest=SECOND if verb == "disturb" else 0,
+        into="a/c" if verb == "fork" else "",
     )
     before = (Fault("backup", "disk", 5 * SECOND, "n3"),) if verb == "rollback" else ()
     reader = Traffic("a/b", 17 * SECOND, "n3", writes=0.0, max_stale=60 * SECOND)
