@@ -50,7 +50,7 @@ def with_fault(verb: str, target: str) -> Scenario:
     at = (while_asleep | {"repeat": 20}).get(verb, 6) * SECOND + SECOND // 2
     machines = evolve(THREE.machines, late=("n3",)) if verb == "start" else THREE.machines
     if "bucket" in (verb, target):
-        machines = evolve(machines, bucket=True)
+        machines = evolve(machines, bucket=True, evict_after=SECOND)  # which reads the bucket back
         at = 16 * SECOND if verb == "fork" else at
     named = ("steal", "fail", "hang", "drop", "resize", "fork", "restore", "recover")
     fault = Fault(
@@ -65,6 +65,7 @@ def with_fault(verb: str, target: str) -> Scenario:
         loss=0.5 if verb == "disturb" else 0.0,
         slowest=SECOND if verb == "disturb" else 0,
         into="a/c" if verb == "fork" else "",
+        times=3 if verb == "bucket" else 1,
     )
     before = (Fault("backup", "disk", 5 * SECOND, "n3"),) if verb == "rollback" else ()
     reader = Traffic("a/b", 17 * SECOND, "n3", writes=0.0, max_stale=60 * SECOND)

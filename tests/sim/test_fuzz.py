@@ -155,8 +155,8 @@ def test_paths_taken_are_counted_and_the_others_are_listed() -> None:
         faults=(Fault("kill", "rqlited", 2 * SECOND), Fault("kill", "worker", 0)),
     )
     assert play(scenario, paths=paths).digest == play(scenario).digest, "counting changes nothing"
-    assert paths["transition Lifecycle: hibernating --create--> creating"] == 1
-    assert paths["decision “database created” [P13]"] == 1
+    assert paths["transition Lifecycle: hibernating --wake--> waking"] == 1
+    assert paths["decision “database created” [P11]"] == 1
     assert paths["fault kill rqlited"] == 1
     assert "fault kill worker" not in paths, "it came before there was any"
     assert paths["input DatabaseRequest"] >= 1
