@@ -297,6 +297,7 @@ async def _drain(
     def on_line(line: bytes) -> None:
         text = line[:_LINE].decode(errors="replace").rstrip()
         run.stderr_tail.append(text)
+        run.installs.note(text)
         leader = run.leader
         if named := _LEADER.search(text):
             leader = named[1]

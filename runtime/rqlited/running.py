@@ -17,6 +17,7 @@ from protocol import limits
 from runtime.machine.directories import ReplicaFiles
 from runtime.rqlited import raft_log
 from runtime.rqlited.http import RqliteError, RqliteHttp
+from runtime.rqlited.installs import Installs
 from runtime.rqlited.outcomes import Cause, Probe, Snapshot
 from runtime.rqlited.preparation import StartSpec
 from runtime.rqlited.snapshot_files import require_full_snapshot
@@ -81,6 +82,7 @@ class Run:
     """rqlited's count of failed statements at the last snapshot."""
     raft_bytes_at_snapshot: int = 0
     """Bytes of Raft's log at the last snapshot, or when the process was ready."""
+    installs: Installs = field(factory=Installs)
 
     async def strong_read(self, within: float) -> None:
         """Raises :class:`RqliteError`."""
@@ -144,7 +146,7 @@ class Run:
             if not taken:  # it failed, or it is not known whether it will
                 self._mark_snapshot_failed()
             self.snapshot_lock.release()
-        self.raft_bytes_at_snapshot = self.files.raft_log_bytes
+        self.raft_bytes_at_snapshot, self.installs = self.files.raft_log_bytes, Installs()
         if self.archiver is not None:
             with suppress(OSError):
                 self.archiver.after_snapshot(self)

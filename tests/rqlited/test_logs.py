@@ -16,6 +16,7 @@ from runtime.rqlited.monitors import logs as rqlited_logs
 from runtime.rqlited.monitors.logs import LogMonitor
 from runtime.rqlited.snapshot_files import snapshot_index
 from tests.rqlited.reports import REPORT, ROWS
+from tests.rqlited.rqlited_group import group
 from tests.rqlited.rqlited_world import Run, world
 
 pytestmark = pytest.mark.real
@@ -150,3 +151,22 @@ async def test_F173_statements_that_change_nothing_do_not_fill_the_disk(
         assert run.files.wal_bytes < LONG
         await monitor.check()
         assert snapshot_index(run.files) > taken
+
+
+async def test_F403_a_leader_takes_a_newer_snapshot_for_a_follower_that_rejects_the_last_one(
+    tmp_path: Path,
+) -> None:
+    """An ordinary join shows that rqlited logs the lines. The race itself cannot be forced."""
+    async with group(tmp_path) as g:
+        await g.launch(0, "bootstrap").until_ready()
+        await g.insert(1)
+        await g.launch(1, "join", join=(g.address(0),)).until_ready()
+        (leader,) = g.worlds[0].supervisor.running()
+        monitor = LogMonitor(g.worlds[0].supervisor)
+        await monitor.check()
+        assert snapshot_index(leader.files) == 1
+
+        leader.installs.note(next(line for line in g.lines[0] if "appendEntries rejected" in line))
+        await monitor.check()
+        assert snapshot_index(leader.files) > 1
+        assert not leader.installs.repeats

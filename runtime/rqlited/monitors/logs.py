@@ -8,6 +8,8 @@ A snapshot also makes each statement's result permanent. If one has failed since
 possibly on this replica only, the log may grow longer, so that it can repair the replica after the
 next comparison (P38).
 
+A leader also takes one if a follower cannot continue from the last one (F403).
+
 If long reads overlap until the log is very long, the process is killed. The other members serve
 meanwhile, and it takes the snapshot at its next start, before it is ready."""
 
@@ -68,11 +70,12 @@ class LogMonitor:
 
     async def _shorten(self, run: Run, count: bool) -> None:
         files, long = run.files, self._supervisor.long_log
-        size = run.unsnapshotted_bytes
-        if size < long and not (count and await _many_entries(run)):
+        size, needed = run.unsnapshotted_bytes, run.installs.repeats
+        if size < long and not needed and not (count and await _many_entries(run)):
             return
         if (
             size < FORCE_SNAPSHOT_FACTOR * long
+            and not needed
             and run.spec.replicated
             and not await run.no_failed_statements(READER_WAIT_S)
         ):
