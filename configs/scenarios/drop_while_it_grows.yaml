@@ -11,7 +11,7 @@ workload:
   - {database: shop/orders, at: 2s, node: n1, until: 44s, every: 500ms, writes: 1.0}
 faults:
   - {resize: database, at: 6s, node: n1, database: shop/orders, replicas: 4}
-  - {partition: both, at: 6020200us, node: n1, for: 7479800us, side: [n1, n4]}
+  - {partition: both, at: {event: VotersRemoved}, node: n1, for: 7480ms, side: [n1, n4]}
   - {drop: database, at: 11s, node: n2, database: shop/orders}
   - {partition: both, at: 11800ms, node: n2, for: 30s, side: [n2]}
 expect:

@@ -54,12 +54,13 @@ FINISH: Final = Goal()
 Response = PrefetchResponse | FenceResponse | AcceptResponse
 
 
-def begin(turn: Turn, replica: Replica, goal: Goal, requester: Peer = "") -> bool:
+def begin(turn: Turn, replica: Replica, goal: Goal, requester: Peer = "", until: int = 0) -> bool:
     """Begin to replace the replica's generation by one that meets ``goal``.
 
     It runs while the incarnation is in ``turn.state.reconfigurations``, and has succeeded when the
-    record's generation has risen. A failure is logged, and sent to the ``requester``, if any. A
-    goal without an origin is given up if a member is awake before the fence.
+    record's generation has risen. A failure is logged, and sent to the ``requester``, if any,
+    whose lease ends at ``until`` (µs). A goal without an origin is given up if a member is awake
+    before the fence.
 
     Returns:
         False if nothing was begun: another one is under way, this node is syncing, too few members
@@ -75,7 +76,7 @@ def begin(turn: Turn, replica: Replica, goal: Goal, requester: Peer = "") -> boo
         or len(leaving) > max(1, len(joined) - record.quorum)
     ):
         return False
-    _prefetch(turn, _new_round(turn, record, goal, requester))
+    _prefetch(turn, _new_round(turn, record, goal, requester, until))
     return True
 
 
@@ -91,7 +92,7 @@ def _may_coordinate(turn: Turn, replica: Replica) -> bool:
     )
 
 
-def begin_recovery(turn: Turn, record: Record, goal: Goal, requester: Peer) -> None:
+def begin_recovery(turn: Turn, record: Record, goal: Goal, requester: Peer, until: int) -> None:
     """The members that are left stay, and live nodes fill the other places."""
     state, members = turn.state, [*survivors(turn, record)]
     free = {
@@ -102,7 +103,8 @@ def begin_recovery(turn: Turn, record: Record, goal: Goal, requester: Peer) -> N
     while free and len(members) < record.wanted:
         members.append(min(free, key=lambda one: (placement.rank(state, one, members), one)))
         free.remove(members[-1])
-    _prefetch(turn, _new_round(turn, record, evolve(goal, members=tuple(members)), requester))
+    goal = evolve(goal, members=tuple(members))
+    _prefetch(turn, _new_round(turn, record, goal, requester, until))
 
 
 def survivors(turn: Turn, record: Record) -> tuple[Peer, ...]:
@@ -118,17 +120,21 @@ def on_fenced_timeout(turn: Turn, incarnation: str) -> None:
     fence.await_coordinator(turn, replica)
     if turn.now >= replica.fence.waits_since + turn.state.config.wake_deadline:
         cause = replica.fence.failure or "too few of its members have responded"
-        set_error(turn, replica, "members-unheard", f"its reconfiguration is not finished: {cause}")
+        then = "if half of its members are gone or have lost their data, run torpor recover"
+        detail = f"its reconfiguration is not finished: {cause}; {then}"
+        set_error(turn, replica, "members-unheard", detail)
         reject_waiters(turn, replica)
     if _may_coordinate(turn, replica):
         turn.decide("reconfiguration resumed", replica, "its coordinator is not heard of", "H4")
-        work = _new_round(turn, replica.record, FINISH, "")
+        work = _new_round(turn, replica.record, FINISH, "", 0)
         _fire(turn, work, "propose")
         _request_epoch(turn, work)
 
 
-def _new_round(turn: Turn, record: Record, goal: Goal, requester: Peer) -> ReconfigurationRound:
-    work = ReconfigurationRound(record, goal, requester, until=turn.now + limits.DROP_FRESH)
+def _new_round(
+    turn: Turn, record: Record, goal: Goal, requester: Peer, until: int
+) -> ReconfigurationRound:
+    work = ReconfigurationRound(record, goal, requester, until=until)
     turn.state.reconfigurations[record.incarnation] = work
     _new_stage(turn, work)
     return work

@@ -48,6 +48,7 @@ def on_generation(turn: Turn, replica: Replica) -> None:
         fence.accepted = None
         turn.erase(f"accepted/{replica.incarnation}")
     fence.superseded, fence.unreadable = True, False
+    promises.end_round(turn, replica)  # or it would delay the new generation's first epoch
     promises.fence(turn, replica, max(replica.epochs.promise.epoch, record.version.epoch))
     join.forget_copy(turn, replica)
     process.confirm_address(turn, replica)

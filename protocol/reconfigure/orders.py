@@ -50,7 +50,8 @@ def _order(turn: Turn, request: int, incarnation: str, goal: Goal) -> None:
         new = Restoring(incarnation, goal, turn.now + limits.RESTORE_DEADLINE)
         restoring = turn.state.restoring.setdefault(name, new)
         restoring.waiters.append(request)
-        _send_request(turn, record, name, restoring)
+        if restoring.failure is None:
+            _send_request(turn, record, name, restoring)
 
 
 def _objection(turn: Turn, record: Record, goal: Goal) -> tuple[Problem, str] | None:
@@ -92,12 +93,13 @@ def on_check(turn: Turn, sender: Peer, message: RestoreCheck) -> None:
     """Confirm only while the coordinator's lease ends before the operator gets a timeout. A fetch
     takes as long as it takes, so a coordinator at work extends the deadline."""
     restoring = turn.state.restoring.get(f"{message.incarnation}/{message.key}")
-    if restoring is None:
+    if restoring is None or restoring.failure is not None:
         return
     if message.working:
         restoring.attempts -= restoring.attempts % limits.DROP_TRIES
         restoring.deadline = turn.now + limits.RESTORE_DEADLINE
     if turn.now + limits.DROP_FRESH <= restoring.deadline:
+        restoring.coordinators.add(sender)
         turn.send(sender, RestoreRequest(message.incarnation, restoring.goal, message.until))
 
 
@@ -106,7 +108,9 @@ def on_timer(turn: Turn, name: str) -> None:
     record = turn.state.records.get(restoring.incarnation)
     if record is None:
         _answer(turn, name, "no-such-database", "this database was dropped meanwhile")
-    elif turn.now < restoring.deadline:
+    elif restoring.failure is not None and len(restoring.coordinators) < 2:
+        _answer(turn, name, cast("Problem", restoring.failure.problem), restoring.failure.detail)
+    elif restoring.failure is None and turn.now < restoring.deadline:
         _send_request(turn, record, name, restoring)
     else:
         live = ", ".join(epochs.live(turn, record.peers)) or "none of them"
@@ -119,9 +123,17 @@ def on_timer(turn: Turn, name: str) -> None:
 
 
 def on_failed(turn: Turn, _sender: Peer, message: RestoreFailed) -> None:
+    """Another coordinator may have a lease, or this one may still receive one. So answer only when
+    all have expired, and say that nothing was changed only if no other node had one (F411)."""
     name = f"{message.incarnation}/{message.key}"
-    if name in turn.state.restoring:
-        _answer(turn, name, cast("Problem", message.problem), message.detail)
+    restoring = turn.state.restoring.get(name)
+    if restoring is not None and restoring.failure is None:
+        restoring.failure = message
+        _await_leases(turn, name)
+
+
+def _await_leases(turn: Turn, name: str) -> None:
+    turn.after("restore", name, limits.DROP_FRESH)
 
 
 def on_record(turn: Turn, record: Record) -> None:
@@ -158,9 +170,9 @@ def on_request(turn: Turn, sender: Peer, message: RestoreRequest) -> None:
         work.until = max(work.until, message.until)
     elif goal.recovers:
         if _recoverer(turn, record) == turn.me and not (work and work.goal.recovers):
-            coordinator.begin_recovery(turn, record, goal, sender)
+            coordinator.begin_recovery(turn, record, goal, sender, message.until)
     elif incarnation in state.replicas:
-        coordinator.begin(turn, state.replicas[incarnation], goal, sender)
+        coordinator.begin(turn, state.replicas[incarnation], goal, sender, message.until)
     else:
         replica_status.send(turn, sender, incarnation)
 

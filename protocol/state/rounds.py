@@ -173,6 +173,10 @@ class Restoring:
     deadline: int
     attempts: int = 0
     waiters: list[int] = Factory(list[int])
+    coordinators: set[Peer] = Factory(set[Peer])
+    """The nodes that were given a lease to begin it."""
+    failure: messages.RestoreFailed | None = None
+    """It is the answer once those leases have expired (F411)."""
 
 
 @define

@@ -14,6 +14,7 @@ from attrs import evolve
 from protocol.cluster import (
     directory,
     directory_sync,
+    epochs,
     known_nodes,
     promises,
     replica_status,
@@ -31,6 +32,7 @@ from sim.ablations.dropping import DROPPING_BENEATH
 from sim.ablations.rebuilding import REBUILDING_BENEATH
 from sim.ablations.reconfiguration import RECONFIGURATION_BENEATH
 from sim.ablations.switches import (
+    all_members,
     always,
     commit_with_any_promise,
     handled_by,
@@ -124,5 +126,15 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         "F112",
         "a member that once had no data never counts again",
         handled_by(ReplicaStatusRequest, only_send_status),
+    ),
+    Ablation(
+        "F156",
+        "a member that has not joined yet is waited for",
+        replaced(epochs, "present", all_members),
+    ),
+    Ablation(
+        "F28",
+        "a creation that a response reports is only merged",
+        replaced(coordinator, "_learn", directory.merge),
     ),
 )

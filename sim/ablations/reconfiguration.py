@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 from protocol import limits
 from protocol.cluster import epochs, rollback
-from protocol.reconfigure import coordinator, fence, member, successor
+from protocol.reconfigure import coordinator, fence, member, orders, successor
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import FenceResponse
@@ -35,6 +35,10 @@ def wait_on(turn: Turn, incarnation: str) -> None:
 
 def at_once(*_: object) -> int:
     return 0
+
+
+def answer_at_once(turn: Turn, name: str) -> None:
+    turn.after("restore", name, 0)
 
 
 RECONFIGURATION: Final[tuple[Ablation, ...]] = (
@@ -136,5 +140,16 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
 
 RECONFIGURATION_BENEATH: Final[tuple[Ablation, ...]] = (
     Ablation("P66", "a fenced generation is dropped", replaced(epochs, "_admits", always)),
+    Ablation(
+        "F411",
+        "a failure is answered while a lease still runs",
+        replaced(orders, "_await_leases", answer_at_once),
+    ),
+    Ablation(
+        "F122",
+        "a conditional restore overwrites a later write",
+        replaced(successor, "overtaken", never),
+    ),
 )
-"""The response to a promise carries the fence, so only a majority in one step gets that far."""
+"""P66: the response to a promise carries the fence, so only a majority in one step gets that far.
+F411 needs one message to be delayed. The simulator's operators order no conditional restore."""

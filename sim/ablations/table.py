@@ -320,12 +320,6 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P42",
-        "a member moves before the database is created",
-        off.replaced(process, "_being_created", off.never),
-        ("port_taken_during_creation",),
-    ),
-    Ablation(
-        "P42",
         "any number of members may move at once",
         off.replaced(epochs, "_others_serve", off.always),
         ("two_ports_taken",),
@@ -353,12 +347,6 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     *SLEEPERS,
     *TOKENS,
     *HISTORY,
-    Ablation(
-        "F156",
-        "a member that has not joined yet is waited for",
-        off.replaced(epochs, "present", off.all_members),
-        ("under_replicated_coordinator_dies",),
-    ),
     Ablation(
         "F360",
         "no two databases get the same Raft port",
@@ -394,12 +382,6 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "nothing counts against max_databases",
         off.replaced(NodeState, "load", off.zero),
         ("full_node",),
-    ),
-    Ablation(
-        "F28",
-        "a creation that a response reports is only merged",
-        off.replaced(coordinator, "_learn", directory.merge),
-        ("chosen_member_misses_the_confirm",),
     ),
     Ablation(
         "F40", "direct clients are not noticed", off.blind_to_direct_clients, ("direct_traffic",)

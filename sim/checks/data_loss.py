@@ -3,7 +3,8 @@
 There are only two exemptions. Both need a lost or rolled-back disk, and neither covers a whole run:
 
 - A cluster's directory, if its syncing nodes can never reach a majority of intact stores (P61).
-- A database, if a majority of its members have lost their replicas (P54).
+- A database, if a majority of its members have lost their replicas (P54). In a fenced generation,
+  a member that has lost its promises counts as one of them (F412).
 """
 
 from __future__ import annotations
@@ -56,11 +57,17 @@ def replicas(world: World, cluster: list[Machine], internal: str) -> bool:
             original = {member.peer for member in record.creation.members if member.raft}
             left = sum(
                 _has(world, machines[one.peer], record.incarnation, one.peer in original)
+                and not (record.fenced and _has_forgotten(machines[one.peer], record.incarnation))
                 for one in record.joined
             )
             if left < record.quorum:
                 return True
     return False
+
+
+def _has_forgotten(machine: Machine, incarnation: str) -> bool:
+    node = machine.node
+    return machine.lost_data and node is not None and incarnation in node.engine.state.forgotten
 
 
 def _has(world: World, machine: Machine, incarnation: str, original: bool) -> bool:

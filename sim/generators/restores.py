@@ -22,6 +22,10 @@ MOMENTS: Final = (
     *("reconfigured", "generation begun", "reconfiguration resumed", "Start", "Terminate"),
 )
 RACES: Final = ("Start", "woken", "sleep committed", "fenced", "generation begun", "Snapshot")
+CHANGES: Final = (
+    *("candidate nominated", "RemoveVoters", "VotersRemoved", "VotersRemoved"),
+    *("member replaced", "member readmitted", "member left"),
+)
 
 
 def scenario(seed: int) -> Scenario:
@@ -44,7 +48,8 @@ def scenario(seed: int) -> Scenario:
     if recovers:
         faults += _recovery(rng, names, replicas)
     elif replicas > 1:
-        faults += rng.choice((_loss, _loss, _operation, _operation, _nothing))(rng, names)
+        faults += rng.choice((_loss, _loss, _nothing))(rng, names)
+        faults += rng.choice((_operation, _operation, _change, _change, _nothing))(rng, names)
     every = rng.choice(((50, 300), (300, 1500), (4000, 7000), (9000, 13_000)))
     clients = [
         Traffic(DATABASE, rng.randrange(4000, 5000) * MS, node, ENDS, pause * MS, writes=0.7)
@@ -123,9 +128,33 @@ def _operation(rng: Random, names: tuple[str, ...]) -> list[Fault]:
     return [rng.choice(kinds)]
 
 
+def _change(rng: Random, names: tuple[str, ...]) -> list[Fault]:
+    """The members change, and a restore begins at one of the steps, while the leader may be cut
+    off from members that know only the former list (P66)."""
+    node, at = rng.choice(names), rng.choice((6, 12)) * SECOND
+    faults = [
+        rng.choice(
+            (
+                Fault("crash", "machine", at, node, back=rng.choice((8, 25)) * SECOND),
+                Fault("decommission", "node", at, node, source=node),
+                Fault("resize", "database", at, node, DATABASE, replicas=rng.randint(1, 5)),
+            )
+        )
+    ]
+    for leader in names:
+        step, verb = _moment(rng, CHANGES, 1), rng.choice(("hold", "partition"))
+        faults.append(evolve(_restore(rng, names), at=step, node=leader))
+        if rng.random() < 0.5:
+            side, lasts = (leader, rng.choice(names)), rng.choice((300, 3000, 9000)) * MS
+            faults.append(
+                Fault(verb, "both", step, leader, lasts=lasts, side=tuple(sorted({*side})))
+            )
+    return faults
+
+
 def _recovery(rng: Random, names: tuple[str, ...], replicas: int) -> list[Fault]:
     """A minority of the nodes dies, which often is a majority of the members."""
-    dead = rng.sample(names, replicas // 2 + 1)
+    dead = rng.sample(rng.choice((names, names[:replicas], names[:replicas])), replicas // 2 + 1)
     left = [name for name in names if name not in dead]
     at = rng.choice((9000, 10_003, 10_010, 10_030, 14_000)) * MS
     faults = [Fault("crash", "machine", at, node, back=None) for node in dead]

@@ -12,6 +12,7 @@ from typing import Final
 
 import pytest
 
+from protocol.wire.records import Position
 from sim.ablations.beneath import BENEATH
 from sim.ablations.table import ABLATIONS, Ablation, without
 from sim.explore.stories import STORIES
@@ -46,6 +47,8 @@ from tests.protocol import (
     test_several_sleep,
     test_tokens,
 )
+from tests.protocol.rules.moments import both
+from tests.protocol.rules.nodes import test_rules_of_epochs
 
 pytestmark = pytest.mark.slow
 
@@ -209,7 +212,6 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "P62 a record of its own betrays no rollback": (
         test_rollback.test_P62_P5_a_record_of_its_own_betrays_a_rollback_that_no_heartbeat_told_of
     ),
-    "P42 a member moves before the database is created": story("port_taken_during_creation"),
     "P5 each coordinator signs the creation that it resumes": story("creation_taken_over"),
     "P7 messages are handled before deadlines": (
         test_lifecycle.test_P7_deadlines_expire_before_the_input_is_looked_at
@@ -418,8 +420,10 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F363 a start that no client has requested waits behind all others": story(
         "restart_of_a_full_node"
     ),
-    "F156 a member that has not joined yet is waited for": (
-        test_creation.test_F156_a_member_that_has_no_copy_yet_is_not_waited_for
+    "F156 a member that has not joined yet is waited for": lambda: (
+        test_rules_of_epochs.test_P2_F156_the_lowest_eligible_member_with_a_copy_tries_first(
+            "23+1", both(), "p2", 2
+        )
     ),
     "F111 a deadline outlives its sleep": (
         test_endings.test_F111_the_deadline_of_a_sleep_that_a_rollback_ended_ends_no_other_one
@@ -449,6 +453,14 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "P68 a recovery takes the next generation number": story("recover"),
     "F410 a repeated key restores again": story("restore"),
     "F411 a restore takes effect after its operator has got an error": story("restore_comes_late"),
+    "F411 a failure is answered while a lease still runs": (
+        test_reconfiguration.test_F411_a_lease_that_arrives_after_the_error_begins_no_restore
+    ),
+    "F122 a conditional restore overwrites a later write": lambda: (
+        test_reconfiguration.test_F122_a_conditional_restore_keeps_an_entry_that_its_requester_has_not_seen(
+            59, Position(1, 60)
+        )
+    ),
     "P66 a fenced generation is dropped": (
         test_reconfiguration.test_P66_a_fenced_member_promises_no_epoch_for_a_drop
     ),

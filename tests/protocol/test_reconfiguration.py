@@ -11,7 +11,13 @@ from protocol import inputs as ip
 from protocol import node
 from protocol.limits import MILLISECOND, SECOND
 from protocol.reconfigure import coordinator
-from protocol.wire.messages import AcceptRequest, AcceptResponse, Goal, PromiseRequest
+from protocol.wire.messages import (
+    AcceptRequest,
+    AcceptResponse,
+    Goal,
+    PromiseRequest,
+    RestoreRequest,
+)
 from protocol.wire.records import LogEnd, Origin, Position, Record
 from tests.protocol.setups import agreed, asleep, created, nothing, order, record, run_until, until
 from tests.protocol.several import Machine, Several, only
@@ -98,6 +104,53 @@ def test_H4_an_origin_that_cannot_be_fetched_changes_nothing() -> None:
     assert disks.problem(disks.restore("p2")) == "origin-unavailable"
     assert not world.events("fenced")
     assert set(world.states().values()) == {"active"}
+
+
+def _delayed_leases(world: Several) -> list[RestoreRequest]:
+    """The confirmations that p4 sends from now on are collected instead of delivered."""
+    leases: list[RestoreRequest] = []
+
+    def keep(sender: str, _to: str, message: object) -> bool:
+        if sender == "p4" and isinstance(message, RestoreRequest) and message.until:
+            leases.append(message)
+            return True
+        return False
+
+    world.lose = keep
+    return leases
+
+
+def test_F411_a_lease_that_arrives_after_the_error_begins_no_restore() -> None:
+    world = created(4)
+    disks, leases = Disks(world), _delayed_leases(world)
+    disks.error = "1.2 is missing"
+    request = disks.restore("p4")
+    run_until(world, lambda: len(leases) == 2)
+    world.step("p1", ip.Received, sender="p4", message=leases[0])
+    assert disks.problem(request) == "origin-unavailable"
+    disks.error, world.lose = "", nothing
+    world.step("p1", ip.Received, sender="p4", message=leases[1])
+    world.run(5 * SECOND)
+    assert not world.events("fenced")
+
+
+def test_F411_a_lease_that_arrives_late_is_not_extended() -> None:
+    world = created(4)
+    disks, leases = Disks(world), _delayed_leases(world)
+    disks.restore("p4")
+    world.run(2 * SECOND)
+    world.step("p1", ip.Received, sender="p4", message=leases[0])
+    assert world.state("p1").reconfigurations[disks.incarnation].until == leases[0].until
+
+
+@pytest.mark.parametrize(("seen", "origin"), [(60, EARLIER), (59, Position(1, 60))])
+def test_F122_a_conditional_restore_keeps_an_entry_that_its_requester_has_not_seen(
+    seen: int, origin: Position
+) -> None:
+    disks = Disks(created(), p2=(2, 60))
+    fields = {"origin": Origin(disks.incarnation, EARLIER), "unless_after": Position(1, seen)}
+    assert disks.problem(disks.order("p1", ip.Restore, key="k", **fields)) is None
+    assert disks.record("p1").generation.origin.position == origin
 
 
 def test_H4_the_members_publish_what_a_dead_coordinator_had_chosen() -> None:

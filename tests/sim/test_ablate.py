@@ -74,7 +74,7 @@ def test_the_explorer_and_seeds_notice_what_no_scenario_is_named_for() -> None:
     early = next(
         ablation
         for ablation in ABLATIONS
-        if ablation.off == "an unacknowledged creation is resumed"
+        if ablation.off == "the members start before the creation is durable"
     )
     seeded = ablate.caught(0, Ablation("P12", early.off, early.switch), seeds=40)
     assert (seeded.how, seeded.name) == ("seeds", str(seeded.count))
