@@ -56,7 +56,7 @@ COUNTERS: Final = {
 }
 HISTOGRAMS: Final = {
     "request": "From the head of a client's request to the end of its answer.",
-    "create": "From the first request for a new database until it serves.",
+    "create": "From the first request for a new database until its replica here serves.",
     "wake": "From the request to wake a replica here until it serves.",
     "sleep": "From the decision that a database sleeps until it does, at the node that decided.",
 }

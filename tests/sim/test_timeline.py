@@ -143,8 +143,8 @@ def test_R65_a_browser_shows_a_scenario_and_a_long_hostile_recording(
         tab.uncheck("#messages")
         expect(tab.locator(".arrow")).to_have_count(0)
         tab.fill("#search", "p13")
-        expect(tab.locator("#rows li")).to_contain_text(["the Raft configuration equals"])
-        expect(tab.locator("#rows li")).to_have_count(1)
+        expect(tab.locator("#rows li")).to_contain_text(["new database serves"] * 3)
+        expect(tab.locator("#rows li")).to_have_count(3)
 
         tab.set_viewport_size({"width": 360, "height": 740})
         tab.goto(long.as_uri())
