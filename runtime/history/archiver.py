@@ -8,6 +8,7 @@ interpreter's lock.
 
 from __future__ import annotations
 
+import shutil
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -129,6 +130,23 @@ class Archiver:
         older = (self._directories.generation(files) or generation.number) < generation.number
         if older and self._run_of(incarnation) is None:
             self._directories.set_aside(files)
+
+    def superseded(self, files: ReplicaFiles, current: int) -> bool:
+        """Whether a replica that was set aside is of a generation before ``current``, and history
+        has all of its log. It blocks, and raises nothing."""
+        history = self.history(files.incarnation)
+        with suppress(HistoryError, OSError):
+            if (number := self._directories.generation(files) or current) < current:
+                term, index = last_entry(files)
+                return history.timeline().holds(Origin(history.id, Position(number, index), term))
+        return False
+
+    def delete_superseded(self, incarnation: str, current: int) -> None:
+        """Delete the replicas that are :meth:`superseded`. It blocks."""
+        for one in self._directories.aside(incarnation):
+            if self.superseded(one.files, current):
+                shutil.rmtree(one.place, ignore_errors=True)
+                self._directories.moves += 1
 
     async def link(self, incarnation: str) -> None:
         """Make sure that a member's history has the link of its record's generation. So a link need

@@ -267,11 +267,11 @@ class Directories:
         _left(files)
         return target
 
-    def aside(self) -> list[Aside]:
-        """The replicas that were set aside. It lists every history's directory."""
+    def aside(self, incarnation: str = "*") -> list[Aside]:
+        """The replicas that were set aside. By default it lists every history's directory."""
         return [
             Aside(ReplicaFiles(path.name, path.parents[2].name, path), int(since))
-            for path in self.histories.glob(f"*/{_ASIDE}/*/*")
+            for path in self.histories.glob(f"{incarnation}/{_ASIDE}/*/*")
             if (since := path.parent.name.partition("-")[0]).isdecimal()
         ]
 

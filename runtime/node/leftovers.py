@@ -23,8 +23,6 @@ from attrs import define, field, frozen
 from protocol.ids import DatabaseName, InvalidName
 from protocol.report import views
 from protocol.state.node import NodeState
-from protocol.wire.records import Origin, Position
-from runtime.history.directory import last_entry
 from runtime.history.errors import HistoryError
 from runtime.history.service import Histories
 from runtime.machine.directories import Aside, Directories
@@ -139,22 +137,13 @@ class Leftovers:
                 log.warning("leftover not deleted", incarnation=one.incarnation, because=str(error))
 
     async def _superseded(self, kept: Kept) -> bool:
-        """Whether it is the replica of an earlier generation, and history has all of its log.
-        Otherwise each restore would leave a whole copy."""
-        record, aside = self.state.records.get(kept.incarnation), kept.aside
-        if record is None or aside is None:
+        """Otherwise each restore would leave a whole copy."""
+        record, archiver = self.state.records.get(kept.incarnation), self.histories.archiver
+        if record is None or kept.aside is None:
             return False
-        current, history = record.generation.number, self.histories.history(kept.incarnation)
-
-        def held() -> bool:
-            if (number := self.directories.generation(aside.files) or current) >= current:
-                return False
-            term, index = last_entry(aside.files)
-            return history.timeline().holds(Origin(history.id, Position(number, index), term))
-
-        with suppress(HistoryError, OSError):
-            return await trio.to_thread.run_sync(held)
-        return False
+        return await archiver.thread(
+            archiver.superseded, kept.aside.files, record.generation.number
+        )
 
     async def _delete(self, kept: Kept) -> None:
         if kept.aside is not None:

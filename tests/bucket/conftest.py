@@ -8,6 +8,9 @@ import pytest
 
 from tests.bucket.seaweed import Seaweed, seaweed
 
+S3 = [pytest.mark.tools, pytest.mark.together]
+"""The marks of a test that uses the server."""
+
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Seaweed]:
@@ -28,3 +31,8 @@ def directory(tmp_path: Path) -> str:
     """The URL of an empty directory."""
     (tmp_path / "bucket").mkdir()
     return str(tmp_path / "bucket")
+
+
+@pytest.fixture(params=["directory", pytest.param("s3", marks=S3)])
+def url(request: pytest.FixtureRequest) -> str:
+    return request.getfixturevalue(request.param)

@@ -16,12 +16,6 @@ from tests.bucket.seaweed import Seaweed
 
 SECRET, OTHER = Secret(b"a" * 32), Secret(b"b" * 32)
 CLUSTER = "c" * 32
-S3 = [pytest.mark.tools, pytest.mark.together]
-
-
-@pytest.fixture(params=["directory", pytest.param("s3", marks=S3)])
-def url(request: pytest.FixtureRequest) -> str:
-    return request.getfixturevalue(request.param)
 
 
 @pytest.mark.parametrize("size", [0, 1, BLOCK - 1, BLOCK, BLOCK + 1, 17 * BLOCK])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import shutil
 from pathlib import Path
 
 import pytest
@@ -98,7 +99,7 @@ def test_catalogs_merge_in_any_order_and_neither_a_drop_nor_a_revocation_is_undo
 
 
 def test_H8_the_journal_is_deleted_only_after_segments_and_catalog_have_it(
-    prefix: Prefix, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    prefix: Prefix, directory: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A compaction is cut off before each of its requests. Two leaders' ranges overlap."""
     prefix.update(Catalog())
@@ -106,8 +107,10 @@ def test_H8_the_journal_is_deleted_only_after_segments_and_catalog_have_it(
     prefix.append("a", Entry([writes(1, 3)], Catalog({ONE: database("a")})))
     prefix.append("a", Entry([writes(4, 6)]))
     prefix.append("b", Entry([writes(5, 9)]))
-    request = Objects._request
+    request, before = Objects._request, shutil.copytree(directory, tmp_path / "before")
     for allowed in itertools.count():
+        shutil.rmtree(directory)
+        shutil.copytree(before, directory)
         left = iter(range(allowed))
 
         def failing(*arguments: object, left: object = left) -> object:
@@ -123,9 +126,11 @@ def test_H8_the_journal_is_deleted_only_after_segments_and_catalog_have_it(
             except BucketError:
                 pass
         assert survey(prefix, tmp_path) == ({"a": "1.9"}, [])
-    assert (prefix.journal(), survey(prefix, tmp_path)) == ([], ({"a": "1.9"}, []))
+        prefix.compact(prefix.journal())
+        assert (prefix.journal(), survey(prefix, tmp_path)) == ([], ({"a": "1.9"}, []))
+        assert len(prefix.objects.list("catalog")) == 1
+    assert allowed > 10
     assert stored(prefix, tmp_path) == [*range(2, 10)]
-    assert len(prefix.objects.list("catalog")) == 1
 
 
 def test_an_erasure_keeps_the_writes_of_others_that_shared_an_object(

@@ -5,24 +5,29 @@ from __future__ import annotations
 import os
 import secrets
 import shutil
+import signal
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
+import apsw
 import httpx
 import pytest
 import trio
 import zstandard
 
 from protocol.wire.records import Origin
-from runtime.history.bucket import backup
-from runtime.history.bucket.encryption import Secret
+from runtime.history.bucket import backup, objects
+from runtime.history.bucket.encryption import BucketError, Secret
 from runtime.history.bucket.prefix import Prefix
 from runtime.history.directory import History
 from runtime.history.timeline import Timeline
 from runtime.spawned import sections, write_settings
 from runtime.spawned_cluster import node_rpc
+from tests.bucket.conftest import S3
+from tests.bucket.seaweed import Seaweed
 from tests.cluster.cluster_world import cluster, die
 from tests.node.node_world import APP, World, event, inspected, until_asleep, world
 from tests.pages.blocks import BUCKET_PAGE, ROOT, blocks
@@ -74,10 +79,31 @@ def opened(directory: Path, url: str) -> Prefix:
     return backup.locate(url, Secret.read(directory / "history.secret")).open()
 
 
+def rows_of(file: Path) -> list[Any]:
+    with closing(apsw.Connection(str(file))) as connection:
+        has_table = connection.table_exists(None, "t")
+        return [n for (n,) in connection.execute(ROWS)] if has_table else []
+
+
+def bytes_of(node: World, incarnation: str) -> int:
+    """What a node has of a database's contents, wherever in its data directory."""
+    return sum(
+        size
+        for folder, _, names in os.walk(node.data)
+        if incarnation in folder
+        for name in names
+        if name not in ("marker", "tls.pem", "users.json")
+        for size in _size(Path(folder, name))
+    )
+
+
+def _size(file: Path) -> Iterator[int]:
+    with suppress(FileNotFoundError):
+        yield file.stat().st_size
+
+
 def restorable(directory: Path, url: str) -> dict[str, list[Any]]:
     """The rows that the bucket alone gives for each database, by plain SQLite."""
-    import apsw
-
     prefix, found = opened(directory, url), dict[str, list[Any]]()
     survey = backup.survey(prefix, spool := directory / "spool", lambda _: None)
     for database, origin in survey.databases:
@@ -85,16 +111,15 @@ def restorable(directory: Path, url: str) -> dict[str, list[Any]]:
         for segment, copies in prefix.listing(origin.history).items():
             prefix.get(copies, history.file(segment))
         history.materialize(origin, file := spool / f"{database.name}.sqlite")
-        connection = apsw.Connection(str(file))
-        has_table = connection.table_exists(None, "t")
-        found[database.name] = [n for (n,) in connection.execute(ROWS)] if has_table else []
-        connection.close()
+        found[database.name] = rows_of(file)
     return found
 
 
 async def until_backed_up(directory: Path, url: str, **rows: list[Any]) -> None:
     async def there() -> bool:
-        return await trio.to_thread.run_sync(restorable, directory, url) == rows
+        with suppress(BucketError):  # it has no catalog yet, or a compaction has overtaken this
+            return await trio.to_thread.run_sync(restorable, directory, url) == rows
+        return False
 
     await eventually(there)
 
@@ -121,15 +146,19 @@ async def request(node: World, key: str, database: str) -> httpx.Response:
         return await client.post("/v1/database/query", json=body, headers=headers)
 
 
-@pytest.mark.tools
-async def test_F420_all_three_nodes_are_lost_and_the_guide_brings_the_cluster_back_from_s3(
-    tmp_path: Path, s3: str
+@pytest.mark.parametrize(
+    "url",
+    [pytest.param("directory", marks=pytest.mark.long), pytest.param("s3", marks=S3)],
+    indirect=True,
+)
+async def test_F420_all_three_nodes_are_lost_and_the_guide_brings_the_cluster_back(
+    tmp_path: Path, url: str
 ) -> None:
     make_secret, status, init = (one.text for one in blocks("sh") if one.page == BUCKET_PAGE)
     old, new = tmp_path / "old", tmp_path / "new"
     old.mkdir()
     await shell(make_secret, tmp_path, old)
-    history = settings(tmp_path, s3)
+    history = settings(tmp_path, url)
     async with cluster(old, history=history) as nodes:
         first = nodes[0]
         for name in ("asleep", "dropped"):
@@ -146,20 +175,20 @@ async def test_F420_all_three_nodes_are_lost_and_the_guide_brings_the_cluster_ba
         await fill(first, "awake", 3)
         await sleep(nodes, "awake")
         await fill(nodes[1], "awake", 4, 5)  # only the journal has these
-        assert s3 in await shell(status, tmp_path, first.data)
+        assert url in await shell(status, tmp_path, first.data)
         async with first.client() as client:
             issued = await client.post("/v1/database/create-token", json={"database": "asleep"})
         token = issued.json()["token"]
         assert (await request(first, token, "asleep")).status_code == 200
-        await until_backed_up(tmp_path, s3, asleep=[1, 2], awake=[3, 4, 5])
+        await until_backed_up(tmp_path, url, asleep=[1, 2], awake=[3, 4, 5])
         await die(*nodes)
     shutil.rmtree(old)
 
-    prefix = opened(tmp_path, s3)
+    prefix = opened(tmp_path, url)
     before = [prefix.objects.list(folder) for folder in ("catalog", "db", "journal")]
     (place := new / "node0").mkdir(parents=True)
     write_settings(tmp_path / "node.yaml", sections(place, {}))
-    printed = await shell(init.replace("s3://backups/torpor", s3), tmp_path, place / "data")
+    printed = await shell(init.replace("s3://backups/torpor", url), tmp_path, place / "data")
     assert "2 databases and 2 API keys" in printed
     async with cluster(new, founded=True, history=history) as nodes:
         last = nodes[2]
@@ -238,6 +267,33 @@ async def test_F418_a_bucket_that_is_down_stops_no_write_and_an_idle_database_co
         assert sorted(Path(directory).rglob("*")) == files  # noqa: ASYNC240
 
 
+@pytest.mark.tools
+@pytest.mark.together
+async def test_F418_a_bucket_that_hangs_delays_neither_a_write_nor_a_wake_nor_the_nodes_end(
+    tmp_path: Path, s3: str, server: Seaweed
+) -> None:
+    async with world(tmp_path, history=settings(tmp_path, s3)) as node:
+        await fill(node, "users", 1)
+        await until_backed_up(tmp_path, s3, users=[1])
+        server.process.send_signal(signal.SIGSTOP)
+        try:
+            with trio.fail_after(objects.TIMEOUT):  # so nothing has waited for a request's end
+                await fill(node, "users", 2)
+                await sleep([node], "users")
+                await fill(node, "users", 3)
+
+                async def behind() -> bool:
+                    return (await about(node))["lag_seconds"] > 0.5
+
+                await eventually(behind)
+                await node.node.stop()
+                await node.start()
+                assert await numbers(node, "users") == [1, 2, 3]
+        finally:
+            server.process.send_signal(signal.SIGCONT)
+        await until_backed_up(tmp_path, s3, users=[1, 2, 3])
+
+
 def contents(prefix: Prefix) -> bytes:
     """The names of all objects, and the plain text of journal and catalog."""
     found = [prefix.objects.list(folder) for folder in ("journal", "catalog", "db")]
@@ -306,7 +362,7 @@ async def test_H7_H8_the_bucket_keeps_only_the_window_and_an_evicted_database_co
         prefix, users = opened(tmp_path, directory), (await inspected(node))["incarnation"]
         await sleep([node], "users")
         await node.until(event("files evicted"))
-        assert not [*node.data.rglob("*.checkpoint"), *node.data.glob(f"*/{users}/**/raft.db")]
+        assert not bytes_of(node, users)
 
         async def tidy() -> bool:
             kinds = [one.kind for one in prefix.listing(users) if not one.empty]
@@ -314,6 +370,85 @@ async def test_H7_H8_the_bucket_keeps_only_the_window_and_an_evicted_database_co
             return (kinds, histories, prefix.journal()) == (["checkpoint"], {users}, [])
 
         await eventually(tidy)
+        away = await trio.Path(directory).rename(tmp_path / "away")
+        reply = await node.post("query", "users", ROWS)
+        assert (reply.status_code, "create or mount it" in reply.text) == (503, True), reply.text
+        await away.rename(directory)
+        (stored,) = (
+            one for kept in prefix.listing(users).values() for one in kept if one.size > 200
+        )
+        file = trio.Path(directory, prefix.objects.cluster, stored.name)
+        await file.write_bytes((intact := await file.read_bytes())[:-1])
+        reply = await node.post("query", "users", ROWS)
+        assert (reply.status_code, "is damaged" in reply.text) == (503, True), reply.text
+        await file.write_bytes(intact)
         await fill(node, "users", 3)
         assert await numbers(node, "users") == [1, 2, 3]
         await until_backed_up(tmp_path, directory, users=[1, 2, 3])
+
+
+@pytest.mark.long
+async def test_H7_an_evicted_database_is_used_like_any_other_and_outlasts_its_cluster(
+    tmp_path: Path, directory: str
+) -> None:
+    history = settings(tmp_path, directory, evict_after="2s")
+    (old := tmp_path / "old").mkdir()
+    async with cluster(old, history=history) as nodes:
+        first, last = nodes[0], nodes[2]
+
+        async def torpor(text: str) -> str:
+            return await shell(f"torpor {text}", tmp_path, last.data)
+
+        async def until_evicted(name: str) -> None:
+            key = (await inspected(first, name))["incarnation"]
+
+            async def gone() -> bool:
+                return not any(bytes_of(one, key) for one in nodes)
+
+            await eventually(gone, 60)
+
+        await fill(first, "users", 1)
+        await node_rpc(first.node, "bookmark", app=APP, name="users", bookmark="one")
+        for name, value in (("users", 2), ("dropped", 7)):
+            await fill(first, name, value)
+            await sleep(nodes, name)
+        await until_evicted("users")
+        await until_evicted("dropped")
+        assert "INSERT INTO t" in await torpor(f"history {APP}/users")
+        await torpor(f"export {APP}/users users.sqlite")
+        assert rows_of(tmp_path / "users.sqlite") == [1, 2]
+        await torpor(f"fork {APP}/users {APP}/fork")
+        assert await numbers(first, "fork") == [1, 2]
+        await node_rpc(first.node, "drop", app=APP, name="dropped")
+        await torpor(f"undrop {APP}/dropped")
+        assert await numbers(first, "dropped") == [7]
+        await sleep(nodes, "users")
+        await until_evicted("users")
+        await torpor(f"restore {APP}/users --at one")
+        await fill(first, "users", 3)
+        await sleep(nodes, "users")
+        await until_evicted("users")
+        await until_backed_up(tmp_path, directory, users=[1, 3], fork=[1, 2], dropped=[7])
+        assert not await problems(first, "bucket-behind")
+        await die(*nodes)
+
+    before = Path(directory, opened(tmp_path, directory).objects.cluster)
+    (place := tmp_path / "new" / "node0").mkdir(parents=True)
+    write_settings(tmp_path / "node.yaml", sections(place, {}))
+    init = f"torpor init --config node.yaml --from {directory} --secret-file history.secret"
+    await shell(init, tmp_path, place / "data")
+    async with cluster(tmp_path / "new", founded=True, history=history) as nodes:
+        first = nodes[0]
+        await first.until(event("cluster restored", databases=3))
+        await until_evicted("users")
+        own = (await about(first))["url"]
+        await until_backed_up(tmp_path, own, users=[1, 3], fork=[1, 2], dropped=[7])
+
+        async def restored() -> bool:
+            return not [one for node in nodes for one in await problems(node, "rebuilding")]
+
+        await eventually(restored)
+        shutil.rmtree(before)  # as the guide allows now
+        for name, rows in (("users", [1, 3]), ("fork", [1, 2]), ("dropped", [7])):
+            await until_evicted(name)
+            assert await numbers(first, name) == rows

@@ -362,6 +362,8 @@ class Bucket:
             found = history.segments()
             if any(one.kind == "pin" and one.generation > generation for one in found):
                 return False  # this member has promised a reconfiguration to keep them (H6)
+            # First, since only the segments show that an old replica has nothing else.
+            self._histories.archiver.delete_superseded(incarnation, generation)
             for one in sorted(found, key=lambda one: one.position, reverse=True):
                 if one.kind != "link":
                     history.file(one).unlink(missing_ok=True)
