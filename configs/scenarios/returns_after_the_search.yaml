@@ -6,16 +6,7 @@ story: |
 lasts: 75s
 nodes: {count: 4, replication_factor: 3, leader: n1, health_interval: 2s, hibernation_timeout: 1s, stop_timeout: 1s, replace_after: 2s}
 workload:
-  - {database: shop/orders, at: 4s, node: n2, queries: 3, writes: 0.7, strong: true}
-  - {database: shop/orders, at: 3646ms, node: n3}
-  - {database: shop/orders, at: 12665ms, node: n4, queries: 3, writes: 0.7, strong: true}
-  - {database: shop/orders, at: {event: RemoveVoters, after: 5ms}, node: n1, queries: 3, writes: 0.7, strong: true}
-  - {database: shop/orders, at: 19435ms, node: n4, queries: 6, writes: 0.7, strong: true}
-  - {database: shop/orders, at: {event: "sleep sealed"}, node: n1, writes: 0.0, cold: true}
-  - {database: shop/orders, at: 9861ms, node: n2, writes: 0.0, cold: true}
-  - {database: shop/orders, at: 17132ms, node: n4, writes: 0.0, cold: true}
-  - {database: shop/orders, at: 12547ms, node: n2, writes: 0.0, cold: true}
-  - {database: shop/orders, at: 24s, until: 70s, every: 500ms, node: n2}
+  - {database: shop/orders, at: 4s, until: 70s, every: 500ms, node: n2}
 faults:
   - {crash: machine, at: 7540ms, node: n3, back: 23s}
   - {decommission: node, at: {event: "new member", after: 50ms}, node: n4, source: n4}

@@ -8,9 +8,9 @@ nodes: {count: 4, replication_factor: 3, leader: n2, health_interval: 2s}
 workload:
   - {database: shop/orders, at: 5s, node: n2}
 faults:
-  - {hold: in, at: {event: database idle}, node: n2, source: n1, for: 300ms}
+  - {hold: in, at: {event: database idle}, node: n2, source: n1, for: 5s}
   - {resize: database, at: {event: database idle, after: 100ms}, node: n2, database: shop/orders, replicas: 4}
 expect:
-  - {seen: sleep vetoed, node: n3, at: 11s}
-  - {seen: copy complete, node: n4, at: 15s}
-  - {state: hibernating, database: shop/orders, at: 18s}
+  - {seen: sleep vetoed, node: n3, at: 15s}
+  - {seen: copy complete, node: n4, at: 18s}
+  - {state: hibernating, database: shop/orders, at: 20s}

@@ -120,7 +120,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P50",
         "a node that most can reach is replaced",
-        replaced(observe, "_dead_for_most", dead_here),
+        replaced(observe, "dead_for_most", dead_here),
         ("leader_misses_one",),
     ),
     Ablation(

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from protocol.wire.records import Origin, Position, Record
+from sim.world import wire
 from sim.world.machine import Machine
 from sim.world.world import World
 
 
 def now(world: World, record: Record) -> Origin | None:
     """The position that has every acknowledged write, archived on a member that has reached it.
-    None if no such member responds, or the record is outdated."""
+    None if no such member responds, or the record's generation is outdated or not stored yet."""
     incarnation, generation = record.incarnation, record.generation
     machines = list(world.machines.values())
     if any(_is_later(machine, record) for machine in machines):
+        return None
+    if not any(_has_stored(machine, record) for machine in machines):
         return None
     ledger = world.groups.ledger(incarnation, generation.number)
     if not ledger:
@@ -30,6 +33,11 @@ def now(world: World, record: Record) -> Origin | None:
 def _is_later(machine: Machine, record: Record) -> bool:
     known = machine.node.engine.state.records.get(record.incarnation) if machine.node else None
     return known is not None and known.generation.number > record.generation.number
+
+
+def _has_stored(machine: Machine, record: Record) -> bool:
+    row = machine.disk.rows.get(f"record/{record.incarnation}")
+    return row is not None and wire.decode_row(row).generation == record.generation
 
 
 def in_bucket(world: World, incarnation: str) -> Origin | None:
