@@ -71,7 +71,8 @@ async def test_P69_F190_hibernating_databases_are_repaired_and_no_rqlited_starts
     """One machine dies, and then another loses its disk. In the end, the two that serve have got
     their data only from repairs."""
     names = ["users", "orders", "books"]
-    async with cluster(tmp_path, 4, hibernation_timeout="2s") as nodes:
+    replaced = {"replace_after": "2s"}
+    async with cluster(tmp_path, 4, hibernation_timeout="2s", database=replaced) as nodes:
         first, wiped, dead, spare = nodes
         await node_rpc(spare.node, "decommission", peer=spare.peer)
         for number, name in enumerate(names):
@@ -89,8 +90,8 @@ async def test_P69_F190_hibernating_databases_are_repaired_and_no_rqlited_starts
 
         at = len(spare.lines)
         await die(dead)
-        await node_rpc(first.node, "retire", peer=dead.peer, force=True)
         await repaired(spare)
+        await node_rpc(first.node, "retire", peer=dead.peer)
         await die(wiped)
         lose_disk(wiped)
         at = len(wiped.lines)
