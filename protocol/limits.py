@@ -169,8 +169,8 @@ DROP_FRESH: Final = 3 * SECOND
 """A member begins a drop only if the operator was still waiting at most this long ago."""
 DROP_STALE: Final = 4 * SECOND
 """An older request to drop is ignored: its sender may have given up (F264)."""
-TRASH_GRACE: Final = 3600 * SECOND
-"""For so long after an application's size limit has changed, its trash is not bounded (F308)."""
+HISTORY_GRACE: Final = 3600 * SECOND
+"""For so long after an application's size limit has changed, histories are not bounded (F308)."""
 DROP_TRIES: Final = 6
 """Requests to one member before the next one is tried."""
 RECONFIGURE_REPEAT: Final = 250 * MILLISECOND
@@ -190,7 +190,7 @@ LEASE: Final = 2 * SECOND
 """The least time that a drop waits for a Raft leader without a majority to step down. It waits
 longer if ``Config.leader_lease`` requires that."""
 ORPHAN_GRACE: Final = 1800 * SECOND
-"""Data that belongs to no replica is checked again after this time, before it goes to the trash."""
+"""Data that belongs to no replica is checked again after this time, before it is given up."""
 HURRY: Final = 500 * MILLISECOND
 """The time from SIGTERM to SIGKILL once a client waits for the next start."""
 

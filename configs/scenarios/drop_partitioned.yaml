@@ -3,7 +3,7 @@ story: |
   The leader n3 is cut off with its clients, and still serves reads for a moment. An operator drops
   the database on n1. n1 and n2 prepare the drop and wait until n3's lease has expired. Only then is
   the drop confirmed, and clients create a new database of that name. When n3 is back, its replica
-  goes to the trash.
+  is given up.
 seed: 4
 lasts: 40s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s}

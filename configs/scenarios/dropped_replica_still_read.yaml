@@ -2,7 +2,7 @@ title: A database is dropped while a machine with its sealed copy is cut off (F1
 story: |
   The database hibernates. n3 is cut off with its clients, which accept data up to 15 seconds old,
   and misses the drop. They get stale results until the copy is too old, and then none. When n3 is
-  back, its replica goes to the trash.
+  back, its replica is given up.
 seed: 12
 lasts: 50s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 3s}

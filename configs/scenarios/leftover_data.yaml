@@ -2,7 +2,7 @@ title: Data of a dropped database is found on an old disk (F80, R51)
 story: |
   n1 restarts with an older store, which has no record of a database whose data is still on its
   disk. That database has been dropped meanwhile, as n1 learns from its peers. An hour later the
-  data goes to the trash.
+  data is given up.
 lasts: 65m
 nodes: {count: 4, replication_factor: 3}
 workload:

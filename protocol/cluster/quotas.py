@@ -27,10 +27,10 @@ def value(state: NodeState, app: str, kind: LimitKind, default: int = UNSET) -> 
     return default if known is None or known.value == UNSET else known.value
 
 
-def trash_limit(state: NodeState, now: int, app: str, default: int) -> int:
+def history_limit(state: NodeState, now: int, app: str, default: int) -> int:
     """Bytes that its dropped databases may hold; 0: unlimited. Nothing is deleted while the limit
     may be unknown here, or so new that a mistyped one may still be corrected (F308)."""
-    unsure = state.syncing or now < state.trash_grace.get(app, 0)
+    unsure = state.syncing or now < state.history_grace.get(app, 0)
     return 0 if unsure else value(state, app, "size", default)
 
 
@@ -98,7 +98,7 @@ def load(turn: Turn, rows: list[AppLimit]) -> None:
 def _put(turn: Turn, one: AppLimit) -> None:
     state = turn.state
     if one.kind == "size" and one.value != value(state, one.app, "size"):
-        state.trash_grace[one.app] = turn.now + limits.TRASH_GRACE
+        state.history_grace[one.app] = turn.now + limits.HISTORY_GRACE
     digest.replace_limit(state, one)
     state.quotas[one.key] = one
 

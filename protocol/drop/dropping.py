@@ -6,7 +6,7 @@
     every member          checks that the prepare is fresh (F335), stops its rqlited for good,
                           and stores that it has prepared
     the first member      once a majority has prepared, announces the drop to all nodes
-    every node            deletes the record; the members move their data to the trash (F80)
+    every node            deletes the record; the members keep only its history (F80)
 
 The name is free at once (F10). With five or more members a majority is not enough, because some of
 them may have no vote in Raft (F340).
@@ -49,7 +49,7 @@ from protocol.wire.records import Record, enough
 from protocol.wire.rows import PreparedDrop
 
 DROPPED = (
-    "it is dropped, and its name is free; its data stays in the trash of its nodes for up to 7 days"
+    "it is dropped, and its name is free; torpor undrop brings it back within history.keep"
 )
 
 # --- as the operator's node -----------------------------------------------------------------------

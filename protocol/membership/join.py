@@ -287,7 +287,7 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bo
 
 
 def set_aside(turn: Turn, replica: Replica) -> None:
-    """Move diverged data to the trash after the exit, as if the disk was lost (P38, P54)."""
+    """Set diverged data aside after the exit, as if the disk was lost (P38, P54)."""
     hibernation.forget_divergence(replica)
     turn.decide(
         "replica set aside",

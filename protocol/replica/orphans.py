@@ -1,9 +1,9 @@
 """Decides what happens to data on this node that belongs to none of its replicas (R51, F80).
 
-It is left when the store is lost or restored, or the power fails just before a move to the trash.
+It is left when the store is lost or restored, or the power fails just before it is given up.
 The data directory is scanned after each start, and every hour.
 
-    the database was dropped      its data goes to the trash
+    the database was dropped      its data is given up
     it has other members now      the same, while most of them are live
     this node is a member         the data stays, and the member is readmitted
     no node knows the database    the data stays, and the status says so: it may be the last replica
@@ -77,14 +77,14 @@ def _useless(turn: Turn, incarnation: str) -> str:
 
 
 def on_dropped(turn: Turn, incarnation: str) -> None:
-    """``torpor undrop`` and ``torpor recover`` look for the copy in the trash."""
+    """``torpor undrop`` finds the copy only once it is given up."""
     state = turn.state
     if incarnation in state.records and incarnation not in state.replicas and not state.syncing:
         trash(turn, incarnation)
 
 
 def trash(turn: Turn, incarnation: str) -> None:
-    """Move it to the trash, if it is there."""
+    """Give it up, if it is there."""
     orphan = turn.state.orphans.pop(incarnation, None)
     if orphan is not None:
         turn.act(Trash(orphan.internal, incarnation))

@@ -255,8 +255,8 @@ def quarantined(record: Record) -> Finding:
     detail = (
         f"Nobody serves, changes or deletes it. Its data is in <data_dir>/"
         f"{record.creation.internal}/{incarnation} on {' or '.join(record.peers)}. torpor drop "
-        f"{name} --incarnation {incarnation} moves it to their trash. There, torpor undrop {name} "
-        "gives you its rows with --file, or puts them in place of the other one's with --replace."
+        f"{name} --incarnation {incarnation} drops it. Then torpor undrop {name} "
+        "gives you its rows with --into NAME, or in place of the other one's with --replace."
     )
     summary = f"CONFLICT: the name {name} had two databases, and {incarnation} is quarantined"
     return Finding("critical", "quarantined", summary, detail, databases=1)
@@ -452,7 +452,7 @@ def _orphaned(state: NodeState) -> Iterator[Finding]:
             one = DatabaseName.of_internal(internal)
             then = (
                 f"It may be the last replica. torpor drop {one.app}/{one.name} --incarnation "
-                f"{incarnation} moves it to the trash, from where torpor undrop brings it back."
+                f"{incarnation} drops it, and then torpor undrop --force brings it back."
             )
         except InvalidName:
             then = f"See {internal}/{incarnation} in the data directory."

@@ -155,7 +155,7 @@ def _peer(turn: Turn, peer: Peer, databases: int) -> PeerStatus:
 
 
 def scarce(state: NodeState, now: int) -> frozenset[str]:
-    """The databases without a live quorum. Their data in the trash may be all that is left of them,
+    """The databases without a live quorum. Replicas set aside may be all that is left of them,
     so it is not deleted yet (F80)."""
     turn = Turn(state, now)
     without = (

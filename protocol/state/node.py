@@ -283,8 +283,8 @@ class NodeState:
     """By their ``round``."""
     described: set[str] = Factory(set[str])
     """The living incarnations whose token generation a gateway worker may have cached (P24)."""
-    trash_grace: dict[str, int] = Factory(dict[str, int])
-    """Application → until when its new size limit does not apply to its trash (F308)."""
+    history_grace: dict[str, int] = Factory(dict[str, int])
+    """Application → until when its new size limit does not apply to its histories (F308)."""
     key_leaves: dict[int, int] = Factory(dict[int, int])
     """The leaves of the digest tree of the API keys."""
     root: bytes = b""

@@ -187,7 +187,7 @@ class SleepState:
     replayed: bool = False
     """It has replayed its log because it differed, and has not been found equal since (P38)."""
     diverged: bool = False
-    """It still differs after that, so its data goes to the trash when the process exits (P38)."""
+    """It still differs after that, so its data is set aside when the process exits (P38)."""
     conflict: Literal["", "suspected", "found"] = ""
     """The last comparison was inconclusive, or found no majority of equal replicas (P38)."""
     resting: bool = False
@@ -346,7 +346,7 @@ class Replica:
 
     @property
     def discard(self) -> bool:
-        """Its data goes to the trash as soon as its process has exited."""
+        """Its data is given up as soon as its process has exited."""
         return self.state == "dropped"
 
     @property

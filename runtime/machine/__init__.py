@@ -1,5 +1,5 @@
 """Operating system resources of a node, apart from the decisions on how to use them.
 
-- Disk: ``directories`` (layout and trash), ``reserve`` (free space), ``quota`` (size limits).
+- Disk: ``directories`` (layout), ``reserve`` (free space), ``quota`` (size limits).
 - Processes: ``processes`` (identify, measure, kill), ``landlock`` and ``confined_start`` (sandbox).
 - CPU, network and time: ``priority``, ``saturation``, ``ports``, ``clock``."""

@@ -109,7 +109,7 @@ OLD_LIMITS = "applications.json"
 
 
 def unreadable_limits(data_dir: Path) -> list[Finding]:
-    """While there is one, size limits may be missing, so the trash must not be bounded (F308)."""
+    """While there is one, size limits may be missing, so histories must not be bounded (F308)."""
     then = "Check torpor app list, set what is missing with torpor app set, and delete the file."
     unread = Finding(
         "warning", "limits-unreadable", f"{data_dir / OLD_LIMITS} cannot be read", then

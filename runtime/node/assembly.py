@@ -288,7 +288,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
 
     def history_limit(app: str) -> int:
         default = settings.database.max_size_per_app
-        limit = quotas.trash_limit(engine.state, monotonic(), app, default)
+        limit = quotas.history_limit(engine.state, monotonic(), app, default)
         return 0 if status.unreadable_limits(data_dir) else limit
 
     def stored() -> int:

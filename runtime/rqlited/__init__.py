@@ -6,4 +6,4 @@ flags) first. ``running`` is one live process, and ``outcomes`` has the values r
 - Requests to rqlited: ``http``, ``raft``. Shared Raft ports: ``relay``, ``pump``.
 - Security: ``tls``, ``credentials``, ``confinement``. Finding and checking the program: ``binary``.
 - Its files: ``wal``, ``contents``, ``raft_log``, ``boltdb``, ``snapshot_files``.
-- Cleanup and rescue: ``orphans``, ``trash``, ``salvage``. Periodic checks: ``monitors``."""
+- Cleanup and rescue: ``orphans``, ``salvage``. Periodic checks: ``monitors``."""

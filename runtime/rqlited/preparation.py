@@ -160,8 +160,8 @@ class StartSpec:
 
 
 def prepare(directories: Directories, spec: StartSpec) -> ReplicaFiles:
-    """Prepare the files for this start. If a ``join`` finds other data, it moves
-    it to the trash. The caller still has to call
+    """Prepare the files for this start. If a ``join`` finds other data, it sets
+    it aside. The caller still has to call
     :func:`runtime.machine.directories.make_durable` for the marker. Raises :class:`DataMissing`,
     OSError (disk), ValueError (names)."""
     files = directories.replica(spec.name, spec.incarnation)

@@ -90,6 +90,21 @@ async def test_R8_R80_export_import_and_undrop_keep_the_setting_and_virtual_tabl
         await features.check(w, "orders")
 
 
+async def test_F332_a_blob_of_more_than_half_the_limit_of_its_database_comes_back(
+    tmp_path: Path,
+) -> None:
+    settings = {"database": {"max_size": "2MiB"}}
+    async with world(tmp_path, hibernation_timeout="1h", **settings) as w, w.client() as client:
+        await w.execute("orders", "CREATE TABLE t AS SELECT zeroblob(1200000) AS b")
+        file = (await client.get("/v1/database/export?database=orders")).content
+        reply = await client.post("/v1/database/import?database=copy", content=file)
+        assert reply.is_success, reply.text
+        await answer(w, "drop", f"{APP}/orders", "--yes")
+        await answer(w, "undrop", f"{APP}/orders")
+        for name in ("orders", "copy"):
+            assert await w.rows(name, "SELECT length(b) AS n FROM t") == [{"n": 1_200_000}]
+
+
 async def test_R8_R36_a_client_drops_a_database_of_its_application(tmp_path: Path) -> None:
     async with world(tmp_path, hibernation_timeout="1h") as w:
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")

@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tracemalloc
 from contextlib import closing
+from itertools import cycle
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,8 @@ from attrs import evolve
 
 from runtime.cli.target import Target
 from runtime.cli.transfers import export
+from runtime.machine import uploads
+from runtime.node import rpc
 from tests.cluster.cluster_world import cluster
 from tests.gateway.odd_file import contents, the_file
 from tests.node.node_world import APP
@@ -181,7 +184,26 @@ def turso_uploads_into_an_empty_database(where: Target, place: Path) -> None:
         assert upload(writes) == 401, "a token creates nothing (F398)"
 
 
-async def test_R80_F232_F85_an_import_happens_whole_or_not_at_all(tmp_path: Path) -> None:
+def a_write_during_the_last_step_stays(where: Target, place: Path) -> None:
+    """The steps of a gateway that has found the database empty, and has died since (F122)."""
+    where, data = evolve(where, database="late"), min(place.glob("node*/data"))
+    named, file = {"app": APP, "name": "late"}, made(place, NEW)
+    assert post(where, "create").is_success
+    with where.client() as client:
+        empty = client.database("late").position()
+    with uploads.place(data / uploads.DIRECTORY) as upload:
+        shutil.copy(file, upload / uploads.BUILT)
+        staged = rpc.request(data, "import stage", upload=upload.name, **named)
+    execute(where, "CREATE TABLE t AS SELECT 'mine' AS a")
+    with pytest.raises(rpc.Rejected, match="was used meanwhile"):
+        rpc.request(data, "import", replace=True, unless_after=empty, **named, **staged)
+    assert values(where) == ["mine"]
+    execute(where, "DROP TABLE t")
+    assert bring(where, file), "it fills the database that exists, and can be undone"
+    assert values(where) == [2, 3]
+
+
+async def test_R80_F122_F232_F85_an_import_happens_whole_or_not_at_all(tmp_path: Path) -> None:
     """Each story goes on with what the one before has left. One of the two nodes has no copy."""
     settings = {"database": {"replication_factor": 1}}
     async with cluster(tmp_path, 2, hibernation_timeout="10m", **settings) as nodes:
@@ -192,7 +214,8 @@ async def test_R80_F232_F85_an_import_happens_whole_or_not_at_all(tmp_path: Path
             what_fails_changes_nothing,
             an_export_keeps_vectors_settings_and_keys,
             turso_uploads_into_an_empty_database,
+            a_write_during_the_last_step_stays,
         )
-        for story, node in zip(stories, 3 * nodes, strict=True):
+        for story, node in zip(stories, cycle(nodes)):
             where = Target(APP, "users", node.node.gateway, node.key)
             await trio.to_thread.run_sync(story, where, tmp_path)

@@ -129,7 +129,7 @@ async def healed(nodes: list[World], database: str) -> None:
 
 async def dropped(nodes: list[World], database: str) -> None:
     """However often it has to be requested. Nothing of it runs on any node. Data that a dead node
-    had not moved yet goes to the trash later (F80)."""
+    had not moved yet is given up later (F80)."""
 
     async def gone() -> bool:
         for node in nodes:

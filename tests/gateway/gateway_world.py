@@ -196,7 +196,9 @@ class FakeEngine:
         assert self.host is not None
         if isinstance(frame, Operate):
             self.frames.append(frame)
-            self.host.send(frame.worker, Answer(frame.request, "not-in-history"))
+            imports = frame.operation.startswith("import")
+            answer = self._import(frame) if imports else Answer(frame.request, "not-in-history")
+            self.host.send(frame.worker, answer)
 
     def deliver(self, frame: FromWorker) -> None:
         assert self.host is not None
@@ -220,8 +222,6 @@ class FakeEngine:
             self.host.send(
                 frame.worker, found if known else Answer(frame.request, "no-such-database")
             )
-        if isinstance(frame, Operate) and frame.operation.startswith("import"):
-            self.host.send(frame.worker, self._import(frame))
         if isinstance(frame, RevokeTokens):
             self.host.send(frame.worker, Answer(frame.request))
         if isinstance(frame, ListNames):

@@ -69,7 +69,7 @@ def test_R69_a_node_with_a_lost_store_sets_no_limit_before_it_knows_them_all() -
     world.boot("p3")
     world.run(2 * SECOND)
     assert limit(world, "p3", rate=1).problem == "busy"
-    assert quotas.trash_limit(world.state("p3"), world.now, "blog", 100) == 0
+    assert quotas.history_limit(world.state("p3"), world.now, "blog", 100) == 0
     world.lose = lambda _from, _to, _message: False
     world.run(7 * SECOND)
     assert (table(world, "p3"), world.syncing()) == ({"rate": 5}, set())
@@ -87,18 +87,18 @@ def test_F308_a_new_size_does_not_bound_the_trash_for_an_hour_even_across_a_rest
     world = formed()
 
     def trash(app: str, after: int) -> int:
-        return quotas.trash_limit(world.state("p2"), world.now + after, app, 100)
+        return quotas.history_limit(world.state("p2"), world.now + after, app, 100)
 
     limit(world, "p1", size=9)
     world.run(SECOND)
-    assert (trash("shop", limits.TRASH_GRACE // 2), trash("blog", 0)) == (0, 100)
+    assert (trash("shop", limits.HISTORY_GRACE // 2), trash("blog", 0)) == (0, 100)
     limit(world, "p1", size=9)  # a script that repeats it must not extend the hour
     world.run(SECOND // 10)
-    assert trash("shop", limits.TRASH_GRACE - SECOND // 2) == 9
+    assert trash("shop", limits.HISTORY_GRACE - SECOND // 2) == 9
     world.crash("p2")
     world.boot("p2")
     world.run(3 * SECOND)
-    assert (trash("shop", 0), trash("shop", limits.TRASH_GRACE)) == (0, 9)
+    assert (trash("shop", 0), trash("shop", limits.HISTORY_GRACE)) == (0, 9)
 
 
 def test_R69_creations_in_progress_count() -> None:

@@ -90,6 +90,20 @@ def test_H4_a_restore_ends_the_generation_with_the_newest_log(begin: Any, peer: 
     assert set(world.states().values()) == {"hibernating"}
 
 
+@pytest.mark.parametrize(("seen", "restored"), [(60, True), (59, False)])
+def test_F122_a_conditional_restore_overwrites_no_entry_that_its_requester_has_not_seen(
+    seen: int, restored: bool
+) -> None:
+    """Only one member has the last entry, and it is not the coordinator."""
+    disks = Disks(created(), p1=(2, 59), p2=(2, 59), p3=(2, 60))
+    staged = Origin("staged-0", Position(1, 1))
+    request = disks.order("p1", ip.Restore, origin=staged, key="k", unless_after=Position(1, seen))
+    assert disks.problem(request) is None
+    new, kept = disks.record("p1"), Origin(disks.incarnation, Position(1, 60), 2)
+    assert new.generation.origin == (staged if restored else kept)
+    assert [one.undo for one in new.receipts] == [Position(1, 60)]
+
+
 def test_F410_a_repeated_key_does_not_restore_again_even_after_another_restore() -> None:
     disks = Disks(created())
     for peer, key in (("p1", "a"), ("p2", "b"), ("p3", "a")):
