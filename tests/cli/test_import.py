@@ -124,7 +124,7 @@ def the_command_prints_an_undo_that_works(where: Target, place: Path) -> None:
     code, said = command(where, *given, "--replace")
     assert (code, "created table t, rows: 1" in said, values(where)) == (0, True, [1]), said
     (undo,) = re.findall(r"to undo it: torpor (.*)", said)
-    code, said = command(where, *undo.split(), "--yes")
+    code, said = command(where, *undo.split())
     assert (code, values(where, "SELECT count(*) FROM t")) == (0, [1600]), said
 
 

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 import trio
+import zstandard
 
 from tests.cli.command import answer, torpor
 from tests.cluster.cluster_world import cluster, die, merged, until_down
@@ -18,10 +21,18 @@ pytestmark = [pytest.mark.real, pytest.mark.slow]
 NAME = f"{APP}/users"
 
 
+def plain(data: bytes) -> Iterator[bytes]:
+    """The bytes, and each Zstandard frame in them: histories are compressed."""
+    yield data
+    for frame in re.finditer(re.escape(zstandard.FRAME_HEADER), data):
+        with suppress(zstandard.ZstdError):
+            yield zstandard.ZstdDecompressor().decompressobj().decompress(data[frame.start() :])
+
+
 def holders(nodes: list[World], secret: str) -> list[World]:
     def has(file: Path) -> bool:
         try:
-            return file.is_file() and secret.encode() in file.read_bytes()
+            return file.is_file() and any(secret.encode() in it for it in plain(file.read_bytes()))
         except FileNotFoundError:
             return False
 

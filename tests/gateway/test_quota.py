@@ -27,12 +27,12 @@ KEY = {"Idempotency-Key": "k"}
 
 @pytest.fixture
 async def served(tmp_path: Path) -> AsyncIterator[World]:
-    """One rqlited for each of two applications, and an empty one."""
-    with rqliteds(tmp_path, "one", "two", "empty") as running:
+    """One rqlited for each of two applications."""
+    with rqliteds(tmp_path, "one", "two") as running:
         for each in running.values():
             await each.ready()
         urls = {("one", "users"): running["one"].url, ("two", "users"): running["two"].url}
-        async with gateway(urls | {("one", "empty"): running["empty"].url}) as world:
+        async with gateway(urls) as world:
             for app in ("one", "two"):
                 async with world.client(app) as client:
                     await write(client, "CREATE TABLE t (id INTEGER PRIMARY KEY, v)")
@@ -61,10 +61,8 @@ def sqlite_file(directory: Path) -> bytes:
 
 
 @pytest.mark.real
-async def test_F144_a_full_database_takes_only_writes_that_make_room(
-    served: World, tmp_path: Path
-) -> None:
-    full = Full({"one-users": KEYED, "one-empty": KEYED})
+async def test_F144_a_full_database_takes_only_writes_that_make_room(served: World) -> None:
+    full = Full({"one-users": KEYED})
     served.host.limit(full)
     async with served.client() as client, served.client("two") as neighbour:
         for endpoint, members in (
@@ -77,9 +75,7 @@ async def test_F144_a_full_database_takes_only_writes_that_make_room(
         ):
             for key in (False, True):
                 assert await outcome(client, endpoint, key, **members) == "quota-reached", members
-        refused = await client.post(
-            "/v1/database/import?database=empty", content=sqlite_file(tmp_path)
-        )
+        refused = await post(client, "exec", sql="INSERT INTO t(v) VALUES (1)")
         assert (refused.status_code, kind_of(refused)) == (409, "quota-reached")
         assert "database.max_size allows: delete rows or drop tables" in refused.json()["detail"]
         by_rqlite = await client.post(
@@ -125,7 +121,9 @@ async def test_F151_what_deletes_add_is_refused_when_the_database_has_grown_by_i
 
 
 @pytest.mark.real
-async def test_F144_a_full_application_creates_no_more_databases(served: World) -> None:
+async def test_F144_a_full_application_creates_no_more_databases(
+    served: World, tmp_path: Path
+) -> None:
     served.host.limit(Full({}, {"one": KEYED}))
     async with served.client() as client, served.client("two") as neighbour:
         for endpoint, more in (("exec", {"sql": "CREATE TABLE t (n)"}), ("create", {})):
@@ -133,6 +131,10 @@ async def test_F144_a_full_application_creates_no_more_databases(served: World) 
             assert kind_of(refused) == "quota-reached"
             assert "database.max_size_per_app" in refused.json()["detail"]
             await post(neighbour, endpoint, database="new", **more)
+        refused = await client.post(
+            "/v1/database/import?database=new", content=sqlite_file(tmp_path)
+        )
+        assert (kind_of(refused), served.engine.imported) == ("quota-reached", [])
         asked = {(ask.app, ask.name) for ask in served.engine.of(DatabaseRequest) if ask.creates}
         assert (("one", "new") in asked, ("two", "new") in asked) == (False, True)
         assert await outcome(client, "exec", False, sql="DELETE FROM t") == "done"
