@@ -48,9 +48,7 @@ from protocol.wire.messages import (
 from protocol.wire.records import Record, enough
 from protocol.wire.rows import PreparedDrop
 
-DROPPED = (
-    "it is dropped, and its name is free; torpor undrop brings it back within history.keep"
-)
+DROPPED = "it is dropped, and its name is free; torpor undrop brings it back within history.keep"
 
 # --- as the operator's node -----------------------------------------------------------------------
 

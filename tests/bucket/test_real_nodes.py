@@ -28,7 +28,7 @@ from runtime.spawned import sections, write_settings
 from runtime.spawned_cluster import node_rpc
 from tests.bucket.conftest import S3
 from tests.bucket.seaweed import Seaweed
-from tests.cluster.cluster_world import cluster, die
+from tests.cluster.cluster_world import cluster, die, until_leader, until_rows
 from tests.node.node_world import APP, World, event, inspected, until_asleep, world
 from tests.pages.blocks import BUCKET_PAGE, ROOT, blocks
 
@@ -452,3 +452,28 @@ async def test_H7_an_evicted_database_is_used_like_any_other_and_outlasts_its_cl
         for name, rows in (("users", [1, 3]), ("fork", [1, 2]), ("dropped", [7])):
             await until_evicted(name)
             assert await numbers(first, name) == rows
+
+
+@pytest.mark.long
+async def test_F424_a_recovery_takes_from_the_bucket_what_its_survivor_has_missed(
+    tmp_path: Path, directory: str
+) -> None:
+    async with cluster(tmp_path, history=settings(tmp_path, directory)) as nodes:
+        behind, *lost = nodes
+        await fill(lost[0], "users", 1)
+        await until_rows(behind, [1])
+        await die(behind)
+        await until_leader(lost)
+        await fill(lost[0], "users", 2)
+        await until_backed_up(tmp_path, directory, users=[1, 2])
+        await die(*lost)
+        await behind.start()
+        for node in lost:
+            await node_rpc(behind.node, "retire", peer=node.peer)
+        away = await trio.Path(directory).rename(tmp_path / "away")
+        (result,) = await node_rpc(behind.node, "recover", all=True)
+        assert (result["recovered"], "may have newer writes" in result["detail"]) == (False, True)
+        await away.rename(directory)
+        (result,) = await node_rpc(behind.node, "recover", all=True)
+        assert result["recovered"], result
+        assert await numbers(behind, "users") == [1, 2]
