@@ -161,6 +161,7 @@ def test_R92_every_write_is_listed_and_can_be_read_again_awake_or_asleep(
     assert not [path for one in three.nodes for path in one.data.glob(".past/files/*")]
 
 
+@pytest.mark.long
 def test_R92_a_bookmark_is_known_to_all_nodes_at_once(
     three: SharedCluster, clients: list[Client]
 ) -> None:
@@ -221,6 +222,7 @@ def test_H3_a_point_that_is_not_in_history_is_an_error_and_changes_nothing(
     assert kind_of(send(three.nodes[0], "database/sql", json=written)) == "sql-refused"
 
 
+@pytest.mark.long
 def test_H3_a_gap_is_named_and_no_other_state_is_given_instead(
     three: SharedCluster, clients: list[Client]
 ) -> None:
@@ -294,6 +296,7 @@ def test_R93_a_fork_of_now_has_every_acknowledged_write(
     assert rows(clients[0].database("source-1")) == plain(*STORY[:2])
 
 
+@pytest.mark.long
 def test_R93_a_fork_is_independent_and_outlives_its_source(
     three: SharedCluster, clients: list[Client]
 ) -> None:
@@ -331,6 +334,7 @@ def test_R93_a_fork_is_dropped_after_its_ttl(three: SharedCluster, clients: list
     until(lambda: any(one["key"] == "ttl" for one in audited(three, "drop", "template-brief")))
 
 
+@pytest.mark.long
 def test_F440_forks_that_never_woke_count_towards_the_quota(three: SharedCluster) -> None:
     node = three.nodes[0]
     three.run(node_rpc, node.node, "app set", app=ELSE, size=2_500_000)
@@ -354,6 +358,7 @@ def test_F440_forks_that_never_woke_count_towards_the_quota(three: SharedCluster
         until(lambda: rejected(source, "as many databases"))
 
 
+@pytest.mark.long
 def test_R91_a_seed_of_the_platform_api_is_a_fork(
     three: SharedCluster, clients: list[Client]
 ) -> None:
@@ -416,6 +421,7 @@ def test_F439_a_repeated_restore_changes_nothing(
     assert rows(one) == plain(*STORY[:2], INSERT)
 
 
+@pytest.mark.long
 def test_R94_idempotency_keys_go_back_with_the_rows_and_open_transactions_end(
     three: SharedCluster, clients: list[Client]
 ) -> None:
@@ -440,6 +446,7 @@ def test_R94_idempotency_keys_go_back_with_the_rows_and_open_transactions_end(
     assert rows(database) == plain(*STORY[:2], INSERT)
 
 
+@pytest.mark.long
 def test_R94_no_kind_of_read_gets_the_rows_of_before_a_restore(
     three: SharedCluster, clients: list[Client]
 ) -> None:
