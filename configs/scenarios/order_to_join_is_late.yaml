@@ -11,7 +11,8 @@ workload:
   - {database: myapp/users, node: n1, at: {event: repair begun}}
 faults:
   - {crash: machine, node: n3, at: 10s, back: never}
-  - {partition: in, node: n1, side: [n4], at: {event: VotersRemoved}, for: 20ms}
+  - {partition: in, node: n1, side: [n4], at: {event: VotersRemoved}, for: 2500ms}
 expect:
+  - {state: replacing, database: myapp/users, node: n1, at: 83s}
   - {seen: copy complete, node: n4}
   - {seen: hibernated, after: 20s, times: 1}
