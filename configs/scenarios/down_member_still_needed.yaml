@@ -9,7 +9,7 @@ nodes:
   replication_factor: 3
   leader: n1
   health_interval: 1s
-  hibernation_timeout: 5s
+  hibernation_timeout: 30s
   replace_after: 10s
 workload:
   - {database: myapp/users, node: n2, at: 4s, until: 20s, every: 50ms, writes: 0.8}
