@@ -251,7 +251,7 @@ class Dropped:
                 found[note.incarnation][peer] = note
         return sorted(found.values(), key=lambda notes: -latest(notes).time)
 
-    async def listed(self, given: operations.OfApp) -> list[dict[str, object]]:
+    async def listed(self, given: operations.OfApp) -> list[dict[str, str | int]]:
         return [
             {"app": one.app, "name": one.name, "incarnation": one.incarnation}
             | {"dropped": int(one.time), "size": one.size, "complete": newest(notes)[1]}

@@ -98,7 +98,7 @@ async def ask(
     if endpoint == "import":
         return await client.post(
             path,
-            params={"database": database},
+            params={"database": database, "replace": "true"},
             content=b"SQLite format 3\0" + bytes(600),
             **options,
         )
