@@ -60,7 +60,8 @@ async def test_F11_P15_an_operator_gets_the_rows_of_a_quarantined_database_and_c
         await kept.until(merged, since=since)
         assert await kept.rows("users", "SELECT n FROM t") == [{"n": 2}]
         advised = ("drop", NAME, "--incarnation", old["incarnation"])
-        assert " ".join(advised) in (await torpor(kept, "status"))[1]
+        _, text = await torpor(kept, "status")
+        assert " ".join(advised) in text, text
         listed = {one["incarnation"]: one["replicas"] for one in await answer(kept, "databases")}
         assert listed[old["incarnation"]] == 1
 

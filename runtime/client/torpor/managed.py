@@ -179,10 +179,10 @@ class DroppedInfo:
 class Recovered:
     """If ``recovered``, ``detail`` says which writes may be lost. Otherwise it says why not."""
 
+    detail: str
     app: str
     name: str
     recovered: bool
-    detail: str
 
 
 @frozen
