@@ -113,7 +113,7 @@ def survivors(turn: Turn, record: Record) -> tuple[Peer, ...]:
 
 
 def on_fenced_timeout(turn: Turn, incarnation: str) -> None:
-    """No coordinator has been heard of: finish the reconfiguration."""
+    """No coordinator has been heard of: finish the reconfiguration (F413)."""
     replica = turn.state.replicas.get(incarnation)
     if replica is None or not replica.record.fenced or not replica.ended:
         return

@@ -78,7 +78,7 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
         ("restore_overtaken",),
     ),
     Ablation(
-        "H4",
+        "F413",
         "nobody finishes a reconfiguration whose coordinator is dead",
         lambda: patch.dict(TIMERS, {"fenced": wait_on}),
         ("restore_coordinator_dies",),

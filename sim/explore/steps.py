@@ -309,6 +309,8 @@ class _Plain:
     def _field(self, name: str, value: Any) -> Any:
         if name in DERIVED:
             return None
+        if name == "until" and value == 0:  # not set, so it has passed at any time
+            return None
         if name in TIMES:
             return value - self.now
         match name:

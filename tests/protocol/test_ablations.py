@@ -440,7 +440,7 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "H4 an accepted successor is not continued": story("restore_published_and_cut_off"),
     "H4 an acceptance is not durable": story("restore_published_and_cut_off"),
     "H4 a successor is published that no majority has accepted": story("restore_overtaken"),
-    "H4 nobody finishes a reconfiguration whose coordinator is dead": story(
+    "F413 nobody finishes a reconfiguration whose coordinator is dead": story(
         "restore_coordinator_dies"
     ),
     "H5 a log's end is read while its rqlited runs": story("restore"),
