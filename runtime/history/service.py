@@ -18,6 +18,7 @@ import structlog
 import trio
 
 from protocol.ids import Peer
+from protocol.replica import bootstrap
 from protocol.state.node import NodeState
 from protocol.wire.records import Generation, LogEnd, Origin, Position, Record
 from runtime.history import search
@@ -482,7 +483,14 @@ class Histories:
     async def fill(self, incarnation: str) -> None:
         """Copy what the other members have within the window, and this member lacks."""
         history, archiver = self.history(incarnation), self.archiver
-        if incarnation not in self._state.replicas or not history.path.exists():
+
+        def unwanted() -> bool:
+            """The members evict one after another, so the first would get all of it back."""
+            replica = self._state.replicas.get(incarnation)
+            evicted = replica and replica.record.generation.evicted and bootstrap.pending(replica)
+            return bool(replica is None or evicted) or not history.path.exists()
+
+        if unwanted():
             self._givers.pop(incarnation, None)
             return
         transfer, givers = Transfer(archiver, history), self._givers.get(incarnation, ())
@@ -515,7 +523,7 @@ class Histories:
             if self._reserve.spare() < self._reserve.wanted:
                 raise Unavailable("the disk is short")
             async with archiver.files_lock(incarnation):
-                if not history.path.exists():
+                if unwanted():
                     return
                 if isinstance(wanted, Segment):
                     await transfer.store([wanted])

@@ -178,8 +178,9 @@ class Rebuild:
                 nursery.start_soon(create)
         for one in survey.limits:
             if one.key not in state.quotas:
-                values = ((one.kind, one.value),)
-                await self._insist(one.key, lambda n, a=one.app, v=values: SetLimits(0, n, a, v))
+                await self._insist(
+                    one.key, lambda n, its=one: SetLimits(0, n, its.app, ((its.kind, its.value),))
+                )
         for key in survey.keys:
             if all(key.id != known.id for known in state.keys.values()):
                 facts = key.id, key.sha256, key.app, key.scope, key.expires, key.name, key.databases

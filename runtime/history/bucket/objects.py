@@ -119,7 +119,8 @@ class Objects:
     def list(self, folder: str) -> Sequence[Stored]:
         """All objects below ``folder``, by name."""
         with self._request("list"):
-            found = self._store.list(self._path(folder)).collect()
+            # obstore's types name Arrow, which is not installed.
+            found = self._store.list(self._path(folder)).collect()  # pyright: ignore[reportUnknownMemberType]
         return sorted(
             Stored(one["path"].partition("/")[2], one["size"], one["last_modified"].timestamp())
             for one in found
@@ -144,7 +145,7 @@ class Objects:
 
     def _folders(self, prefix: str | None) -> Sequence[str]:
         with self._request("list"):
-            found = self._store.list_with_delimiter(prefix)["common_prefixes"]
+            found = self._store.list_with_delimiter(prefix)["common_prefixes"]  # pyright: ignore[reportUnknownMemberType]
         return sorted(one.rpartition("/")[2] for one in found)
 
     def _path(self, name: str) -> str:

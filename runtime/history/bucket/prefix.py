@@ -63,14 +63,15 @@ class Prefix:
     def __init__(self, objects: Objects) -> None:
         self.objects = objects
         self.unreadable: dict[str, str] = {}
-        """Object → why it was rejected. From then on it counts as absent, so plans avoid it, and
-        an upload replaces it."""
+        """Object → why it was rejected. Until it has been read, it counts as absent, so an upload
+        replaces it."""
 
     # Segments.
 
-    def listing(self, history: str) -> Listing:
+    def listing(self, history: str, unreadable: bool = False) -> Listing:
+        """With ``unreadable``, also the objects that were rejected before."""
         found: Listing = {}
-        for stored in self._list(f"db/{history}"):
+        for stored in (self.objects.list if unreadable else self._list)(f"db/{history}"):
             for segment in parse_all([stored.stem]):
                 found.setdefault(segment, []).append(stored)
         return found
@@ -91,6 +92,7 @@ class Prefix:
             try:
                 with (path or Path("/dev/null")).open("wb") as file:
                     file.writelines(self.objects.get(stored))
+                self.unreadable.pop(stored.name, None)
                 return
             except (Damaged, WrongSecret, Missing) as error:
                 if not isinstance(error, Missing):

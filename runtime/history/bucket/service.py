@@ -330,7 +330,7 @@ class Bucket:
                 raise Gap(f"neither the bucket nor this member has it all: {gap}") from None
         reached = max(through or Position(0, 0), known.through if known else Position(0, 0))
         if not checkpoints:
-            return _Uploaded(reached, *((known.files, known.expires) if known else ())), False
+            return msgspec.structs.replace(known or _Uploaded(reached), through=reached), False
         # A node that syncs may not know the newest bookmarks.
         if not self._state.syncing and theirs.needless(cutoff, bookmarks):
             theirs = prefix.prune(history, cutoff, bookmarks)

@@ -23,7 +23,9 @@ T = TypeVar("T")
 async def thread(work: Callable[..., T], *arguments: object) -> T:
     """Run a blocking call. A bucket that hangs must neither take the threads that rqlited's
     supervision needs, nor delay the node's end."""
-    if (limiter := _limiter.get(None)) is None:
+    try:
+        limiter = _limiter.get()
+    except LookupError:
         _limiter.set(limiter := trio.CapacityLimiter(_THREADS))
     return await trio.to_thread.run_sync(work, *arguments, limiter=limiter, abandon_on_cancel=True)
 
@@ -45,7 +47,8 @@ class BucketSource:
         await thread(self.prefix.get, copies, path)
 
     async def _list(self, history: str) -> Listing:
-        found = self._listings[history] = await thread(self.prefix.listing, history)
+        # An object that was unreadable may be the only copy, and an operator may have repaired it.
+        found = self._listings[history] = await thread(self.prefix.listing, history, True)
         self._listings.move_to_end(history)
         while len(self._listings) > _LISTINGS:
             self._listings.popitem(last=False)
