@@ -328,6 +328,28 @@ class Trash:
 
 
 @frozen
+class KeepTail:
+    """Copy the entries of this replica's log that are not archived into its history, as a
+    provisional tail: a leader that lacks them may cut them off (P71). The replica may be running.
+    A later Start waits for this."""
+
+    internal: str
+    incarnation: str
+    generation: int
+
+
+@frozen
+class KeepAside:
+    """Write this stopped replica's own past, up to its last kept tail, to a SQLite file, and
+    report that until the operator deletes it. Its log and its history are not used again (P71). A
+    later Start or Fetch waits for this. Does nothing if the replica's directory is gone."""
+
+    internal: str
+    incarnation: str
+    generation: int
+
+
+@frozen
 class Gate:
     """Open or close the database's gate at ``worker`` (None: all). An open gate admits queries to
     the rqlited at port ``http``. Generations only grow within a process. → GateAck from each."""
@@ -485,6 +507,8 @@ Action = (
     | Contents
     | Terminate
     | Trash
+    | KeepTail
+    | KeepAside
     | Gate
     | Forget
     | Answer

@@ -2,7 +2,7 @@ title: A database is dropped by the members of its old list (R8, P6)
 story: |
   n1 has written a list in which n4 has the place of n3, and is cut off before anybody else has
   stored it. So that list does not count, and n2 and n3 are a majority that can drop the database.
-seed: 94008165
+seed: 1
 lasts: 30s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}
 workload:

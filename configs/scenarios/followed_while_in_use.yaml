@@ -4,7 +4,7 @@ story: |
   hibernate the database without it several times. When n1 learns of that, it has a query in flight.
   It closes its gates, and stops only once they have drained, or not at all. The other rqlited
   processes are killed shortly before, so that n1 leads and runs that query itself.
-seed: 2
+seed: 3
 lasts: 90s
 nodes: {count: 5, replication_factor: 3, skew: 600s, hibernation_timeout: 1s}
 workload:

@@ -2,7 +2,8 @@ title: A node's store is restored from an old backup (F32, P62)
 story: |
   n3's store is restored from a backup that predates its promises for two sleeps and a wake. Its
   peers detect the rollback. n3 takes a new store id, and makes no promise until both have reported
-  theirs. The database keeps hibernating and waking, and no acknowledged write is lost.
+  theirs. Its replica may be as old as its store, so it is rebuilt (P71). The database keeps
+  hibernating and waking, and no acknowledged write is lost.
 seed: 34
 lasts: 60s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s}
@@ -16,6 +17,7 @@ faults:
 expect:
   - {seen: store rolled back, node: n3, times: 1}
   - {seen: promises recovered, database: myapp/users, node: n3, times: 1}
+  - {seen: generation begun, database: myapp/users, node: n3, times: 1}
   - {state: active, database: myapp/users, at: 45500ms}
   - {answered: all}
   - {acknowledged: 80, database: myapp/users}

@@ -98,11 +98,6 @@ def _advancing(turn: Turn, exchange: Exchange) -> bool:
     return exchange.advanced > 0 and turn.now - exchange.advanced <= limits.SYNC_TIMEOUT
 
 
-def on_rollback_notice(turn: Turn, sender: Peer, notice: messages.RollbackNotice) -> None:
-    if rollback.on_rollback_notice(turn, sender, notice):
-        begin_syncing(turn)
-
-
 def begin_syncing(turn: Turn) -> None:
     """Sync again after a rollback. Notify the workers that API keys may be missing until then."""
     keys.notify_workers(turn, ())

@@ -103,6 +103,7 @@ def _note_away(turn: Turn, sender: Peer, beat: Heartbeat) -> None:
 
 def beat(turn: Turn, _key: str = "") -> None:
     """Send a heartbeat to everyone, including nodes that this one does not know yet."""
+    rollback.count_time(turn)
     turn.broadcasts.append(heartbeat(turn))
     turn.after("heartbeat", "", turn.state.config.health_interval)
 

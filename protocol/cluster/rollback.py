@@ -70,6 +70,26 @@ def note(turn: Turn, sender: Peer, report: Heartbeat | SyncRequest) -> bool:
     return True
 
 
+def silent(turn: Turn) -> set[Peer]:
+    """The known nodes whose heartbeat is overdue, although they may not count as down yet."""
+    state = turn.state
+    late = turn.now - 3 * state.config.health_interval // 2
+    recent = {peer for peer, view in state.peers.items() if view.last_seen >= late}
+    return {*state.known} - recent - {turn.me}
+
+
+def count_time(turn: Turn) -> None:
+    """Raft's acknowledgements are promises too, which this node does not see. While a peer is
+    silent, its members' databases have writes on two nodes only. So each heartbeat counts as one
+    more promise then, and the other node notices a rollback of this one (F409)."""
+    state = turn.state
+    if (quiet := silent(turn)) and not state.syncing:
+        records = (state.replicas[one].record for one in state.awake)
+        if any(len(one.joined) > 2 and not quiet.isdisjoint(one.peers) for one in records):
+            state.promised += 1
+            turn.write_identity()
+
+
 def on_rollback_notice(turn: Turn, sender: Peer, notice: RollbackNotice) -> bool:
     """Returns whether this store was rolled back. If so, none of its state is trusted (P62)."""
     state = turn.state

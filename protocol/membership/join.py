@@ -41,7 +41,7 @@ from protocol.state.rounds import Backoff
 from protocol.turn import Turn
 from protocol.wire.messages import JoinOrder, JoinRequest
 from protocol.wire.records import Member, Record, enough
-from protocol.wire.rows import EpochPromise, Joining
+from protocol.wire.rows import EpochPromise, Joining, RolledBack
 
 FOREIGN = "data_foreign"
 """An exit cause: it cannot serve until an operator acts, so the others go on without it (F110)."""
@@ -49,6 +49,15 @@ FOREIGN = "data_foreign"
 
 def set_lost(turn: Turn, replica: Replica, lost: Lost) -> None:
     replica.membership.lost = lost
+    turn.state.reindex(replica)
+
+
+def set_rolled_back(turn: Turn, replica: Replica, row: RolledBack | None) -> None:
+    if row is not None:
+        turn.write(f"rolledback/{replica.incarnation}", row)
+    elif replica.membership.rolled_back is not None:
+        turn.erase(f"rolledback/{replica.incarnation}")
+    replica.membership.rolled_back = row
     turn.state.reindex(replica)
 
 
@@ -192,6 +201,9 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
     if anew:
         replica.membership.joining = own.join
         turn.write(f"joining/{incarnation}", Joining(incarnation, own.join))
+    if replica.membership.lost == "stale":  # the join begins with an empty directory
+        set_rolled_back(turn, replica, None)
+        set_lost(turn, replica, "missing")
     if anew and own.raft:
         promises.fence(turn, replica, replica.record.version.epoch)
         rollback.rejoined(turn, replica)
@@ -250,6 +262,7 @@ def forget_copy(turn: Turn, replica: Replica) -> None:
 def begin_anew(turn: Turn, replica: Replica) -> None:
     """A new generation has begun, so what was known about the old one's replicas is void."""
     own = replica.record.member(turn.me)
+    set_rolled_back(turn, replica, None)
     replica.membership = MembershipState()
     turn.state.vanished.discard(replica.incarnation)
     set_lost(turn, replica, "" if own is not None and own.raft else "missing")
@@ -259,6 +272,8 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bo
     """Note what data is left. An incomplete copy is kept. ``starting``: it was never ready."""
     machine.end(turn, replica)
     process.end_join_requests(turn, replica)
+    if replica.membership.lost == "stale":
+        return
     several = len(replica.record.members) > 1
     if exited.cause == "data_missing":
         forget_copy(turn, replica)

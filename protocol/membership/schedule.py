@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from protocol import limits
 from protocol.cluster import epochs, liveness
-from protocol.membership import change, observe, rebalance, sleepers
+from protocol.membership import change, observe, rebalance, sleepers, stale
 from protocol.replica import process
 from protocol.replica.transitions import fire
 from protocol.state.replica import Replica
@@ -19,6 +19,7 @@ from protocol.wire.messages import ReplicaStatusRequest
 def poll(turn: Turn) -> None:
     """Begin the next repairs, with each heartbeat and more often while there is work."""
     observe.note_silence(turn)
+    stale.keep_tails(turn)
     moves = rebalance.poll(turn)
     if not liveness.eligible(turn, turn.me):
         return

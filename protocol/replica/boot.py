@@ -15,6 +15,7 @@ from protocol.hibernate import machine as hibernation
 from protocol.history import archive
 from protocol.ids import derived
 from protocol.inputs import Boot
+from protocol.membership import stale
 from protocol.reconfigure import fence
 from protocol.replica import origin
 from protocol.replica.transitions import fire
@@ -43,6 +44,7 @@ from protocol.wire.rows import (
     ProcessMark,
     ReplicaPorts,
     Retired,
+    RolledBack,
     Seen,
     Unstarted,
     UploadDue,
@@ -82,6 +84,7 @@ def on_boot(turn: Turn, boot: Boot) -> None:
     archive.resume(turn, loaded.get(UploadDue, []))
     if state.forgotten:
         rollback.request_lost_promises(turn)
+    stale.notify_suspects(turn)
     liveness.beat(turn)
     if state.syncing:
         turn.after("sync", "", limits.SYNC_TIMEOUT)
@@ -111,6 +114,7 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
     unstarted = {row.incarnation: row for row in loaded.get(Unstarted, [])}
     accepted = {row.incarnation: row for row in loaded.get(Accepted, [])}
     prepared = {row.incarnation: row.epoch for row in loaded.get(PreparedDrop, [])}
+    rolled_back = {row.incarnation: row for row in loaded.get(RolledBack, [])}
     turn.decide(
         "cluster manager started", None, f"store {turn.state.store}", databases=len(records)
     )
@@ -135,6 +139,8 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
             state, resting = "hibernating", True
         # A new member has no Raft port before it is admitted, and no data either (R44).
         lost = "missing" if key in joining or not member.raft else ""
+        if key in rolled_back and not rolled_back[key].suspects:
+            lost = "stale"
         replica = Replica(
             record,
             state,
@@ -144,7 +150,7 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
                 "none", *ports, moved_from=moved.get(key, 0), unstarted=unstarted.get(key)
             ),
             sleep=SleepState(resting=resting),
-            membership=MembershipState(lost, joining.get(key, 0)),
+            membership=MembershipState(lost, joining.get(key, 0), rolled_back=rolled_back.get(key)),
             drop=DropState(prepared.get(key, 0)),
             fence=FenceState(accepted.get(key)),
         )
@@ -157,6 +163,8 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
         found.append(replica)
     # Only once every port is held: a start must not take the port of another database (F84).
     for replica in found:
+        stale.keep_aside(turn, replica)
+        stale.keep_tail(turn, replica)
         _resume_one(turn, replica)
         origin.link(turn, replica)
         dropping.note_promise(turn, replica)  # what an epoch was promised for is not stored
@@ -171,6 +179,7 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
         "unstarted": unstarted,
         "withdrawn": prepared,
         "accepted": accepted,
+        "rolledback": rolled_back,
     }
     for kind, of_kind in by_kind.items():
         for incarnation in sorted(of_kind.keys() - turn.state.replicas.keys()):

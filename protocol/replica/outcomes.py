@@ -20,7 +20,7 @@ from protocol.inputs import (
     Snapshotted,
     VotersRemoved,
 )
-from protocol.membership import change, join, observe, schedule
+from protocol.membership import change, join, observe, schedule, stale
 from protocol.reconfigure import fence, member
 from protocol.replica import bootstrap, process, startup
 from protocol.replica.transitions import fire, set_error
@@ -191,6 +191,7 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
     turn.cancel("reprobe", replica.incarnation)
     gates.on_exit(replica)
     requests.reroute_waiters(turn, replica)
+    stale.keep_aside(turn, replica)
     if replica.discard:
         process.remove(turn, replica)
         return

@@ -423,6 +423,8 @@ def remove(turn: Turn, replica: Replica) -> None:
     bootstrap.forbid(turn, replica)
     if replica.fence.accepted is not None:
         turn.erase(f"accepted/{incarnation}")
+    if replica.membership.rolled_back is not None:
+        turn.erase(f"rolledback/{incarnation}")
     if replica.drop.epoch:
         turn.erase(f"withdrawn/{incarnation}")
     turn.act(ReleasePorts(replica.ticket))

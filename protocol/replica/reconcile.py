@@ -14,7 +14,7 @@ from protocol.drop import dropping, quarantine
 from protocol.hibernate import machine as hibernation
 from protocol.hibernate import stopping, voting, wake
 from protocol.ids import Peer
-from protocol.membership import change, join, observe, schedule
+from protocol.membership import change, join, observe, schedule, stale
 from protocol.reconfigure import coordinator, fence, orders
 from protocol.replica import bootstrap, endings, process
 from protocol.replica.transitions import Subject, fire
@@ -36,6 +36,7 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
     before = turn.state.records.get(message.record.incarnation)
     if rollback.on_record(turn, message.record):
         directory_sync.begin_syncing(turn)
+        stale.on_rollback(turn)
     record = directory.merge(turn, message.record)
     if record is None:
         if sender != turn.me:

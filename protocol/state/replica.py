@@ -18,12 +18,12 @@ from protocol.effects import Decision, Problem, Start
 from protocol.ids import Peer
 from protocol.state import rounds
 from protocol.wire.records import Record, Seal
-from protocol.wire.rows import Accepted, EpochPromise, Unstarted
+from protocol.wire.rows import Accepted, EpochPromise, RolledBack, Unstarted
 
 STARTING: Final = ("creating", "waking")
 SERVING: Final = ("active", "idle", "replacing")
 
-Lost = Literal["", "missing", "damaged", "foreign", "no room"]
+Lost = Literal["", "missing", "damaged", "stale", "foreign", "no room"]
 ProbeFor = Literal["idle", "vote", "seal", "reach", "serve", "rebuild", "replace"]
 
 
@@ -206,7 +206,8 @@ class MembershipState:
     # As a member that needs a copy of the data.
     lost: Lost = ""
     """Why it cannot serve. ``missing``: no data, or an incomplete copy. ``damaged``: rqlited
-    crashes on it (P54). ``foreign``: from another major version (F110). ``no room``: full disk."""
+    crashes on it (P54). ``foreign``: from another major version (F110). ``no room``: full disk.
+    ``stale``: its log may have been rolled back, or hold a second past (P71)."""
     joining: int = 0
     """The join stamp of an incomplete copy, or 0. Durable."""
     copied: bool = False
@@ -220,6 +221,8 @@ class MembershipState:
     """How many diverged copies it has discarded in a row, and when the last one."""
     copy_size: int = 0
     """Bytes of disk that a new copy needs, by the last probe or join order."""
+    rolled_back: RolledBack | None = None
+    """Durable (P71)."""
 
     # As the Raft leader, or as the coordinator of a hibernating database.
     stage: str = "stable"
@@ -388,7 +391,7 @@ class Replica:
         stamps, joining = [one.join for one in self.record.joined], self.membership.joining
         begun = joining != 0 and joining in stamps and not self.membership.copied
         alone = len(self.record.members) == 1 or (begun and len(stamps) == 2)
-        return self.membership.lost in ("missing", "damaged") and not alone
+        return self.membership.lost in ("missing", "damaged", "stale") and not alone
 
     @property
     def requests_copy(self) -> bool:
@@ -400,7 +403,7 @@ class Replica:
         """The status may report it, or it differs from other replicas with the same members."""
         own = self.membership
         repaired = own.absent or own.requested_at or own.offers.live
-        return bool(self.error or self.sleep.conflict or own.lost or repaired)
+        return bool(self.error or self.sleep.conflict or own.lost or own.rolled_back or repaired)
 
     def sleeps_after(self, config: Config) -> int:
         """Its idle time before hibernation (µs); 0 means never."""

@@ -101,6 +101,8 @@ TAGS: Final[dict[int, type]] = {
     70: rows.Known,
     71: rows.Retired,
     72: rows.Forgotten,
+    119: rows.RolledBack,
+    228: messages.KeepAsideOrder,
     75: rows.Moved,
     77: rows.Joining,
     78: rows.Identity,

@@ -146,6 +146,17 @@ class LostPromisesResponse:
     promises: tuple[HighestPromise, ...]
 
 
+@frozen
+class KeepAsideOrder:
+    """Direct, from a member whose data directory was rolled back: it has served the database
+    without the receiver, which keeps its own past aside and is rebuilt (P71). ``join`` is the
+    receiver's join stamp in ``generation``."""
+
+    incarnation: str
+    generation: int
+    join: int
+
+
 class Entry(NamedTuple):
     """One record of a leaf, without its contents. ``hash`` is the first 8 bytes of its digest."""
 
@@ -982,6 +993,7 @@ Message = (
     | RollbackNotice
     | LostPromisesRequest
     | LostPromisesResponse
+    | KeepAsideOrder
     | SyncRequest
     | SyncPage
     | SyncNames

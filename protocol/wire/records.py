@@ -361,6 +361,9 @@ def join(left: Record, right: Record) -> Record:
     the later stamp, the later preference and bookmarks (F20), and the higher token generation
     (P24). A quarantine ends only in a later generation, whatever else is written (P15)."""
     assert left.incarnation == right.incarnation
+    if left.version == right.version and (left.phase, left.seal) != (right.phase, right.seal):
+        # Only a rolled-back store writes a version twice. All nodes must choose alike (P62).
+        left, right = sorted((left, right), key=lambda one: (one.phase, one.seal or ()))
     later = left if left.version >= right.version else right
     if left.version.generation == right.version.generation and "quarantined" in (
         left.phase,

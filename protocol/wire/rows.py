@@ -5,7 +5,7 @@ are ``identity``, ``name/<internal>``, ``promise/<incarnation>``, ``instance/<in
 ``record/<incarnation>`` (a :class:`protocol.wire.records.Record`), ``key/<sha256>`` (a
 :class:`protocol.wire.records.ApiKey`), ``limit/<app>/<kind>``, ``seen/<store id>``,
 ``known/<peer>``, ``retired/<peer>``, ``forgotten/<incarnation>``, ``moved/<incarnation>``,
-``joining/<incarnation>``, ``accepted/<incarnation>``,
+``joining/<incarnation>``, ``accepted/<incarnation>``, ``rolledback/<incarnation>``,
 ``unstarted/<incarnation>`` and ``withdrawn/<incarnation>``.
 """
 
@@ -161,6 +161,18 @@ class Forgotten:
     (P62)."""
 
     incarnation: str
+
+
+@frozen
+class RolledBack:
+    """A member's data directory was rolled back (P71). Without ``suspects``, this replica is stale
+    until its rebuild begins. With them, it has served without these members of ``generation``."""
+
+    incarnation: str
+    generation: int = 0
+    suspects: tuple[Member, ...] = ()
+    keep: bool = False
+    """This member is a suspect itself, so its past is kept aside before the rebuild."""
 
 
 @frozen

@@ -52,6 +52,13 @@ def log_writes(files: ReplicaFiles, after: int, through: int) -> Iterator[Write]
         raise Gap(f"the Raft log lacks the entries before {hole.index}") from None
 
 
+def _tail(files: ReplicaFiles, after: int, end: LogEnd) -> Iterator[Write]:
+    """A tail is named by its last term, so it must not have the entries of a later leader."""
+    yield from log_writes(files, after, end.index)
+    if [one.term for one in _entries(files, end.index, end.index)] != [end.term]:
+        raise Gap(f"a leader has replaced entry {end.index} of the Raft log")
+
+
 def _writes(files: ReplicaFiles, after: int, through: int) -> Iterator[Write]:
     wanted = after + 1
     for entry in _entries(files, wanted, through):
@@ -140,8 +147,8 @@ class History:
         return new
 
     def keep_tail(self, files: ReplicaFiles, generation: int) -> LogEnd | None:
-        """The end of a stopped replica's log; None if it has no entry. What is not archived yet
-        becomes a provisional tail. Raises :class:`HistoryError`."""
+        """The end of a replica's log; None if it has no entry. What is not archived yet becomes a
+        provisional tail. Raises :class:`HistoryError`, also if rqlited runs and cuts the log."""
         term, index = last_entry(files)
         if not index:
             return None
@@ -155,7 +162,7 @@ class History:
                 after = min(after, snapshot_end(files)[1])
             if after < index:
                 self.create()
-                writes = log_writes(files, after, index)
+                writes = _tail(files, after, end)
                 segments.write_entries(self.path, self.id, generation, after, index, writes, term)
         self.sync()
         return end

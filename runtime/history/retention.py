@@ -30,7 +30,7 @@ from runtime.machine.reserve import DiskReserve
 
 STAGED: Final = "staged-"
 """Begins the id of the history of an imported file."""
-OTHERS: Final = ("dropped.json", "aside", "cut-off")
+OTHERS: Final = ("dropped.json", "aside")
 """A directory with one of these is not deleted here: it may have the last copy of something."""
 POLL_S: Final = 5.0
 _SWEEP_S: Final = 3600.0

@@ -114,6 +114,7 @@ class Monitor:
         """Nodes that did not answer for an earlier page of the current listing."""
         self._awake = deque([0] * STEPS, STEPS)
         self._pace = Pace()
+        self.gauges: dict[str, Callable[[], int]] = {}
         self.findings: list[Callable[[], list[Finding]]] = []
         """Each returns problems of this node that the status of any node shows."""
         self.raft_ports = RaftPorts(self._other_members, self._is_at)
@@ -197,6 +198,7 @@ class Monitor:
             **health.of_cluster(self._state, self._clock()),
             **self.usage.totals(),
             **self._consumption.sample(),
+            **{name: read() for name, read in self.gauges.items()},
             "stored_bytes": sum(self.sizes.values()),
         }
 

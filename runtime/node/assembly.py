@@ -373,6 +373,9 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         monitor.live,
         monitor.names.shown,
     )
+    erasures.elsewhere.append(histories.cut_off.erase)
+    monitor.findings.append(histories.cut_off.problems)
+    monitor.gauges["cut_off_files"] = lambda: len(histories.cut_off.files())
     audit = AuditLog(data_dir, network, config.peer, monitor.names.shown, monitor.live)
     bucket = None
     if means.history_secret is not None:

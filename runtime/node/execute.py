@@ -137,6 +137,8 @@ class Executor:
             effects.Fetch: partial(processes.start_soon, self._fetch),
             effects.BeginGeneration: self._begin_generation,
             effects.ReadLogEnd: partial(processes.start_soon, self._read_log_end),
+            effects.KeepTail: histories.cut_off.keep_tail,
+            effects.KeepAside: self._keep_aside,
             effects.Upload: partial(processes.start_soon, self._upload),
             effects.Evict: partial(processes.start_soon, self._evict),
             effects.Gate: self._gate,
@@ -321,7 +323,8 @@ class Executor:
             origin = None
             if action.mode == "bootstrap" and action.generation.origin.history:
                 origin = partial(self._materialize, action)
-            ended = await self._supervisor.run(spec, on_ready, progressed, origin)
+            kept = partial(self._histories.cut_off.settled, action.incarnation)
+            ended = await self._supervisor.run(spec, on_ready, progressed, origin, kept)
         finally:
             if self._runs.get(action.incarnation) == action.run:
                 del self._runs[action.incarnation]
@@ -516,6 +519,10 @@ class Executor:
         except (HistoryError, OSError) as error:
             log.warning("end of the log not read", database=action.internal, because=str(error))
         self._report(inputs.LogEndRead(0, action.request, action.incarnation, end))
+
+    def _keep_aside(self, action: effects.KeepAside) -> None:
+        self._sealed_files.forget(action.incarnation)
+        self._histories.cut_off.keep_aside(action)
 
     async def _upload(self, action: effects.Upload) -> None:
         assert self._bucket is not None, "only with Config.bucket"

@@ -10,7 +10,7 @@ from protocol.cluster import epochs, liveness, maintenance, rollback
 from protocol.hibernate import seal, voting, wake
 from protocol.ids import Peer
 from protocol.inputs import VotersRemoved
-from protocol.membership import change, join, observe, plan, schedule, sleepers
+from protocol.membership import change, join, observe, plan, schedule, sleepers, stale
 from protocol.replica import admission, orphans, reconcile, startup
 from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound
@@ -95,6 +95,30 @@ REBUILDING: Final[tuple[Ablation, ...]] = (
         "a replica on which rqlited always dies is kept",
         replaced(limits, "DAMAGED", 1 << 30),
         ("replica_damaged",),
+    ),
+    Ablation(
+        "P71",
+        "a rolled-back member votes",
+        replaced(stale, "_distrust", nothing),
+        ("directory_rolled_back",),
+    ),
+    Ablation(
+        "P71",
+        "a rollback to a time without promises is not noticed",
+        replaced(rollback, "count_time", nothing),
+        ("directory_rolled_back",),
+    ),
+    Ablation(
+        "P71",
+        "writes that were cut off are not kept",
+        replaced(stale, "keep_aside", nothing),
+        ("directory_rolled_back_unseen",),
+    ),
+    Ablation(
+        "P71",
+        "a new leader cuts a log before its tail is kept",
+        replaced(stale, "keep_tail", nothing),
+        ("directory_rolled_back_unseen",),
     ),
 )
 

@@ -191,6 +191,23 @@ class Table:
             )
 
 
+class ForkedTable(Table):
+    """A table with two pasts. A read may show either, so only the acknowledgements are kept."""
+
+    def __init__(self, before: Table) -> None:
+        super().__init__(before.database, before.sent, before._lineage)
+        self._due.extend((*before._confirmed, *before._due))
+
+    def saw(self, rows: list[int], count: int, begun: int, ended: int | None = None) -> None:
+        del rows, count, begun, ended
+
+    def saw_sealed(self, rows: list[int], as_of: int) -> None:
+        del rows, as_of
+
+    def saw_newest(self, count: int, begun: int, ended: int) -> None:
+        del count, begun, ended
+
+
 @define
 class DroppedDatabase:
     """A database whose drop was requested, and when the operator got success or failure."""
@@ -211,6 +228,13 @@ class History(Answers):
         self._former: dict[str, DroppedDatabase] = {}
         """By incarnation."""
         self._exists = True
+        self.forked = ""
+        """The incarnation that has two pasts, if any (``sim.checks.rollbacks``)."""
+
+    def fork(self, incarnation: str) -> None:
+        self.forked = incarnation
+        if self._tables:
+            self._tables[max(self._tables)] = ForkedTable(self._tables[max(self._tables)])
 
     @property
     def exists(self) -> bool:

@@ -72,6 +72,8 @@ class Checks:
         self._writers: dict[tuple[str, int, int], str] = {}
         """(incarnation, generation, epoch) → the store id of the node that wrote records in that
         epoch."""
+        self._restored: set[tuple[str, str]] = set()
+        """(incarnation, store) that were restored together, and so may write a version again."""
         self._versions: dict[tuple[str, Version], tuple[Record, set[str]]] = {}
         """(incarnation, version) → the record, and the machines that have ever stored it.
         ``members`` is not compared: it is a register of its own."""
@@ -213,7 +215,11 @@ class Checks:
             token_generation=row.token_generation,
             token_reserved=row.token_reserved,
         )
-        if row is not first and row != facts:
+        if (
+            row is not first
+            and row != facts
+            and (row.incarnation, version.writer) not in self._restored
+        ):
             raise Violation(
                 "P5", f"two records of {row.incarnation} have version {version}: {first}, {row}"
             )
@@ -278,6 +284,9 @@ class Checks:
         self._creations = {
             key: one for key, one in self._creations.items() if key[1].coordinator != machine.name
         }
+        if machine.disk.rolled_back and (identity := machine.disk.rows.get("identity")):
+            store, replicas = wire.decode_row(identity).store, machine.disk.directories
+            self._restored |= {(key, store) for key, one in replicas.items() if one.rolled_back}
         own = _promises(machine, "identity")
         others = machine.sites.values()
         witnesses = {one.peer for one in others if _promises(one, f"known/{machine.peer}") > own}

@@ -162,6 +162,10 @@ class Quorums:
         witnesses = self._witnesses.get(machine.peer)
         return witnesses is not None and 2 * len(witnesses) < len(machine.sites)
 
+    def rollback_witnessed(self) -> bool:
+        """Whether some peer remembers a newer state of each store that was rolled back."""
+        return all(self._witnesses.values())
+
     def promised_twice_undetectably(self, incarnation: str, epoch: int) -> bool:
         """Whether a rolled-back store has promised this epoch again, in a majority without a
         witness of the rollback. No protocol can prevent this: it is the known gap of P62."""

@@ -8,6 +8,7 @@ draw from a random stream of their own.
   during an operation.
 - ``histories``: forks, uploads and evictions.
 - ``durability``: the known ways to lose an acknowledged write.
+- ``rollbacks``: a data directory is put back to a backup.
 - ``apart``, ``late``: one-way partitions, and delayed messages.
 - ``lives``, ``healing``, ``calm``: soak runs, recovery without clients, and no faults at all.
 """

@@ -76,6 +76,14 @@ class Directory:
     """``db.sqlite`` is on the disk. rqlited never syncs it."""
     torn: bool = False
     """``db.sqlite`` lacks its last row. The next start makes the file anew."""
+    rolled_back: bool = False
+    """It was restored from a backup, and has followed no leader since."""
+    past: int = 0
+    """``Group.past`` when it last followed a leader."""
+    overwritten: bool = False
+    """A leader of another past has cut committed rows off its log."""
+    own_past: tuple[int, ...] = ()
+    """Its rows when it last archived its log, or kept the tail (P71)."""
     pid: int = 0
     """The rqlited that has this directory open, or 0."""
     generation: int = 1
@@ -107,6 +115,12 @@ class Directory:
         first = max(self.last, self.index) + 1
         return found | {at: rows for at, rows in enumerate(self.uncommitted, first) if rows}
 
+    def keep_past(self, through: int) -> None:
+        """Its history now has the entries up to this index."""
+        count = bisect_left(self.entries, (through + 1,))
+        if count > len(self.own_past) and not self.overwritten:
+            self.own_past = tuple(row for _, row in self.entries[:count])
+
     def bootstrap(self, generation: Generation, rows: list[int]) -> None:
         """Write a generation's first snapshot, with the rows of its origin."""
         self.generation, self.values = generation.number, list(rows)
@@ -126,6 +140,8 @@ class Directory:
     def commit(self, entry: Entry, index: int) -> None:
         """Apply the entry of this index on the leader's replica. Followers copy the result
         (:meth:`Directory.apply`)."""
+        if self.past:
+            entry.rebase(self.state)
         self.state, rows = entry.apply(self.state)
         entry.result = self.state
         if rows:
@@ -217,6 +233,8 @@ class Disk:
         """By incarnation."""
         self.rolled_back = False
         """Its replicas were put back to an older state, so their indexes may be used again."""
+        self.kept_aside: dict[str, tuple[int, ...]] = {}
+        """Incarnation → the rows that wait for the operator, and are reported (P71)."""
         self.slowness = 1
         """Every fsync takes this many times as long."""
         self.full = False
@@ -297,6 +315,7 @@ class Disk:
         log = self.history(directory.incarnation).log(directory.generation)
         after = log.reach(directory.cut)
         log.add(after, min(through, directory.log_end.index), directory.writes(after))
+        directory.keep_past(through)
         index = directory.snapshot_index
         written = directory.entries and directory.entries[-1][0] > max(log.checkpoints, default=0)
         if checkpoint and written and index:
@@ -324,6 +343,13 @@ class Disk:
         after = min(log.reach(max(cut, min(log.checkpoints, default=0))), end.index)
         keep_provisional(history, end, Tail(after, directory.writes(after)))
         return end
+
+    def keep_aside(self, incarnation: str) -> None:
+        """Execute :class:`protocol.effects.KeepAside`."""
+        if (found := self.directories.pop(incarnation, None)) is not None:
+            self.histories.pop(incarnation, None)
+            before = self.kept_aside.get(incarnation, ())
+            self.kept_aside[incarnation] = (*before, *found.own_past)
 
     def lose_power(self) -> None:
         """Database files that were not synced lose pages, and keep their stamps."""
@@ -367,6 +393,7 @@ class Disk:
         self.rolled_back = True
         for directory in self.directories.values():
             directory.crash(self._rng)
+            directory.rolled_back = True
         self.lose_power()
 
 

@@ -36,6 +36,9 @@ class Entry:
         """Returns the new state row, and the rows to insert."""
         return state, self.rows
 
+    def rebase(self, state: StateRow) -> None:
+        """Accept that it was computed in another past of the database (P71)."""
+
 
 @define(eq=False, kw_only=True)
 class Takeover(Entry):
@@ -59,6 +62,9 @@ class Batch(Entry):
 
     def fenced(self, state: StateRow) -> bool:
         return state.epoch > self.epoch
+
+    def rebase(self, state: StateRow) -> None:
+        self.base = state.batches
 
     def apply(self, state: StateRow) -> tuple[StateRow, tuple[int, ...]]:
         if self.fenced(state):

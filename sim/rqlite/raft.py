@@ -11,6 +11,7 @@ respect the model is better than rqlite: a new leader serves weak reads only onc
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from typing import Final
 
 from attrs import Factory, define
@@ -53,6 +54,8 @@ class Groups:
     """(incarnation, generation) → its group, and the voters of its first snapshot."""
     ledgers: dict[tuple[str, int], Writes] = Factory(dict[tuple[str, int], Writes])
     """(incarnation, generation) → every write that it has committed. Only checks read them."""
+    on_fork: Callable[[str, str], None] | None = None
+    """Called with incarnation and internal name when a database gets a second past (P71)."""
 
     def ledger(self, incarnation: str, generation: int) -> Writes:
         return self.ledgers.setdefault((incarnation, generation), {})
@@ -105,6 +108,10 @@ class Group:
     tail: list[Entry] = Factory(list[Entry])
     """Entries that the leader has appended and that no majority has yet: any prefix of them may
     survive the leader."""
+    past: int = 0
+    """How often a rolled-back member has helped to elect a leader without committed rows."""
+    _committed: int = 0
+    """How many rows are committed."""
     _moved_at: int = 0
     _moves: deque[tuple[int, int]] = Factory(lambda: deque(maxlen=1000))
     """(time, index) of recent changes. Under steady writes a follower lags but keeps advancing."""
@@ -369,6 +376,16 @@ class Group:
         self.leader, leader.leader = leader, True
         self._elected_at = self._stable_since = leader.host.schedule.now
         self.index = max(self.index, leader.directory.index)
+        forgetful = any(one.directory.rolled_back for one in (leader, *electors))
+        if forgetful and len(leader.directory.values) < self._committed:
+            tail = []
+            self.past = leader.directory.past = self.past + 1
+            ledger, has = leader.directory.ledger, {*leader.directory.values}
+            for index in [at for at, rows in ledger.items() if not has.issuperset(rows)]:
+                del ledger[index]  # ``sim.checks.rollbacks`` demands that these are kept aside
+            if self.groups.on_fork is not None:
+                self.groups.on_fork(leader.start.incarnation, leader.start.internal)
+        leader.directory.rolled_back = False
         for index, entry in enumerate(tail, self.index + 1):
             leader.directory.commit(entry, index)
         self._advance(1 + len(tail))
@@ -437,6 +454,9 @@ class Group:
         leader = self.leader
         if leader is None or member is leader:
             return
+        member.directory.rolled_back = False
+        if member.directory.past != leader.directory.past:
+            _overwrite(member.directory, leader.directory)
         mine, theirs = member.directory.values, leader.directory.values
         member.directory.state = leader.directory.state
         same = min(len(mine), len(theirs))
@@ -460,6 +480,7 @@ class Group:
         if leader is not None:
             leader.directory.index = self.index
             self._same_log(leader.directory)
+            self._committed = len(leader.directory.values)
             self._moved_at = leader.host.schedule.now
             self._moves.append((self._moved_at, self.index))
 
@@ -468,14 +489,27 @@ def _rows(directory: Directory, entries: list[Entry]) -> tuple[Rows, ...]:
     """The rows that each entry would insert if they were applied to this replica."""
     state, found = directory.state, list[Rows]()
     for entry in entries:
+        if directory.past:
+            entry.rebase(state)
         state, rows = entry.apply(state)
         found.append(rows)
     return tuple(found)
 
 
-def _log_length(member: Member) -> tuple[int, int]:
+def _overwrite(own: Directory, leader: Directory) -> None:
+    """Cut a log back to where it agrees with that of a leader of another past."""
+    pairs = enumerate(zip(own.values, leader.values, strict=False))
+    common = next((row for row, (one, other) in pairs if one != other), len(leader.values))
+    if common < len(own.values):
+        own.overwritten, own.values = True, own.values[:common]
+        own.entries = own.entries[:common]
+        own.snapshot, own.folded = min(own.snapshot, common), min(own.folded, common)
+    own.past = leader.past
+
+
+def _log_length(member: Member) -> tuple[int, int, int]:
     """Orders members by their logs: each entry that matters adds rows or raises the epoch."""
-    return len(member.directory.values), member.directory.state.epoch
+    return member.directory.past, len(member.directory.values), member.directory.state.epoch
 
 
 _READ: Final = timings.WEAK_READ

@@ -27,7 +27,7 @@ from protocol.limits import (
 from protocol.node import Config
 from protocol.turn import Turn
 from sim import timings
-from sim.checks import data_loss, histories, quiescence, quiet
+from sim.checks import data_loss, histories, quiescence, quiet, rollbacks
 from sim.checks.invariants import Checks
 from sim.scenario import preload
 from sim.scenario.expect import Expectations, Finding
@@ -185,6 +185,7 @@ def play(
         paths=paths,
     )
     world.on_step = on_step
+    rollbacks.watch(world)
     for cluster in world.clusters.values():
         preload.put(world, cluster, scenario.machines.asleep)
     workload = Workload(world, scenario.workload)
@@ -205,6 +206,7 @@ def play(
             nothing_left = quiescence.quiet(world)
             world.on_decision = quiet.check_decision if nothing_left else None
             _check_liveness(world, checks, scenario)
+            rollbacks.check(world, checks.quorums)
             if nothing_left:  # checked last: by now the heartbeats have reached everybody
                 _check_eligible(world)
                 digest = world.trace.digest()

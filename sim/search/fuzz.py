@@ -30,6 +30,7 @@ from sim.generators import (
     operators,
     replacements,
     restores,
+    rollbacks,
 )
 from sim.scenario import writer
 from sim.scenario.play import play
@@ -56,6 +57,7 @@ GENERATORS: Final[dict[str, Callable[[int], Scenario]]] = {
     "replacements": replacements.scenario,
     "histories": histories.scenario,
     "restores": restores.scenario,
+    "rollbacks": rollbacks.scenario,
 }
 """The profiles that choose their own number of nodes. ``make seeds`` runs a share of each."""
 SIZED: Final = ("mixed", "cluster", "creations")

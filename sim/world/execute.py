@@ -369,6 +369,17 @@ class Executor:
             )
         self.machine.disk.move_to_trash(action.incarnation)
 
+    def keep_tail(self, action: effects.KeepTail) -> None:
+        directory = self.machine.disk.directory(action.incarnation)
+        if directory is not None:
+            directory.keep_past(directory.log_end.index)
+
+    def keep_aside(self, action: effects.KeepAside) -> None:
+        directory = self.machine.disk.directory(action.incarnation)
+        if directory is not None and directory.pid:
+            raise Violation("P71", f"{action.internal} is kept aside under pid {directory.pid}")
+        self.machine.disk.keep_aside(action.incarnation)
+
     # The channel to the workers.
 
     def gate(self, action: effects.Gate) -> None:
@@ -468,6 +479,8 @@ HANDLERS: Final[dict[type, Callable[[Executor, Any], None]]] = {
     effects.Contents: Executor.contents,
     effects.Terminate: Executor.terminate,
     effects.Trash: Executor.trash,
+    effects.KeepTail: Executor.keep_tail,
+    effects.KeepAside: Executor.keep_aside,
     effects.Gate: Executor.gate,
     effects.Forget: Executor.forget,
     effects.Answer: Executor.answer,

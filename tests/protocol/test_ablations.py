@@ -67,6 +67,10 @@ def copied() -> None:
 
 
 PROOFS: Final[dict[str, Callable[[], None]]] = {
+    "P71 a rolled-back member votes": story("directory_rolled_back"),
+    "P71 a rollback to a time without promises is not noticed": story("directory_rolled_back"),
+    "P71 writes that were cut off are not kept": story("directory_rolled_back_unseen"),
+    "P71 a new leader cuts a log before its tail is kept": story("directory_rolled_back_unseen"),
     "R44 a dead member stays a member": (
         test_replacement.test_R44_P51_who_is_silent_for_too_long_is_replaced
     ),

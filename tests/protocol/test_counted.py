@@ -13,6 +13,7 @@ from protocol.turn import Turn
 from protocol.wire.messages import (
     CreateRequest,
     HighestPromise,
+    JoinRequest,
     LostPromisesResponse,
     PromiseRequest,
     RecordUpdate,
@@ -139,7 +140,9 @@ def test_P62_every_other_member_has_to_tell_and_the_highest_that_is_told_is_spen
     copy = dict(world.machines["p3"].rows)
     slept_and_woken(world)
     (incarnation,) = world.incarnations()
-    world.lose = only(LostPromisesResponse)
+    # A rebuild would make the lost promises irrelevant (P71).
+    lost = LostPromisesResponse | JoinRequest | ReplicaStatus
+    world.lose = lambda _from, _to, message: isinstance(message, lost)
     restored(world, "p3", copy)
     world.run(8 * SECOND)
     assert world.syncing() == set()

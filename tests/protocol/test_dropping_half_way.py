@@ -93,7 +93,7 @@ def test_F340_a_drop_does_without_one_of_five_members() -> None:
     assert drop(world, "p1") == ""
 
 
-def test_F340_two_of_five_that_have_lost_their_promises_hold_a_drop_up_and_say_so() -> None:
+def test_P71_two_of_five_that_were_rolled_back_are_rebuilt_and_hold_no_drop_up() -> None:
     world = created(5, rf=5)
     earlier = {peer: dict(world.machines[peer].rows) for peer in ("p4", "p5")}
     slept_and_woken(world)
@@ -101,6 +101,19 @@ def test_F340_two_of_five_that_have_lost_their_promises_hold_a_drop_up_and_say_s
         world.crash(peer)
         world.machines[peer].rows = rows
     for peer in earlier:
+        world.boot(peer)
+    world.run(10 * SECOND)
+    assert not any(world.state(peer).forgotten or world.state(peer).incomplete for peer in earlier)
+    assert drop(world, "p1") == ""
+
+
+def test_F340_two_of_five_that_have_lost_their_promises_hold_a_drop_up_and_say_so() -> None:
+    world = created(5, rf=5)
+    slept_and_woken(world)
+    for peer in ("p4", "p5"):
+        world.crash(peer)
+        world.machines[peer].rows = {}
+    for peer in ("p4", "p5"):
         world.boot(peer)
     world.run(10 * SECOND)
     assert drop(world, "p1") == "members-unheard"

@@ -104,9 +104,8 @@ def test_F84_P42_the_ports_of_the_last_starts_are_held_before_anything_starts(ra
         *replica_rows("123", "s3-1-00", name="b"),
         rows.ReplicaPorts("s3-1-00", "myapp_b", 0, raft),
     )
-    *held, _gate, requested = Bench(
-        *replica_rows(phase="active"), *other, hibernation_timeout=0
-    ).effects.actions
+    actions = Bench(*replica_rows(phase="active"), *other, hibernation_timeout=0).effects.actions
+    *held, _gate, requested = (one for one in actions if not isinstance(one, fx.KeepTail))
     assert held == [fx.HoldPort(1, 7001), fx.HoldPort(2, raft or 7001)]
     assert (requested.ticket, requested.http, requested.raft) == (1, 5001, 7001)
 

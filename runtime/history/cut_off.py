@@ -1,0 +1,145 @@
+"""Keeps the writes that a rollback of another member's data directory has cut off (P71).
+
+They are written to ``<data_dir>/.cut-off/<incarnation>/<position>.sqlite``: the whole database as
+this member last knew it. Its replica and its segments are set aside for the retention.
+The node reports each file until the operator deletes it.
+"""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import structlog
+import trio
+
+from protocol import effects
+from protocol.report.advice import Finding
+from protocol.state.node import NodeState
+from protocol.wire.records import Origin, Position
+from runtime.history.archiver import Archiver
+from runtime.history.directory import History
+from runtime.history.errors import HistoryError
+from runtime.machine.directories import Directories, ReplicaFiles, sync_directory
+
+log = structlog.get_logger()
+
+
+class CutOff:
+    """Runs :class:`~protocol.effects.KeepTail` and :class:`~protocol.effects.KeepAside`, in their
+    order for each incarnation. ``state`` is only read. ``tasks`` outlives the callers."""
+
+    def __init__(
+        self, state: NodeState, directories: Directories, archiver: Archiver, tasks: trio.Nursery
+    ) -> None:
+        self._state, self._directories = state, directories
+        self._archiver, self._tasks = archiver, tasks
+        self._last: dict[str, trio.Event] = {}
+        """Incarnation → set when its latest effect has ended."""
+
+    def keep_tail(self, action: effects.KeepTail) -> None:
+        who = (action.internal, action.incarnation, action.generation)
+        self._queue(action, partial(self._archiver.log_end, *who))
+
+    def keep_aside(self, action: effects.KeepAside) -> None:
+        files = self._directories.replica(action.internal, action.incarnation)
+        if self._directories.generation(files) == action.generation:
+            self._queue(action, partial(self._keep_aside, files, action.generation))
+
+    async def settled(self, incarnation: str) -> None:
+        """Wait for the effects that were begun for this incarnation."""
+        while (done := self._last.get(incarnation)) is not None:
+            await done.wait()
+
+    def _queue(
+        self, action: effects.KeepTail | effects.KeepAside, work: Callable[[], Awaitable[object]]
+    ) -> None:
+        before, done = self._last.get(action.incarnation), trio.Event()
+        self._last[action.incarnation] = done
+
+        async def run() -> None:
+            try:
+                if before is not None:
+                    await before.wait()
+                await work()
+            except (HistoryError, OSError) as error:
+                log.warning("log not kept", database=action.internal, because=str(error))
+            finally:
+                if self._last[action.incarnation] is done:
+                    del self._last[action.incarnation]
+                done.set()
+
+        self._tasks.start_soon(run)
+
+    async def _keep_aside(self, files: ReplicaFiles, generation: int) -> None:
+        archiver = self._archiver
+        async with archiver.files_lock(files.incarnation), archiver.log_lock(files.incarnation):
+            history = archiver.history(files.incarnation)
+            if history.segments() or files.path.exists():  # else this is a repeat
+                await archiver.long_thread(self._write, history, files, generation)
+
+    def _write(self, history: History, files: ReplicaFiles, generation: int) -> None:
+        """The replica's directory goes last: while it is there, the engine repeats this."""
+        folder = self._directories.cut_off / history.id
+        folder.mkdir(parents=True, exist_ok=True)
+        try:
+            if not _own_past(history, generation).position.index:
+                history.keep_tail(files, generation)
+            origin = _own_past(history, generation)
+            kept = folder / f"{origin.position}.sqlite"
+            if not kept.exists():  # a repeat after a crash may see a log that was cut
+                history.materialize(origin, kept)
+        except (HistoryError, OSError) as error:
+            log.warning("rows not written", database=files.name, because=str(error))
+            kept = Path(tempfile.mkdtemp(dir=folder, prefix="files-"))
+        sync_directory(folder)
+        sync_directory(folder.parent)
+        log.error("writes cut off", database=files.name, file=str(kept))
+        # Its segments contradict those of the other members, so they leave with the replica.
+        (segments := files.path / "history").mkdir(parents=True, exist_ok=True)
+        for one in history.segments():
+            history.file(one).rename(segments / one.name)
+        if kept.is_dir():
+            files.path.rename(kept / files.name)
+        else:
+            self._directories.set_aside(files)
+
+    async def erase(self, incarnation: str) -> str:
+        await self.settled(incarnation)
+        with suppress(FileNotFoundError):
+            await trio.to_thread.run_sync(shutil.rmtree, self._directories.cut_off / incarnation)
+        return ""
+
+    def files(self) -> list[Path]:
+        """What waits for the operator, without the WAL files of one who has opened it."""
+        folder = self._directories.cut_off
+        return sorted([*folder.glob("*/*.sqlite"), *folder.glob("*/files-*")])
+
+    def _name(self, incarnation: str) -> str:
+        record = self._state.records.get(incarnation)
+        return f"{record.creation.app}/{record.creation.name}" if record else "A dropped database"
+
+    def problems(self) -> list[Finding]:
+        return [
+            Finding(
+                "critical",
+                "writes-cut-off",
+                f"{self._name(file.parent.name)} may lack acknowledged writes",
+                "It was served from a data directory that had been put back to an older state. "
+                f"This node's rows from before are in {file}. Copy what is missing, and delete it.",
+                databases=1,
+            )
+            for file in self.files()
+        ]
+
+
+def _own_past(history: History, generation: int) -> Origin:
+    """The last position that was kept before the log could be cut. The index is 0 if none was."""
+    tails = [one for one in history.segments() if one.kind == "tail" and one.history == history.id]
+    ends = [(one.through, one.term) for one in tails if one.generation == generation]
+    index, term = max([*ends, (history.timeline().archived(generation), 0)])
+    return Origin(history.id, Position(generation, index), term)

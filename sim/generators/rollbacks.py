@@ -1,0 +1,57 @@
+"""A whole data directory is put back to a backup, while another member of its databases is away.
+
+The third member has writes that the other two lack. It stays up, or is down or cut off for a while,
+so the rollback is noticed before or after the others have elected a leader (P71).
+"""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Final
+
+from protocol.limits import SECOND
+from sim.generators.basic import MS
+from sim.scenario.scenario import Fault, Machines, Scenario, Traffic
+
+DATABASES: Final = ("shop/orders", "shop/users")
+NAMES: Final = ("n1", "n2", "n3")
+ROLLBACK: Final = 30 * SECOND
+
+
+def scenario(seed: int) -> Scenario:
+    rng = Random(f"torpor/rollbacks/{seed}")
+    restored, away, third = rng.sample(NAMES, 3)
+
+    def between(first: int, last: int) -> int:
+        return rng.randrange(first * 1000, last * 1000) * MS
+
+    leaves, lasts = between(6, 16), between(1, 20)
+    faults = [
+        Fault("backup", "disk", between(6, 18), restored),
+        Fault("crash", "machine", leaves, away, back=between(28, 38) - leaves),
+        Fault("rollback", "disk", ROLLBACK, restored, back=between(3, 6)),
+    ]
+    if (fate := rng.choice(("stays", "down", "cut off"))) == "down":
+        faults.append(Fault("crash", "machine", between(27, 30), third, back=lasts))
+    elif fate == "cut off":
+        faults.append(Fault("partition", "both", between(27, 30), third, lasts=lasts))
+    visits = [(4 * SECOND, third), (between(19, 22), third), (between(19, 22), restored)]
+    visits += [(between(31, 55), rng.choice(NAMES)) for _ in range(4)]
+    return Scenario(
+        title=f"generated from seed {seed}: {restored} is rolled back, {third} {fate}",
+        seed=seed,
+        lasts=60 * SECOND,
+        machines=Machines(
+            names=NAMES,
+            count=len(NAMES),
+            replication_factor=3,
+            health_interval=SECOND,
+            hibernation_timeout=rng.choice((0, 2, 2, 10)) * SECOND,
+        ),
+        workload=tuple(
+            Traffic(database, at, node, queries=4, writes=0.8, strong=True)
+            for database in DATABASES[: rng.choice((1, 2))]
+            for at, node in visits
+        ),
+        faults=tuple(faults),
+    )
