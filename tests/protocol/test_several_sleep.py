@@ -205,6 +205,7 @@ def test_F54_P54_a_wiped_member_is_not_waited_for(wiped: str) -> None:
     world.crash(wiped)
     world.machines[wiped].rows.clear()
     world.wiped.add(wiped)
+    world.without_origin.add(wiped)  # so that it is not repaired while it sleeps
     world.lose = only(JoinRequest)
     world.boot(wiped)
     world.run(3 * SECOND)
