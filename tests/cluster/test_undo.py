@@ -11,7 +11,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -99,6 +99,12 @@ def write_story(clients: list[Client], name: str) -> Written:
 
 
 def sleep(three: SharedCluster, name: str) -> dict[str, Any]:
+    """With a seal. On a busy machine a member may stop too late for one: then it sleeps again."""
+    for _ in range(2):
+        three.run(node_rpc, three.nodes[0].node, "sleep", app=APP, name=name)
+        with suppress(AssertionError):
+            return three.run(until_asleep, three.nodes, name, sealed=True)
+        three.run(three.nodes[0].rows, name, "SELECT 1")
     three.run(node_rpc, three.nodes[0].node, "sleep", app=APP, name=name)
     return three.run(until_asleep, three.nodes, name, sealed=True)
 

@@ -206,7 +206,7 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
             writes=True,
             file=File.IN,
             problems=(
-                *DATABASE,
+                *PAST,
                 "may-have-committed",
                 "conflict",
                 "not-empty",
