@@ -255,8 +255,9 @@ def quarantined(record: Record) -> Finding:
     detail = (
         f"Nobody serves, changes or deletes it. Its data is in <data_dir>/"
         f"{record.creation.internal}/{incarnation} on {' or '.join(record.peers)}. torpor drop "
-        f"{name} --incarnation {incarnation} drops it. Then torpor undrop {name} "
-        "gives you its rows with --into NAME, or in place of the other one's with --replace."
+        f"{name} --incarnation {incarnation} drops it. Then torpor undrop with the same "
+        "arguments gives you its rows with --into NAME, or in place of the other one's with "
+        "--replace."
     )
     summary = f"CONFLICT: the name {name} had two databases, and {incarnation} is quarantined"
     return Finding("critical", "quarantined", summary, detail, databases=1)

@@ -275,8 +275,9 @@ class Dropped:
         sources = tuple(sorted(notes, key=lambda peer: notes[peer].end != end))
         size = max(one.size for one in notes.values())
         origin = Origin(note.incarnation, end.position, end.term)
+        replicas = note.replicas if note.replicas <= len(self._live()) else 0
         incarnation, undo = await self._origins.put(
-            given.app, name, Contents(origin, sources, size, note.replicas), replace=given.replace
+            given.app, name, Contents(origin, sources, size, replicas), replace=given.replace
         )
         detail = f"it is back, as it was at its drop on {_when(note)}"
         if not undo and note.sleep_after != -1:
@@ -284,6 +285,8 @@ class Dropped:
                 lambda number: SetPreference(0, number, incarnation, note.sleep_after, 0)
             )
             detail += "; set its time to hibernate again" if answer.problem else ""
+        if not undo and replicas != note.replicas:
+            detail += f"; it had {note.replicas} replicas, for which too few nodes are up"
         detail += "" if complete else "; writes that only the missing members had are lost"
         detail += f"; to undo this: torpor restore {given.app}/{name} --at {undo}" if undo else ""
         return {"detail": detail}

@@ -108,14 +108,17 @@ async def test_F67_F297_F299_all_databases_come_back_from_one_replica_while_clie
 
 
 @pytest.mark.long
-async def test_F298_a_database_comes_back_where_two_disks_were_lost(tmp_path: Path) -> None:
+async def test_F298_a_database_comes_back_where_two_members_have_lost_it(tmp_path: Path) -> None:
     async with cluster(tmp_path, hibernation_timeout="2s") as nodes:
         one, *wiped = nodes
         await fill(one, 7, 8)
         await until_asleep(nodes, sealed=True)
         await die(*wiped)
-        for node in wiped:
-            await again(node, wiped=True)
+        for place in (f"{APP}_users", ".history"):  # two without a store would wait for each other
+            shutil.rmtree(wiped[0].data / place)
+        await again(wiped[0])
+        await again(wiped[1], wiped=True)
+        await until_advised(one, f"torpor recover {NAME}")
         (result,) = await node_rpc(wiped[0].node, "recover", all=True)
         assert result["recovered"], result
         assert await rows_of(wiped[1]) == [7, 8]

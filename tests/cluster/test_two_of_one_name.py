@@ -66,10 +66,11 @@ async def test_F11_P15_an_operator_gets_the_rows_of_a_quarantined_database_and_c
         assert listed[old["incarnation"]] == 1
 
         await answer(kept, *advised, "--yes")
-        await answer(kept, "undrop", NAME, "--force", "--into", "other")
+        undrop = ("undrop", *advised[1:], "--force")
+        await answer(kept, *undrop, "--into", "other")
         assert await kept.rows("other", "SELECT n FROM t") == [{"n": 1}]
         assert await kept.rows("users", "SELECT n FROM t") == [{"n": 2}]
-        code, text = await torpor(kept, "undrop", NAME, "--force", "--replace")
+        code, text = await torpor(kept, *undrop, "--replace")
         assert code == 0, text
         assert await kept.rows("users", "SELECT n FROM t") == [{"n": 1}]
         assert "CONFLICT" not in (await torpor(kept, "status"))[1]
