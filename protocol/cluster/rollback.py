@@ -19,6 +19,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final
 
+from attrs import evolve
+
 from protocol import limits
 from protocol.cluster import known_nodes, promises
 from protocol.ids import Peer, derived
@@ -65,7 +67,10 @@ def note(turn: Turn, sender: Peer, report: Heartbeat | SyncRequest) -> bool:
         turn.send(sender, RollbackNotice(row.store, row.life, row.process, row.promised))
         return False
     now = Known(row.peer, row.joined, report.store, report.life, report.process, report.promised)
-    if now != row:
+    # A count may rise with each heartbeat (F409). That must not stop a node whose disk is full, and
+    # which would write nothing else.
+    counts = now == evolve(row, promised=now.promised)
+    if now != row and not (counts and turn.state.disk_short and not turn.state.awake):
         known_nodes.write(turn, now)
     return True
 
