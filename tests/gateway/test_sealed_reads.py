@@ -108,7 +108,7 @@ async def test_P34_each_member_answers_from_its_own_replica_and_other_nodes_forw
     async with cluster(tmp_path, 4, roomy=True, hibernation_timeout="2s") as nodes:
         await filled(
             nodes[0], 10
-        )  # by the founder: who is no member knows the members from its directory alone
+        )  # by the first member: who is no member knows the members from its directory alone
         view = await until_asleep(nodes, sealed=True)
         its, (outside,) = members(nodes, view)
         at = {node.peer: len(node.lines) for node in nodes}

@@ -258,6 +258,7 @@ def test_P54_a_member_without_its_data_names_the_others_and_not_itself() -> None
     world = asleep()
     lost, *others = sorted(world.states())
     world.wiped.add(lost)
+    world.without_origin.add(lost)  # or it would be repaired while it sleeps
     world.lose = only(JoinRequest)
     world.query(lost)
     world.run(20 * SECOND)

@@ -33,7 +33,7 @@ async def lose(g: Group, member: int) -> None:
     g.worlds[member].directories.set_aside(g.runs[member].files)
 
 
-async def test_F16_all_three_are_voters_at_the_end_of_a_creation_and_the_founders_disk_is_no_loss(
+async def test_F16_all_three_are_voters_at_the_end_of_a_creation_and_one_disk_is_no_loss(
     tmp_path: Path,
 ) -> None:
     async with group(tmp_path) as g:
@@ -46,14 +46,14 @@ async def test_F16_all_three_are_voters_at_the_end_of_a_creation_and_the_founder
         assert await g.rows(2) == [1, 2]
 
 
-async def test_F12_a_joiner_without_its_founder_is_never_ready_and_its_attempts_are_bounded(
+async def test_F12_a_joiner_without_its_group_is_never_ready_and_its_attempts_are_bounded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with group(tmp_path) as g:
         await g.create()
         await g.stop(0, 1)
         await lose(g, 2)
-        # The identity is there again (another member keeps it), but the founder does not answer.
+        # The identity is there again (another member keeps it), but the group does not answer.
         ended = await g.launch(2, "join", join=(g.address(0),)).until_ended()
         assert ended.cause == "crashed"
         assert "failed to join cluster" in ended.detail

@@ -139,7 +139,7 @@ async def test_F110_a_directory_that_another_major_wrote_is_refused_untouched(
         await again.stop()
 
 
-async def test_P54_a_founder_never_builds_on_foreign_remains_and_deletes_nothing(
+async def test_P54_a_bootstrap_never_builds_on_foreign_remains_and_deletes_nothing(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
