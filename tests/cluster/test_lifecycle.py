@@ -91,7 +91,8 @@ async def test_F3_F45_F51_three_clients_create_one_database_and_three_hundred_wa
         (incarnation,) = {one["incarnation"] for one in [await inspected(node) for node in nodes]}
         for node in nodes:
             assert [place.name for place in (node.data / "shop_users").iterdir()] == [incarnation]
-            assert node.count(action("Start")) == 1
+            assert node.count(action("Start", mode="bootstrap")) == 1
+            assert node.count(action("Start", mode="restart")) == 1
         await until_asleep(nodes)
 
         since = [len(node.lines) for node in nodes]

@@ -14,7 +14,7 @@ from runtime.gateway.callers.key_ring import new_key
 from runtime.machine.ports import free_port
 from runtime.spawned_cluster import node_rpc
 from tests.cluster.cluster_world import cluster, merged, write_on
-from tests.node.node_world import APP, event, until_asleep, until_one
+from tests.node.node_world import APP, event, until_asleep, until_leader, until_one
 from torpor import AsyncClient
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -25,8 +25,8 @@ async def test_R68_the_leader_s_machine_is_decommissioned_and_no_query_fails(
 ) -> None:
     three = {"replication_factor": 3}
     async with cluster(tmp_path, 4, hibernation_timeout="4s", roomy=True, database=three) as nodes:
-        leader = nodes[0]
-        await leader.execute("users", "CREATE TABLE t (n INT)")
+        await nodes[0].execute("users", "CREATE TABLE t (n INT)")
+        leader = await until_leader(nodes)
         view = await until_one(leader, lambda one: one["phase"] == "active" and one["leader"])
         members = {member["peer"] for member in view["members"]}
         (other,) = (node for node in nodes if node.peer not in members)
