@@ -13,8 +13,8 @@ import trio
 from runtime.gateway.callers.key_ring import new_key
 from runtime.machine.ports import free_port
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.cluster_world import cluster, merged, write_on
-from tests.node.node_world import APP, event, until_asleep, until_leader, until_one
+from tests.cluster.cluster_world import cluster, merged, until_leader, write_on
+from tests.node.node_world import APP, event, until_asleep, until_one
 from torpor import AsyncClient
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
