@@ -11,7 +11,7 @@ from sim.__main__ import main
 from sim.explore import command
 from sim.explore.search import search
 from sim.explore.steps import canonical
-from sim.explore.stories import STORIES, Story, acceptor_rolled_back, idle
+from sim.explore.stories import STORIES, Story, acceptor_served, idle
 from sim.explore.world import Bounds
 
 pytestmark = pytest.mark.slow
@@ -64,7 +64,7 @@ def test_the_whole_sleep_of_three_members_is_exhausted() -> None:
 
 
 def test_F412_a_member_that_has_forgotten_its_acceptance_lets_no_second_successor_begin() -> None:
-    builder = acceptor_rolled_back()
+    builder = acceptor_served()
     start = builder.world.bounded(builder.state, Bounds())
     found = search(builder.world, start, 1000, 10_000, lambda _text: None)
     assert (found.exhausted, found.violation) == (True, None)
