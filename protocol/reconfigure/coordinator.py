@@ -197,9 +197,25 @@ def _abandoned(turn: Turn, work: ReconfigurationRound) -> bool:
 
 def on_response(turn: Turn, sender: Peer, message: Response) -> None:
     work = turn.state.reconfigurations.get(message.incarnation)
-    if work is not None and work.token == message.token and sender in work.requests:
+    if work is None:
+        return
+    if work.token == message.token and sender in work.requests:
         work.responses[sender] = message
         _advance(turn, work, overdue=False)
+    elif isinstance(message, FenceResponse) and work.unfenced.get(sender) == message.token:
+        _on_late_fence(turn, work, sender, message)
+
+
+def _on_late_fence(
+    turn: Turn, work: ReconfigurationRound, sender: Peer, message: FenceResponse
+) -> None:
+    """A busy rqlited may stop only when it is killed (F132), after the successor was chosen. Once
+    all have stopped, no lease has to expire."""
+    if work.stage == "accepting" and not message.rejected:
+        del work.unfenced[sender]
+        if not work.unfenced:
+            work.not_before = 0
+            _advance(turn, work, overdue=False)
 
 
 def on_reconfiguring(turn: Turn, _sender: Peer, message: Reconfiguring) -> None:
@@ -408,8 +424,8 @@ def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
         detail = "no node has a copy of it, and the bucket has none; drop it to free its name"
         _fail(turn, work, detail if chosen is None else "no node takes it", "origin-unavailable")
         return
-    stopped = idle or got.keys() >= {one.peer for one in record.joined}
-    work.not_before = 0 if stopped else _lease_ends(turn)
+    work.unfenced = {one.peer: work.token for one in record.joined if one.peer not in got}
+    work.not_before = _lease_ends(turn) if work.unfenced and not idle else 0
     newest_first = sorted(got, key=lambda peer: got[peer].end or (), reverse=True)
     work.successor = chosen
     _fire(turn, work, "choose")

@@ -204,6 +204,8 @@ class ReconfigurationRound:
     successor: Record | None = None
     not_before: int = 0
     """When the lease of a leader that is not fenced has expired, or 0."""
+    unfenced: dict[Peer, str] = Factory(dict[Peer, str])
+    """The members that are the cause of that wait, each with the token of its request to stop."""
 
 
 @define

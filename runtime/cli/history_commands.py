@@ -42,7 +42,8 @@ def history(admin: Admin, database: str, grep: str, limit: int, before: str, **w
     if cursor is not None:
         notes.append(f"there may be older ones: add --before {cursor}")
     shown = {"entries": [*map(asdict, entries)], "gaps": [*gaps], "next_cursor": cursor}
-    admin.show(shown, table if entries else "no such write is in the history", *notes)
+    none = "no write was found; the rows with which a fork or an import began are not listed"
+    admin.show(shown, table if entries else none, *notes)
 
 
 @click.command()

@@ -46,7 +46,12 @@ def undrop(admin: Admin, database: str, into: str | None, **how: object) -> None
     named = name_of(database)
     into = into and into.removeprefix(f"{named['app']}/")
     with progress(f"Undropping {database}"):
-        answer = admin.request("undrop", into=into, **named, **how)
+        try:
+            answer = admin.request("undrop", into=into, **named, **how)
+        except click.ClickException as error:
+            if error.message.endswith("use another name"):
+                raise NodeRejected(f"{error.message} (--replace, or --into NAME)") from None
+            raise
     admin.show(answer, f"{named['app']}/{into or named['name']}: {answer['detail']}")
 
 

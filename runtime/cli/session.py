@@ -75,12 +75,7 @@ class Session:
     def _past(self, sql: str) -> Rows:
         with progress(f"Reading {self.at}"):
             database = self.client.database(self.target.database)
-            try:
-                return database.query(sql, at=self.at, timeout=LATE_S)
-            except TorporError as error:
-                if error.type != "wrong-endpoint":
-                    raise
-                raise Failed("the past is read-only: fork it, and write to the fork") from None
+            return database.query(sql, at=self.at, timeout=LATE_S)
 
     def _statement(self, text: str) -> None:
         began = time.monotonic()

@@ -24,7 +24,15 @@ from runtime.cli import profiles
 from runtime.cli.admin import Admin
 from runtime.cli.remote import trusting
 from runtime.node import rpc
-from torpor import Client, Database, Forbidden, TorporError, Unauthorized, Unreachable
+from torpor import (
+    Client,
+    Database,
+    Forbidden,
+    NoSuchDatabase,
+    TorporError,
+    Unauthorized,
+    Unreachable,
+)
 
 F = TypeVar("F")
 LATE_S: Final = 600.0
@@ -73,6 +81,8 @@ class Target:
         try:
             with self.client() as client:
                 yield client.database(self.database)
+        except NoSuchDatabase as error:
+            raise Failed(f"{error}; if it was dropped, see torpor undrop") from None
         except TorporError as error:
             raise failed(error) from None
 

@@ -31,6 +31,7 @@ async def test_R8_F10_F263_a_dropped_database_is_gone_and_can_be_brought_back(
         code, text = await torpor(w, "drop", name, "--yes")
         assert (code, "its name is free" in text) == (0, True), text
         assert (await w.post("query", "orders", "SELECT 1")).status_code == 404
+        assert "see torpor undrop" in (await torpor(w, "history", name))[1]
         code, text = await torpor(w, "undrop", name)
         assert (code, "it is back" in text) == (0, True), text
         assert (await answer(w, "inspect", name))[0]["sleep_after"] == "never"
@@ -50,7 +51,7 @@ async def test_R8_F10_F263_a_dropped_database_is_gone_and_can_be_brought_back(
         assert (code, "name the incarnation" in text) == (1, True), text
         first = ("--incarnation", (await answer(w, "dropped"))[-1]["incarnation"])
         code, text = await torpor(w, "undrop", name, *first)
-        assert (code, "exists" in text) == (1, True), text
+        assert (code, "exists" in text, "--replace" in text) == (1, True, True), text
         code, text = await torpor(w, "undrop", name, *first, "--replace")
         assert (code, "to undo this: torpor restore" in text) == (0, True), text
         assert await w.rows("orders", "SELECT n FROM t") == [{"n": 1}, {"n": 2}]

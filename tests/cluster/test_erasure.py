@@ -68,6 +68,7 @@ async def test_F425_an_erased_database_is_on_no_disk_even_of_a_node_that_was_dow
         assert (code, "not erased yet" in text, f"{APP}/early began" in text) == (1, True, True), (
             text
         )
+        assert "erase the forks too" in text
         assert holders(nodes, "tenant-1-secret") + holders(nodes, "tenant-2-secret") == [down, down]
         assert f"{NAME} is not erased yet" in (await torpor(second, "status"))[1]
         await second.execute("users", "CREATE TABLE t AS SELECT 3 AS n")

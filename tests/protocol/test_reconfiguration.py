@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
@@ -14,6 +15,7 @@ from protocol.reconfigure import coordinator
 from protocol.wire.messages import (
     AcceptRequest,
     AcceptResponse,
+    FenceResponse,
     Goal,
     PromiseRequest,
     RestoreRequest,
@@ -118,6 +120,26 @@ def test_H4_an_origin_that_cannot_be_fetched_changes_nothing() -> None:
     assert disks.problem(disks.restore("p2")) == "origin-unavailable"
     assert not world.events("fenced")
     assert set(world.states().values()) == {"active"}
+
+
+def test_H5_the_wait_for_a_lease_ends_when_the_last_member_has_stopped() -> None:
+    world, late = created(), list[tuple[str, FenceResponse]]()
+
+    def keep(sender: str, to: str, message: object) -> bool:
+        if sender == "p3" and isinstance(message, FenceResponse):
+            late.append((to, message))
+            return True
+        return False
+
+    disks, world.lose = Disks(world), keep
+    disks.restore("p1")
+    world.run(SECOND)
+    to, response = late[0]
+    for other in (evolve(response, token="0.0"), evolve(response, rejected=True)):
+        world.step(to, ip.Received, sender="p3", message=other)
+    assert not world.events("reconfigured")
+    world.step(to, ip.Received, sender="p3", message=response)
+    assert world.events("reconfigured")
 
 
 def _delayed_leases(world: Several) -> list[RestoreRequest]:

@@ -179,7 +179,8 @@ class Handlers:
         name = checked(call, body.database)
         await self.scheduler.yield_if_large(call.app, call.body)
         parsed = statements.parse(call, [statements.given(body.sql, body.args)], self.config)
-        if call.endpoint == "query" and statements.writes(parsed):
+        at = body.at if isinstance(body, bodies.Query) else None
+        if call.endpoint == "query" and at is None and statements.writes(parsed):
             raise ApiError("wrong-endpoint", "this statement writes: send it to /v1/database/exec")
         if call.endpoint == "exec" and all(one.verb in lexer.READS for one in parsed):
             detail = "this statement only reads: send it to /v1/database/query"
@@ -194,8 +195,8 @@ class Handlers:
 
         reading = _reading(body) if isinstance(body, bodies.Query) else AWAKE
         request = Request(parsed, statements.form_of(body))
-        if isinstance(body, bodies.Query) and body.at is not None:
-            return render(await self._read_past(call, name, request, body.at), b"")
+        if at is not None:
+            return render(await self._read_past(call, name, request, at), b"")
         return await self.execute(call, name, request, render, reading)
 
     async def _read_past(self, call: Call, name: str, request: Request, at: str) -> Outcome:

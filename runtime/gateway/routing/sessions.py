@@ -302,7 +302,8 @@ class Sessions:
             elif (session := self._find(call, token)) is not None:
                 if (answer := await self._in_order(call, session, number, step)) is not None:
                     return answer
-                because = session.because
+                # It is reported only once the outcome is certain.
+                because = session.because.partition("; it may still happen")[0]
                 if session.committed is False:
                     return resolved(Outcome(error=Failure(GONE, because)))
                 if session.committed and not number:
@@ -392,10 +393,10 @@ class Sessions:
     # Ending those that nobody uses.
 
     def forget(self, incarnation: str) -> None:
-        """The database was dropped, or has left this node."""
+        """The database was restored or dropped, or has left this node."""
         for session in [*self._open.values()]:
             if session.permit.incarnation == incarnation and not session.steps.locked():
-                self.end(session, "its database was dropped, or has moved")
+                self.end(session, "its database was restored, dropped or moved")
 
     def has_old_snapshot(self, file: str) -> bool:
         """Whether a session may read an older state than the newest of the database at this
