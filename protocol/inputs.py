@@ -17,7 +17,7 @@ from attrs import frozen
 
 from protocol import limits
 from protocol.wire.messages import Message
-from protocol.wire.records import LimitKind, LogEnd, Origin, Position, Scope
+from protocol.wire.records import LimitKind, LogEnd, Origin, Position, Record, Scope
 
 Cause = Literal[
     "stopped",
@@ -142,6 +142,8 @@ class Recover:
     """As for :class:`Restore`."""
     bucket: Position | None = None
     """The newest position that the bucket can restore."""
+    record: Record | None = None
+    """The bucket's copy of the record, if no node that is left has heard of the database (F422)."""
 
 
 @frozen

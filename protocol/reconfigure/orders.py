@@ -10,14 +10,14 @@ from __future__ import annotations
 from typing import cast
 
 from protocol import limits
-from protocol.cluster import epochs, replica_status
+from protocol.cluster import directory, epochs, replica_status
 from protocol.effects import Problem
 from protocol.ids import Peer
 from protocol.inputs import Recover, Restore
 from protocol.reconfigure import coordinator, successor
 from protocol.state.rounds import Restoring
 from protocol.turn import Turn
-from protocol.wire.messages import Goal, RestoreCheck, RestoreFailed, RestoreRequest
+from protocol.wire.messages import Goal, RecordUpdate, RestoreCheck, RestoreFailed, RestoreRequest
 from protocol.wire.records import Receipt, Record
 
 # --- as the operator's node -----------------------------------------------------------------------
@@ -31,6 +31,15 @@ def on_restore(turn: Turn, order: Restore) -> None:
 
 
 def on_recover(turn: Turn, order: Recover) -> None:
+    """A record from the bucket is merged like a late message, so a drop stays in force. But it
+    must not take the name from a database that is in use (P15)."""
+    state, record = turn.state, order.record
+    if record is not None and record.incarnation not in state.records:
+        if state.living(record.creation.internal):
+            turn.answer(order.request, "exists", "another database has its name now")
+            return
+        if directory.merge(turn, record) is not None:
+            turn.broadcast(RecordUpdate(record))
     goal = Goal(key=order.key, recovers=True, bucket=order.bucket)
     _order(turn, order.request, order.incarnation, goal)
 

@@ -77,9 +77,12 @@ def recover(
     if every == bool(database):
         raise click.UsageError("give APP/NAME, or --all")
     named = name_of(database) if database else {"all": True}
-    found: list[dict[str, Any]] = admin.request("recover", dry_run=True, **named)
+    found: list[dict[str, Any]] = admin.request(
+        "recover", dry_run=True, without_bucket=without_bucket, **named
+    )
     if dry_run or (every and not found):
-        admin.show(found, *map(_line, found), *["No database needs a recovery."] * (not found))
+        lines = [f"{one['app']}/{one['name']} needs a recovery: {one['detail']}" for one in found]
+        admin.show(found, *lines or ["No database needs a recovery."])
         return
     if not yes:
         which = database or f"{len(found)} databases"

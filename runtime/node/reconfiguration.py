@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from protocol.effects import Answer
 from protocol.inputs import Input, Recover, Restore
 from protocol.state.node import NodeState
-from protocol.wire.records import Origin, Position, Receipt
+from protocol.wire.records import Origin, Position, Receipt, Record
 from runtime.operations import Rejected
 
 Operate = Callable[[Callable[[int], Input]], Awaitable[Answer]]
@@ -47,12 +47,17 @@ async def restore(
 
 
 async def recover(
-    state: NodeState, operate: Operate, incarnation: str, bucket: Position | None = None
+    state: NodeState,
+    operate: Operate,
+    incarnation: str,
+    bucket: Position | None = None,
+    record: Record | None = None,
 ) -> tuple[Receipt, str]:
     """Continue a database without its majority, from the newest copy that is left (P68).
 
     Args:
         bucket: The newest position that the bucket can restore.
+        record: The bucket's, if this node has none. ``exists`` is raised if its name is taken.
 
     Returns:
         The receipt, and a sentence that says what may be lost.
@@ -62,7 +67,7 @@ async def recover(
             neither live nor retired, and ``origin-unavailable`` if there is no copy.
     """
     key = _new_key()
-    answer = await operate(lambda number: Recover(0, number, incarnation, key, bucket))
+    answer = await operate(lambda number: Recover(0, number, incarnation, key, bucket, record))
     return _receipt(state, incarnation, key, answer), answer.detail
 
 

@@ -6,16 +6,19 @@ only collects what the engine cannot see: which members lack their data, and wha
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
+from contextlib import contextmanager
 from typing import Final
 
 import trio
 
+from protocol.cluster import directory
 from protocol.cluster.known_nodes import quorum_lost
 from protocol.report import advice
 from protocol.state.node import NodeState
-from protocol.wire.records import Position, Record
+from protocol.wire.records import Record
 from runtime import operations
+from runtime.history.bucket.catalog import Catalog
 from runtime.history.bucket.service import Bucket
 from runtime.history.errors import HistoryError
 from runtime.monitoring.peer_query import PeerQuery
@@ -27,6 +30,9 @@ from runtime.operations import PAGE, Recovered, Rejected
 from runtime.transport.network import Network
 
 _AT_ONCE: Final = 8
+_CATALOG_S: Final = 60.0
+"""The command lists the databases and then sends a request for each. Those share one catalog."""
+_DROPPED: Final = "it was dropped while this node was down"
 
 
 class Recovery:
@@ -49,18 +55,26 @@ class Recovery:
         """Raises :class:`Rejected`, except for the failure of one among ``all``."""
         if given.all == bool(given.name):
             raise Rejected("give either a name, or all", "bad-request")
-        records = self._chosen(given)
+        catalog = await self._catalog(given)
+        records, missed = self._chosen(given), self._missed(given, catalog)
+        if not (given.all or records or missed):
+            raise Rejected(f"no database {given.app}/{given.name} is known", "no-such-database")
+        lost = await self._lost(records) if given.all or given.dry_run or missed else []
+        lost += [(one, "only the bucket has it") for one in missed]
         if given.dry_run:
-            return [_result(one, False, why) for one, why in await self._lost(records)]
+            return [
+                _result(one, False, _DROPPED if one.incarnation in catalog.dropped else why)
+                for one, why in lost
+            ]
         if not given.all:
-            return [await self._one(records[0], given)]
+            return [await self._one(lost[0][0] if lost else records[0], given, catalog)]
         results: list[Recovered] = []
-        waiting = iter(await self._lost(records))
+        waiting = iter(lost)
 
         async def work() -> None:
             for record, _ in waiting:
                 try:
-                    results.append(await self._one(record, given))
+                    results.append(await self._one(record, given, catalog))
                 except Rejected as rejected:
                     detail = with_names(str(rejected), self._shown())
                     results.append(_result(record, False, detail))
@@ -79,9 +93,25 @@ class Recovery:
                 if given.app in ("", one.creation.app) and one.phase in ("active", "hibernating")
             ]
         found = state.living(internal_of(given.app, given.name))
-        if not found:
-            raise Rejected(f"no database {given.app}/{given.name} is known", "no-such-database")
-        return [min(found, key=lambda one: one.phase == "quarantined")]
+        return sorted(found, key=lambda one: one.phase == "quarantined")[:1]
+
+    async def _catalog(self, given: operations.Recover) -> Catalog:
+        if self._bucket is None or given.without_bucket:
+            return Catalog()
+        with _needing_bucket():
+            return await self._bucket.catalog(0 if given.all or given.dry_run else _CATALOG_S)
+
+    def _missed(self, given: operations.Recover, catalog: Catalog) -> list[Record]:
+        """The databases in the bucket of which this node has never heard (F422)."""
+        return [
+            one.latest
+            for key, one in sorted(catalog.databases.items())
+            if key not in self._state.records
+            and not directory.dropped(self._state, key)
+            and one.record.phase != "quarantined"
+            and given.app in ("", one.app)
+            and given.name in ("", one.name)
+        ]
 
     async def _lost(self, records: Sequence[Record]) -> list[tuple[Record, str]]:
         """Those without a quorum of members that have their data or may come back, and why."""
@@ -107,19 +137,37 @@ class Recovery:
             if one in lacking or one in state.forgotten or one not in state.replicas
         ] * (not state.syncing)
 
-    async def _one(self, record: Record, given: operations.Recover) -> Recovered:
-        bucket = None if given.without_bucket else await self._in_bucket(record.incarnation)
-        _, detail = await reconfiguration.recover(
-            self._state, self._operate, record.incarnation, bucket
-        )
+    async def _one(self, record: Record, given: operations.Recover, catalog: Catalog) -> Recovered:
+        key, name = record.incarnation, f"{record.creation.app}/{record.creation.name}"
+        if key in catalog.dropped:  # it would live without a backup
+            raise Rejected(f"{_DROPPED}; finish that with torpor drop {name}", "conflict")
+        newest = None
+        if self._bucket is not None and not given.without_bucket:
+            with _needing_bucket():
+                newest = await self._bucket.newest(key)
+        missed = None if key in self._state.records else record
+        try:
+            _, detail = await reconfiguration.recover(
+                self._state, self._operate, key, newest, missed
+            )
+        except Rejected as rejected:
+            if rejected.problem != "exists":
+                raise
+            raise Rejected(
+                f"only the bucket has it, and {rejected}. To get both, stop its clients and run: "
+                f"torpor drop {name}; torpor recover {name}; torpor undrop {name} --into OTHER",
+                "conflict",
+            ) from None
         return _result(record, True, with_names(detail, self._shown()))
 
-    async def _in_bucket(self, incarnation: str) -> Position | None:
-        try:
-            return self._bucket and await self._bucket.newest(incarnation)
-        except HistoryError as error:
-            detail = f"the bucket may have newer writes: {error}; retry, or go on without it"
-            raise Rejected(detail, "unavailable") from None
+
+@contextmanager
+def _needing_bucket() -> Generator[None]:
+    try:
+        yield
+    except HistoryError as error:
+        detail = f"the bucket may have newer writes: {error}; retry, or go on without it"
+        raise Rejected(detail, "unavailable") from None
 
 
 def _result(record: Record, recovered: bool, detail: str) -> Recovered:

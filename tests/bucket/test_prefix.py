@@ -12,11 +12,13 @@ from protocol.wire.records import (
     ApiKey,
     AppLimit,
     Attempt,
+    Creation,
     Generation,
     LogEnd,
     Origin,
     Position,
     Preference,
+    initial_record,
 )
 from runtime.history.bucket import backup
 from runtime.history.bucket.catalog import Catalog, Database
@@ -42,7 +44,9 @@ def prefix(directory: str) -> Prefix:
 
 def database(name: str, attempt: int = 1, generation: int = 1, change: int = 0) -> Database:
     start, preference = Position(generation, 1), Preference(change, "aa", change)
-    return Database("shop", name, Attempt(attempt, "peer"), 0, start, preference, ())
+    creation = Creation(ONE, "shop", name, 3, (), Attempt(attempt, "peer"))
+    record = initial_record(creation)
+    return Database("shop", name, creation.attempt, 0, start, preference, (), record)
 
 
 def writes(after: int, through: int, history: str = ONE, generation: int = 1) -> Range:

@@ -8,7 +8,7 @@ import shutil
 import signal
 import sys
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import closing, suppress
+from contextlib import AsyncExitStack, closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -28,7 +28,16 @@ from runtime.spawned import sections, write_settings
 from runtime.spawned_cluster import node_rpc
 from tests.bucket.conftest import S3
 from tests.bucket.seaweed import Seaweed
-from tests.cluster.cluster_world import cluster, die, until_leader, until_rows
+from tests.cli.command import torpor
+from tests.cluster.cluster_world import (
+    cluster,
+    die,
+    is_live,
+    joining,
+    merged,
+    until_leader,
+    until_rows,
+)
 from tests.node.node_world import APP, World, event, inspected, until_asleep, world
 from tests.pages.blocks import BUCKET_PAGE, ROOT, blocks
 
@@ -471,9 +480,60 @@ async def test_F424_a_recovery_takes_from_the_bucket_what_its_survivor_has_misse
         for node in lost:
             await node_rpc(behind.node, "retire", peer=node.peer)
         away = await trio.Path(directory).rename(tmp_path / "away")
-        (result,) = await node_rpc(behind.node, "recover", all=True)
-        assert (result["recovered"], "may have newer writes" in result["detail"]) == (False, True)
+        code, said = await torpor(behind, "recover", "--all", "--yes")
+        assert (code, "may have newer writes" in said) == (1, True), said
         await away.rename(directory)
         (result,) = await node_rpc(behind.node, "recover", all=True)
         assert result["recovered"], result
         assert await numbers(behind, "users") == [1, 2]
+
+
+@pytest.mark.long
+async def test_F422_a_recovery_finds_in_the_bucket_what_was_created_and_dropped_meanwhile(
+    tmp_path: Path, directory: str
+) -> None:
+    history = settings(tmp_path, directory)
+    async with cluster(tmp_path, history=history) as nodes, AsyncExitStack() as stack:
+        behind, *lost = nodes
+        await fill(lost[0], "users", 1)
+        await until_rows(behind, [1])
+        await die(behind)
+        await until_leader(lost)
+        await fill(lost[0], "late", 2)
+        await fill(lost[0], "taken", 3)
+        await node_rpc(lost[0].node, "drop", app=APP, name="users")
+        await until_backed_up(tmp_path, directory, late=[2], taken=[3])
+        await die(*lost)
+        await behind.start()
+        for node in lost:
+            await node_rpc(behind.node, "retire", peer=node.peer)
+        for place in (tmp_path / "new1", tmp_path / "new2"):
+            place.mkdir()
+            new = await stack.enter_async_context(
+                world(place, found=False, history=history, **joining(behind))
+            )
+            await behind.until(is_live(new))
+            await new.until(merged)
+        await fill(behind, "other", 4)  # the survivor's catalog hides nothing from init --from
+        await until_backed_up(tmp_path, directory, late=[2], taken=[3], other=[4])
+        await fill(behind, "taken", 5)
+
+        _, said = await torpor(behind, "recover", "--all", "--dry-run")
+        assert f"{APP}/late needs a recovery: only the bucket has it" in said
+        code, said = await torpor(behind, "recover", "--all", "--yes")
+        assert (code, f"{APP}/late is recovered" in said) == (1, True), said
+        assert f"torpor drop {APP}/users" in said
+        assert f"torpor undrop {APP}/taken --into" in said
+        assert [await numbers(behind, name) for name in ("late", "taken")] == [[2], [5]]
+        for command in (
+            f"drop {APP}/users --yes",
+            f"drop {APP}/taken --yes",
+            f"recover {APP}/taken --yes",
+            f"undrop {APP}/taken --into newer",
+            f"drop {APP}/other --yes",
+        ):
+            code, said = await torpor(behind, *command.split())
+            assert code == 0, said
+        await fill(behind, "late", 6)
+        await until_backed_up(tmp_path, directory, late=[2, 6], taken=[3], newer=[5])
+        assert await node_rpc(behind.node, "recover", all=True) == []

@@ -1,8 +1,8 @@
 """The catalog: what a new cluster needs beside the histories. Names, settings, keys and limits.
 
 Catalogs merge like the directory (:mod:`protocol.wire.records`), in any order. So a part of one is
-a catalog too: a node sends only what has changed, and a reader joins all that it finds. Members,
-ports and phases are left out, so a wake or a sleep changes nothing here.
+a catalog too: a node sends only what has changed, and a reader joins all that it finds. A wake
+or a sleep changes nothing here.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 import msgspec
+from attrs import evolve
 
 from protocol.cluster import directory
 from protocol.state.node import NodeState
@@ -22,6 +23,7 @@ from protocol.wire.records import (
     Position,
     Preference,
     Record,
+    join,
     join_bookmarks,
     join_keys,
     join_limits,
@@ -43,6 +45,8 @@ class Database(msgspec.Struct, frozen=True):
     that ends earlier may lack a restore."""
     preference: Preference
     bookmarks: tuple[Bookmark, ...]
+    record: Record
+    """As of its last change of members or tokens. A recovery needs it if no node has one (F422)."""
 
     @classmethod
     def of(cls, record: Record) -> Database:
@@ -55,15 +59,26 @@ class Database(msgspec.Struct, frozen=True):
             Position(0, 0) if generation.evicted else Position(generation.number, generation.index),
             record.preference,
             record.bookmarks,
+            record,
         )
 
+    @property
+    def latest(self) -> Record:
+        return evolve(self.record, preference=self.preference, bookmarks=self.bookmarks)
+
     def join(self, other: Database) -> Database:
+        record = join(self.record, other.record)
         return msgspec.structs.replace(
             self,
             start=max(self.start, other.start),
             preference=max(self.preference, other.preference),
             bookmarks=join_bookmarks(self.bookmarks, other.bookmarks),
+            record=self.record if _lasting(record) == _lasting(self.record) else record,
         )
+
+
+def _lasting(record: Record) -> object:
+    return record.stamp, record.token_generation, record.phase == "quarantined"
 
 
 class Catalog(msgspec.Struct):

@@ -128,6 +128,7 @@ class Bucket:
         """Incarnation → whether this node has finished its erasure."""
         self._failed_tests: dict[str, str] = {}
         self._tests = 0
+        self._catalog_read = -math.inf
         self._locks, self._compacting = Locks(), trio.Lock()
         self._uploads = trio.CapacityLimiter(_UPLOADS)
         place = hashlib.sha256(f"{objects.url}/{objects.cluster}".encode()).hexdigest()[:16]
@@ -406,6 +407,24 @@ class Bucket:
                     await self._try("compaction", compact)
                     self._journal.changes.learn(stored)
             live = self._live()
+
+    async def catalog(self, max_age: float) -> Catalog:
+        """The catalog with the journal's changes, read at most ``max_age`` seconds ago. The caller
+        must not change it."""
+
+        def read() -> Catalog:
+            found = Catalog()
+            for _, entry in self._prefix.batches(self._prefix.journal()):
+                found.merge(entry.catalog)
+            found.merge(self._prefix.catalog()[0])  # after the journal, which is compacted into it
+            return found
+
+        await self._opened()
+        async with self._compacting:
+            if (now := trio.current_time()) >= self._catalog_read + max_age:
+                self._journal.changes.learn(await thread(read))
+                self._catalog_read = now
+        return self._journal.changes.known
 
     async def newest(self, incarnation: str) -> Position | None:
         """The newest position that the bucket can restore, the journal included. Afterwards
