@@ -38,7 +38,7 @@ def history(admin: Admin, database: str, grep: str, limit: int, before: str, **w
     for entry in entries:
         keys, statements = " ".join(dict.fromkeys(entry.keys)), map(_line, entry.statements)
         table.add_row(entry.position, _time(entry.time), _line(keys), "\n".join(statements))
-    notes = [f"! {gap}" for gap in gaps]
+    notes = [f"! history lacks the writes from {gap}" for gap in gaps]
     if cursor is not None:
         notes.append(f"there may be older ones: add --before {cursor}")
     shown = {"entries": [*map(asdict, entries)], "gaps": [*gaps], "next_cursor": cursor}

@@ -75,8 +75,11 @@ async def _entries(
     found: list[Entry] = []
     gaps: list[str] = []
     for generation in reversed(timeline.generations()):
-        above = None
-        for segment, after, last in reversed(timeline.steps(generation)):
+        above, steps = None, timeline.steps(generation)
+        if 0 < max((step.segment.time for step in steps), default=0) < transfer.cutoff():
+            # A bookmark keeps these writes, and those that followed may have expired.
+            above = timeline.end(generation) or timeline.archived(generation)
+        for segment, after, last in reversed(steps):
             if before is not None and Position(generation, after + 1) >= before:
                 above = after
                 continue

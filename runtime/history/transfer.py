@@ -84,6 +84,10 @@ class Transfer:
 
         self.errors += await each(places, one)
 
+    def cutoff(self) -> int:
+        """See :meth:`Archiver.cutoff`."""
+        return self._archiver.cutoff()
+
     def timeline(self, history: str) -> Timeline:
         return Timeline(history, (*self._here, *self._local, *self._remote))
 

@@ -24,7 +24,7 @@ from runtime.history.bucket import backup
 from runtime.history.bucket.catalog import Catalog, Database
 from runtime.history.bucket.encryption import BucketError, Secret, WrongSecret
 from runtime.history.bucket.objects import Objects
-from runtime.history.bucket.prefix import Entry, Prefix, Range, lacking
+from runtime.history.bucket.prefix import Entry, Prefix, Range, Serial, lacking
 from runtime.history.directory import History
 from runtime.history.errors import Damaged
 from runtime.history.segment import Segment, Write, read_entries, write_entries
@@ -206,6 +206,21 @@ def test_F419_writes_of_a_lost_majority_are_not_spliced_into_a_recovered_databas
     whole = Timeline(ONE, [*prefix.listing(ONE), *History(tmp_path / "spool" / ONE).segments()])
     steps = whole.plan(Origin(ONE, Position(1001, 6))).steps
     assert [(one.segment.generation, *one[1:]) for one in steps] == [(1, 1, 4), (1001, 4, 6)]
+
+
+@pytest.mark.parametrize("compacted", [0, 1, 2])
+def test_F418_a_journal_object_that_is_missing_is_noticed_unless_it_was_compacted(
+    prefix: Prefix, tmp_path: Path, compacted: int
+) -> None:
+    prefix.update(Catalog(keys={KEY.digest: KEY}))
+    for n, changes in enumerate((Catalog(), Catalog(keys={KEY.digest: REVOKED}), Catalog())):
+        prefix.append(f"{n}a", Entry([], changes, [Serial("a", n + 1, n)]))
+    objects = prefix.journal()
+    prefix.compact(objects[:compacted])
+    assert survey(prefix, tmp_path) == ({}, [])
+    prefix.objects.delete([objects[1].name])
+    losses = survey(prefix, tmp_path)[1]
+    assert ["the journal lacks" in one for one in losses] == [True] * (compacted < 2)
 
 
 def test_F418_init_names_all_that_is_missing_and_goes_on_only_if_the_operator_accepts_that(

@@ -280,6 +280,17 @@ async def test_H3_a_time_in_a_gap_is_not_answered_with_an_earlier_state(cluster:
     assert (await a.histories.entries(ID)).gaps == ("1.6 to 1.8",)
 
 
+async def test_a_list_names_the_expired_writes_at_the_end_of_a_generation(cluster: Cluster) -> None:
+    await restored(cluster)
+    histories = cluster.places["a"].histories
+    assert not (await histories.entries(ID)).gaps
+    for own in (place.own for place in cluster.places.values()):
+        for one in own.segments():
+            if one.generation == 1 and one.through > 6:
+                own.file(one).unlink()
+    assert (await histories.entries(ID)).gaps == ("1.7 to 1.12",)
+
+
 async def test_H2_a_member_fills_its_gaps_from_another_one(cluster: Cluster) -> None:
     a, b, _ = cluster.places.values()
     a.archive(1, 30, 40, 50)

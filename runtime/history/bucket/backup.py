@@ -16,7 +16,7 @@ from protocol.wire.records import ApiKey, AppLimit, Origin
 from runtime.history.bucket.catalog import Catalog, Database
 from runtime.history.bucket.encryption import BucketError, Secret
 from runtime.history.bucket.objects import Objects
-from runtime.history.bucket.prefix import Prefix, by_history, merged
+from runtime.history.bucket.prefix import Prefix, Serial, by_history, merged
 from runtime.history.directory import History
 from runtime.history.segment import HISTORY_ID, write_entries
 from runtime.history.timeline import Timeline
@@ -76,19 +76,31 @@ def utc(seconds: float) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(seconds))
 
 
-def spool(prefix: Prefix, directory: Path) -> Catalog:
+def spool(prefix: Prefix, directory: Path) -> tuple[Catalog, list[Serial]]:
     """Make ``directory`` a copy of the journal, with a :class:`History` for each database. Returns
-    the journal's changes of the catalog. Raises :class:`BucketError` and OSError."""
+    the journal's changes of the catalog, and its serials. Raises :class:`BucketError` and
+    OSError."""
     shutil.rmtree(directory, ignore_errors=True)
-    changes = Catalog()
+    changes, serials = Catalog(), list[Serial]()
     for _, entry in prefix.batches(prefix.journal()):
         changes.merge(entry.catalog)
+        serials += entry.serials
         for history, ranges in by_history(entry.ranges).items():
             if HISTORY_ID.fullmatch(history):
                 History(directory / history).create()
                 for one in merged(ranges):
                     write_entries(directory / history, *one)
-    return changes
+    return changes, serials
+
+
+def _missing(serials: list[Serial], compacted: dict[str, int]) -> list[str]:
+    """The objects that a later one names, and that are neither there nor compacted."""
+    there = {(one.node, one.number) for one in serials}
+    return [
+        f"the journal lacks what the node …{node} wrote at {utc(number / 1e9)}"
+        for node, number in sorted({(one.node, one.previous) for one in serials} - there)
+        if number > compacted.get(node, 0)
+    ]
 
 
 def survey(prefix: Prefix, scratch: Path, advance: Callable[[int], object]) -> Survey:
@@ -99,14 +111,14 @@ def survey(prefix: Prefix, scratch: Path, advance: Callable[[int], object]) -> S
     if not prefix.catalog()[1] and not prefix.unreadable:  # a wrong secret ends it here
         objects = prefix.objects
         raise BucketError(f"{objects.url}/{objects.cluster} has no catalog, so it is no backup")
-    catalog = spool(prefix, scratch)
+    catalog, serials = spool(prefix, scratch)
     catalog.merge(prefix.catalog()[0])  # after the journal, which is compacted into it
     found = Survey(
         keys=[one for one in catalog.keys.values() if not one.revoked],
         limits=[*catalog.limits.values()],
         losses=[
             f"{because}, so writes, databases, keys or revocations may be missing"
-            for because in prefix.unreadable.values()
+            for because in (*prefix.unreadable.values(), *_missing(serials, catalog.compacted))
         ],
     )
     named = catalog.named()

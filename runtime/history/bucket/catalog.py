@@ -90,12 +90,14 @@ class Catalog(msgspec.Struct):
     """By their SHA-256 in hex. No key's text is anywhere."""
     limits: dict[str, AppLimit] = {}
     """By ``app/kind``."""
+    compacted: dict[str, int] = {}
+    """Node → the highest number of its journal objects that a compaction has deleted."""
 
     def __bool__(self) -> bool:
-        return bool(self.databases or self.dropped or self.keys or self.limits)
+        return bool(self.databases or self.dropped or self.keys or self.limits or self.compacted)
 
     def copy(self) -> Catalog:
-        return Catalog({**self.databases}, {**self.dropped}, {**self.keys}, {**self.limits})
+        return Catalog(*map(dict, msgspec.structs.astuple(self)))
 
     def merge(self, other: Catalog) -> Catalog:
         """Join ``other`` into this catalog. Returns what that has changed."""
@@ -108,6 +110,7 @@ class Catalog(msgspec.Struct):
             dropped,
             _merge(self.keys, other.keys, join_keys),
             _merge(self.limits, other.limits, join_limits),
+            _merge(self.compacted, other.compacted, max),
         )
 
     def named(self) -> dict[str, Database]:

@@ -19,7 +19,7 @@ from attrs import define
 from protocol.state.node import NodeState
 from protocol.wire.records import Position
 from runtime.history.bucket.catalog import Catalog, Changes
-from runtime.history.bucket.prefix import BATCH, Entry, Prefix, Range
+from runtime.history.bucket.prefix import BATCH, Entry, Prefix, Range, Serial
 from runtime.history.errors import Gap, HistoryError
 from runtime.history.service import Histories
 from runtime.history.timeline import Timeline
@@ -79,6 +79,8 @@ class Journal:
         self._behind: dict[str, _Behind] = {}
         self._entry = Entry()
         self._since = 0.0
+        self._number = 0
+        """That of the last object."""
 
     @property
     def behind_since(self) -> float:
@@ -109,6 +111,9 @@ class Journal:
             if not self._since:
                 return True
             node = self._state.config.peer[-8:]
+            if not self._entry.serials:
+                number = max(time.time_ns(), self._number + 1)
+                self._entry.serials, self._number = [Serial(node, number, self._number)], number
             if not await self._attempt(partial(self._prefix.append, node, self._entry)):
                 return False
             self._entry, self._since = Entry(), 0.0

@@ -46,11 +46,22 @@ class Range(NamedTuple):
         return sum(len(one.command) for one in self.writes)
 
 
+class Serial(NamedTuple):
+    """Chains the journal objects of one node, so that a missing one is noticed (F418). ``number``
+    rises, and is about the time in Unix ns. ``previous`` is 0 for the first one of a process."""
+
+    node: str
+    number: int
+    previous: int
+
+
 class Entry(msgspec.Struct):
     """One object of the journal: what one node has seen within ``history.lag``."""
 
     ranges: list[Range] = []
     catalog: Catalog = msgspec.field(default_factory=Catalog)
+    serials: list[Serial] = []
+    """One for each object that this entry is made of."""
 
 
 Listing = dict[Segment, list[Stored]]
@@ -131,6 +142,7 @@ class Prefix:
                 if (entry := self._read(stored, Entry)) is not None and wanted(entry):
                     read.append(stored)
                     joined.ranges += entry.ranges
+                    joined.serials += entry.serials
                     joined.catalog.merge(entry.catalog)
                     size += sum(one.size for one in entry.ranges)
             if size >= BATCH:
@@ -157,6 +169,7 @@ class Prefix:
                     for one in merged(one for one in ranges if not there.covers(*one[1:4])):
                         segment, data = pack_entries(*one)
                         self.objects.put(f"db/{history}/{segment.name}", [data])
+            entry.catalog.compacted = {one.node: one.number for one in sorted(entry.serials)}
             if entry.catalog:
                 self.update(entry.catalog)
             self._delete(one.name for one in read)
