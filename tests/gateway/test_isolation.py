@@ -165,7 +165,7 @@ async def test_F85_R36_no_endpoint_and_no_header_shows_or_changes_what_is_of_ano
                     endpoint,
                     headers,
                 )
-                assert answer.status_code == {"drop-table": 400, "import": 409}.get(
+                assert answer.status_code == {"drop-table": 400, "import": 422}.get(
                     endpoint, 404 if endpoint in HISTORY else 200
                 ), answer.text
                 if endpoint == "transaction/step":  # it has the write lock

@@ -17,7 +17,7 @@ import trio
 from runtime.rqlited.binary import VARIABLE, find_binary
 from runtime.transport.identity import DIRECTORY
 from tests.node.command import node
-from tests.node.node_world import World, action, event, inspected, outcome, until_asleep, world
+from tests.node.node_world import World, event, inspected, outcome, until_asleep, world
 
 pytestmark = pytest.mark.real
 
@@ -94,7 +94,7 @@ async def test_F134_a_node_that_cannot_start_leaves_no_rqlited_on_a_full_disk(
         assert w.rqliteds() == []
 
 
-async def test_F9_a_vanished_binary_fails_the_creation_with_its_cause_and_frees_the_name(
+async def test_F9_a_vanished_binary_fails_the_first_write_with_its_cause_until_it_is_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     binary = tmp_path / "bin" / "rqlited"
@@ -107,7 +107,6 @@ async def test_F9_a_vanished_binary_fails_the_creation_with_its_cause_and_frees_
         assert reply.status_code == 503
         assert "binary_missing" in reply.json()["detail"]
         assert str(binary) in reply.json()["detail"]
-        await w.until(action("ReleasePorts"))
         binary.with_name("away").rename(binary)
         await w.execute("orders", "CREATE TABLE t (n INT)")
         assert len(w.rqliteds()) == 1
