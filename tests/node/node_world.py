@@ -20,6 +20,7 @@ import trio
 from attrs import define, field
 
 from runtime.gateway.callers.key_ring import new_key
+from runtime.history import replay
 from runtime.node.rpc import Rejected
 from runtime.spawned import SpawnedNode, children, sections, spawned, write_settings
 from runtime.spawned_cluster import node_rpc
@@ -350,4 +351,7 @@ async def world(
                 it.tell()
                 raise
         nursery.cancel_scope.cancel()
+    with trio.move_on_after(10):  # a killed node's replay of history ends when it reads its pipe
+        while any(replay.__name__ in one for one in it.leftovers()):  # noqa: ASYNC110
+            await trio.sleep(0.05)
     assert it.leftovers() == []
