@@ -138,7 +138,8 @@ async def test_P32_a_stop_of_another_run_changes_nothing_and_the_same_stop_twice
 
 async def test_P32_a_stop_that_comes_before_the_process_is_up_ends_it(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
-        run = w.launch(w.spec("bootstrap"))
+        await (await w.start("bootstrap")).stop()
+        run = w.launch(w.spec("restart"))
         await trio.testing.wait_all_tasks_blocked()
         w.supervisor.terminate(run.spec.incarnation, run.spec.run, 5)
         ended = await run.until_ended()
