@@ -94,7 +94,7 @@ def _finish(directories: Directories, spec: StartSpec, database: Path, empty: bo
 def _empty_database() -> bytes:
     """An SQLite file of one page. Bytes 18 and 19 of its header select WAL mode."""
     with closing(apsw.Connection(":memory:")) as connection:
-        connection.execute("PRAGMA user_version = 0")
+        connection.pragma("user_version", 0)
         page = connection.serialize("main")
     return page[:18] + b"\2\2" + page[20:]
 

@@ -46,9 +46,9 @@ async def history(directory: Path, megabytes: int, seconds: int, console: Consol
     async with measured(directory / "with", **three) as ours:
         async with measured(directory / "without", history={"keep": "0"}, **three) as without:
             sides = {"with": await _writes(ours), "without": await _writes(without)}
-            load = {"do": "rate", "sides": sides, "seconds": seconds, "connections": _CONNECTIONS}
+            load = {"seconds": seconds, "connections": _CONNECTIONS}
             with console.status("writing with and without history"):
-                rates = [await by_client(**load) for _ in range(_ROUNDS)]
+                rates = [await by_client(do="rate", sides=sides, **load) for _ in range(_ROUNDS)]
         await ours.put_to_sleep("writes", _WITHIN)
         with console.status(f"forking and restoring {SMALL} MB"):
             small = await _fill(ours, "small", SMALL)
