@@ -19,7 +19,7 @@ import struct
 from collections.abc import Awaitable, Callable
 from contextlib import closing
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import apsw
 import trio
@@ -93,9 +93,10 @@ def _finish(directories: Directories, spec: StartSpec, database: Path, empty: bo
 
 def _empty_database() -> bytes:
     """An SQLite file of one page. Bytes 18 and 19 of its header select WAL mode."""
-    with closing(apsw.Connection(":memory:")) as connection:
-        connection.pragma("user_version", 0)
-        page = connection.serialize("main")
+    connection: Any = apsw.Connection(":memory:")
+    with closing(connection):
+        connection.execute("PRAGMA user_version = 0")
+        page: bytes = connection.serialize("main")
     return page[:18] + b"\2\2" + page[20:]
 
 
