@@ -15,8 +15,10 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack, suppress
+from functools import partial
+from pathlib import Path
 from typing import Final
 
 import trio
@@ -127,9 +129,30 @@ async def supervise(
 
 
 async def write_directory(
+    run: Run,
+    config: ProcessConfig,
+    materialize: bootstrap.Materialize | None,
+    on_progress: Callable[[], None],
+) -> Exit:
+    """Run a ``bootstrap``, which has no process. A stop interrupts only the wait for the origin.
+    ``on_progress`` is called while a large origin is fetched and written (F391)."""
+    places = run.files.path, config.directories.histories / run.spec.incarnation
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_monitor_progress, run, on_progress, partial(_last_change, places))
+        ended = await _write_directory(run, config, materialize)
+        nursery.cancel_scope.cancel()
+    return ended
+
+
+def _last_change(directories: Iterable[Path]) -> int:
+    """When a file below them was last written, in Unix nanoseconds. Raises OSError."""
+    files = (path for directory in directories for path in directory.rglob("*"))
+    return max((path.stat().st_mtime_ns for path in files), default=0)
+
+
+async def _write_directory(
     run: Run, config: ProcessConfig, materialize: bootstrap.Materialize | None
 ) -> Exit:
-    """Run a ``bootstrap``, which has no process. A stop interrupts only the wait for the origin."""
     cause: Cause = "killed"
     detail = ""
     try:
@@ -174,7 +197,9 @@ async def _supervise(
                 nursery.start_soon(_bound_join, run)
             nursery.start_soon(_await_ready, run, config, on_ready)
             if run.spec.mode == "restart" and not run.spec.incomplete:
-                nursery.start_soon(_monitor_progress, run, on_progress)
+                nursery.start_soon(
+                    _monitor_progress, run, on_progress, lambda: run.files.restored_bytes
+                )
             drained = trio.Event()
             nursery.start_soon(_drain, run, stderr, config, drained)
             await run.process.wait()
@@ -375,7 +400,9 @@ async def _ready_state(run: Run) -> Store | None:
     return None if elsewhere else store
 
 
-async def _monitor_progress(run: Run, on_progress: Callable[[], None]) -> None:
+async def _monitor_progress(
+    run: Run, on_progress: Callable[[], None], measure: Callable[[], int]
+) -> None:
     """Rqlited prints nothing while it restores its snapshot or applies its log, but its files grow
     (F391)."""
     before = 0
@@ -384,7 +411,7 @@ async def _monitor_progress(run: Run, on_progress: Callable[[], None]) -> None:
         if run.ready:
             return
         with suppress(OSError):
-            written = run.files.restored_bytes
+            written = measure()
             if written != before:
                 before, run.progressed = written, trio.current_time()
                 on_progress()

@@ -115,7 +115,7 @@ class Supervisor:
         try:
             await after()
             if spec.mode == "bootstrap":
-                return await lifecycle.write_directory(run, self._config, materialize)
+                return await lifecycle.write_directory(run, self._config, materialize, on_progress)
             return await lifecycle.supervise(run, self._config, on_ready, on_progress)
         finally:
             del self._runs[spec.incarnation]

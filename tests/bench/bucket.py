@@ -21,6 +21,7 @@ from rich.console import Console
 from runtime.history import commands
 from runtime.history.bucket import backup
 from runtime.history.bucket.encryption import Secret
+from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.prefix import Prefix
 from tests.bench.cluster import Measured, eventually, measured, name_of, until
 from tests.bench.figures import Figure, Objective
@@ -46,6 +47,8 @@ async def bucket(directory: Path, seconds: int, console: Console) -> list[Figure
             for number in range(DATABASES):
                 await ours.created(number, console)
                 await ours.timed(0, "exec", name_of(number), "CREATE TABLE marks (mark)")
+            objects = Objects(server.url, "", secret)
+            await until(lambda: bool(objects.clusters()), _WITHIN, "the bucket stays empty")
             await _requests(ours)
             with console.status("writing"):
                 before = await _requests(ours)

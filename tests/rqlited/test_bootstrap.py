@@ -111,3 +111,21 @@ async def test_F401_a_bootstrap_that_fails_or_is_stopped_leaves_nothing_to_start
         run = w.launch(evolve(spec, mode="restart"))
         await run.until_ready()
         assert await run.rows() == [[4]]
+
+
+async def test_F391_a_bootstrap_reports_progress_while_its_origin_is_written(
+    tmp_path: Path,
+) -> None:
+    reports: list[None] = []
+
+    async def large(path: Path) -> None:
+        with trio.fail_after(30):
+            while len(reports) < 2:
+                await trio.Path(path).write_bytes(b"page")
+                await trio.sleep(0.05)
+
+    async with world(tmp_path) as w:
+        ended = await w.supervisor.run(
+            w.spec(), lambda _: None, lambda: reports.append(None), large
+        )
+    assert ended.cause == "bootstrapped"
