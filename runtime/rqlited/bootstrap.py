@@ -1,14 +1,16 @@
 """Writes the directory from which a member of a new Raft group first starts (P12).
 
-It has one snapshot, with an SQLite file and the list of voters, and an empty log. To rqlited that
-is a member that has slept, so its first start is an ordinary restart, and any majority can serve.
+It has one snapshot, with an SQLite file and the list of voters, and a log of one no-op. To rqlited
+that is a member that has slept, so its first start is an ordinary restart, and any majority can serve.
 
-Three facts about rqlited 8.26 shape it:
+These facts about rqlited 8.26 shape it:
 
 - The snapshot's term is 1. rqlited counts its own from there, and would reject each of its
   snapshots as older than one with a higher term.
 - rqlited changes the snapshot's file in place, so it is never a hard link into a history.
-- Without a log file the directory could not be told from one that has lost its log (P54)."""
+- The log has the snapshot's last entry. Without it, a member that has an uncommitted entry after
+  the snapshot would reject each new leader's entries, and be sent the snapshot for ever (F404).
+- That index is at least 2. From a log that begins at 1, a new member would get no snapshot."""
 
 from __future__ import annotations
 
@@ -22,6 +24,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import apsw
+import msgspec
 import trio
 
 from runtime.machine.directories import Directories, ReplicaFiles, make_durable
@@ -47,11 +50,15 @@ async def write(directories: Directories, spec: StartSpec, materialize: Material
     if directories.intact(files, spec.node_id):
         await trio.to_thread.run_sync(make_durable, files)
         return
-    database = files.rqlite / "rsnapshots" / f"{_TERM}-{spec.index}-0.db"
+    database = files.rqlite / "rsnapshots" / f"{_TERM}-{_index(spec)}-0.db"
     await trio.to_thread.run_sync(_clear, directories, files, database.with_suffix(""))
     if materialize is not None:
         await materialize(database)
     await trio.to_thread.run_sync(_finish, directories, spec, database, materialize is None)
+
+
+def _index(spec: StartSpec) -> int:
+    return max(spec.index, 2)
 
 
 def _clear(directories: Directories, files: ReplicaFiles, snapshot: Path) -> None:
@@ -72,14 +79,14 @@ def _finish(directories: Directories, spec: StartSpec, database: Path, empty: bo
     meta = {
         "Version": 1,
         "ID": snapshot.name,
-        "Index": spec.index,
+        "Index": _index(spec),
         "Term": _TERM,
         "Configuration": {"Servers": servers},
         "ConfigurationIndex": 1,
         "Size": database.stat().st_size,
     }
     (snapshot / "meta.json").write_text(json.dumps(meta))
-    files.raft_log.write_bytes(_empty_log())
+    files.raft_log.write_bytes(_log(_index(spec)))
     written = database, snapshot / "meta.json", files.raft_log
     for path in (*written, snapshot, snapshot.parent, files.rqlite):
         descriptor = os.open(path, os.O_RDONLY)
@@ -100,9 +107,13 @@ def _empty_database() -> bytes:
     return page[:18] + b"\2\2" + page[20:]
 
 
-def _empty_log() -> bytes:
-    """The four pages with which BoltDB begins a file: two meta pages, the list of free pages, and
-    an empty root."""
+def _log(index: int) -> bytes:
+    """A BoltDB file of four pages: two meta pages, the list of free pages, and the root. That has
+    the inline bucket ``logs``, with a no-op at ``index``."""
+
+    def leaf(number: int, flags: int, key: bytes, value: bytes) -> bytes:
+        element = struct.pack("<IIII", flags, 16, len(key), len(value))
+        return struct.pack("<QHHI", number, 0x02, 1, 0) + element + key + value
 
     def page(number: int, kind: int, body: bytes = b"") -> bytes:
         return (struct.pack("<QHHI", number, kind, 0, 0) + body).ljust(_PAGE, b"\0")
@@ -114,4 +125,6 @@ def _empty_log() -> bytes:
             checksum = (checksum ^ byte) * 0x100000001B3 % 2**64
         return page(transaction, 0x04, fields + struct.pack("<Q", checksum))
 
-    return meta(0) + meta(1) + page(2, 0x10) + page(3, 0x02)
+    entry = {"Index": index, "Term": _TERM, "Type": 1, "Data": None, "Extensions": None}
+    logs = bytes(16) + leaf(0, 0, index.to_bytes(8), msgspec.msgpack.encode(entry))
+    return meta(0) + meta(1) + page(2, 0x10) + leaf(3, 1, b"logs", logs).ljust(_PAGE, b"\0")

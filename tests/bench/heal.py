@@ -200,7 +200,7 @@ def _all_have_a_snapshot(ours: Measured, database: str) -> bool:
     """A member that has only just joined has one after the bootstrap's if it was sent one."""
     name = DatabaseName.internal_of(APP, database)
     places = [place for node in ours.nodes for place in Directories(node.data).replicas()]
-    return all(snapshot_index(place) > 1 for place in places if place.name == name)
+    return all(snapshot_index(place) > 2 for place in places if place.name == name)
 
 
 async def _until_missed(ours: Measured) -> None:

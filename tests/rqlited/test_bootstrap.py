@@ -8,7 +8,9 @@ import pytest
 import trio
 from attrs import evolve
 
+from runtime.rqlited.boltdb import backwards
 from runtime.rqlited.bootstrap import Materialize, OriginMissing
+from runtime.rqlited.snapshot_files import snapshot_end
 from runtime.rqlited.supervisor import Exit, StartSpec
 from tests.rqlited.rqlited_group import Group, group
 from tests.rqlited.rqlited_world import INCARNATION, NAME, World, world
@@ -129,3 +131,20 @@ async def test_F391_a_bootstrap_reports_progress_while_its_origin_is_written(
             w.spec(), lambda _: None, lambda: reports.append(None), large
         )
     assert ended.cause == "bootstrapped"
+
+
+async def test_F404_the_log_begins_with_the_snapshot_s_entry_and_a_new_member_gets_the_origin(
+    tmp_path: Path,
+) -> None:
+    async with group(tmp_path) as g:
+        assert g.specs[0].index == 1
+        assert (await write(g.worlds[0], g.specs[0], with_rows(7))).cause == "bootstrapped"
+        await g.start(0)
+        await g.insert(8)
+        *_, first = backwards(g.runs[0].files.raft_log)
+        assert (first.term, first.index) == snapshot_end(g.runs[0].files)
+        await g.launch(1, "join", join=(g.address(0),)).until_ready()
+        await g.insert(9)
+        await g.stop(1)
+        await g.start(1)
+        assert (await g.rows(1, "none"))[:2] == [7, 8]

@@ -63,7 +63,7 @@ async def test_P36_a_long_log_is_folded_in_and_rqlited_does_not_do_it_by_itself(
         run = await w.start("bootstrap")
         await write(run, 3)
         assert run.files.wal_bytes > LONG
-        assert snapshot_index(run.files) == 1, "only that of the bootstrap"
+        assert snapshot_index(run.files) == 2, "only that of the bootstrap"
         monitor = LogMonitor(w.supervisor)
         await monitor.check()
         assert (run.files.wal_bytes, snapshot_index(run.files) > 3) == (0, True)
@@ -122,11 +122,11 @@ async def test_F103_P38_what_may_have_been_refused_here_alone_stays_in_the_log_f
                 await client.execute("INSERT INTO nowhere VALUES (1)", within=10)
         monitor = LogMonitor(w.supervisor)
         await monitor.check()
-        assert snapshot_index(run.files) == 1, "only that of the bootstrap"
+        assert snapshot_index(run.files) == 2, "only that of the bootstrap"
         await write(run, 3)
         await monitor.check()
         taken = snapshot_index(run.files)
-        assert taken > 1, "but not for ever"
+        assert taken > 2, "but not for ever"
         await write(run)
         await monitor.check()
         assert snapshot_index(run.files) > taken, "a snapshot is the end of the matter"
@@ -164,9 +164,9 @@ async def test_F403_a_leader_takes_a_newer_snapshot_for_a_follower_that_rejects_
         (leader,) = g.worlds[0].supervisor.running()
         monitor = LogMonitor(g.worlds[0].supervisor)
         await monitor.check()
-        assert snapshot_index(leader.files) == 1
+        assert snapshot_index(leader.files) == 2
 
         leader.installs.note(next(line for line in g.lines[0] if "appendEntries rejected" in line))
         await monitor.check()
-        assert snapshot_index(leader.files) > 1
+        assert snapshot_index(leader.files) > 2
         assert not leader.installs.repeats
