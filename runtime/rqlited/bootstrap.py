@@ -1,7 +1,8 @@
 """Writes the directory from which a member of a new Raft group first starts (P12).
 
 It has one snapshot, with an SQLite file and the list of voters, and a log of one no-op. To rqlited
-that is a member that has slept, so its first start is an ordinary restart, and any majority can serve.
+that is a member that has slept, so its first start is an ordinary restart, and any majority can
+serve.
 
 These facts about rqlited 8.26 shape it:
 
