@@ -117,12 +117,12 @@ async def test_F110_a_member_whose_data_another_major_wrote_leaves_the_others_to
         (foreign,) = (nodes[2].data / "shop_users").glob("*/rqlite")
         foreign.joinpath("wsnapshots").mkdir()
         before = {path: path.stat().st_mtime_ns for path in foreign.rglob("*")}
-        rows = await served([nodes[2], *nodes[:2]], 1, [0])
-        view = await until_one(nodes[2], lambda one: "data_foreign" in one["error"])
-        assert str(foreign) in view["error"]
-        await until_asleep(nodes[:2])
-        assert {path: path.stat().st_mtime_ns for path in foreign.rglob("*")} == before
-        foreign.joinpath("wsnapshots").rmdir()
+        async with kept_awake(nodes[0]):
+            rows = await served([nodes[2], *nodes[:2]], 1, [0])
+            view = await until_one(nodes[2], lambda one: "data_foreign" in one["error"])
+            assert str(foreign) in view["error"]
+            assert {path: path.stat().st_mtime_ns for path in foreign.rglob("*")} == before
+        await nodes[2].until(event("generation begun"), within=60)  # repaired in its sleep (P69)
         at = len(nodes[2].lines)
         async with kept_awake(nodes[0]):
             await nodes[2].until(event("instance started"), since=at)
