@@ -39,6 +39,7 @@ READER_WAIT_S: Final = 4.0
 """How long each check waits for a moment without a long read."""
 SNAPSHOT_S: Final = 8.0
 _POLL_S: Final = 0.02
+_BEING_SENT: Final = "MRSW conflict"
 
 log = structlog.stdlib.get_logger("rqlited")
 
@@ -87,6 +88,11 @@ class LogMonitor:
                 if not await self._unpinned(str(files.database)):
                     return
             taken = await self._supervisor.snapshot(files.incarnation, SNAPSHOT_S)
+            deadline = trio.current_time() + INTERVAL_S
+            # rqlited takes none while it sends one, which it then does most of the time.
+            while needed and _BEING_SENT in taken.error and trio.current_time() < deadline:
+                await trio.sleep(_POLL_S)
+                taken = await self._supervisor.snapshot(files.incarnation, SNAPSHOT_S)
             if not taken.ok:
                 log.warning(
                     "snapshot failed", database=files.name, because=taken.error, invariant="P36"
