@@ -159,6 +159,6 @@ async def test_F315_a_transaction_does_not_commit_into_the_next_database_of_its_
         await transaction.execute("INSERT INTO t VALUES (1)")
         assert (await torpor(node, "drop", f"{APP}/users", "--yes"))[0] == 0
         await database.execute("CREATE TABLE t (n)")
-        with pytest.raises(Conflict, match="was dropped"):
+        with pytest.raises(Conflict, match="dropped or moved"):
             await transaction.commit()
         assert not (await database.query("SELECT n FROM t")).rows
