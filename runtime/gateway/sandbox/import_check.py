@@ -17,7 +17,7 @@ from runtime.gateway.problems import ApiError
 from runtime.gateway.sandbox.sqlite_file import HEADER, MAGIC, Database, page_size
 from runtime.gateway.sql import batch, lexer
 from runtime.gateway.sql.definitions import MODULES, why_not_storable
-from runtime.gateway.sql.messages import RESERVED
+from runtime.gateway.sql.messages import MIGRATIONS, MIGRATIONS_SQL, RESERVED
 
 _INTERNAL: Final = frozenset(
     {
@@ -99,7 +99,7 @@ def definitions(database: Database) -> Kinds:
 def _validated(name: str, sql: str) -> str:
     """The text of a definition that rqlited can store. Raises :class:`ApiError`."""
     if name.lower().startswith(("sqlite_", *RESERVED)):
-        if batch.TABLES.get(name) != sql:
+        if {**batch.TABLES, MIGRATIONS: MIGRATIONS_SQL}.get(name) != sql:
             raise ApiError("invalid-file", f"the name {name!r} is reserved")
         return sql
     try:

@@ -22,6 +22,7 @@ from msgspec.structs import astuple
 from runtime.gateway.session import pragmas
 from runtime.gateway.session.alter_column import AlterColumn
 from runtime.gateway.session.errors import Aborted, Failed, NeedsLock, failed
+from runtime.gateway.session.migration import Migrator
 from runtime.gateway.session.recorder import Recorder, Use
 from runtime.gateway.session.results import Cursor, Description, hrana_columns
 from runtime.gateway.session.snapshot import Snapshot, SnapshotLost, connect
@@ -298,6 +299,8 @@ class Connection:
         db, verb = self._db, statement.verb
         if verb == lexer.DESCRIBE:
             return None, None, self._describe(statement.sql)
+        if verb == lexer.MIGRATE:
+            return (self._migrate(statement), 0), None, b""
         if verb == "alter" and (alter := AlterColumn.read(statement.sql)):
             self._alter_column(alter)
             return (0, 0), None, b""
@@ -408,6 +411,26 @@ class Connection:
             db.config(_LEGACY_ALTER, legacy)
             db.set_last_insert_rowid(last_id)
         run("RELEASE alter_column")
+
+    def _migrate(self, statement: Statement) -> bool:
+        """Apply a migration, with errors as in :meth:`run`. Returns whether its statements ran."""
+        db, limits = self._db, self._limits
+        if not self.snapshot.writable:
+            raise NeedsLock
+        if db.in_transaction:
+            raise Failed("sql-refused", "a migration cannot be part of another transaction")
+
+        def run(sql: str) -> None:
+            self.run(Statement(sql, lexer.verb(sql)), Form(), limits.rows, limits.result_bytes)
+
+        migrator = Migrator(db, self.recorder, run, statement)
+        db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, 0)
+        try:
+            return migrator.apply()
+        finally:
+            self.rollback()
+            self.adopt(self._state)  # the next migration does not inherit its pragmas
+            self._apply_foreign_keys()
 
     def open(self, statement: Statement, form: Form, sql: str = "") -> Cursor | None:
         """Begin a statement. None: it has no columns, and is done. Raises :class:`Failed`."""
@@ -563,7 +586,7 @@ class Connection:
     def _authorize(self, action: int, first: str | None, second: str | None, *_: Any) -> int:
         if self._used is not None:
             self._used.append((action, first, second))
-        if not self._client or action == apsw.SQLITE_READ:
+        if not self._client or action == apsw.SQLITE_READ or self.recorder.privileged:
             return apsw.SQLITE_OK
         name = (first or "").lower()
         if action == apsw.SQLITE_ATTACH:

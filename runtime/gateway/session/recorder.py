@@ -105,6 +105,8 @@ class Recorder:
         """Some of them were changed by a trigger or a foreign key."""
         self.inserted: int | None = None
         """The last row id that it has inserted itself."""
+        self.privileged = False
+        """The statement is Torpor's own, and may create and write a table with a reserved name."""
         db.preupdate_hook(self._on_change)
         db.set_rollback_hook(self._on_rollback)
 
@@ -389,7 +391,8 @@ class Recorder:
             (before[row].name, one) for row, one in now.items() if before.get(row, one) != one
         ]
         for one in (*created, *(one for name, one in edited if name != one.name)):
-            if one.name.lower().startswith(RESERVED) or one.table.lower().startswith(RESERVED):
+            reserved = any(name.lower().startswith(RESERVED) for name in (one.name, one.table))
+            if reserved and not self.privileged:
                 raise Aborted("sql-refused", f"the name {one.name} is reserved for Torpor")
         analyzes = statement.verb in ("analyze", "pragma optimize")
         analyzes = analyzes and self._snapshot.written + self.rows > self._before[0]

@@ -33,7 +33,9 @@ _CACHED: Final = 2048
 
 DML: Final = frozenset({"insert", "update", "delete"})
 DDL: Final = frozenset({"create", "create temp", "alter", "drop", "analyze", "pragma optimize"})
-WRITES: Final = DML | DDL | {"reindex", "vacuum", "pragma header", "begin immediate"}
+MIGRATE: Final = "apply migration"
+"""No text has this verb. See :meth:`runtime.gateway.sql.messages.Migration.statement`."""
+WRITES: Final = DML | DDL | {"reindex", "vacuum", "pragma header", "begin immediate", MIGRATE}
 """The verbs of statements that may need the write lock."""
 READS: Final = frozenset({"select", "explain"})
 BEGINS: Final = frozenset({"begin", "begin immediate"})

@@ -12,11 +12,21 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 from msgspec import Meta, Raw, Struct
 
+from runtime.gateway.sql.lexer import MIGRATE
+
 STATE: Final = "sqlite_torpor"
 """The table with the one row of a database's fencing token and settings. Schema tools skip names
 that begin with ``sqlite_``."""
 KEYS: Final = "sqlite_torpor_keys"
 """The table of idempotency keys."""
+MIGRATIONS: Final = "_torpor_migrations"
+"""The table of the migrations that a database has. The first migration creates it."""
+MIGRATIONS_SQL: Final = (
+    f"CREATE TABLE {MIGRATIONS} (number INTEGER PRIMARY KEY, name TEXT NOT NULL, "
+    "checksum TEXT NOT NULL, at TEXT NOT NULL, adopted INTEGER NOT NULL)"
+)
+"""``number`` counts from 1, without gaps. ``at``: UTC. ``adopted``: the migration's own tool had
+applied it, so only this row was added."""
 RESERVED: Final = (STATE, "_torpor_")
 """Clients cannot create or write tables with these prefixes."""
 RAW_TEXT: Final = 1
@@ -47,6 +57,32 @@ class Statement(Struct, frozen=True, array_like=True):
     verb: str
     args: list[Any] | dict[str, Any] | None = None
     entry: int = -1
+
+
+class Migration(Struct, frozen=True, omit_defaults=True):
+    """One step of a schema, as :func:`runtime.migrations.folders.read` gives it. ``name`` and
+    ``checksum`` identify it. The other fields may change when its folder grows."""
+
+    name: str
+    checksum: str
+    """SHA-256, in hexadecimal."""
+    statements: tuple[str, ...]
+    """None of them begins or ends a transaction, or switches foreign keys."""
+    prepare: tuple[str, ...] = ()
+    """Statements that create the tool's own table, unless it exists."""
+    applied: str = ""
+    """A query for one value. 1: the tool has applied this migration. A text: the tool has left the
+    database in a state that a person must look at, and this is the error."""
+    record: tuple[str, ...] = ()
+    """Statements that note it in the tool's own table."""
+
+    def statement(self, number: int) -> Statement:
+        """The statement that applies this as a database's migration ``number``, counted from 1.
+
+        It is a transaction of its own, and must not be sent within one. Its ``rows_affected`` is 1
+        if it has run the statements, and 0 if the database had the migration. It fails, and changes
+        nothing, if the migration before it is missing or the number stands for another checksum."""
+        return Statement(f"-- migration {number}: {self.name}", MIGRATE, [number, self], 0)
 
 
 class Form(Struct, frozen=True, array_like=True):
