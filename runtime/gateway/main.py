@@ -84,7 +84,6 @@ from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.stalls import StallDetector
 from runtime.gateway.routing.storage import Storage
 from runtime.gateway.routing.write_lock import Services
-from runtime.gateway.sql.messages import Limits
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.quota import AppLimits, Full
@@ -127,17 +126,7 @@ def assemble(
     forwarding = Forwarding(config, hops)
     callers = Callers(config, time.time, queues.describe)
     scheduler = Scheduler(config.of_one_application, CpuSaturation(time.monotonic).saturated)
-    sandboxes = Sandboxes(
-        Limits(
-            config.rows,
-            config.result_bytes,
-            config.change_bytes,
-            config.session_bytes,
-            config.database_bytes,
-            config.depth,
-            config.parameters,
-        )
-    )
+    sandboxes = Sandboxes(config.of_sessions)
 
     async def answer(call: Call) -> bytes:
         return await gateway.sibling(call)

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 
 from attrs import field, frozen
 
+from runtime.gateway.sql.messages import Limits
 from runtime.machine.quota import AppLimits, Full
 
 
@@ -126,6 +127,12 @@ class WorkerConfig:
     log_level: str = "info"
     local_key: str = field(default="", repr=False)
     """SHA-256, in hex, of the operator key for commands on the node's own machine."""
+
+    @property
+    def of_sessions(self) -> Limits:
+        """The limits of every sandbox that runs SQL."""
+        sizes = self.result_bytes, self.change_bytes, self.session_bytes, self.database_bytes
+        return Limits(self.rows, *sizes, self.depth, self.parameters)
 
     @property
     def of_one_application(self) -> int:

@@ -67,6 +67,7 @@ from runtime.node.rebuild import Rebuild
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.node.recorder import Recorder
 from runtime.node.recovery import Recovery
+from runtime.node.rehearsals import Rehearsals
 from runtime.node.store import Store
 from runtime.node_names import name_of
 from runtime.rqlited.binary import Binary
@@ -160,6 +161,7 @@ class Parts:
     leftovers: Leftovers
     erasures: Erasures
     histories: Histories
+    rehearsals: Rehearsals
     bucket: Bucket | None
     rebuild: Rebuild
     console: ConsoleHost | None
@@ -362,6 +364,16 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     )
     supervisor.archiver = histories.archiver
     histories.archiver.on_archived = lambda incarnation, at: feed(Archived(0, incarnation, at))
+    rehearsals = Rehearsals(
+        engine.state,
+        means.directories,
+        histories,
+        network,
+        run_of=supervisor.run_of,
+        live=monitor.live,
+        limits=gateway.config.of_sessions,
+        tasks=processes,
+    )
     origins = Origins(engine.state, operate, monitors.sizes.room)
     dropped = Dropped(means.directories, histories, origins, network, monitor.live)
     erasures = Erasures(
@@ -492,6 +504,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         ),
         erasures,
         histories,
+        rehearsals,
         bucket,
         rebuild,
         console,

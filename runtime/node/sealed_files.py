@@ -167,7 +167,7 @@ class SealedFiles:
 
     def _rest(self, place: ReplicaFiles) -> _Rest:
         if place.incarnation not in self._rests:
-            self._rests[place.incarnation] = _Rest(self._suspended_at_boot, _load(place))
+            self._rests[place.incarnation] = _Rest(self._suspended_at_boot, load(place))
         return self._rests[place.incarnation]
 
 
@@ -201,7 +201,8 @@ def _sync(path: Path) -> None:
         os.fsync(file.fileno())
 
 
-def _load(place: ReplicaFiles) -> Kept | None:
+def load(place: ReplicaFiles) -> Kept | None:
+    """What ``seal.json`` says, if the database file still has its stamp."""
     try:
         stored = json.loads(place.seal.read_bytes())
         kept = Kept(Seal(*stored.pop("seal")), **{key: tuple(one) for key, one in stored.items()})

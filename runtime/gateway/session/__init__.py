@@ -5,7 +5,8 @@ go to the worker, which replicates them through rqlited (decision 0048).
 
 - ``process``: the sandbox's main loop. ``runner``: requests, and the steps of a session.
 - ``connection``: one statement, and what it may not do. ``pragmas``, ``errors``: its rules.
-- ``migration``: one migration of a fleet, as a single statement.
+- ``migration``: one migration of a fleet, as a single statement. ``rehearsal``: a sandbox that
+  tries migrations and discards the result.
 - ``snapshot``: the file as one connection sees it. ``recorder``: its change set.
 - ``results``, ``rqlite_values``: rows as JSON. ``export``: copies a database for an export.
 """

@@ -208,6 +208,37 @@ class Reply(Struct, array_like=True):
     """The session has temporary objects."""
 
 
+# Rehearsals, between a node and :mod:`runtime.gateway.session.rehearsal`.
+
+
+class Plan(Struct):
+    """All migrations of a folder, and how many seconds they may take on one database."""
+
+    migrations: list[Migration]
+    seconds: float
+
+
+class Finding(Struct):
+    """What a :class:`Plan` would do to one database."""
+
+    database: str = ""
+    """Its name within its application."""
+    number: int | None = None
+    """How many migrations it has. None: it could not be read, and ``error`` says why."""
+    checksum: str = ""
+    """Of the last of these."""
+    adopts: int = 0
+    """How many more its tool has applied."""
+    runs: int = 0
+    """How many more would run and succeed."""
+    seconds: float = 0.0
+    """How long they took, without replication."""
+    error: str = ""
+    """Why the next one would fail."""
+    drift: list[str] = []
+    """How its schema differs from what the migrations that it has give on an empty database."""
+
+
 # Change sets.
 
 
