@@ -1,8 +1,9 @@
 """A libp2p host, with guards against the faults that were measured in libp2p.
 
-Connections only use Noise within the cluster's private network, so only nodes with the secret get
-past a handshake (F92). Nothing that a peer does raises an exception in one of libp2p's own tasks,
-where it would end the process. The connections and streams of one peer are bounded.
+Connections only use Noise within the cluster's private network, and only peers that the keyring
+admits get past a handshake (F92, P77). Nothing that a peer does raises an exception in one of
+libp2p's own tasks, where it would end the process. The connections and streams of one peer are
+bounded.
 
 This imports libp2p. Only :mod:`runtime.transport.session` may import it.
 """
@@ -40,6 +41,7 @@ from runtime.transport.addresses import PeerAddress
 from runtime.transport.admission import Pending, Rejected, Slots
 from runtime.transport.identity import Identity
 from runtime.transport.inbox import Inbox
+from runtime.transport.keyring import PROOF_BYTES, Keyring
 from runtime.transport.muxer import Muxer
 
 _UNLIMITED: Final = 1_000_000
@@ -86,6 +88,29 @@ class _Tcp(libp2p_tcp.TCP):
         return raw
 
 
+class Handshake(Noise):
+    """Noise, followed by the greetings of :mod:`runtime.transport.keyring`."""
+
+    def __init__(self, key: Any, keyring: Keyring) -> None:
+        super().__init__(key, noise_privkey=create_x25519().private_key)
+        self._keyring: Final = keyring
+
+    async def secure_inbound(self, conn: Any) -> Any:
+        return await self._greet(await super().secure_inbound(conn))
+
+    async def secure_outbound(self, conn: Any, peer_id: ID) -> Any:
+        return await self._greet(await super().secure_outbound(conn, peer_id))
+
+    async def _greet(self, secured: Any) -> Any:
+        me, peer = str(self.local_peer), str(secured.get_remote_peer())
+        await secured.write(self._keyring.greeting(me, peer))
+        head = await secured.read(2)
+        if not self._keyring.greeted(me, peer, head + await secured.read(head[1] * PROOF_BYTES)):
+            await secured.close()
+            raise SwarmException(f"{peer} and this node do not share the current cluster secret")
+        return secured
+
+
 class Host:
     """A libp2p host with our admission rules. Connections are closed in ``nursery``, since libp2p's
     ``close`` can hang."""
@@ -103,7 +128,7 @@ class Host:
         self.libp2p: Any = new_host(
             key_pair=key,
             # By default libp2p accepts plaintext, too.
-            sec_opt={NOISE: Noise(key, noise_privkey=create_x25519().private_key)},
+            sec_opt={NOISE: Handshake(key, identity.keyring)},
             muxer_opt={TProtocol(YAMUX): Muxer},
             psk=identity.secret.hex(),
             transports=[_Tcp()],
@@ -170,7 +195,7 @@ class Host:
             if peer == self._me:
                 raise Rejected("this node itself")
             if self._inbox.banned(peer):
-                raise Rejected("it flooded")
+                raise Rejected("it flooded, or lacks the current cluster secret")
             self._slots.enter(muxed, peer, lambda: self.close_soon(muxed))
         except Rejected as rejection:
             await _close(muxed)
@@ -184,7 +209,7 @@ class Host:
     async def _serve(self, stream: Any) -> None:
         """Handle an inbound stream. An exception of any handler would otherwise end the process."""
         peer = str(stream.muxed_conn.peer_id)
-        if self._streams[peer] >= bounds.STREAMS_PER_PEER:
+        if self._streams[peer] >= bounds.STREAMS_PER_PEER or self._inbox.banned(peer):
             self._inbox.count("streams_refused")
             await _reset(stream)
             return
@@ -274,11 +299,13 @@ class Host:
             await self.libp2p.close()
 
     def tidy(self) -> None:
-        """Free the slots of connections that ended silently, and close connections with too much
-        unread data. This is called at intervals."""
+        """Free the slots of connections that ended silently. Close connections with too much
+        unread data, and those of peers that a rotation has left out. Called at intervals."""
         for muxed in self._slots.handles():
             if muxed.is_closed:
                 self._slots.leave(muxed)
+            elif self._inbox.banned(str(muxed.peer_id)):
+                self.close_soon(muxed)
             elif sum(map(len, muxed.stream_buffers.values())) > bounds.UNREAD:
                 self._inbox.count("hoarders")
                 self.close_soon(muxed)

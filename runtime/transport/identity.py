@@ -1,14 +1,15 @@
 """The node's identity: its own key, its peer id, and the cluster's secret.
 
 A cluster is founded once, by an explicit act, which makes its secret (P60). The cluster's id
-follows from the secret, so no node can have the id of one cluster and the secret of another. The
-keys never leave their directory, and only their user can read them.
+follows from that secret, so no node can have the id of one cluster and the secret of another. Only
+their user can read the keys.
 
 There are two files under ``<data_dir>/identity/`` (directory 0700, files 0600). Both have libp2p's
 own forms, so that its tools read them: ``node.key`` is the ed25519 private key as libp2p's
-protobuf, and ``cluster.secret`` is the pre-shared key of its private networks ("swarm key v1"). The
-peer id is the base58 text of the public key's identity multihash (``12D3KooW…``). It is computed
-here, since importing libp2p takes 0.5-0.9 s that a start can save.
+protobuf, and ``cluster.secret`` is the pre-shared key of its private networks ("swarm key v1"),
+followed by the secrets of rotations (:mod:`runtime.transport.keyring`). The peer id is the base58
+text of the public key's identity multihash (``12D3KooW…``). It is computed here, since importing
+libp2p takes 0.5-0.9 s that a start can save.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from typing import Final
 from attrs import field, frozen
 
 from runtime.machine.directories import sync_directory, write_atomic
+from runtime.transport.keyring import Keyring
 
 DIRECTORY: Final = "identity"
 KEY: Final = "node.key"
@@ -32,7 +34,6 @@ public key."""
 _PEER_HEAD: Final = bytes((0x00, 0x24, 0x08, 0x01, 0x12, 0x20))
 """The beginning of an identity multihash of 36 bytes: libp2p's ``PublicKey`` message, type Ed25519,
 then the 32 bytes of the key."""
-_SECRET_HEAD: Final = "/key/swarm/psk/1.0.0/\n/base16/\n"
 _BASE58: Final = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
 
 
@@ -42,12 +43,17 @@ class IdentityUnusable(Exception):
 
 @frozen
 class Identity:
-    """``peer``: libp2p peer id. ``key``: the ed25519 seed, 32 bytes. ``secret``: the cluster's
-    pre-shared key, 32 bytes."""
+    """``peer``: libp2p peer id. ``key``: the ed25519 seed, 32 bytes."""
 
     peer: str
     key: bytes = field(repr=False)
-    secret: bytes = field(repr=False)
+    keyring: Keyring
+
+    @property
+    def secret(self) -> bytes:
+        """The founding secret, 32 bytes. Retired machines keep it, so it must not admit anybody:
+        use ``keyring.current`` for that."""
+        return self.keyring.founding
 
 
 def peer_id(public: bytes) -> str:
@@ -70,7 +76,7 @@ def cluster_id(secret: bytes) -> str:
 def mint(data_dir: Path) -> None:
     """Create the node key and the secret of a new cluster, durably. Existing files are kept, so it
     can be repeated after a crash. Raises OSError."""
-    _write_missing(data_dir, secrets.token_bytes(32))
+    _write_missing(data_dir, Keyring(secrets.token_bytes(32)))
 
 
 def adopt(data_dir: Path, secret_file: Path | None) -> None:
@@ -86,15 +92,22 @@ def adopt(data_dir: Path, secret_file: Path | None) -> None:
             )
         _write_missing(data_dir, _secret(own))
         return
-    secret = _secret(secret_file)
-    if own.exists() and _secret(own) != secret:
+    given = _secret(secret_file)
+    if own.exists() and _secret(own).founding != given.founding:
         raise IdentityUnusable(
             f"{secret_file} and {own} are secrets of two clusters; remove the one that is not meant"
         )
-    _write_missing(data_dir, secret)
+    _write_missing(data_dir, given)
+    if (newest := _secret(own).merged(given.rotations)) != _secret(own):
+        store(data_dir, newest)
 
 
-def _write_missing(data_dir: Path, secret: bytes) -> None:
+def store(data_dir: Path, keyring: Keyring) -> None:
+    """Replace the cluster's secrets, durably. Raises OSError."""
+    write_atomic(data_dir / DIRECTORY / SECRET, keyring.text(), durable=True, private=True)
+
+
+def _write_missing(data_dir: Path, keyring: Keyring) -> None:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import (
         Ed25519PrivateKey,
     )  # 40 ms, needed here only
@@ -106,12 +119,7 @@ def _write_missing(data_dir: Path, secret: bytes) -> None:
         text = _PRIVATE_HEAD + key.private_bytes_raw() + key.public_key().public_bytes_raw()
         write_atomic(directory / KEY, text, durable=True, private=True)
     if not (directory / SECRET).exists():
-        write_atomic(
-            directory / SECRET,
-            f"{_SECRET_HEAD}{secret.hex()}\n".encode(),
-            durable=True,
-            private=True,
-        )
+        store(data_dir, keyring)
     for each in (
         directory,
         data_dir,
@@ -131,18 +139,13 @@ def load(data_dir: Path) -> Identity:
     return Identity(peer_id(public), seed, _secret(data_dir / DIRECTORY / SECRET))
 
 
-def _secret(path: Path) -> bytes:
-    text = _read(path).decode(errors="replace")
-    digits = text.removeprefix(_SECRET_HEAD).strip()
+def _secret(path: Path) -> Keyring:
     try:
-        secret = bytes.fromhex(digits) if text.startswith(_SECRET_HEAD) else b""
+        return Keyring.parse(_read(path))
     except ValueError:
-        secret = b""
-    if len(secret) != 32:
         raise IdentityUnusable(
             f"{path} is not a cluster secret (libp2p swarm key v1); copy it from another node"
-        )
-    return secret
+        ) from None
 
 
 def _read(path: Path) -> bytes:

@@ -61,15 +61,17 @@ class Bans:
 
 class Inbox:
     """Delivers messages and counts events. ``offer`` queues an input for the engine unless it is
-    full, ``known`` returns its known peers, and ``disconnect`` is called with a peer that
-    floods."""
+    full, ``known`` returns its known peers, ``admits`` is the keyring's, and ``disconnect`` is
+    called with a peer that floods."""
 
     def __init__(
         self,
         offer: Callable[[Input], bool],
         known: Callable[[], tuple[str, ...]],
         book: AddressBook,
+        admits: Callable[[str], bool] = lambda _peer: True,
     ) -> None:
+        self._admits: Final = admits
         self._offer: Final = offer
         self._known: Final = known
         self._book: Final = book
@@ -102,7 +104,8 @@ class Inbox:
             self.count("engine_busy")
 
     def banned(self, peer: str) -> bool:
-        return self._bans.banned(peer, trio.current_time())
+        """Whether all that comes from this peer is dropped, also if another one passes it on."""
+        return self._bans.banned(peer, trio.current_time()) or not self._admits(peer)
 
     def rate_limited(self, peer: str) -> None:
         """A message of an authenticated peer exceeded its rate limit."""

@@ -60,7 +60,7 @@ class Network:
         self._known: Final = known
         self._max_connections: Final = max_connections
         self._discovery_interval: Final = discovery_interval
-        self._inbox = Inbox(offer, known, book)
+        self._inbox = Inbox(offer, known, book, identity.keyring.admits)
         self._rpc = Rpc()
         self._broadcasts = Outbox(bounds.BROADCASTS, bounds.STALE)
         self._outboxes: dict[str, Outbox] = {}

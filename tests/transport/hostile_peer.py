@@ -14,12 +14,10 @@ from typing import Any
 import trio
 from libp2p import new_host
 from libp2p.crypto.ed25519 import create_new_key_pair
-from libp2p.crypto.x25519 import create_new_key_pair as create_x25519
 from libp2p.network.config import ConnectionConfig
 from libp2p.peer.id import ID
 from libp2p.pubsub.pb import rpc_pb2
 from libp2p.security.noise.transport import PROTOCOL_ID as NOISE
-from libp2p.security.noise.transport import Transport as Noise
 from libp2p.stream_muxer.yamux.yamux import PROTOCOL_ID as YAMUX
 from libp2p.stream_muxer.yamux.yamux import Yamux
 from libp2p.utils import encode_varint_prefixed
@@ -30,6 +28,8 @@ from protocol.wire.messages import Heartbeat
 from runtime.transport import direct, rpc
 from runtime.transport.gossip import PROTOCOL as GOSSIP
 from runtime.transport.gossip import TOPIC
+from runtime.transport.host import Handshake
+from runtime.transport.keyring import Keyring
 
 HERE = [Multiaddr("/ip4/127.0.0.1/tcp/0")]
 
@@ -43,7 +43,7 @@ def host_of(secret: str) -> Any:
     key = create_new_key_pair()
     host: Any = new_host(
         key_pair=key,
-        sec_opt={NOISE: Noise(key, noise_privkey=create_x25519().private_key)},
+        sec_opt={NOISE: Handshake(key, Keyring(bytes.fromhex(secret)))},
         muxer_opt={YAMUX: Yamux},
         listen_addrs=HERE,
         psk=secret,

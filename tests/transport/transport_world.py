@@ -19,6 +19,7 @@ from runtime.transport import identity
 from runtime.transport.addresses import PeerAddress, advertised, check_listen
 from runtime.transport.book import FILE, AddressBook
 from runtime.transport.identity import Identity
+from runtime.transport.keyring import Keyring
 from runtime.transport.network import Network
 
 SECRET = bytes(range(32))
@@ -136,7 +137,7 @@ def station(directory: Path, name: str, *bootstrap: Station, secret: bytes = SEC
     place = directory / name
     place.mkdir()
     identity.mint(place)
-    who = evolve(identity.load(place), secret=secret)
+    who = evolve(identity.load(place), keyring=Keyring(secret))
     addresses = tuple(address for one in bootstrap for address in one.addresses)
     return Station(who, check_listen(["/ip4/127.0.0.1/tcp/0"]), place, addresses)
 

@@ -1,0 +1,147 @@
+"""The cluster's secrets, and which peers they admit (P77, decision 0069).
+
+The *founding* secret never changes. It gives the cluster its id, its certificate authorities and
+the key of libp2p's private network, none of which admits anybody. Each rotation adds a secret, and
+the newest is *current*. Rotations merge as a set, so concurrent ones converge.
+
+A peer is admitted if it has proved the current secret, or if the rotation which made that secret
+names it as a member. So a member that was down needs only its own key to catch up, and an older
+secret is of no use under any other peer id.
+
+Both sides send a greeting right after Noise, before any stream exists:
+
+    [the receiver's standing: 1 byte][count: 1 byte][a proof for each secret, oldest first]
+
+A proof is an HMAC of both peer ids, which Noise has authenticated. So nobody else can replay it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+from collections.abc import Callable, Collection, Iterable
+from typing import Annotated, Final
+
+import msgspec
+from attrs import define, field
+
+KEPT: Final = 32
+"""So many secrets are kept. A member that has missed more rotations needs a copy of the file."""
+PROOF_BYTES: Final = 16
+
+_HEAD: Final = "/key/swarm/psk/1.0.0/\n/base16/\n"
+_ADMITTED, _STRANGER, _RETIRED = range(3)
+
+
+class Secret(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One secret. ``number`` counts the rotations, and is 0 for the founding secret."""
+
+    number: Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
+    key: Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
+    tokens_until: int = 0
+    """Unix seconds at which the tokens of all earlier secrets end."""
+    members: tuple[str, ...] = ()
+    """The peers that may fetch it."""
+    retired: tuple[str, ...] = ()
+    """The peers that were retired before it was made. Any other retired one may have it."""
+
+    @property
+    def id(self) -> str:
+        """Names it, and reveals nothing of it."""
+        digest = hashlib.sha256(b"torpor secret id 1\0" + self.key).hexdigest()
+        return f"{self.number}-{digest[:16]}"
+
+    def __repr__(self) -> str:
+        return f"Secret({self.id})"
+
+
+@define
+class Keyring:
+    """``rotations`` is in ascending order, and changes while the node runs."""
+
+    founding: bytes = field(repr=False)
+    rotations: tuple[Secret, ...] = ()
+    holders: set[str] = field(factory=set[str], eq=False)
+    """The peers that are known to have the current secret."""
+    retired: Callable[[], Collection[str]] = field(default=tuple, eq=False)
+    on_greeted: Callable[[str], None] = field(default=lambda _peer: None, eq=False)
+    """Is called with each peer that a greeting has admitted."""
+    on_excluded: Callable[[str, bool], None] = field(default=lambda _by, _retired: None, eq=False)
+    """Is called with a peer that has a newer secret and will not share it, and with whether that
+    is because this node was retired."""
+
+    @classmethod
+    def parse(cls, text: bytes) -> Keyring:
+        """The inverse of :meth:`text`. Raises ValueError."""
+        if not text.startswith(_HEAD.encode()):
+            raise ValueError("it is no swarm key")
+        digits, *lines = text[len(_HEAD) :].decode().split()
+        if len(founding := bytes.fromhex(digits)) != 32:
+            raise ValueError("the key has another length than 32 bytes")
+        try:
+            return cls(founding).merged(msgspec.json.decode(line, type=Secret) for line in lines)
+        except msgspec.MsgspecError:
+            raise ValueError("a rotation is damaged") from None
+
+    def text(self) -> bytes:
+        """The founding secret as libp2p's swarm key, then one line of JSON for each rotation."""
+        lines = [msgspec.json.encode(one) + b"\n" for one in self.rotations]
+        return f"{_HEAD}{self.founding.hex()}\n".encode() + b"".join(lines)
+
+    @property
+    def secrets(self) -> tuple[Secret, ...]:
+        """Those that are kept, oldest first."""
+        return (Secret(0, self.founding), *self.rotations)[-KEPT:]
+
+    @property
+    def current(self) -> Secret:
+        return self.rotations[-1] if self.rotations else Secret(0, self.founding)
+
+    def merged(self, others: Iterable[Secret]) -> Keyring:
+        """A keyring that has these rotations too. Only the newest keeps its lists of peers: an
+        older one never becomes current again."""
+        every = {one.id: one for one in (*others, *self.rotations) if one.number}
+        ordered = sorted(every.values(), key=lambda one: (one.number, one.id))[-KEPT:]
+        older = [Secret(one.number, one.key, one.tokens_until) for one in ordered[:-1]]
+        return Keyring(self.founding, (*older, *ordered[-1:]))
+
+    def tokens_until(self, secret: Secret) -> int | None:
+        """Unix seconds at which the tokens of this secret end. None: it is current."""
+        later = self.secrets[[one.id for one in self.secrets].index(secret.id) + 1 :]
+        return min((one.tokens_until for one in later), default=None)
+
+    def entitled(self, peer: str) -> bool:
+        """Whether this peer may have the current secret."""
+        named = peer in self.holders or peer in self.current.members
+        return named and peer not in self.retired()
+
+    def admits(self, peer: str) -> bool:
+        """Whether this peer's messages count. A retired peer that has the current secret is
+        admitted, since it could come back under a new peer id anyway. A heartbeat then stops it."""
+        return not self.rotations or peer in self.holders or self.entitled(peer)
+
+    def greeting(self, me: str, peer: str) -> bytes:
+        standing = _RETIRED if peer in self.retired() else _STRANGER
+        proofs = [_proof(one, me, peer) for one in self.secrets]
+        return bytes((_ADMITTED if self.admits(peer) else standing, len(proofs))) + b"".join(proofs)
+
+    def greeted(self, me: str, peer: str, greeting: bytes) -> bool:
+        """Take the greeting of ``peer``. Returns whether the connection may go on."""
+        proofs = [greeting[at : at + PROOF_BYTES] for at in range(2, len(greeting), PROOF_BYTES)]
+        expected = _proof(self.current, peer, me)
+        proved = [hmac.compare_digest(expected, one) for one in proofs]
+        if any(proved):
+            self.holders.add(peer)
+            # Only a peer that knows all that this node knows is believed.
+            if not proved[-1] and greeting[0] != _ADMITTED:
+                self.on_excluded(peer, greeting[0] == _RETIRED)
+                return False
+        if not any(proved) and not self.entitled(peer):
+            return False
+        self.on_greeted(peer)
+        return True
+
+
+def _proof(secret: Secret, sender: str, receiver: str) -> bytes:
+    text = f"torpor admission 1 {sender} {receiver}".encode()
+    return hmac.digest(secret.key, text, "sha256")[:PROOF_BYTES]
