@@ -43,8 +43,8 @@ _HAS_TABLES: Final = "SELECT 1 FROM main.sqlite_schema WHERE name NOT GLOB 'sqli
 _FIRST_ADOPTED: Final = f"SELECT adopted FROM {MIGRATIONS} WHERE number = 1"
 _JOURNAL: Final = "meta/_journal.json"
 _PRISMA_FILE: Final = re.compile(r"([^/]+)/migration\.sql")
-_DBMATE_UP: Final = re.compile(r"^--\s*migrate:up(?:\s.*)?$", re.MULTILINE)
-_DBMATE_DOWN: Final = re.compile(r"^--\s*migrate:down(?:\s.*)?$", re.MULTILINE)
+_DBMATE_UP: Final = re.compile(r"^--\s*migrate:up(?:[ \t\r].*)?$", re.MULTILINE)
+_DBMATE_DOWN: Final = re.compile(r"^--\s*migrate:down(?:[ \t\r].*)?$", re.MULTILINE)
 _ALEMBIC_STEP: Final = re.compile(r"^-- Running upgrade (.*) -> (\S+)\r?$", re.MULTILINE)
 _ALEMBIC_VERSION: Final = re.compile(
     r"(?:INSERT INTO|UPDATE|DELETE FROM) (\S+) (?:\(|SET |WHERE \1\.)version_num\b"

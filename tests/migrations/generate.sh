@@ -10,10 +10,10 @@ root=$(cd "$(dirname "$0")/../.." && pwd)
 out=$root/tests/migrations/folders work=${1:-$(mktemp -d)}
 export PATH=$work/node_modules/.bin:$root/.venv/bin:$PATH PYTHONPATH=$root PYTHONDONTWRITEBYTECODE=1
 export CHECKPOINT_DISABLE=1 PRISMA_SCHEMA_ENGINE_BINARY=/bin/true PRISMA_QUERY_ENGINE_LIBRARY=/bin/true
-mkdir -p "$work" && cd "$work"
+mkdir -p "$work"; cd "$work"
 [ -d node_modules ] || npm install --ignore-scripts --no-audit --no-fund drizzle-kit@0.31.11 \
     drizzle-orm@0.45.4 @libsql/client@0.18.0 prisma@6.19 @prisma/adapter-libsql@6.19 dbmate@2.36.0
-rm -rf "$out" project && mkdir -p "$out" project && cd project
+rm -rf "$out" project; mkdir -p "$out" project; cd project
 
 dump() { python -c 'import sqlite3, sys; print(*sqlite3.connect(sys.argv[1]).iterdump(), sep="\n")' "$DB" >"$out/$1.sql"; }
 ours() { export DB=$PWD/ours-$1.db; python -m tests.migrations.sandbox "$out/$1" "$DB"; echo "== $1 on Torpor's"; }
@@ -35,14 +35,14 @@ export const orders = sqliteTable("orders", {
 });
 END
 }
-schema "" && drizzle-kit generate --name tables && drizzle-kit migrate && dump drizzle.first
+schema ""; drizzle-kit generate --name tables; drizzle-kit migrate; dump drizzle.first
 sed -i 's/"turso"/"sqlite"/; s/, authToken: "-"//' drizzle.config.ts # this dialect rebuilds the table
-schema ".notNull().unique()" && drizzle-kit generate --name email_is_required
+schema ".notNull().unique()"; drizzle-kit generate --name email_is_required
 drizzle-kit generate --custom --name trigger
 printf '\n%s;\n--> statement-breakpoint\n%s\n' "$trigger" "$update" >>drizzle/0002_trigger.sql
-drizzle-kit migrate && dump drizzle.last
-rm drizzle/meta/*_snapshot.json && cp -r drizzle "$out"
-ours drizzle && before=$(sha256sum "$DB") && drizzle-kit migrate && [ "$before" = "$(sha256sum "$DB")" ]
+drizzle-kit migrate; dump drizzle.last
+rm drizzle/meta/*_snapshot.json; cp -r drizzle "$out"
+ours drizzle; before=$(sha256sum "$DB"); drizzle-kit migrate; [ "$before" = "$(sha256sum "$DB")" ]
 
 export DB=$PWD/prisma.db
 cat >prisma.config.ts <<'END'
@@ -71,27 +71,27 @@ model orders {
 }
 END
 }
-schema old.prisma "String?" && schema schema.prisma "String @unique"
-step() { mkdir -p "prisma/$1" && cat >"prisma/$1/migration.sql"; }
+schema old.prisma "String?"; schema schema.prisma "String @unique"
+step() { mkdir -p "prisma/$1"; cat >"prisma/$1/migration.sql"; }
 prisma migrate diff --from-empty --to-schema-datamodel old.prisma --script | step 20260101000000_tables
-prisma migrate deploy && dump prisma.first
+prisma migrate deploy; dump prisma.first
 prisma migrate diff --from-schema-datamodel old.prisma --to-schema-datamodel schema.prisma --script |
     step 20260102000000_email_is_required
 printf '%s;\n%s;\n' "$trigger" "$update" | step 20260103000000_trigger
-prisma migrate deploy && dump prisma.last && cp -r prisma "$out"
-ours prisma && prisma migrate status && prisma migrate deploy | grep "No pending migrations"
+prisma migrate deploy; dump prisma.last; cp -r prisma "$out"
+ours prisma; prisma migrate status; prisma migrate deploy | grep "No pending migrations"
 
 export DB=$PWD/dbmate.db
 mate() { dbmate --url "sqlite:$DB" --migrations-dir dbmate --no-dump-schema "$@"; }
 step() {
-    sleep 1 && mate new "$1"
+    sleep 1; mate new "$1"
     python -c 'import sys; f = open(sys.argv[1], "r+"); t = f.read(); f.seek(0); f.write(t.replace("up\n", sys.argv[2], 1) + sys.argv[3])' dbmate/*_"$1".sql "up$2"$'\n' "$3"$'\n'
 }
 step tables "
 CREATE TABLE users (id INTEGER PRIMARY KEY, email TEXT);
 CREATE TABLE orders (id INTEGER PRIMARY KEY, user_id INTEGER NOT NULL REFERENCES users ON DELETE CASCADE, cents INTEGER);" \
     "DROP TABLE orders; DROP TABLE users;"
-mate up && dump dbmate.first
+mate up; dump dbmate.first
 step email_is_required " transaction:false
 PRAGMA foreign_keys = OFF;
 BEGIN;
@@ -105,8 +105,8 @@ COMMIT;
 PRAGMA foreign_keys = ON;
 VACUUM;" "DROP INDEX users_email;"
 step trigger $'\n'"$trigger;"$'\n'"$update;" "DROP TRIGGER lower_email;"
-mate up && dump dbmate.last && cp -r dbmate "$out"
-ours dbmate && mate status --exit-code
+mate up; dump dbmate.last; cp -r dbmate "$out"
+ours dbmate; mate status --exit-code
 
 export DB=$PWD/alembic.db
 alembic init revisions >/dev/null
@@ -121,7 +121,7 @@ step tables <<END
     parent = sa.ForeignKey("users.id", ondelete="CASCADE")
     op.create_table("orders", sa.Column("id", sa.Integer, primary_key=True), sa.Column("user_id", sa.Integer, parent, nullable=False), sa.Column("cents", sa.Integer))
 END
-alembic upgrade head && dump alembic.first
+alembic upgrade head; dump alembic.first
 step email_is_required <<END
     with op.batch_alter_table("users", copy_from=sa.Table("users", sa.MetaData(), $columns)) as users:
         users.alter_column("email", nullable=False)
@@ -131,7 +131,7 @@ step trigger <<END
     op.execute("""$trigger""")
     op.execute("$update")
 END
-alembic upgrade head && dump alembic.last
-mkdir "$out/alembic" && alembic upgrade head --sql >"$out/alembic/upgrade.sql"
-ours alembic && alembic current | grep "(head)"
+alembic upgrade head; dump alembic.last
+mkdir "$out/alembic"; alembic upgrade head --sql >"$out/alembic/upgrade.sql"
+ours alembic; alembic current | grep "(head)"
 echo "All four tools consider Torpor's databases up to date."

@@ -1,0 +1,6 @@
+BEGIN TRANSACTION;
+CREATE TABLE orders (id INTEGER PRIMARY KEY, user_id INTEGER NOT NULL REFERENCES users ON DELETE CASCADE, cents INTEGER);
+CREATE TABLE "schema_migrations" (version varchar(128) primary key);
+INSERT INTO "schema_migrations" VALUES('20261229022550');
+CREATE TABLE users (id INTEGER PRIMARY KEY, email TEXT);
+COMMIT;
