@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.lexer import literal
-from runtime.gateway.sql.messages import MIGRATIONS, Migration
+from runtime.gateway.sql.messages import Migration
 
 _DRIZZLE_TABLE: Final = """CREATE TABLE IF NOT EXISTS "__drizzle_migrations" (
 \t\t\tid SERIAL PRIMARY KEY,
@@ -39,8 +39,7 @@ _PRISMA_TABLE: Final = """CREATE TABLE IF NOT EXISTS "_prisma_migrations" (
 _DBMATE_TABLE: Final = (
     'CREATE TABLE IF NOT EXISTS "schema_migrations" (version varchar(128) primary key)'
 )
-_HAS_TABLES: Final = "SELECT 1 FROM main.sqlite_schema WHERE name NOT GLOB 'sqlite_*'"
-_FIRST_ADOPTED: Final = f"SELECT adopted FROM {MIGRATIONS} WHERE number = 1"
+_BREAKPOINT: Final = "--> statement-breakpoint"
 _JOURNAL: Final = "meta/_journal.json"
 _PRISMA_FILE: Final = re.compile(r"([^/]+)/migration\.sql")
 _DBMATE_UP: Final = re.compile(r"^--\s*migrate:up(?:[ \t\r].*)?$", re.MULTILINE)
@@ -75,8 +74,8 @@ def parse(files: Mapping[str, str], baseline: str = "") -> list[Migration]:
             folder is drizzle-kit's (with ``meta/_journal.json``), Prisma's (``*/migration.sql``) or
             dbmate's; or it has numbered ``.sql`` files, or only the output of
             ``alembic upgrade head --sql``. Other files are ignored.
-        baseline: The name of a numbered file, without its ending. A database that has tables, and
-            no record of any migration, is taken to have this one and those before it.
+        baseline: The name of a migration. A database that has tables, and no record of any
+            migration, is taken to have this one and those before it.
 
     Raises:
         FolderError: The files are in none of these forms.
@@ -89,11 +88,8 @@ def parse(files: Mapping[str, str], baseline: str = "") -> list[Migration]:
         raise FolderError(f"the migration {twice} occurs twice")
     if baseline and baseline not in names:
         raise FolderError(f"there is no migration {baseline}, only {', '.join(names)}")
-    for n in range(names.index(baseline) + 1 if baseline else 0):
-        if migrations[n].record:
-            raise FolderError("a baseline is for numbered files: your tool's own table replaces it")
-        migrations[n] = replace(migrations[n], applied=_FIRST_ADOPTED if n else _HAS_TABLES)
-    return migrations
+    count = names.index(baseline) + 1 if baseline else 0
+    return [replace(one, baseline=n < count) for n, one in enumerate(migrations)]
 
 
 def _by_tool(files: Mapping[str, str]) -> Iterator[Migration]:
@@ -148,7 +144,7 @@ def _drizzle(listing: str, texts: dict[str, str]) -> Iterator[Migration]:
         if (text := texts.get(source := f"{entry.tag}.sql")) is None:
             raise FolderError(f"{source} is in the journal, and not in the folder")
         # A breakpoint ends a statement, also one without a semicolon.
-        separated = text.replace("--> statement-breakpoint", "\n;")
+        separated = text.replace(_BREAKPOINT, "\n;")
         yield replace(
             _migration(entry.tag, source, separated),
             prepare=(_DRIZZLE_TABLE,),
@@ -161,8 +157,8 @@ def _drizzle(listing: str, texts: dict[str, str]) -> Iterator[Migration]:
 
 def _prisma(files: Mapping[str, str]) -> Iterator[Migration]:
     """As ``prisma migrate deploy``: folders in the order of their names."""
-    if any(file.endswith("/snapshot.json") for file in files):
-        raise FolderError("this is the format of drizzle-kit 1, which is not supported")
+    if any(file.endswith("/snapshot.json") or _BREAKPOINT in files[file] for file in files):
+        raise FolderError("the folders of drizzle-kit 1 cannot be read yet, only those of 0.x")
     for folder in sorted(found[1] for found in map(_PRISMA_FILE.fullmatch, files) if found):
         text, name = files[source := f"{folder}/migration.sql"], literal(folder)
         half = literal(

@@ -27,6 +27,7 @@ from runtime.gateway.sql.messages import (
 )
 from runtime.migrations import folders
 
+FOLDERS = Path(__file__).with_name("folders")
 LIMITS = Limits(1000, 1 << 20, 64 << 20, 1 << 30, 0, 1000, 32766)
 
 

@@ -70,17 +70,18 @@ class Migrator:
         applied = self._value(migration.applied) if migration.applied else None
         if isinstance(applied, str):
             raise Failed("sql-error", applied, "SQLITE_ERROR")
-        if not applied:
+        by = "tool" if applied else "baseline" if self._is_in_baseline() else "torpor"
+        if by == "torpor":
             before = self._orphans()
             for n, sql in enumerate(migration.statements, 1):
                 self._statement(n, sql)
             self._check_foreign_keys(*before)
-            for sql in migration.record:
-                self._run(sql)
             self._drop_temporary()
-        self._record(adopted=bool(applied))
+        for sql in () if applied else migration.record:
+            self._run(sql)
+        self._record(by)
         self._run("COMMIT")
-        return not applied
+        return by == "torpor"
 
     def _value(self, sql: str, *args: Any) -> Any:
         rows = self._db.execute(sql, args).fetchall()
@@ -108,13 +109,24 @@ class Migrator:
             )
         return last == self._number
 
-    def _record(self, *, adopted: bool) -> None:
+    def _is_in_baseline(self) -> bool:
+        """The first migration decides for a database, and the others follow it."""
+        if not self._migration.baseline:
+            return False
+        if self._number > 1:
+            sql = f"SELECT applied_by FROM main.{MIGRATIONS} WHERE number = 1"
+            return self._value(sql) == "baseline"
+        tables = "type = 'table' AND name NOT GLOB 'sqlite_*'"
+        count = self._value(f"SELECT count(*) FROM main.sqlite_schema WHERE {tables}")
+        return count > len(self._migration.prepare)
+
+    def _record(self, by: str) -> None:
         name, checksum = literal(self._migration.name), literal(self._migration.checksum)
         self._recorder.privileged = True
         try:
             if not self._has_table():
                 self._run(MIGRATIONS_SQL)
-            values = f"{self._number}, {name}, {checksum}, datetime(), {int(adopted)}"
+            values = f"{self._number}, {name}, {checksum}, datetime(), '{by}'"
             self._run(f"INSERT INTO main.{MIGRATIONS} VALUES ({values})")
         finally:
             self._recorder.privileged = False

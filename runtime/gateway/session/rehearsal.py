@@ -112,6 +112,9 @@ class _Rehearsal:
             drift = [*_differences(expected, before)]
             finding.drift = [one[:_CHARACTERS] for one in drift[:_DRIFTS]]
             finding.drift += [f"and {len(drift) - _DRIFTS} more"] * (len(drift) > _DRIFTS)
+        lacking = [one for one in drift if one.startswith("lacks")]
+        if lacking and finding.adopts and migrations[at - 1].baseline:
+            raise Failed("sql-refused", f"it is behind the baseline: it {lacking[0]}")
         if drift and finding.runs:
             _check_nothing_is_lost(expected, before, self._schema(connection))
 

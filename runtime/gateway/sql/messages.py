@@ -23,10 +23,10 @@ MIGRATIONS: Final = "_torpor_migrations"
 """The table of the migrations that a database has. The first migration creates it."""
 MIGRATIONS_SQL: Final = (
     f"CREATE TABLE {MIGRATIONS} (number INTEGER PRIMARY KEY, name TEXT NOT NULL, "
-    "checksum TEXT NOT NULL, at TEXT NOT NULL, adopted INTEGER NOT NULL)"
+    "checksum TEXT NOT NULL, at TEXT NOT NULL, applied_by TEXT NOT NULL)"
 )
-"""``number`` counts from 1, without gaps. ``at``: UTC. ``adopted``: the migration's own tool had
-applied it, so only this row was added."""
+"""``number`` counts from 1, without gaps. ``at``: UTC. ``applied_by``: ``torpor``; or ``tool`` or
+``baseline``, if the database had it before, and its statements have not run."""
 RESERVED: Final = (STATE, "_torpor_")
 """Clients cannot create or write tables with these prefixes."""
 RAW_TEXT: Final = 1
@@ -75,6 +75,9 @@ class Migration(Struct, frozen=True, omit_defaults=True):
     database in a state that a person must look at, and this is the error."""
     record: tuple[str, ...] = ()
     """Statements that note it in the tool's own table."""
+    baseline: bool = False
+    """A database that had tables before its first migration, and no record of that one in the
+    tool's table, is taken to have this migration."""
 
     def statement(self, number: int) -> Statement:
         """The statement that applies this as a database's migration ``number``, counted from 1.
