@@ -7,6 +7,7 @@ from attrs import frozen
 from protocol import limits
 from protocol.ids import Peer
 from protocol.wire.records import Record
+from protocol.wire.versions import NEWEST, OLDEST
 
 
 @frozen
@@ -56,6 +57,10 @@ class Config:
     """Whether histories are uploaded to a bucket."""
     evict_after: int = 0
     """How long a database sleeps before only the bucket keeps its files (H7). 0: for ever."""
+    release: str = ""
+    """The version of Torpor, for people."""
+    protocols: tuple[int, int] = (OLDEST, NEWEST)
+    """The oldest and newest protocol version that it speaks. Only the simulator sets others."""
 
     def sleeps_after(self, record: Record) -> int:
         """The idle time of this database before it hibernates (µs); 0 means never."""

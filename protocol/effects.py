@@ -45,6 +45,7 @@ Problem = Literal[
     "not-a-member",
     "not-retired",
     "not-drained",
+    "not-finalized",
     "key-refused",
     "members-unheard",
     "no-such-database",

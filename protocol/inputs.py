@@ -172,6 +172,14 @@ class SetLimits:
 
 
 @frozen
+class FinalizeUpgrade:
+    """An operator lets the cluster use the newest protocol version that all nodes speak (P75)."""
+
+    now: int
+    request: int
+
+
+@frozen
 class Decommission:
     """An operator begins or cancels the decommissioning of ``peer`` (R68)."""
 
@@ -592,6 +600,7 @@ Input = (
     | Recover
     | Retire
     | Decommission
+    | FinalizeUpgrade
     | Stopping
     | PutToSleep
     | SetPreference

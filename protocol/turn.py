@@ -18,6 +18,7 @@ from protocol.state.replica import Decided, Replica
 from protocol.wire import codec
 from protocol.wire.messages import Message, RecordUpdate
 from protocol.wire.records import Record
+from protocol.wire.versions import NEWEST
 
 PROMISES = ("promise/", "name/", "withdrawn/", "accepted/")
 """Rows on which other nodes rely. A step that writes one raises the store's count of promises, by
@@ -62,6 +63,8 @@ class Turn:
             self.write_identity()
         if not (self.writes or self.actions or self.sends or self.broadcasts or self.decisions):
             return NOTHING
+        if (version := self.state.versions.written) < NEWEST:
+            self._restrict(version)
         return Effects(
             tuple(self.writes),
             tuple(self.actions),
@@ -70,12 +73,22 @@ class Turn:
             tuple(self.decisions),
         )
 
+    def _restrict(self, version: int) -> None:
+        """Send only what every node can read: no newer field, and no newer message (P75)."""
+        sends = [(one.to, codec.as_of(one.message, version)) for one in self.sends]
+        self.sends = [Send(to, message) for to, message in sends if message is not None]
+        broadcasts = [codec.as_of(one, version) for one in self.broadcasts]
+        self.broadcasts = [one for one in broadcasts if one is not None]
+
     # What is made durable.
 
     def write(self, key: str, row: Any) -> bytes:
         """Store a row under ``key``. Returns the stored bytes."""
         if key.startswith(PROMISES):
             self.promised = True
+        if (version := self.state.versions.written) < NEWEST:
+            # Otherwise the previous release could not read this store after a rollback (P75).
+            assert codec.as_of(row, version) == row, f"{key} is newer than version {version}"
         data = codec.encode(row)
         self.writes.append(Write(key, data))
         return data

@@ -311,7 +311,9 @@ class AppInfo(Struct, frozen=True):
 
 
 class NodeInfo(Struct, frozen=True):
-    """A node. `me`: it is the responding one. `databases`: of how many it is a member."""
+    """A node. `me`: it is the responding one. `databases`: of how many it is a member. `version`:
+    its release. `protocols`: the oldest and newest protocol version that it speaks. Both are empty
+    if it has sent no heartbeat since the responding node started."""
 
     name: str
     peer: str
@@ -320,6 +322,8 @@ class NodeInfo(Struct, frozen=True):
     live: bool
     databases: int
     decommissioning: bool
+    version: str
+    protocols: list[int]
 
 
 class Finding(Struct, frozen=True):
@@ -335,11 +339,12 @@ class Finding(Struct, frozen=True):
 
 class Status(Struct, frozen=True):
     """The cluster's `problems`, worst first. `name`, `version` and `syncing` are those of the
-    responding node."""
+    responding node. `protocol`: the protocol version in use."""
 
     cluster: str
     name: str
     version: str
+    protocol: int
     syncing: bool
     databases: int
     peers: list[NodeInfo]
@@ -511,6 +516,8 @@ OPERATIONS: Final = {one.name: one for one in (
               summary="Move all replicas of a node to others", example=_NODE),
     Operation("retire", Retire, True, "operator", "node/retire", Changed,
               summary="Remove a node from the cluster for good", example=_NODE),
+    Operation("upgrade finalize", Arguments, True, "operator", "upgrade/finalize", Changed,
+              summary="Use the formats of the release that all nodes run, and give up rolling back"),
     Operation("restart-gateway", Arguments, True, "operator", "gateway/restart", Restarted,
               summary="Replace the gateway workers of the responding node"),
     Operation("audit", ReadAudit, False, "operator", "audit", AuditPage,

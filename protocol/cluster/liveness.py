@@ -9,7 +9,7 @@ signed heartbeat (F93). Heartbeats of another cluster are rejected (P60).
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import digest, known_nodes, rollback
+from protocol.cluster import digest, known_nodes, rollback, upgrade
 from protocol.cluster.known_nodes import majority
 from protocol.effects import TrustGateways
 from protocol.ids import Peer
@@ -72,6 +72,7 @@ def heartbeat(turn: Turn) -> Heartbeat:
         away=state.config.maintenance if state.stopping else 0,
         awaited=_awaited(turn),
         decommissioning=state.decommissioning,
+        versions=state.versions,
         zone=state.config.zone,
         stored=state.disk_stored,
     )
@@ -104,6 +105,7 @@ def _note_away(turn: Turn, sender: Peer, beat: Heartbeat) -> None:
 def beat(turn: Turn, _key: str = "") -> None:
     """Send a heartbeat to everyone, including nodes that this one does not know yet."""
     rollback.count_time(turn)
+    upgrade.activate(turn)
     turn.broadcasts.append(heartbeat(turn))
     turn.after("heartbeat", "", turn.state.config.health_interval)
 
@@ -131,6 +133,8 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
                 "heartbeat refused", None, f"it is of cluster {beat.cluster!r}", "P60", peer=sender
             )
         return False
+    if sender not in turn.state.retired and not upgrade.admits(turn, sender, beat.versions):
+        return False
     fresh = not is_live(turn, sender)
     if not known_nodes.admit(turn, sender, beat):
         return False
@@ -147,6 +151,7 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
         process=beat.process,
         twin=beat.twin,
         decommissioning=beat.decommissioning,
+        versions=beat.versions,
         zone=beat.zone,
         stored=beat.stored,
         full=not beat.room,
@@ -160,6 +165,7 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
     if beat.fingerprint != (before.fingerprint if before is not None else b""):
         turn.act(TrustGateways(None, known_nodes.trusted_gateways(turn)))
     _note_away(turn, sender, beat)
+    upgrade.activate(turn)
     if fresh:
         turn.decide("node live", None, "its heartbeat arrived", "R45", peer=sender)
     return True

@@ -7,7 +7,7 @@ from __future__ import annotations
 from typing import Any
 
 from protocol import limits
-from protocol.cluster import digest, directory_sync, keys, known_nodes, liveness, quotas, rollback
+from protocol.cluster import digest, directory_sync, keys, known_nodes, liveness, quotas, rollback, upgrade
 from protocol.create import offers
 from protocol.drop import dropping, quarantine
 from protocol.effects import HoldPort, Trash
@@ -33,6 +33,7 @@ from protocol.wire import codec
 from protocol.wire.records import ApiKey, AppLimit, Record
 from protocol.wire.rows import (
     Accepted,
+    ClusterVersion,
     EpochPromise,
     Forgotten,
     Identity,
@@ -62,6 +63,7 @@ def on_boot(turn: Turn, boot: Boot) -> None:
         row: object = codec.decode_row(value)
         loaded.setdefault(row.__class__, []).append(row)
     state.process = derived(boot.entropy, "process", turn.me)
+    upgrade.load(turn, loaded.get(ClusterVersion, []), boot.found)
     for seen in loaded.get(Seen, []):
         state.context.load(seen)
     state.nodes = {row.peer: row for row in loaded.get(Known, [])}

@@ -14,7 +14,7 @@ from typing import Final, Literal, get_args
 from attrs import frozen
 
 from protocol import limits
-from protocol.cluster import epochs, maintenance, placement
+from protocol.cluster import epochs, maintenance, placement, upgrade
 from protocol.cluster.known_nodes import quorum_lost
 from protocol.cluster.liveness import is_live, majority
 from protocol.ids import DatabaseName, InvalidName, Peer
@@ -25,6 +25,7 @@ from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.records import Record, enough
+from protocol.wire.versions import refusal
 
 Severity = Literal["critical", "warning", "info"]
 """Something is unavailable or lost; redundancy or capacity is reduced; nothing is at risk."""
@@ -48,7 +49,7 @@ class Finding:
 
 
 _KINDS: Final = (
-    *("replicas-lost", "node-down", "under-replicated", "unresponsive"),
+    *("replicas-lost", "version-mismatch", "node-down", "under-replicated", "unresponsive"),
     "",  # all others
     "shared-zone",
 )
@@ -88,6 +89,7 @@ def of_node(turn: Turn) -> list[Finding]:
     state = turn.state
     down = [one for one in state.known if not is_live(turn, one) or maintenance.expected(turn, one)]
     found = [*_lost(state), *_replication(turn, down), *_membership(turn, down), *_zones(turn)]
+    found += _versions(turn)
     for group in state.catalog.groups("quarantined"):
         found += map(quarantined, group.records.values())
     return worst_first([*found, *local(state, turn.now)])
@@ -226,6 +228,32 @@ def _syncing(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
             "stays. Keep their data directories: their replicas may be the newest."
         )
     yield Finding("warning", "syncing", summary, then)
+
+
+def _versions(turn: Turn) -> Iterator[Finding]:
+    """Nodes whose release does not fit, and what an upgrade waits for (P75)."""
+    state, own = turn.state, turn.state.versions
+    for peer, one in state.refused.items():
+        recent = turn.now - one.at < limits.REFUSAL_SHOWN
+        if (recent or peer in state.known) and (reason := refusal(one.versions, own)):
+            summary = f"{peer} was refused because of its version"
+            yield Finding("warning", "version-mismatch", summary, f"{reason}.", peer)
+    releases: dict[str, list[Peer]] = {}
+    for peer in state.known:
+        if (theirs := upgrade.announced(state, peer)) and peer not in state.refused:
+            releases.setdefault(theirs.release, []).append(peer)
+    if own.active < own.prepared:
+        waiting = ", ".join(upgrade.unprepared(state)) or "this node to sync"
+        summary = f"The upgrade to protocol version {own.prepared} waits for {waiting}"
+        then = f"Start it with Torpor {own.release}, or retire it."
+        yield Finding("warning", "upgrade-stalled", summary, then)
+    elif len(releases) > 1:
+        each = "; ".join(f"{one} on {', '.join(peers)}" for one, peers in sorted(releases.items()))
+        yield Finding("info", "mixed-versions", f"The nodes run different releases: {each}")
+    elif own.active and upgrade.possible(state) > own.active:
+        summary = f"All nodes run {own.release}, and can still be rolled back"
+        then = "To use its new formats, and give that up: torpor upgrade finalize"
+        yield Finding("info", "upgrade-unfinalized", summary, then)
 
 
 def _zones(turn: Turn) -> Iterator[Finding]:

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from attrs import frozen
 
 from protocol import limits
-from protocol.cluster import digest, epochs, maintenance, placement
+from protocol.cluster import digest, epochs, maintenance, placement, upgrade
 from protocol.cluster.liveness import eligible, is_live
 from protocol.ids import DatabaseName, Peer
 from protocol.report import advice
@@ -25,7 +25,8 @@ from protocol.wire.records import ApiKey, Member, Record, Scope, Seal, enough
 class PeerStatus:
     """One known node. ``last_seen``: µs since its last heartbeat, or None if this process has had
     none. ``databases``: of how many it is a member. ``maintenance``: µs left of its planned
-    stop."""
+    stop. ``version`` and ``protocols``: its release, and the oldest and newest protocol version that
+    it speaks; empty if unknown."""
 
     peer: Peer
     me: bool
@@ -36,13 +37,16 @@ class PeerStatus:
     databases: int
     decommissioning: bool
     maintenance: int
+    version: str
+    protocols: tuple[int, ...]
     zone: str
 
 
 @frozen
 class NodeView:
     """One node. ``awake``: the databases that count against ``max_databases`` (F49). ``lacking``:
-    its missing or incomplete replicas. ``advice``: what is wrong, and what to do (R61, F33)."""
+    its missing or incomplete replicas. ``advice``: what is wrong, and what to do (R61, F33).
+    ``protocol``: the active protocol version, or 0 if it has not learned it yet."""
 
     peer: Peer
     cluster: str
@@ -55,6 +59,7 @@ class NodeView:
     awake: int
     max_databases: int
     workers: int
+    protocol: int
     peers: tuple[PeerStatus, ...]
     advice: tuple[Finding, ...]
 
@@ -132,6 +137,7 @@ def node(state: NodeState, now: int) -> NodeView:
         awake=state.load(),
         max_databases=state.config.max_databases,
         workers=len(state.workers),
+        protocol=state.versions.active,
         peers=peers,
         advice=tuple(advice.of_node(turn)),
     )
@@ -139,7 +145,7 @@ def node(state: NodeState, now: int) -> NodeView:
 
 def _peer(turn: Turn, peer: Peer, databases: int) -> PeerStatus:
     view = turn.state.peers.get(peer)
-    me = peer == turn.me
+    me, versions = peer == turn.me, upgrade.announced(turn.state, peer)
     return PeerStatus(
         peer=peer,
         me=me,
@@ -150,6 +156,8 @@ def _peer(turn: Turn, peer: Peer, databases: int) -> PeerStatus:
         databases=databases,
         decommissioning=maintenance.is_decommissioning(turn, peer),
         maintenance=max(0, turn.state.away.get(peer, 0) - turn.now),
+        version=versions.release if versions else "",
+        protocols=(versions.oldest, versions.newest) if versions else (),
         zone=placement.zone(turn.state, peer),
     )
 

@@ -12,6 +12,7 @@ from typing import Any
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.wire.rows import (
+    ClusterVersion,
     Forgotten,
     Joining,
     Moved,
@@ -40,6 +41,8 @@ def violations(
 
 def _rows(state: NodeState) -> Iterator[tuple[str, Any]]:
     yield "identity", state.identity
+    if (versions := state.versions).active:
+        yield "version", ClusterVersion(versions.prepared, versions.active, versions.release)
     yield from ((f"name/{internal}", promise) for internal, promise in state.names.items())
     yield from ((f"record/{incarnation}", record) for incarnation, record in state.records.items())
     yield from ((f"key/{digest}", key) for digest, key in state.keys.items())

@@ -31,6 +31,7 @@ from protocol.timers import Timers
 from protocol.wire.messages import SYNC_START, SyncCursor
 from protocol.wire.records import ApiKey, AppLimit, Attempt, Membership, Record
 from protocol.wire.rows import Identity, Known, NamePromise, ProcessMark
+from protocol.wire.versions import Versions
 
 
 @frozen
@@ -139,6 +140,14 @@ class Exchange:
     """Its next round waits for another exchange to end."""
 
 
+@frozen
+class Refused:
+    """What a node has announced whose release does not fit the cluster, and when (P75)."""
+
+    versions: Versions
+    at: int
+
+
 @define
 class PeerView:
     """Another node's last heartbeat, and when it arrived."""
@@ -164,6 +173,7 @@ class PeerView:
     """Bytes of all its replicas."""
     full: bool = False
     """It is at ``max_databases``."""
+    versions: Versions = Versions()
 
 
 @define
@@ -257,6 +267,10 @@ class NodeState:
     """There is no room for more data here (F303)."""
     disk_spare: int = limits.BOUNDLESS
     disk_stored: int = 0
+    versions: Versions = Versions()
+    """``prepared`` and ``active`` are durable (P75). Use a format of protocol version *n* only if
+    ``versions.written >= n``."""
+    refused: dict[Peer, Refused] = Factory(dict[Peer, Refused])
     rejected_peers: set[Peer] = Factory(set[Peer])
     """Nodes of other clusters, or above the limit. Each is logged once."""
     syncing: bool = False

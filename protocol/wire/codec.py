@@ -1,4 +1,4 @@
-"""Encodes messages and durable rows as versioned CBOR: ``[VERSION, tag, [field, …]]``.
+"""Encodes messages and durable rows as CBOR: ``[VERSION, tag, [field, …]]``.
 
 Positional arrays take two thirds of the bytes and time of maps (specs/design/decisions). Decoding
 validates every length, type and literal, and raises only :class:`CodecError`, whatever the bytes
@@ -15,11 +15,12 @@ import cbor2
 
 from protocol import limits
 from protocol.wire import messages, records, rows
-from protocol.wire.structure import CodecError, Encode, array, decoder, encoder, loads, shape
+from protocol.wire.structure import CodecError, Encode, array, decoder, encoder, loads, shape, without_newer
 
-__all__ = ["TAGS", "VERSION", "WIRE", "CodecError", "decode", "decode_row", "encode", "shape"]
+__all__ = ["TAGS", "VERSION", "WIRE", "CodecError", "as_of", "decode", "decode_row", "encode", "shape"]
 
 VERSION: Final = 1
+"""Of this envelope, for ever. It is not the protocol version (:mod:`protocol.wire.versions`)."""
 
 TAGS: Final[dict[int, type]] = {
     1: messages.CreateRequest,
@@ -113,11 +114,18 @@ TAGS: Final[dict[int, type]] = {
     90: records.AppLimit,
     91: records.Record,
     100: rows.Unstarted,
+    121: rows.ClusterVersion,
 }
-"""Wire tags. A tag never gets another meaning. A class whose shape changes gets a new tag."""
+"""Wire tags. A tag never gets another meaning. A class may only gain fields with ``Since``."""
 
 WIRE: Final = frozenset(tag for tag in TAGS if not 64 <= tag < 128)
 ROWS: Final = TAGS.keys() - WIRE
+
+
+def as_of(value: Any, version: int) -> Any:
+    """A message or row as this protocol version has it: newer fields have their defaults. None if
+    its class is newer, which a class attribute ``SINCE`` declares."""
+    return None if getattr(value, "SINCE", 0) > version else without_newer(value, version)
 
 
 # --- encoding -------------------------------------------------------------------------------------
@@ -157,6 +165,8 @@ def _decode(data: bytes, tags: typing.Container[int]) -> Any:
         raise CodecError(f"version {version!r} is not spoken here (this node speaks {VERSION})")
     if type(tag) is not int or tag not in tags:
         raise CodecError(f"unknown tag {tag!r}")
+    if TAGS[tag] is messages.Heartbeat:  # that of any later release must be read (P75)
+        body = array(body, None, "a Heartbeat")[: len(shape(messages.Heartbeat))]
     try:
         return _DECODERS[tag](body)
     except CodecError:

@@ -25,6 +25,7 @@ from protocol.wire.records import (
     Stamp,
 )
 from protocol.wire.rows import Accepted, NamePromise, ProcessMark
+from protocol.wire.versions import Versions
 
 Stance = Literal["known", "denied", "unsure", "superseded"]
 Shortage = Literal["busy", "max-databases", "no-ports"]
@@ -65,6 +66,8 @@ class Heartbeat:
       ``fingerprint``: the SHA-256 of that gateway's certificate, as a server and as a client.
     - ``away``: it is stopping, and expects to be back within this many µs. ``awaited``: others that
       have announced the same, and are not back. ``decommissioning``: it is leaving for good (R68).
+    - ``versions``: its release and protocol versions (P75). So that every release can read them, a
+      heartbeat only grows at its end, and the codec ignores further fields.
     - ``room``: free slots for databases. ``zone``: its ``node.zone``. ``stored``: bytes of
       replicas.
     """
@@ -91,6 +94,7 @@ class Heartbeat:
     away: int = 0
     awaited: tuple[AwayNode, ...] = ()
     decommissioning: bool = False
+    versions: Versions = Versions()
     zone: str = ""
     stored: int = 0
 

@@ -7,6 +7,10 @@ checks every length, type and literal, makes only classes that a hint names, and
 A class becomes the array of its fields, and an absent value becomes null. One of several classes
 becomes ``[position in the union, fields]``. Sets are sorted, and mappings become pairs in their own
 order. So equal histories give equal bytes in every process.
+
+Fields that a later protocol version has added (:class:`protocol.wire.versions.Since`) are left off
+the end of the array while they have their defaults. So a value that uses nothing new has the same
+bytes, and the same hash, in every release.
 """
 
 from __future__ import annotations
@@ -19,6 +23,8 @@ from typing import Any, Literal, Union, cast, get_args, get_origin, get_type_hin
 
 import attrs
 import cbor2
+
+from protocol.wire.versions import Since
 
 Encode = Callable[[Any], Any]
 Decode = Callable[[Any], Any]
@@ -49,6 +55,49 @@ def shape(kind: Any) -> tuple[tuple[str, Any], ...]:
         else tuple(f.name for f in attrs.fields(kind) if f.init)
     )
     return tuple((name, getattr(hints[name], "__supertype__", hints[name])) for name in names)
+
+
+@cache
+def added(kind: Any) -> dict[str, tuple[int, Any]]:
+    """Field name → (protocol version, default), for the fields of a class that have ``Since``."""
+    hints = get_type_hints(kind, include_extras=True)
+    names = [name for name, _ in shape(kind)]
+    found = {
+        name: mark.version
+        for name in names
+        for mark in getattr(hints[name], "__metadata__", ())
+        if isinstance(mark, Since)
+    }
+    if not found:
+        return {}
+    assert attrs.has(kind), f"make {kind.__name__} an attrs class, which has the same bytes"
+    order = [found.get(name, 0) for name in names]
+    assert order == sorted(order), f"the new fields of {kind.__name__} must be its last"
+    defaults = {name: attrs.fields_dict(kind)[name].default for name in found}
+    assert attrs.NOTHING not in defaults.values(), f"new fields of {kind.__name__} need defaults"
+    return {name: (version, defaults[name]) for name, version in found.items()}
+
+
+@cache
+def newest_in(kind: Any) -> int:
+    """The latest protocol version that has added a field anywhere in a type, or 0."""
+    if not _is_class(kind):
+        return max(map(newest_in, get_args(kind)), default=0)
+    own = (version for version, _ in added(kind).values())
+    return max([*own, *(newest_in(hint) for _, hint in shape(kind))], default=0)
+
+
+def without_newer(value: Any, version: int) -> Any:
+    """A message or row in which all fields that were added after ``version`` have their
+    defaults."""
+    kind = cast("Any", type(value))
+    if kind is tuple:
+        return tuple([without_newer(one, version) for one in value])
+    if not attrs.has(kind) or newest_in(kind) <= version:
+        return value
+    fields = {name: without_newer(getattr(value, name), version) for name, _ in shape(kind)}
+    fields |= {name: default for name, (since, default) in added(kind).items() if since > version}
+    return attrs.evolve(value, **fields)
 
 
 def _alternatives(kind: Any) -> tuple[Any, ...]:
@@ -109,7 +158,18 @@ def _class_encoder(kind: Any) -> Encode:
         f"v.{name}" if part is None else f"e{i}(v.{name})" for i, (name, part) in enumerate(parts)
     )
     scope: dict[str, Any] = {f"e{i}": part for i, (_, part) in enumerate(parts) if part is not None}
-    return cast("Encode", eval(f"lambda v: [{getters}]", scope))  # names are of our own classes
+    whole = cast("Encode", eval(f"lambda v: [{getters}]", scope))  # names are of our own classes
+    optional = list(reversed(added(kind).items()))
+
+    def shortest(value: Any) -> Any:
+        fields = whole(value)
+        for name, (_, default) in optional:
+            if getattr(value, name) != default:
+                break
+            fields.pop()
+        return fields
+
+    return shortest if optional else whole
 
 
 def _union_encoder(alternatives: tuple[Any, ...]) -> Encode | None:
@@ -215,11 +275,11 @@ def _class_decoder(kind: Any) -> Decode:
             parts.append(f"d{i}(v[{i}])")
     expected = f"{kind.__name__} of {len(parts)} fields"
     refuse = f"array(v, {len(parts)}, {expected!r})"
-    source = (
-        f"lambda v: kind({', '.join(parts)}) if type(v) is list and len(v) == {len(parts)} "
-        f"else {refuse}"
+    source = "lambda v: " + "".join(
+        f"kind({', '.join(parts[:count])}) if type(v) is list and len(v) == {count} else "
+        for count in range(len(parts) - len(added(kind)), len(parts) + 1)
     )
-    return cast("Decode", eval(source, scope))  # names come from our own classes only
+    return cast("Decode", eval(source + refuse, scope))  # names come from our own classes only
 
 
 def _union_decoder(alternatives: tuple[Any, ...]) -> Decode:

@@ -1,4 +1,4 @@
-"""The commands about nodes: ``torpor status``, ``nodes``, ``node`` and ``gateway``."""
+"""The commands about nodes: ``torpor status``, ``nodes``, ``node``, ``upgrade`` and ``gateway``."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def status(admin: Admin) -> None:
     for name, text in (
         ("node", f"{answer['name']} ({answer['peer']})"),
         ("cluster", answer["cluster"]),
-        ("version", f"{answer['version']}, pid {answer['pid']}"),
+        ("version", f"{answer['version']}, protocol {answer['protocol']}, pid {answer['pid']}"),
         ("rqlited", f"{answer['rqlited']}, {answer['confinement']}"),
         (
             "gateway",
@@ -52,10 +52,10 @@ def status(admin: Admin) -> None:
 @json_too
 @pass_admin
 def nodes(admin: Admin) -> None:
-    """Show the known nodes, and which of them are up."""
+    """Show the known nodes, which of them are up, and their versions."""
     answer = admin.request("nodes")
     table = new_table(
-        "node", "up", "last heartbeat", "may coordinate", "databases", "gateway for other nodes"
+        "node", "up", "version", "last heartbeat", "may coordinate", "databases", "gateway for other nodes"
     )
     for peer in answer:
         last_seen = (
@@ -68,6 +68,7 @@ def nodes(admin: Admin) -> None:
         table.add_row(
             peer["name"] + (f" (zone {peer['zone']})" if peer["zone"] else ""),
             _yes(peer["live"]),
+            peer["version"] or "unknown",
             last_seen,
             _yes(peer["eligible"]),
             f"{peer['databases']}{', decommissioning' if peer['decommissioning'] else ''}",
@@ -121,6 +122,22 @@ def decommission(admin: Admin, peer: str | None, *, undo: bool) -> None:
 
     When it has none left, it can be stopped and retired."""
     answer = admin.request("decommission", peer=peer, undo=undo)
+    admin.show(answer, answer["detail"])
+
+
+@click.group()
+def upgrade() -> None:
+    """Finish an upgrade to a new release."""
+
+
+@upgrade.command()
+@json_too
+@pass_admin
+def finalize(admin: Admin) -> None:
+    """Use the formats of the release that all nodes now run.
+
+    Until then, any node can go back to the previous release. Afterwards none can."""
+    answer = admin.request("upgrade finalize")
     admin.show(answer, answer["detail"])
 
 

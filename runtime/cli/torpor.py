@@ -63,6 +63,7 @@ SECTIONS: Final = {
         "console": ("node_commands:console", "Print the link to the console."),
         "nodes": ("node_commands:nodes", "List all nodes."),
         "node": ("node_commands:node", "Decommission or retire a node."),
+        "upgrade": ("node_commands:upgrade", "Finish an upgrade to a new release."),
         "gateway": ("node_commands:gateway", "Restart the processes that answer queries."),
         "plan": ("simulator_commands:plan", "Find out what machines a load needs."),
     },

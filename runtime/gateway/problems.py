@@ -71,6 +71,7 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "rejected": (409, "The node has rejected the operation"),
     "origin-unavailable": (409, "The members cannot get the contents to begin with"),
     "not-retired": (409, "The node is not retired"),
+    "not-finalized": (409, "The upgrade was not finalized"),
     "not-drained": (409, "The node is not being decommissioned"),
     "key-refused": (409, "The API key is neither created nor revoked"),
     "wake-timeout": (504, "The database did not open in time"),

@@ -181,6 +181,7 @@ def engine_config(means: Prerequisites) -> Config:
     return Config(
         peer=peer,
         host=advertised_host(means.listen, advertise),
+        release=__version__,
         zone=settings.node.zone,
         known=(peer,),
         cluster=means.cluster,

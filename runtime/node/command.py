@@ -26,7 +26,7 @@ from runtime.gateway.node_side.bind import GatewayFailed
 from runtime.history.bucket.encryption import BucketError, Secret
 from runtime.machine.directories import Directories, DirectoryUnusable
 from runtime.machine.reserve import DiskReserve
-from runtime.node import life, rebuild
+from runtime.node import life, rebuild, version_file
 from runtime.node.assembly import Prerequisites
 from runtime.node.execute import Halted
 from runtime.node.store import FILE, DirectoryLock, Store, StoreUnusable
@@ -59,6 +59,7 @@ _WILL_NOT_START: Final = (
     RqlitedMissing,
     CannotConfine,
     StoreUnusable,
+    version_file.WrongRelease,
     IdentityUnusable,
     DirectoryUnusable,
     GatewayFailed,
@@ -79,6 +80,7 @@ def main(
     given = _parser().parse_args(arguments)
     try:
         settings = load(given.config, given.set, files=True)
+        version_file.check(settings.node.data_dir)
         if given.check:
             _rqlited(settings)
             _history_secret(settings)

@@ -31,6 +31,7 @@ import structlog
 import trio
 
 from protocol import limits
+from protocol.cluster import upgrade
 from protocol.cluster import quotas
 from protocol.effects import Answer
 from protocol.ids import DatabaseName, InvalidName
@@ -38,6 +39,7 @@ from protocol.inputs import (
     CreateKey,
     DatabaseRequest,
     Decommission,
+    FinalizeUpgrade,
     DropDatabase,
     Input,
     PutToSleep,
@@ -79,6 +81,8 @@ create this many, and must leave as many for operators."""
 
 A = TypeVar("A", bound=operations.Arguments)
 _Named = operations.OneDatabase | operations.Sleep
+
+_FINALIZE_S: Final = 15.0
 
 log = structlog.stdlib.get_logger("control")
 _LIMITS: Final[tuple[LimitKind, ...]] = get_args(LimitKind)
@@ -161,6 +165,7 @@ class Control:
             "inspect": lambda request: [self._shown(one) for one in self._named(request.given)],
             "retire": self._retire,
             "decommission": self._decommission,
+            "upgrade finalize": self._finalize,
             "sleep": self._sleep,
             "set": self._set,
             "drop": self._drop,
@@ -545,6 +550,20 @@ class Control:
         return await self._done(
             lambda number: Decommission(0, number, peer, not request.given.undo)
         )
+
+    async def _finalize(self, _request: object) -> Any:
+        """The engine answers once this node has prepared the version. Wait for the others."""
+        done, state = await self._done(lambda n: FinalizeUpgrade(0, n)), self._engine.state
+        with trio.move_on_after(_FINALIZE_S):
+            while upgrade.inactive(state):  # noqa: ASYNC110 (no callback)
+                await trio.sleep(0.02)
+        if upgrade.inactive(state):
+            waiting = ", ".join(self._names()[peer] for peer in upgrade.inactive(state))
+            raise Rejected(
+                f"the upgrade waits for {waiting}, and goes on by itself; see torpor status",
+                "not-finalized",
+            )
+        return done
 
     def _apps(self, request: _Request[operations.OfApp]) -> Any:
         """Each application that has databases or limits. A limit that is not set is None."""

@@ -12,6 +12,7 @@ peer id that the store belongs to. One process owns a data directory. It holds a
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import os
 import sqlite3
@@ -22,7 +23,10 @@ from typing import Final
 
 import trio
 
+from protocol.cluster import upgrade
 from protocol.effects import Write
+from protocol.wire import codec
+from runtime.node import version_file
 
 FILE: Final = "torpor.db"
 LOCK: Final = "node.lock"
@@ -80,7 +84,7 @@ class Store:
     """An open store. ``directory`` must be locked by the caller (:class:`DirectoryLock`).
 
     Raises :class:`StoreUnusable` when the file is missing (unless ``create``), damaged, not ours or
-    of a newer format."""
+    of a newer format, and :class:`runtime.node.version_file.WrongRelease`."""
 
     def __init__(self, directory: Path, *, create: bool = False) -> None:
         self.path = directory / FILE
@@ -101,7 +105,7 @@ class Store:
             raise StoreUnusable(
                 f"{self.path} is damaged or no store of ours ({error}); {_REMEDY}"
             ) from None
-        except StoreUnusable:
+        except (StoreUnusable, version_file.WrongRelease):
             self._db.close()
             raise
 
@@ -130,6 +134,16 @@ class Store:
             raise StoreUnusable(
                 f"{self.path} is damaged ({' '.join(str(verdict).split())}); {_REMEDY}"
             )
+        for (row,) in db.execute("SELECT value FROM rows WHERE key = ?", (upgrade.KEY,)).fetchall():
+            with contextlib.suppress(codec.CodecError):  # the engine reports it when it boots
+                version_file.check_row(codec.decode_row(row))
+                self._copy_version(row)
+
+    def _copy_version(self, row: bytes) -> None:
+        try:
+            version_file.write(self.path.parent, codec.decode_row(row))
+        except OSError as error:
+            raise sqlite3.OperationalError(f"{version_file.FILE}: {error}") from error
 
     def rows(self) -> tuple[tuple[str, bytes], ...]:
         """Every row that is stored, by key, for :class:`protocol.inputs.Boot`."""
@@ -163,6 +177,8 @@ class Store:
                 if each.value is None:
                     self._db.execute("DELETE FROM rows WHERE key = ?", (each.key,))
                 else:
+                    if each.key == upgrade.KEY:
+                        self._copy_version(each.value)
                     self._db.execute(
                         "INSERT OR REPLACE INTO rows VALUES (?, ?)", (each.key, each.value)
                     )

@@ -369,6 +369,15 @@ class Admin:
         """
         return self._client.request(managed.change("node/retire", peer=peer, force=force), RETIRE_S)
 
+    def finalize_upgrade(self) -> str:
+        """Use the formats of the release that all nodes run. Afterwards no node can go back to the
+        previous release. For operators.
+
+        Returns:
+            What has happened, for people.
+        """
+        return self._client.request(managed.change("upgrade/finalize"))
+
     def restart_gateway(self) -> int:
         """Replace the workers of the responding gateway, and return their number. For operators."""
         return self._client.request(managed.restart_gateway())
@@ -729,6 +738,15 @@ class AsyncAdmin:
         return await self._client.request(
             managed.change("node/retire", peer=peer, force=force), RETIRE_S
         )
+
+    async def finalize_upgrade(self) -> str:
+        """Use the formats of the release that all nodes run. Afterwards no node can go back to the
+        previous release. For operators.
+
+        Returns:
+            What has happened, for people.
+        """
+        return await self._client.request(managed.change("upgrade/finalize"))
 
     async def restart_gateway(self) -> int:
         """Replace the workers of the responding gateway, and return their number. For operators."""

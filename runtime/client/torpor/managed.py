@@ -100,7 +100,8 @@ class AppInfo:
 
 @frozen
 class NodeInfo:
-    """A node. ``me``: it is the one that responded. ``databases``: of how many it is a member."""
+    """A node. ``me``: it is the one that responded. ``databases``: of how many it is a member.
+    ``version``: its release, or empty if unknown."""
 
     name: str
     peer: str
@@ -109,6 +110,7 @@ class NodeInfo:
     live: bool
     databases: int
     decommissioning: bool
+    version: str
 
 
 @frozen
@@ -126,11 +128,12 @@ class Finding:
 @frozen
 class Status:
     """The cluster's ``problems``, worst first. ``name``, ``version`` and ``syncing`` are those of
-    the node that responded."""
+    the node that responded. ``protocol``: the protocol version in use."""
 
     cluster: str
     name: str
     version: str
+    protocol: int
     syncing: bool
     databases: int
     peers: tuple[NodeInfo, ...] = field(converter=_each(NodeInfo))

@@ -24,7 +24,7 @@ from runtime.operations import OPERATIONS, Operation
 
 BODY_BYTES: Final = 16 << 10
 LONGEST_REST_S: Final = 0.25
-_PROBLEMS: Final = (*DATABASE, "rejected", "key-refused", "not-retired", "not-drained")
+_PROBLEMS: Final = (*DATABASE, "rejected", "key-refused", "not-retired", "not-drained", "not-finalized")
 
 
 class Management:

@@ -1,0 +1,159 @@
+"""Raises the protocol version that the cluster uses, once every node can read it (P75).
+
+Installing a release changes no format, so it can be rolled back. An operator *finalizes* the
+upgrade, in two phases, like CockroachDB's fence versions:
+
+1. Each node *prepares* the new version: from then on, its data directory refuses a release that
+   cannot read it.
+2. A node *activates* the version once all known nodes have announced that they have prepared it.
+
+One phase would not do, because a node can be rolled back just after it has announced its release.
+Both numbers only grow and spread with heartbeats, so there is no coordinator to lose. A node that
+is down delays the second phase until it is back or retired.
+"""
+
+from __future__ import annotations
+
+from protocol import limits
+from protocol.effects import Halt
+from protocol.ids import Peer
+from protocol.state.node import NodeState, Refused
+from protocol.turn import Turn
+from protocol.wire import codec
+from protocol.wire.messages import Message
+from protocol.wire.rows import ClusterVersion
+from protocol.wire.versions import Versions, refusal
+
+KEY = "version"
+"""Of the row :class:`ClusterVersion`."""
+
+
+def load(turn: Turn, rows: list[ClusterVersion], founds: bool) -> None:
+    """At boot. A new cluster begins at the newest version. The driver has checked the row with
+    :func:`protocol.wire.versions.directory_refusal`."""
+    state = turn.state
+    state.versions = own = Versions(state.config.release, *state.config.protocols)
+    if rows:
+        state.versions = own._replace(prepared=rows[0].prepared, active=rows[0].active)
+        if (row := row_of(state)) != rows[0]:
+            turn.write(KEY, row)
+    elif founds:
+        _store(turn, own.newest, own.newest)
+
+
+def row_of(state: NodeState) -> ClusterVersion:
+    return ClusterVersion(state.versions.prepared, state.versions.active, state.config.release)
+
+
+def _store(turn: Turn, prepared: int, active: int) -> None:
+    turn.state.versions = turn.state.versions._replace(prepared=prepared, active=active)
+    turn.write(KEY, row_of(turn.state))
+
+
+def raise_to(turn: Turn, prepared: int, active: int, because: str) -> None:
+    """Raise either number durably, and announce it at once."""
+    own = turn.state.versions
+    prepared, active = max(own.prepared, prepared), max(own.active, active)
+    if (prepared, active) == (own.prepared, own.active):
+        return
+    _store(turn, prepared, active)
+    if own.active:
+        event = "protocol version " + ("activated" if active > own.active else "prepared")
+        turn.decide(event, None, because, "P75", version=prepared)
+        turn.after("heartbeat", "", 0)
+
+
+def admits(turn: Turn, sender: Peer, theirs: Versions) -> bool:
+    """Whether to accept a heartbeat that announces ``theirs``. If so, adopt its versions. If this
+    node is the one that does not fit, it stops."""
+    state = turn.state
+    if reason := refusal(state.versions, theirs):
+        turn.act(Halt(reason))
+        return False
+    if reason := refusal(theirs, state.versions):
+        if sender not in state.refused:
+            if len(state.refused) >= limits.KNOWN_NODES:
+                del state.refused[next(iter(state.refused))]
+            turn.decide("heartbeat refused", None, reason, "P75", peer=sender)
+        state.refused[sender] = Refused(theirs, turn.now)
+        return False
+    state.refused.pop(sender, None)
+    readable = min(theirs.prepared, state.versions.newest)
+    raise_to(turn, readable, theirs.active, f"{sender} has announced it")
+    return True
+
+
+def reads(turn: Turn, sender: Peer, message: Message) -> bool:
+    """Whether to handle a message. One in a newer format may overtake the heartbeat that announces
+    that format. It proves that the format is active, but this node may store it only if its data
+    directory is prepared for it."""
+    own = turn.state.versions
+    if codec.as_of(message, own.written) == message:
+        return True
+    if codec.as_of(message, own.prepared) != message:
+        return False
+    raise_to(turn, own.prepared, own.prepared, f"{sender} uses it")
+    return True
+
+
+def announced(state: NodeState, peer: Peer) -> Versions | None:
+    """What a node has last announced, or None if this process has had no heartbeat from it."""
+    if peer == state.config.peer:
+        return state.versions
+    latest = state.refused.get(peer) or state.peers.get(peer)
+    return latest and latest.versions
+
+
+def unprepared(state: NodeState) -> list[Peer]:
+    """The known nodes that have not announced the version that this one has prepared."""
+    wanted = state.versions.prepared
+    return [one for one in state.known if (announced(state, one) or Versions()).prepared < wanted]
+
+
+def inactive(state: NodeState) -> list[Peer]:
+    """Those, or else the ones that have not announced that they use it."""
+    wanted = state.versions.prepared
+    behind = [one for one in state.known if (announced(state, one) or Versions()).active < wanted]
+    return unprepared(state) or behind
+
+
+def activate(turn: Turn) -> None:
+    """The second phase. A store that is not whole may not know all nodes yet (P61)."""
+    state = turn.state
+    own = state.versions
+    if own.active < own.prepared and state.whole and not unprepared(state):
+        raise_to(turn, own.prepared, own.prepared, "all nodes have prepared it")
+
+
+def possible(state: NodeState) -> int:
+    """The newest version that all known nodes speak, as far as they have announced."""
+    return min((announced(state, peer) or Versions(newest=0)).newest for peer in state.known)
+
+
+def finalize(turn: Turn, request: int, down: list[Peer]) -> None:
+    """An operator begins the first phase. It cannot be undone, so it is rejected unless the second
+    can follow at once. ``down``: the known nodes that are not live."""
+    state = turn.state
+    if down or state.syncing:
+        detail = (
+            f"{', '.join(down)} must be up, so that its release is known; start or retire it"
+            if down
+            else "this node is still syncing; try again"
+        )
+        turn.answer(request, "not-finalized", detail)
+        return
+    target = possible(state)
+    all_of = {peer: announced(state, peer) or Versions() for peer in state.known}
+    latest = max(all_of.values(), key=lambda one: one.newest)
+    if target > state.versions.active:
+        raise_to(turn, target, 0, "an operator finalizes the upgrade")
+        activate(turn)
+        turn.answer(request, None, f"the cluster now uses protocol version {target}")
+    elif latest.newest > target:
+        behind = ", ".join(
+            f"{peer} ({one.release})" for peer, one in all_of.items() if one.newest == target
+        )
+        detail = f"install Torpor {latest.release} on these nodes first: {behind}"
+        turn.answer(request, "not-finalized", detail)
+    else:
+        turn.answer(request, None, f"the cluster already uses protocol version {target}")

@@ -1,0 +1,83 @@
+"""Protocol versions: one number for all formats that nodes exchange or store.
+
+A release reads and writes the versions from :data:`OLDEST` to :data:`NEWEST`. A cluster uses one of
+them, the *active* one, which :mod:`protocol.cluster.upgrade` raises. CONTRIBUTING.md says how to
+change a format.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from attrs import frozen
+
+OLDEST: Final = 1
+"""At most the :data:`NEWEST` of the previous release, so that the two can work together."""
+NEWEST: Final = 1
+"""The first change of a format after a release raises it by one."""
+
+
+@frozen
+class Since:
+    """Marks a field that this protocol version has added: ``Annotated[int, Since(2)]``. Such a
+    field comes after all older ones. Its default must mean what its absence meant."""
+
+    version: int
+
+
+class Versions(NamedTuple):
+    """What a node announces. Every release must read it, so it never changes.
+
+    It runs ``release``, which speaks the protocol versions ``oldest`` to ``newest``. It writes the
+    formats of ``active``. Its data directory refuses any release that cannot read ``prepared``.
+    Both are 0 until a new node has learned them from its cluster.
+    """
+
+    release: str = ""
+    oldest: int = OLDEST
+    newest: int = NEWEST
+    prepared: int = 0
+    active: int = 0
+
+    @property
+    def written(self) -> int:
+        """The protocol version of what the node sends and stores."""
+        return self.active or self.oldest
+
+
+def refusal(node: Versions, cluster: Versions) -> str:
+    """Why ``node`` cannot be in a cluster with a node that announces ``cluster``, in one line, or
+    "" if it can. A member may stay while nobody uses what it cannot read. A new node must also read
+    what the cluster is about to use."""
+    if not cluster.active:
+        return ""
+    needed = cluster.active if node.active else cluster.prepared
+    if node.newest < needed:
+        return _too_old(node, "this cluster", needed, cluster.release)
+    if not node.active and cluster.active < node.oldest:
+        return _too_new(node, "this cluster", cluster.active, cluster.release)
+    return ""
+
+
+def directory_refusal(node: Versions, prepared: int, active: int, release: str) -> str:
+    """The same for a data directory that has these versions, and was last used by ``release``."""
+    if node.newest < prepared:
+        return _too_old(node, "this data directory", prepared, release)
+    if active < node.oldest:
+        return _too_new(node, "this data directory", active, release)
+    return ""
+
+
+def _too_old(node: Versions, what: str, needed: int, release: str) -> str:
+    return (
+        f"Torpor {node.release} is too old for {what}, which needs protocol version {needed} "
+        f"({node.release} speaks up to {node.newest}); install Torpor {release}"
+    )
+
+
+def _too_new(node: Versions, what: str, active: int, release: str) -> str:
+    return (
+        f"Torpor {node.release} is too new for {what}, which is at protocol version {active} "
+        f"({node.release} needs {node.oldest}); install Torpor {release}, and upgrade one release "
+        "at a time, each followed by `torpor upgrade finalize`"
+    )

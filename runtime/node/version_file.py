@@ -1,0 +1,48 @@
+"""``version.json`` in a data directory: which releases may use it (P75).
+
+It is a copy of the store's row :class:`protocol.wire.rows.ClusterVersion`, and is written before
+that row. Like PostgreSQL's ``PG_VERSION``, any release can read it without opening anything else,
+also while a node runs.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from protocol.wire.rows import ClusterVersion
+from protocol.wire.versions import Versions, directory_refusal
+from runtime import __version__
+from runtime.machine.directories import write_atomic
+
+FILE: Final = "version.json"
+
+
+class WrongRelease(Exception):
+    """This release must not use the data directory. The text is one line: why, and what to do."""
+
+
+def check(data_dir: Path) -> None:
+    """Raise :class:`WrongRelease` if the file rules out this release. It only reads. A missing or
+    damaged file rules out nothing: the store's row is checked too, and replaces it."""
+    try:
+        stored = msgspec.json.decode((data_dir / FILE).read_bytes(), type=ClusterVersion)
+    except (OSError, msgspec.DecodeError):
+        return
+    check_row(stored)
+
+
+def check_row(stored: ClusterVersion) -> None:
+    """Raise :class:`WrongRelease` if this row rules out this release."""
+    own = Versions(__version__)
+    if reason := directory_refusal(own, stored.prepared, stored.active, stored.release):
+        raise WrongRelease(reason)
+
+
+def write(data_dir: Path, row: ClusterVersion) -> None:
+    """Make the file say ``row``, durably. Raises OSError."""
+    path, text = data_dir / FILE, msgspec.json.encode(row) + b"\n"
+    if not path.exists() or path.read_bytes() != text:
+        write_atomic(path, text, durable=True)
