@@ -517,7 +517,7 @@ OPERATIONS: Final = {one.name: one for one in (
     Operation("retire", Retire, True, "operator", "node/retire", Changed,
               summary="Remove a node from the cluster for good", example=_NODE),
     Operation("upgrade finalize", Arguments, True, "operator", "upgrade/finalize", Changed,
-              summary="Use the formats of the release that all nodes run, and give up rolling back"),
+              summary="Use the formats of the release that all nodes run; it cannot be undone"),
     Operation("restart-gateway", Arguments, True, "operator", "gateway/restart", Restarted,
               summary="Replace the gateway workers of the responding node"),
     Operation("audit", ReadAudit, False, "operator", "audit", AuditPage,

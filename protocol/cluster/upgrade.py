@@ -21,8 +21,7 @@ from protocol.state.node import NodeState, Refused
 from protocol.turn import Turn
 from protocol.wire import codec
 from protocol.wire.messages import Message
-from protocol.wire.rows import ClusterVersion
-from protocol.wire.versions import Versions, refusal
+from protocol.wire.versions import UNKNOWN, ClusterVersion, Versions, refusal
 
 KEY = "version"
 """Of the row :class:`ClusterVersion`."""
@@ -68,6 +67,7 @@ def admits(turn: Turn, sender: Peer, theirs: Versions) -> bool:
     node is the one that does not fit, it stops."""
     state = turn.state
     if reason := refusal(state.versions, theirs):
+        turn.decide("version refused", None, reason, "P75", peer=sender)
         turn.act(Halt(reason))
         return False
     if reason := refusal(theirs, state.versions):
@@ -107,13 +107,13 @@ def announced(state: NodeState, peer: Peer) -> Versions | None:
 def unprepared(state: NodeState) -> list[Peer]:
     """The known nodes that have not announced the version that this one has prepared."""
     wanted = state.versions.prepared
-    return [one for one in state.known if (announced(state, one) or Versions()).prepared < wanted]
+    return [one for one in state.known if (announced(state, one) or UNKNOWN).prepared < wanted]
 
 
 def inactive(state: NodeState) -> list[Peer]:
     """Those, or else the ones that have not announced that they use it."""
     wanted = state.versions.prepared
-    behind = [one for one in state.known if (announced(state, one) or Versions()).active < wanted]
+    behind = [one for one in state.known if (announced(state, one) or UNKNOWN).active < wanted]
     return unprepared(state) or behind
 
 
@@ -143,7 +143,7 @@ def finalize(turn: Turn, request: int, down: list[Peer]) -> None:
         turn.answer(request, "not-finalized", detail)
         return
     target = possible(state)
-    all_of = {peer: announced(state, peer) or Versions() for peer in state.known}
+    all_of = {peer: announced(state, peer) or UNKNOWN for peer in state.known}
     latest = max(all_of.values(), key=lambda one: one.newest)
     if target > state.versions.active:
         raise_to(turn, target, 0, "an operator finalizes the upgrade")

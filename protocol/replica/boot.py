@@ -7,7 +7,16 @@ from __future__ import annotations
 from typing import Any
 
 from protocol import limits
-from protocol.cluster import digest, directory_sync, keys, known_nodes, liveness, quotas, rollback, upgrade
+from protocol.cluster import (
+    digest,
+    directory_sync,
+    keys,
+    known_nodes,
+    liveness,
+    quotas,
+    rollback,
+    upgrade,
+)
 from protocol.create import offers
 from protocol.drop import dropping, quarantine
 from protocol.effects import HoldPort, Trash
@@ -33,7 +42,6 @@ from protocol.wire import codec
 from protocol.wire.records import ApiKey, AppLimit, Record
 from protocol.wire.rows import (
     Accepted,
-    ClusterVersion,
     EpochPromise,
     Forgotten,
     Identity,
@@ -50,6 +58,7 @@ from protocol.wire.rows import (
     Unstarted,
     UploadDue,
 )
+from protocol.wire.versions import ClusterVersion
 
 
 def on_boot(turn: Turn, boot: Boot) -> None:

@@ -25,8 +25,8 @@ from protocol.wire.records import ApiKey, Member, Record, Scope, Seal, enough
 class PeerStatus:
     """One known node. ``last_seen``: µs since its last heartbeat, or None if this process has had
     none. ``databases``: of how many it is a member. ``maintenance``: µs left of its planned
-    stop. ``version`` and ``protocols``: its release, and the oldest and newest protocol version that
-    it speaks; empty if unknown."""
+    stop. ``version`` and ``protocols``: its release, and the oldest and newest protocol version
+    that it speaks; empty if unknown."""
 
     peer: Peer
     me: bool

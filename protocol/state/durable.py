@@ -12,7 +12,6 @@ from typing import Any
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.wire.rows import (
-    ClusterVersion,
     Forgotten,
     Joining,
     Moved,
@@ -21,6 +20,7 @@ from protocol.wire.rows import (
     Retired,
     UploadDue,
 )
+from protocol.wire.versions import ClusterVersion
 
 
 def violations(

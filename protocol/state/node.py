@@ -31,7 +31,7 @@ from protocol.timers import Timers
 from protocol.wire.messages import SYNC_START, SyncCursor
 from protocol.wire.records import ApiKey, AppLimit, Attempt, Membership, Record
 from protocol.wire.rows import Identity, Known, NamePromise, ProcessMark
-from protocol.wire.versions import Versions
+from protocol.wire.versions import UNKNOWN, Versions
 
 
 @frozen
@@ -173,7 +173,7 @@ class PeerView:
     """Bytes of all its replicas."""
     full: bool = False
     """It is at ``max_databases``."""
-    versions: Versions = Versions()
+    versions: Versions = UNKNOWN
 
 
 @define
@@ -267,7 +267,7 @@ class NodeState:
     """There is no room for more data here (F303)."""
     disk_spare: int = limits.BOUNDLESS
     disk_stored: int = 0
-    versions: Versions = Versions()
+    versions: Versions = UNKNOWN
     """``prepared`` and ``active`` are durable (P75). Use a format of protocol version *n* only if
     ``versions.written >= n``."""
     refused: dict[Peer, Refused] = Factory(dict[Peer, Refused])

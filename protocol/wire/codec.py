@@ -14,10 +14,29 @@ from typing import Any, Final, cast
 import cbor2
 
 from protocol import limits
-from protocol.wire import messages, records, rows
-from protocol.wire.structure import CodecError, Encode, array, decoder, encoder, loads, shape, without_newer
+from protocol.wire import messages, records, rows, versions
+from protocol.wire.structure import (
+    CodecError,
+    Encode,
+    array,
+    decoder,
+    encoder,
+    loads,
+    shape,
+    without_newer,
+)
 
-__all__ = ["TAGS", "VERSION", "WIRE", "CodecError", "as_of", "decode", "decode_row", "encode", "shape"]
+__all__ = [
+    "TAGS",
+    "VERSION",
+    "WIRE",
+    "CodecError",
+    "as_of",
+    "decode",
+    "decode_row",
+    "encode",
+    "shape",
+]
 
 VERSION: Final = 1
 """Of this envelope, for ever. It is not the protocol version (:mod:`protocol.wire.versions`)."""
@@ -114,7 +133,7 @@ TAGS: Final[dict[int, type]] = {
     90: records.AppLimit,
     91: records.Record,
     100: rows.Unstarted,
-    121: rows.ClusterVersion,
+    121: versions.ClusterVersion,
 }
 """Wire tags. A tag never gets another meaning. A class may only gain fields with ``Since``."""
 

@@ -25,7 +25,7 @@ from protocol.wire.records import (
     Stamp,
 )
 from protocol.wire.rows import Accepted, NamePromise, ProcessMark
-from protocol.wire.versions import Versions
+from protocol.wire.versions import UNKNOWN, Versions
 
 Stance = Literal["known", "denied", "unsure", "superseded"]
 Shortage = Literal["busy", "max-databases", "no-ports"]
@@ -94,7 +94,7 @@ class Heartbeat:
     away: int = 0
     awaited: tuple[AwayNode, ...] = ()
     decommissioning: bool = False
-    versions: Versions = Versions()
+    versions: Versions = UNKNOWN
     zone: str = ""
     stored: int = 0
 

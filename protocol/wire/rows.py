@@ -1,12 +1,13 @@
 """What a node must remember over a restart, one class for each kind of row.
 
 The rows are durable (F24): a row is written before any message is sent that relies on it. The keys
-are ``identity``, ``version``, ``name/<internal>``, ``promise/<incarnation>``, ``instance/<incarnation>``,
+are ``identity``, ``name/<internal>``, ``promise/<incarnation>``, ``instance/<incarnation>``,
 ``record/<incarnation>`` (a :class:`protocol.wire.records.Record`), ``key/<sha256>`` (a
 :class:`protocol.wire.records.ApiKey`), ``limit/<app>/<kind>``, ``seen/<store id>``,
 ``known/<peer>``, ``retired/<peer>``, ``forgotten/<incarnation>``, ``moved/<incarnation>``,
 ``joining/<incarnation>``, ``accepted/<incarnation>``, ``rolledback/<incarnation>``,
-``unstarted/<incarnation>`` and ``withdrawn/<incarnation>``.
+``unstarted/<incarnation>``, ``withdrawn/<incarnation>`` and ``version`` (a
+:class:`protocol.wire.versions.ClusterVersion`).
 """
 
 from __future__ import annotations
@@ -45,17 +46,6 @@ class Identity:
     (P61)."""
     decommissioning: bool
     """An operator is decommissioning the node (R68)."""
-
-
-@frozen
-class ClusterVersion:
-    """As in :class:`protocol.wire.versions.Versions` (P75). Every release must read it, so it never
-    changes."""
-
-    prepared: int
-    active: int
-    release: str
-    """The last one that ran on this store."""
 
 
 @frozen

@@ -45,6 +45,20 @@ class Versions(NamedTuple):
         return self.active or self.oldest
 
 
+UNKNOWN: Final = Versions()
+"""Of a node that has announced nothing, or has just begun."""
+
+
+@frozen
+class ClusterVersion:
+    """The row of a store that has these numbers. It never changes either."""
+
+    prepared: int
+    active: int
+    release: str
+    """The last one that ran on this store."""
+
+
 def refusal(node: Versions, cluster: Versions) -> str:
     """Why ``node`` cannot be in a cluster with a node that announces ``cluster``, in one line, or
     "" if it can. A member may stay while nobody uses what it cannot read. A new node must also read
@@ -59,12 +73,12 @@ def refusal(node: Versions, cluster: Versions) -> str:
     return ""
 
 
-def directory_refusal(node: Versions, prepared: int, active: int, release: str) -> str:
-    """The same for a data directory that has these versions, and was last used by ``release``."""
-    if node.newest < prepared:
-        return _too_old(node, "this data directory", prepared, release)
-    if active < node.oldest:
-        return _too_new(node, "this data directory", active, release)
+def directory_refusal(node: Versions, stored: ClusterVersion) -> str:
+    """The same for a data directory whose store has this row."""
+    if node.newest < stored.prepared:
+        return _too_old(node, "this data directory", stored.prepared, stored.release)
+    if stored.active < node.oldest:
+        return _too_new(node, "this data directory", stored.active, stored.release)
     return ""
 
 

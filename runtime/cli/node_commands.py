@@ -55,7 +55,13 @@ def nodes(admin: Admin) -> None:
     """Show the known nodes, which of them are up, and their versions."""
     answer = admin.request("nodes")
     table = new_table(
-        "node", "up", "version", "last heartbeat", "may coordinate", "databases", "gateway for other nodes"
+        "node",
+        "up",
+        "version",
+        "last heartbeat",
+        "may coordinate",
+        "databases",
+        "gateway for other nodes",
     )
     for peer in answer:
         last_seen = (

@@ -31,16 +31,15 @@ import structlog
 import trio
 
 from protocol import limits
-from protocol.cluster import upgrade
-from protocol.cluster import quotas
+from protocol.cluster import quotas, upgrade
 from protocol.effects import Answer
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import (
     CreateKey,
     DatabaseRequest,
     Decommission,
-    FinalizeUpgrade,
     DropDatabase,
+    FinalizeUpgrade,
     Input,
     PutToSleep,
     Retire,

@@ -1,8 +1,8 @@
 """``version.json`` in a data directory: which releases may use it (P75).
 
-It is a copy of the store's row :class:`protocol.wire.rows.ClusterVersion`, and is written before
-that row. Like PostgreSQL's ``PG_VERSION``, any release can read it without opening anything else,
-also while a node runs.
+It is a copy of the store's row :class:`protocol.wire.versions.ClusterVersion`, and is written
+before that row. Like PostgreSQL's ``PG_VERSION``, any release can read it without opening anything
+else, also while a node runs.
 """
 
 from __future__ import annotations
@@ -12,8 +12,7 @@ from typing import Final
 
 import msgspec
 
-from protocol.wire.rows import ClusterVersion
-from protocol.wire.versions import Versions, directory_refusal
+from protocol.wire.versions import ClusterVersion, Versions, directory_refusal
 from runtime import __version__
 from runtime.machine.directories import write_atomic
 
@@ -36,8 +35,7 @@ def check(data_dir: Path) -> None:
 
 def check_row(stored: ClusterVersion) -> None:
     """Raise :class:`WrongRelease` if this row rules out this release."""
-    own = Versions(__version__)
-    if reason := directory_refusal(own, stored.prepared, stored.active, stored.release):
+    if reason := directory_refusal(Versions(__version__), stored):
         raise WrongRelease(reason)
 
 

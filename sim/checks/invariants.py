@@ -32,7 +32,8 @@ from protocol.state import durable
 from protocol.state.node import NodeState
 from protocol.wire.records import ApiKey, AppLimit, Attempt, Origin, Record, Version, quarantined
 from protocol.wire.rows import Accepted, EpochPromise, NamePromise, PreparedDrop
-from sim.checks import histories, quiet
+from protocol.wire.versions import ClusterVersion
+from sim.checks import histories, quiet, upgrades
 from sim.checks.client_history import History
 from sim.checks.generations import Generations
 from sim.checks.quorums import Quorums
@@ -93,6 +94,7 @@ class Checks:
             "record": (Record, self._record),
             "accepted": (Accepted, self.generations.accepted),
             "key": (ApiKey, self._key),
+            "version": (ClusterVersion, upgrades.durable),
             "limit": (AppLimit, self._limit),
             "withdrawn": (
                 PreparedDrop,

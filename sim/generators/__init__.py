@@ -9,6 +9,7 @@ draw from a random stream of their own.
 - ``histories``: forks, uploads and evictions.
 - ``durability``: the known ways to lose an acknowledged write.
 - ``rollbacks``: a data directory is put back to a backup.
+- ``upgrades``: rolling upgrades, and nodes that go back to their release.
 - ``apart``, ``late``: one-way partitions, and delayed messages.
 - ``lives``, ``healing``, ``calm``: soak runs, recovery without clients, and no faults at all.
 """

@@ -18,6 +18,7 @@ from protocol.inputs import (
     CreateKey,
     Decommission,
     DropDatabase,
+    FinalizeUpgrade,
     Recover,
     Restore,
     Retire,
@@ -35,7 +36,7 @@ from sim.rqlite.rqlited import Rqlited
 from sim.scenario import forks
 from sim.scenario.scenario import ALL, Fault, Moment
 from sim.scenario.writer import duration
-from sim.world import paths
+from sim.world import paths, releases
 from sim.world.machine import Machine
 from sim.world.moments import Trigger
 from sim.world.network import NORMAL, Conditions, Link, links
@@ -263,6 +264,16 @@ class Faults:
         else:
             machine.stop_node()
         self._come_back(machine, fault)
+
+    def install(self, machine: Machine, fault: Fault) -> None:
+        self._note(machine, fault, f"the {fault.target} release is installed")
+        machine.stop_node()
+        config = releases.installed(machine.settings.config, fault.target)
+        machine.settings, machine.halted = evolve(machine.settings, config=config), False
+        self._come_back(machine, fault)
+
+    def finalize(self, machine: Machine, fault: Fault) -> None:
+        self._command(machine, fault, "finalizes the upgrade", FinalizeUpgrade)
 
     def fail(self, machine: Machine, fault: Fault) -> None:
         if fault.target == "start":
@@ -563,6 +574,8 @@ INJECTORS: Final[dict[str, Callable[[Faults, Machine, Fault], None]]] = {
     "duplicate": Faults.duplicate,
     "decommission": Faults.decommission,
     "recommission": Faults.decommission,
+    "install": Faults.install,
+    "finalize": Faults.finalize,
     "resize": Faults.resize,
     "create": Faults.key,
     "revoke": Faults.revoke,

@@ -237,6 +237,7 @@ def _machines(node: yaml.Node) -> Machines:
             "heartbeat": _duration,
             "cores": _number,
             "asleep": _number,
+            "release": _one_of(VERBS["install"]),
         },
     )
     if not found.get("names", ("n1",)):

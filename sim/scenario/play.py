@@ -27,7 +27,7 @@ from protocol.limits import (
 from protocol.node import Config
 from protocol.turn import Turn
 from sim import timings
-from sim.checks import data_loss, histories, quiescence, quiet, rollbacks
+from sim.checks import data_loss, histories, quiescence, quiet, rollbacks, upgrades
 from sim.checks.invariants import Checks
 from sim.scenario import preload
 from sim.scenario.expect import Expectations, Finding
@@ -37,6 +37,7 @@ from sim.scenario.workload import Workload
 from sim.streams import Streams
 from sim.timings import QUERY_TIMEOUT
 from sim.violation import Violation, place
+from sim.world import releases
 from sim.world.client import Client
 from sim.world.environment import OnStep, StoryLine
 from sim.world.machine import Machine
@@ -133,7 +134,7 @@ def settings(machines: Machines, name: str, rng: Random | None = None) -> Settin
         starts=STARTS_PER_CORE * (machines.cores or 2),
     )
     return Settings(
-        config,
+        releases.installed(config, machines.release),
         machines.workers,
         machines.http_ports,
         _raft_ports(machines, name),
@@ -207,6 +208,7 @@ def play(
             world.on_decision = quiet.check_decision if nothing_left else None
             _check_liveness(world, checks, scenario)
             rollbacks.check(world, checks.quorums)
+            upgrades.check(world)
             if nothing_left:  # checked last: by now the heartbeats have reached everybody
                 _check_eligible(world)
                 digest = world.trace.digest()

@@ -46,6 +46,8 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
     "retire": ("node",),
     "decommission": ("node",),
     "recommission": ("node",),
+    "install": ("old", "new", "later"),
+    "finalize": ("upgrade",),
     "resize": ("database",),
     "drop": ("database",),
     "fork": ("database", "bucket"),
@@ -183,6 +185,8 @@ class Machines:
     """The CPU cores of each machine. 0: unlimited."""
     asleep: int = 0
     """The number of hibernating databases that exist from the start (``sim.scenario.preload``)."""
+    release: str = ""
+    """What the nodes run at first (``sim.world.releases``)."""
 
 
 Kind = Literal[

@@ -31,6 +31,7 @@ from sim.generators import (
     replacements,
     restores,
     rollbacks,
+    upgrades,
 )
 from sim.scenario import writer
 from sim.scenario.play import play
@@ -58,6 +59,7 @@ GENERATORS: Final[dict[str, Callable[[int], Scenario]]] = {
     "histories": histories.scenario,
     "restores": restores.scenario,
     "rollbacks": rollbacks.scenario,
+    "upgrades": upgrades.scenario,
 }
 """The profiles that choose their own number of nodes. ``make seeds`` runs a share of each."""
 SIZED: Final = ("mixed", "cluster", "creations")

@@ -8,11 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from protocol.cluster import upgrade
 from protocol.inputs import DiskChanged
+from protocol.wire.versions import Versions, directory_refusal
 from sim import timings
 from sim.rqlite.disk import Backup
 from sim.rqlite.host import FOREIGN
 from sim.streams import between
+from sim.world import wire
 from sim.world.environment import Environment
 from sim.world.network import Network
 from sim.world.node import NodeProcess
@@ -54,6 +57,12 @@ class Machine(Site):
         behind, then boots its engine (F61)."""
         if self.halted or (self.node is not None and self.node.alive):
             return
+        if (row := self.disk.rows.get(upgrade.KEY)) is not None:
+            config = self.settings.config
+            own = Versions(config.release, *config.protocols)
+            if reason := directory_refusal(own, wire.decode_row(row)):
+                self.world.note(self.name, "", "the node does not start", reason)
+                return
         self.node = NodeProcess(self, self._network, self.workers)
         if self.remembered is not None:
             self.remembered.clear()  # these inputs name runs of the earlier process

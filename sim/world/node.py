@@ -32,6 +32,7 @@ NOTED: Final = frozenset(
         inputs.CreateFrom,
         inputs.Retire,
         inputs.Decommission,
+        inputs.FinalizeUpgrade,
         inputs.SetPreference,
         inputs.DropDatabase,
         inputs.Restore,

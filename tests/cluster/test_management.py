@@ -372,6 +372,7 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster) -> None:
         await call("decommission", "node2", undo=True)
         with pytest.raises(Refused, match="not retired"):
             await call("retire", "node2")
+        assert "already uses protocol version" in await call("finalize_upgrade")
         assert await call("restart_gateway") >= 1
         assert (await call("audit", limit=1)).entries[0].operation == "restart-gateway"
         await call("disconnect")

@@ -12,7 +12,12 @@ from typing import Any
 
 import pytest
 
+from protocol.cluster import upgrade
+from protocol.effects import Write
+from protocol.wire import codec
+from protocol.wire.versions import NEWEST, OLDEST, ClusterVersion
 from runtime.gateway.node_side import certificates
+from runtime.node import version_file
 from runtime.node.command import main
 from runtime.node.store import FILE, Store
 from runtime.rqlited.binary import VARIABLE
@@ -49,6 +54,28 @@ def taken() -> Iterator[int]:
         listener.bind(("127.0.0.1", 0))
         listener.listen()
         yield listener.getsockname()[1]
+
+
+@pytest.mark.parametrize(
+    ("prepared", "active", "word"), [(NEWEST + 1, NEWEST, "old"), (OLDEST, OLDEST - 1, "new")]
+)
+def test_F469_a_data_directory_of_another_version_is_refused_and_not_touched(
+    config: Path, prepared: int, active: int, word: str
+) -> None:
+    assert node(config, "--init").returncode == 0
+    data, row = config.parent / "data", ClusterVersion(prepared, active, "7.0.0")
+    with Store(data) as store:
+        store.write([Write(upgrade.KEY, codec.encode(row))])
+
+    def files() -> dict[Path, int]:
+        return {path: path.stat().st_mtime_ns for path in (data, *data.rglob("*"))}
+
+    before, words = files(), (f"too {word} for this data directory", "install Torpor 7.0.0")
+    refused(node(config), *words)
+    refused(node(config, "--check"), *words)
+    assert files() == before
+    (data / version_file.FILE).unlink()
+    refused(node(config), *words)
 
 
 def test_R13_a_bad_configuration_is_one_line_with_key_and_line_and_touches_nothing(

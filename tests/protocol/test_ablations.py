@@ -509,6 +509,10 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "F433 a sleep archives and uploads nothing": story("bucket_down"),
     "F433 a restart forgets the uploads that are due": story("bucket_down"),
     "F433 only the first member uploads": story("uploader_dies"),
+    "P75 a version is used once all nodes have announced a release that speaks it": story(
+        "upgrade_meets_a_rollback"
+    ),
+    "P75 a node of any release may join": story("upgrade_refuses_a_joining_node"),
     "R3 underscores are not doubled": (test_names.test_R3_the_classic_collision),
     "F361 no node starts an election": story("election_at_once"),
     "F361 a member campaigns without a pre-vote": story("election_spares_a_live_leader"),

@@ -24,7 +24,14 @@ from runtime.operations import OPERATIONS, Operation
 
 BODY_BYTES: Final = 16 << 10
 LONGEST_REST_S: Final = 0.25
-_PROBLEMS: Final = (*DATABASE, "rejected", "key-refused", "not-retired", "not-drained", "not-finalized")
+_PROBLEMS: Final = (
+    *DATABASE,
+    "rejected",
+    "key-refused",
+    "not-retired",
+    "not-drained",
+    "not-finalized",
+)
 
 
 class Management:

@@ -1,0 +1,44 @@
+"""No node uses a protocol version that another one cannot read (P75)."""
+
+from __future__ import annotations
+
+from protocol.cluster.upgrade import KEY
+from protocol.wire.versions import ClusterVersion
+from sim.violation import Violation
+from sim.world import wire
+from sim.world.site import Site
+from sim.world.world import World
+
+
+def _stored(machine: Site) -> ClusterVersion | None:
+    row = machine.disk.rows.get(KEY)
+    return None if row is None else wire.decode_row(row)
+
+
+def durable(machine: Site, row: ClusterVersion) -> None:
+    """Before a version is first active, every node that its first user counts must have prepared
+    it. Otherwise that node could start with a release that cannot read it."""
+    before = _stored(machine)
+    if before is None or row.active <= before.active:
+        return
+    stored = {name: _stored(one) for name, one in machine.sites.items()}
+    if any(one is not None and one.active >= row.active for one in stored.values()):
+        return
+    for name, theirs in stored.items():
+        counted = f"known/{name}" in machine.disk.rows and not machine.sites[name].lost_data
+        if counted and (theirs is None or theirs.prepared < row.active):
+            raise Violation("P75", f"{machine.name} uses version {row.active}; {name} has {theirs}")
+
+
+def check(world: World) -> None:
+    """When all faults are over, the running nodes of a cluster use one version, and an upgrade
+    that was begun is finished, unless a known node does not speak the new version."""
+    for cluster in world.clusters.values():
+        states = [one.node.engine.state for one in cluster if one.node and one.node.alive]
+        versions = {(one.versions.prepared, one.versions.active) for one in states}
+        able = {one.config.peer for one in states if one.versions.newest >= max(versions)[0]}
+        if len({active for _, active in versions}) > 1 or (
+            all(able.issuperset(one.known) for one in states)
+            and any(prepared != active for prepared, active in versions)
+        ):
+            raise Violation("P75", f"at the end, (prepared, active) are {sorted(versions)}")

@@ -1,0 +1,22 @@
+"""The releases that a scenario can install. They differ in the protocol versions that they speak.
+
+``old`` stands for the previous release, and ``new`` for this one. While this one has only one
+version, ``new`` has a made-up second one, in which nothing changes. ``later`` follows ``new``.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from attrs import evolve
+
+from protocol.config import Config
+from protocol.wire.versions import NEWEST, OLDEST
+
+NEW: Final = max(NEWEST, OLDEST + 1)
+RELEASES: Final = {"old": (OLDEST, OLDEST), "new": (OLDEST, NEW), "later": (NEW, NEW + 1)}
+
+
+def installed(config: Config, release: str) -> Config:
+    """The settings of a node that runs this release. Empty: the code as it is."""
+    return evolve(config, release=release, protocols=RELEASES[release]) if release else config
