@@ -20,6 +20,9 @@ LOCAL: Final = "local"
 PAGE: Final = 250
 """The most names or entries in one response of a listing."""
 
+LONGEST_GRACE: Final = 365 * 86400
+"""Seconds for which tokens may outlive a rotation of the cluster secret."""
+
 NOW: Final = "now"
 """As a point in a database's history: after every write that was acknowledged."""
 
@@ -150,6 +153,14 @@ class Retire(Arguments, frozen=True, kw_only=True):
 
     peer: Text
     force: Literal["", "running", "lose-writes"] = ""
+
+
+class RotateSecret(Arguments, frozen=True, kw_only=True):
+    """`keep_tokens`: seconds for which the tokens that were issued so far stay valid. `trust`: the
+    nodes that have joined after a retirement, and shall get the new secret."""
+
+    keep_tokens: Annotated[float, Meta(ge=0, le=LONGEST_GRACE)] = 86400
+    trust: tuple[Text, ...] = ()
 
 
 class ReadAudit(Arguments, frozen=True, kw_only=True):
@@ -351,6 +362,18 @@ class Status(Struct, frozen=True):
     problems: list[Finding]
 
 
+class Rotation(Changed, frozen=True):
+    """The cluster secret was rotated `number` times. The nodes in `lacking` do not have the current
+    one yet, and `awake` databases still run with an older one. `tokens_until`: Unix seconds at
+    which older tokens end, or null if they have. `remaining`: what an older secret still opens."""
+
+    number: int
+    lacking: list[str]
+    awake: int
+    tokens_until: int | None
+    remaining: list[str]
+
+
 class Restarted(Struct, frozen=True):
     """So many `workers` are new."""
 
@@ -518,6 +541,11 @@ OPERATIONS: Final = {one.name: one for one in (
               summary="Remove a node from the cluster for good", example=_NODE),
     Operation("upgrade finalize", Arguments, True, "operator", "upgrade/finalize", Changed,
               summary="Use the formats of the release that all nodes run; it cannot be undone"),
+    Operation("secret rotate", RotateSecret, True, "operator", "secret/rotate", Rotation,
+              summary="Replace the cluster secret, so that retired machines cannot come back",
+              example={"keep_tokens": 86400}),
+    Operation("secret", Arguments, False, "operator", "secret/status", Rotation,
+              summary="How far the last rotation is, and what an older secret still opens"),
     Operation("restart-gateway", Arguments, True, "operator", "gateway/restart", Restarted,
               summary="Replace the gateway workers of the responding node"),
     Operation("audit", ReadAudit, False, "operator", "audit", AuditPage,

@@ -64,6 +64,7 @@ SECTIONS: Final = {
         "nodes": ("node_commands:nodes", "List all nodes."),
         "node": ("node_commands:node", "Decommission or retire a node."),
         "upgrade": ("node_commands:upgrade", "Finish an upgrade to a new release."),
+        "secret": ("secret_commands:secret", "Rotate the cluster secret."),
         "gateway": ("node_commands:gateway", "Restart the processes that answer queries."),
         "plan": ("simulator_commands:plan", "Find out what machines a load needs."),
     },

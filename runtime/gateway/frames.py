@@ -14,7 +14,7 @@ import cbor2
 from attrs import field, frozen
 
 from protocol.wire import structure
-from runtime.gateway.worker_config import WorkerConfig
+from runtime.gateway.worker_config import TokenKey, WorkerConfig
 from runtime.machine.quota import AppLimits, Full
 
 Request = NewType("Request", int)
@@ -69,6 +69,13 @@ class NewCertificate:
 
 
 @frozen
+class TokenKeys:
+    """The cluster secret was rotated. These replace ``WorkerConfig.token_keys``."""
+
+    keys: tuple[TokenKey, ...]
+
+
+@frozen
 class Leave:
     """Another worker takes the place of this one: accept no more connections, and end when the
     existing ones have ended."""
@@ -117,6 +124,17 @@ class SnapshotPending:
     number: int
     file: str
     """The path of the database itself."""
+
+
+@frozen
+class Pause:
+    """This run of rqlited is about to be restarted: new queries wait for the next run, but at most
+    ``seconds``. The worker responds with :class:`Unpinned` once none is in flight (F481)."""
+
+    number: int
+    incarnation: str
+    run: int
+    seconds: float
 
 
 @frozen
@@ -304,7 +322,7 @@ class Alive:
 
 @frozen
 class Unpinned:
-    """The worker's response to a :class:`SnapshotPending`. It is only for the host."""
+    """The worker's response to :class:`SnapshotPending` or :class:`Pause`, for the host."""
 
     worker: int
     number: int
@@ -479,6 +497,8 @@ ToWorker = (
     | Gate
     | NewLeader
     | SnapshotPending
+    | Pause
+    | TokenKeys
     | Forget
     | Answer
     | Routed

@@ -60,10 +60,12 @@ from runtime.gateway.frames import (
     NewCertificate,
     NewLeader,
     Operated,
+    Pause,
     Routed,
     SealedReplica,
     SnapshotPending,
     ToHost,
+    TokenKeys,
     Trusted,
     Unpinned,
     WorkerJoined,
@@ -233,6 +235,7 @@ class Worker:
         self._server: Server | None = None
         self._public: ssl.SSLContext | None = None
         self._storage = Storage()
+        self._token_keys: TokenKeys | None = None
         self._log = Log("info", 0)
         self._ends_at = math.inf
 
@@ -244,6 +247,8 @@ class Worker:
             config = await self._configured
         self._log = Log(config.log_level, config.worker, access=config.access)
         self._parts = parts = assemble(config, self._channel.send, self._log, self._storage)
+        if self._token_keys is not None:
+            parts.callers.rotated(self._token_keys.keys)
         if config.certificate and self._public is None:
             self._public = tls_pair.context(tls_pair.Pair(config.certificate, config.key))
         serving = asyncio.Event()
@@ -341,6 +346,8 @@ class Worker:
         if isinstance(frame, NewCertificate):  # this may also come before the worker is ready
             self._public = tls_pair.context(tls_pair.Pair(frame.certificate, frame.key))
             return
+        if isinstance(frame, TokenKeys):  # and so may this
+            self._token_keys = frame
         parts = self._parts
         if parts is None:  # leases may come before the worker is ready
             return
@@ -359,6 +366,11 @@ class Worker:
                 parts.router.new_leader(frame.incarnation)
             case SnapshotPending():
                 self._unpin(parts, frame, _UNPIN_TRIES)
+            case Pause():
+                drained = Unpinned(parts.gates.worker, frame.number)
+                parts.gates.pause(frame, lambda: self._channel.send(drained))
+            case TokenKeys():
+                parts.callers.rotated(frame.keys)
             case Forget():
                 parts.gates.forget(frame.incarnation)
                 parts.sessions.forget(frame.incarnation)

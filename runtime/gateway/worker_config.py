@@ -34,6 +34,17 @@ class Issuer:
 
 
 @frozen
+class TokenKey:
+    """Signs and verifies the tokens that the cluster issues itself. Each secret has one."""
+
+    secret: str
+    """The id of that secret, which tokens carry. Empty for the founding one."""
+    key: bytes = field(repr=False)
+    until: int = 0
+    """Unix seconds at which its tokens end; 0 while it is current."""
+
+
+@frozen
 class WorkerConfig:
     """The first frame of every channel. Times are in seconds, sizes in bytes."""
 
@@ -42,8 +53,8 @@ class WorkerConfig:
     scopes: Mapping[str, str] = field(factory=dict[str, str], repr=False)
     """The scopes of those keys that may not do everything."""
     issuers: tuple[Issuer, ...] = ()
-    token_key: bytes = field(default=b"", repr=False)
-    """Signs and verifies the tokens that the cluster issues itself. The same on all nodes."""
+    token_keys: tuple[TokenKey, ...] = ()
+    """The last one signs. They are the same on all nodes."""
     requests_per_second: int = 0
     """The limit for one key in this worker; 0 means no limit. The requests of one second may all
     come at once."""

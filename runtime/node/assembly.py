@@ -30,7 +30,6 @@ from protocol.report import views
 from protocol.wire import codec
 from protocol.wire.records import Record
 from runtime import __version__, logs
-from runtime.gateway.callers.tokens import signing_key
 from runtime.gateway.frames import FromWorker, NewLeader
 from runtime.gateway.node_side import certificates
 from runtime.gateway.node_side.bind import bound, reached_at
@@ -68,6 +67,7 @@ from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.node.recorder import Recorder
 from runtime.node.recovery import Recovery
 from runtime.node.rehearsals import Rehearsals
+from runtime.node.rotation import Rotation, token_keys
 from runtime.node.store import Store
 from runtime.node_names import name_of
 from runtime.rqlited.binary import Binary
@@ -160,6 +160,7 @@ class Parts:
     dropped: Dropped
     leftovers: Leftovers
     erasures: Erasures
+    rotation: Rotation
     histories: Histories
     rehearsals: Rehearsals
     bucket: Bucket | None
@@ -261,7 +262,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         heartbeat_timeout=settings.rqlite.heartbeat_timeout,
         reserve=reserve,
         confine=means.walls.confine,
-        secret=means.identity.secret,
+        secret=lambda: means.identity.keyring.current.key,
         on_line=log_line,
         on_leader=leader_changed,
         relay=relay,
@@ -275,7 +276,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
             authority=certificate.authority,
             uploads=str(data_dir / uploads.DIRECTORY),
             peer=means.identity.peer,
-            token_key=signing_key(means.identity.secret),
+            token_keys=token_keys(means.identity.keyring),
         ),
         deliver=deliver,
         internal=internal,
@@ -407,6 +408,17 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         histories.sources.append(bucket.source)
         erasures.elsewhere.append(bucket.erase)
         monitor.findings.append(bucket.problems)
+    rotation = Rotation(
+        engine.state,
+        data_dir,
+        means.identity.keyring,
+        network,
+        supervisor,
+        gateway,
+        monitor.live,
+        monitor.names.shown,
+    )
+    monitor.findings.append(rotation.problems)
     control = Control(
         engine,
         feed,
@@ -420,6 +432,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         recovery=Recovery(
             engine.state, operate, bucket, network, monitor.live, monitor.names.shown
         ),
+        rotation=rotation,
         console=console,
         audit=audit,
         past=partial(
@@ -461,6 +474,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         decided=monitor.usage.decided,
         raft_host=config.host,
         transport=network,
+        admitted=rotation.trusted,
     )
     recorder: Recorder | None = None
     if settings.recorder.enabled:
@@ -504,6 +518,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
             history_limit,
         ),
         erasures,
+        rotation,
         histories,
         rehearsals,
         bucket,

@@ -65,6 +65,7 @@ from runtime.node.imports import Imports
 from runtime.node.past import Past
 from runtime.node.reconfiguration import Operate
 from runtime.node.recovery import Recovery
+from runtime.node.rotation import Rotation
 from runtime.node.rpc import SOCKET, short
 from runtime.node_names import with_names
 from runtime.operations import OPERATIONS, OPERATOR, PAGE, Identity, Operation, Rejected, timeout_of
@@ -125,6 +126,7 @@ class Control:
         erasures: Erasures,
         imports: Imports,
         recovery: Recovery,
+        rotation: Rotation,
         console: ConsoleHost | None,
         audit: AuditLog,
         past: Callable[[Operate], Past],
@@ -165,6 +167,10 @@ class Control:
             "retire": self._retire,
             "decommission": self._decommission,
             "upgrade finalize": self._finalize,
+            "secret": lambda _: rotation.status(),
+            "secret rotate": lambda request: rotation.rotate(
+                request.given, {*map(self._peer, request.given.trust)}
+            ),
             "sleep": self._sleep,
             "set": self._set,
             "drop": self._drop,
@@ -539,7 +545,9 @@ class Control:
         peer, force = self._peer(request.given.peer), request.given.force
         sole = await self._monitor.sole_writes(peer) if force == "running" else ()
         responds = sole is not None and await self._monitor.answers(peer)
-        return await self._done(lambda number: Retire(0, number, peer, force, responds, sole or ()))
+        done = await self._done(lambda number: Retire(0, number, peer, force, responds, sole or ()))
+        advice = "its machine has the cluster secret until you run: torpor secret rotate"
+        return {"detail": f"{done['detail']}; {advice}"}
 
     async def _decommission(self, request: _Request[operations.Decommission]) -> Any:
         if not request.given.peer and request.caller.key != operations.LOCAL:

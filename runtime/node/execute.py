@@ -92,6 +92,7 @@ class Executor:
         decided: Callable[[effects.Decision], None],
         raft_host: str = "127.0.0.1",
         transport: Transport | None = None,
+        admitted: Callable[[tuple[bytes, ...]], tuple[bytes, ...]] = tuple,
     ) -> None:
         self._feed = feed
         self._processes = processes
@@ -109,6 +110,7 @@ class Executor:
         self._decided = decided
         self._raft_host = raft_host
         self._transport = transport
+        self._admitted = admitted
         self._runs: dict[str, int] = {}
         self._urls: dict[str, tuple[str, str, bool, int]] = {}
         """Incarnation → where its rqlited answered when it was last ready, with its password;
@@ -583,7 +585,7 @@ class Executor:
         self._gateway.send(action.worker, frame)
 
     def _believe(self, action: effects.TrustGateways) -> None:
-        self._gateway.send(action.worker, frames.Trusted(action.fingerprints))
+        self._gateway.send(action.worker, frames.Trusted(self._admitted(action.fingerprints)))
 
     def _set_limits(self, action: effects.Limits) -> None:
         for one in action.changed:

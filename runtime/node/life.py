@@ -61,6 +61,12 @@ class Stop:
         self.hurried = trio.Event()
         self.halted: Halted | None = None
 
+    def halt(self, halted: Halted) -> None:
+        if self.halted is None:
+            log.critical("node halts", because=str(halted))
+            self.halted = halted
+            self.requested.set()
+
     @contextlib.asynccontextmanager
     async def receiving(self) -> AsyncGenerator[Stop]:
         """Take the signals while this context lasts."""
@@ -119,6 +125,7 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         # libp2p takes a second to load. It does so in a thread while the gateway's workers start,
         # so no query waits for it.
         serving = trio.Event()
+        parts.rotation.halt = lambda because: stop.halt(Halted(because))
         control.start_soon(_open_network, control, parts, serving)
         # First, so that a taken port ends the node before any rqlited is started.
         await control.start(parts.gateway.run)
@@ -131,6 +138,7 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         control.start_soon(parts.dropped.run)
         control.start_soon(parts.leftovers.run)
         control.start_soon(parts.erasures.run)
+        control.start_soon(parts.rotation.run)
         control.start_soon(parts.histories.run)
         control.start_soon(parts.control.past.run)
         control.start_soon(parts.rebuild.run)
@@ -165,9 +173,7 @@ async def _drive(parts: Parts, stop: Stop) -> None:
     try:
         await parts.driver.run()
     except Halted as halted:
-        log.critical("node halts", because=str(halted))
-        stop.halted = halted
-        stop.requested.set()
+        stop.halt(halted)
 
 
 async def _restart(parts: Parts) -> None:

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Final
 
 import trio
-from attrs import field, frozen
+from attrs import frozen
 
 from runtime.machine import confined_start, priority, processes
 from runtime.machine.directories import Directories, make_durable
@@ -93,7 +93,7 @@ class ProcessConfig:
     reserve: DiskReserve
     long_log: int
     confine: bool
-    secret: bytes = field(repr=False)
+    secret: Callable[[], bytes]
     on_line: Callable[[str, str], None] | None
     on_leader: Callable[[StartSpec, str], None] | None
     relay: Relay | None
@@ -244,7 +244,8 @@ async def _prepare(run: Run, config: ProcessConfig) -> None:
                 "crashed", f"refused: process {others[0].pid} already runs on this directory"
             )
         prepare(config.directories, spec)
-        identify(files, spec, config.secret)
+        run.secret = config.secret()
+        identify(files, spec, run.secret)
         run.http.password = credentials.admit(files)
         with run.preparing:
             if spec.join and spec.mode == "restart":

@@ -50,6 +50,8 @@ class Run:
     preparing: trio.CancelScope = field(factory=trio.CancelScope)
     """A stop cancels this scope while there is no process yet that could get a signal."""
     process: trio.Process | None = None
+    secret: bytes = field(default=b"", repr=False)
+    """The cluster secret that its TLS identity follows from, once it has one."""
     ready: bool = False
     quiet: bool = False
     """Its gate is closed for a hibernation. A strong read now would add an entry to the log, and

@@ -37,7 +37,7 @@ LONG_LOG: Final = 8 << 20
 class Supervisor:
     """Starts, monitors and stops rqlited processes. All methods belong to one trio thread.
 
-    - ``secret``: the cluster's, from which TLS identities are derived.
+    - ``secret``: returns the cluster's current one, from which TLS identities are derived.
     - ``heartbeat_timeout``: Raft's, in seconds, if a start names no other.
     - ``extra_environment``: GOMAXPROCS, GOMEMLIMIT and the like.
     - ``reserve``: of the disk that the processes write to.
@@ -53,7 +53,7 @@ class Supervisor:
         binary: Binary,
         directories: Directories,
         *,
-        secret: bytes,
+        secret: Callable[[], bytes],
         heartbeat_timeout: float = 1.0,
         extra_environment: Mapping[str, str] | None = None,
         reserve: DiskReserve | None = None,
@@ -215,6 +215,11 @@ class Supervisor:
     def running(self) -> tuple[Run, ...]:
         """All runs that have a process."""
         return tuple(one for one in self._runs.values() if one.process is not None)
+
+    def outdated(self) -> list[Run]:
+        """The runs whose TLS identity follows from an older secret than the current one."""
+        current = self._config.secret()
+        return [one for one in self._runs.values() if one.secret not in (b"", current)]
 
     def pids(self) -> dict[str, int]:
         """The running processes, by incarnation."""

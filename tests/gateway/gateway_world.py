@@ -58,7 +58,7 @@ from runtime.gateway.node_side.bind import bound, reached_at
 from runtime.gateway.node_side.certificates import Certificate
 from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.gateway.worker_config import WorkerConfig
+from runtime.gateway.worker_config import TokenKey, WorkerConfig
 from runtime.machine.ports import free_port
 from runtime.rqlited.binary import find_binary
 from runtime.spawned import children
@@ -365,7 +365,7 @@ async def gateway(
     engine = FakeEngine(dict(urls or {}))
     settings = WorkerConfig(
         {digest: app for app, (_key, digest) in keys.items()},
-        **{"peer": "here", "token_key": os.urandom(32), **config},
+        **{"peer": "here", "token_keys": (TokenKey("", os.urandom(32)),), **config},
     )
     listener = None
     if certificate is not None:

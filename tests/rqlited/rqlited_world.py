@@ -153,7 +153,7 @@ async def world(
         directories,
         heartbeat_timeout=heartbeat,
         confine=confinement_status().confine if confine is None else confine,
-        secret=SECRET,
+        secret=lambda: SECRET,
         on_line=on_line,
         reserve=reserve,
         long_log=long_log,

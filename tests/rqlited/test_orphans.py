@@ -32,7 +32,7 @@ from runtime.rqlited.supervisor import StartSpec, Supervisor
 from runtime.rqlited.binary import find_binary
 
 async def main(data, name, incarnation, node_id, http, raft, heartbeat):
-    supervisor = Supervisor(find_binary(), Directories(data), secret=b"s" * 32, heartbeat_timeout=float(heartbeat))
+    supervisor = Supervisor(find_binary(), Directories(data), secret=lambda: b"s" * 32, heartbeat_timeout=float(heartbeat))
     spec = StartSpec(name, incarnation, 1, node_id, int(http), int(raft))
     await supervisor.run(evolve(spec, mode="bootstrap", voters=((node_id, spec.raft_address),)), print)
     await supervisor.run(spec, lambda ready: print(ready.pid, flush=True))

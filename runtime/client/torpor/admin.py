@@ -25,6 +25,7 @@ from torpor.managed import (
     NodeInfo,
     Page,
     Recovered,
+    Rotation,
     Scope,
     Status,
 )
@@ -377,6 +378,21 @@ class Admin:
             What has happened, for people.
         """
         return self._client.request(managed.change("upgrade/finalize"))
+
+    def rotate_secret(self, *, keep_tokens: float = 86400, trust: Sequence[str] = ()) -> Rotation:
+        """Replace the cluster secret, so that retired machines cannot come back. For operators.
+
+        Awake databases are restarted afterwards; :meth:`secret_status` shows how many are left.
+
+        Args:
+            keep_tokens: Seconds for which the tokens that were issued so far stay valid.
+            trust: The nodes that have joined after a retirement, and shall get the new secret.
+        """
+        return self._client.request(managed.rotate(keep_tokens=keep_tokens, trust=list(trust)))
+
+    def secret_status(self) -> Rotation:
+        """Show how far the last rotation is, and what an older secret opens. For operators."""
+        return self._client.request(managed.get("secret/status", Rotation))
 
     def restart_gateway(self) -> int:
         """Replace the workers of the responding gateway, and return their number. For operators."""
@@ -747,6 +763,25 @@ class AsyncAdmin:
             What has happened, for people.
         """
         return await self._client.request(managed.change("upgrade/finalize"))
+
+    async def rotate_secret(
+        self, *, keep_tokens: float = 86400, trust: Sequence[str] = ()
+    ) -> Rotation:
+        """Replace the cluster secret, so that retired machines cannot come back. For operators.
+
+        Awake databases are restarted afterwards; :meth:`secret_status` shows how many are left.
+
+        Args:
+            keep_tokens: Seconds for which the tokens that were issued so far stay valid.
+            trust: The nodes that have joined after a retirement, and shall get the new secret.
+        """
+        return await self._client.request(
+            managed.rotate(keep_tokens=keep_tokens, trust=list(trust))
+        )
+
+    async def secret_status(self) -> Rotation:
+        """Show how far the last rotation is, and what an older secret opens. For operators."""
+        return await self._client.request(managed.get("secret/status", Rotation))
 
     async def restart_gateway(self) -> int:
         """Replace the workers of the responding gateway, and return their number. For operators."""

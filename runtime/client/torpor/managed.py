@@ -199,6 +199,20 @@ class Erased:
 
 
 @frozen
+class Rotation:
+    """The cluster secret was rotated ``number`` times. The nodes in ``lacking`` do not have the
+    current one yet, and ``awake`` databases still run with an older one. ``tokens_until``: when
+    older tokens end, or None if they have. ``remaining``: what an older secret still opens."""
+
+    detail: str
+    number: int
+    lacking: list[str]
+    awake: int
+    tokens_until: int | None
+    remaining: list[str]
+
+
+@frozen
 class Page(Generic[T]):
     """Part of a listing. ``next_cursor`` is None on the last page."""
 
@@ -225,6 +239,12 @@ def change(path: str, **arguments: object) -> Call[str]:
 def erase(**arguments: object) -> Call[Erased]:
     return calls.manage(
         "POST", "database/erase", arguments, lambda body: calls.made(Erased, orjson.loads(body))
+    )
+
+
+def rotate(**arguments: object) -> Call[Rotation]:
+    return calls.manage(
+        "POST", "secret/rotate", arguments, lambda body: calls.made(Rotation, orjson.loads(body))
     )
 
 

@@ -20,11 +20,18 @@ from typing import Final
 
 from protocol.ids import DatabaseName, InvalidName
 from runtime.gateway.callers.key_ring import KeyRing, id_of
-from runtime.gateway.callers.tokens import DROPPED, Tokens, Verified, is_token, unauthorized
+from runtime.gateway.callers.tokens import (
+    DROPPED,
+    Tokens,
+    UnknownSecret,
+    Verified,
+    is_token,
+    unauthorized,
+)
 from runtime.gateway.calls import APPLICATION, NO_APP, ByName, Caller
 from runtime.gateway.frames import Described, Key, Keys
 from runtime.gateway.problems import ApiError
-from runtime.gateway.worker_config import WorkerConfig
+from runtime.gateway.worker_config import TokenKey, WorkerConfig
 from runtime.operations import LOCAL
 
 KEYS_WITHIN_S: Final = 5.0
@@ -47,13 +54,20 @@ class Callers:
         self._ring = KeyRing(config.keys, config.scopes)
         self._local = bytes.fromhex(config.local_key)
         self._ring.put([Key(self._local, "", "operator", 0, False)])
-        self.tokens = Tokens(config.issuers, wall, config.token_key)
+        self.tokens = Tokens(config.issuers, wall, config.token_keys)
         self._describe = describe
         self._generations = OrderedDict[str, int | None]()
         """By incarnation. None: it was dropped."""
         self._synced = asyncio.Event()
         self._wall = wall
         self._keys_arrived = asyncio.Event()
+        self._rotated = asyncio.Event()
+
+    def rotated(self, keys: tuple[TokenKey, ...]) -> None:
+        """The cluster secret was rotated."""
+        self.tokens.use(keys)
+        self._rotated.set()
+        self._rotated = asyncio.Event()
 
     def learn(self, frame: Keys) -> None:
         """Apply API keys of the directory from the node."""
@@ -89,7 +103,7 @@ class Callers:
         """The caller with this key or token. An operator key acts for ``app``. Raises
         :class:`ApiError`."""
         if is_token(text):
-            token = self.tokens.verified(text)
+            token = await self._verified(text)
             if token.caller.incarnation:
                 await self._check_generation(token)
             return token.caller
@@ -117,6 +131,21 @@ class Callers:
             key_id = LOCAL if key.sha256 == self._local else key_id
             return Caller(_acted_for(app), "admin", key_id, operator=True)
         return Caller(key.app, key.scope, key_id, databases=key.databases)
+
+    async def _verified(self, text: str) -> Verified:
+        """Another node may have signed it with a secret that is still on its way here."""
+        deadline = asyncio.get_running_loop().time() + KEYS_WITHIN_S
+        with suppress(TimeoutError):
+            while True:
+                try:
+                    return self.tokens.verified(text)
+                except UnknownSecret:
+                    async with asyncio.timeout_at(deadline):
+                        await self._rotated.wait()
+        if not self._synced.is_set():
+            detail = "this gateway does not know the token's secret, and is still syncing: retry"
+            raise ApiError("unavailable", detail)
+        raise unauthorized("the token was signed with a secret that this cluster does not have")
 
     async def _check_generation(self, token: Verified) -> None:
         """A higher generation than the known one is valid: this node has yet to learn of it."""

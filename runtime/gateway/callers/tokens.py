@@ -6,6 +6,7 @@
 - The cluster is an issuer too, with a key derived from its secret. Its tokens name an incarnation
   and a token generation, by which they are revoked (P24). Nothing revokes those of other issuers,
   so they must have an expiry.
+- The cluster's tokens name their secret, and end some time after its rotation (F482).
 
 jwt and cryptography are loaded at the start only where the settings name an issuer. Without them a
 worker starts a tenth faster.
@@ -20,14 +21,14 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from protocol.ids import DatabaseName, InvalidName, check_pattern
 from protocol.wire.records import SCOPES
 from runtime.gateway.calls import Caller
 from runtime.gateway.frames import Described
 from runtime.gateway.problems import ApiError
-from runtime.gateway.worker_config import Issuer
+from runtime.gateway.worker_config import Issuer, TokenKey
 
 if TYPE_CHECKING:
     import jwt
@@ -44,10 +45,16 @@ limits of one key."""
 
 DROPPED: Final = "the token's database was dropped: a new database of its name needs a new token"
 _AUDIENCE: Final = "torpor"
+_OWN: Final = Issuer("HS256", b"", _AUDIENCE, "app", "scope", require_database_claim=True)
+_OWN_CLAIMS: Final = ["aud", "database_id", "generation"]
 
 
 class BadKey(ValueError):
     """A key file that does not fit its algorithm. The text is one line that says why."""
+
+
+class UnknownSecret(Exception):
+    """The token names a cluster secret that this node does not have, or not yet."""
 
 
 def unauthorized(detail: str) -> ApiError:
@@ -98,21 +105,27 @@ class Verified:
 
 
 class Tokens:
-    """``wall``: Unix time. ``key``: the :func:`signing_key`; empty if there is no cluster."""
+    """``wall``: Unix time. ``keys``: the cluster's own; empty if there is no cluster."""
 
     def __init__(
-        self, issuers: tuple[Issuer, ...], wall: Callable[[], float], key: bytes = b""
+        self,
+        issuers: tuple[Issuer, ...],
+        wall: Callable[[], float],
+        keys: tuple[TokenKey, ...] = (),
     ) -> None:
         if issuers:
             importlib.import_module("jwt")  # now, not while the first token waits
         self._issuers = [
             (issuer, verification_key(issuer.algorithm, issuer.key)) for issuer in issuers
         ]
-        self._own = Issuer("HS256", key, _AUDIENCE, "app", "scope", require_database_claim=True)
-        if key:
-            self._issuers.append((self._own, key))
+        self._keys = keys
         self._wall = wall
         self._verified: OrderedDict[str, Verified] = OrderedDict()
+
+    def use(self, keys: tuple[TokenKey, ...]) -> None:
+        """Replace the cluster's own keys."""
+        self._keys = keys
+        self._verified.clear()
 
     def issue(
         self, app: str, name: str, database: Described, scope: str, lifetime_s: float | None
@@ -132,10 +145,13 @@ class Tokens:
             "generation": database.token_generation,
         }
         timed = claims if expires is None else claims | {"exp": expires}
-        return jwt.encode(timed, self._own.key, self._own.algorithm), expires
+        own = self._keys[-1]
+        headers = {"secret": own.secret} if own.secret else None
+        return jwt.encode(timed, own.key, _OWN.algorithm, headers), expires
 
     def verified(self, token: str) -> Verified:
-        """What this token says. Whether it was revoked is not checked. Raises :class:`ApiError`."""
+        """What this token says. Whether it was revoked is not checked. Raises :class:`ApiError` and
+        :class:`UnknownSecret`."""
         known = self._verified.get(token)
         if known is not None and self._wall() < known.expires:
             return known
@@ -153,12 +169,14 @@ class Tokens:
         import jwt
 
         try:
-            algorithm = jwt.get_unverified_header(token).get("alg")
+            header = jwt.get_unverified_header(token)
         except jwt.InvalidTokenError:
             raise unauthorized("the token is malformed") from None
-        candidates = [
-            (issuer, key) for issuer, key in self._issuers if issuer.algorithm == algorithm
-        ]
+        own = next((one for one in self._keys if one.secret == header.get("secret", "")), None)
+        if own is None and "secret" in header:
+            raise UnknownSecret
+        issuers = self._issuers if own is None else [*self._issuers, (_OWN, own.key)]
+        candidates = [one for one in issuers if one[0].algorithm == header.get("alg")]
         if not candidates:
             raise unauthorized("the token's algorithm is none of those of security.jwt")
         problem: ApiError | None = None
@@ -173,7 +191,7 @@ class Tokens:
                     algorithms=[issuer.algorithm],
                     audience=issuer.audience,
                     options={
-                        "require": ["aud"] if issuer is self._own else ["exp", "aud"],
+                        "require": _OWN_CLAIMS if issuer is _OWN else ["exp", "aud"],
                         "verify_exp": False,
                         "verify_nbf": False,
                         "verify_iat": False,
@@ -183,7 +201,12 @@ class Tokens:
                 if problem is None or not isinstance(error, jwt.InvalidSignatureError):
                     problem = _token_error(error, issuer)
                 continue
-            return self._from_claims(claims, issuer)
+            verified = self._from_claims(claims, issuer)
+            if issuer is not _OWN or own is None or not own.until:
+                return verified
+            if self._wall() >= own.until:
+                raise unauthorized("the token has ended with a rotation of the cluster secret")
+            return evolve(verified, expires=min(verified.expires, own.until))
         assert problem is not None
         raise problem
 
@@ -217,7 +240,7 @@ class Tokens:
                 f"the token's claim {issuer.database_claim!r} names no database and no pattern"
             ) from None
         incarnation, generation = "", 0
-        if issuer is self._own:
+        if issuer is _OWN:
             incarnation, generation = claims["database_id"], claims["generation"]
         caller = Caller(str(app), named[-1], BY_TOKEN, databases=databases, incarnation=incarnation)
         return Verified(caller, expires, generation)

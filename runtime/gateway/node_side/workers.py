@@ -34,11 +34,13 @@ from runtime.gateway.frames import (
     Leave,
     NewCertificate,
     Operate,
+    Pause,
     SealedAck,
     SealedReplica,
     Served,
     SnapshotPending,
     ToHost,
+    TokenKeys,
     ToWorker,
     Unpinned,
     WorkerJoined,
@@ -57,7 +59,7 @@ from runtime.gateway.node_side.process import (
     start,
 )
 from runtime.gateway.node_side.public_tls import PublicTls
-from runtime.gateway.worker_config import WorkerConfig
+from runtime.gateway.worker_config import TokenKey, WorkerConfig
 from runtime.machine.quota import AppLimits, Full
 from runtime.settings.load import Address
 from runtime.settings.tls_pair import Pair
@@ -80,7 +82,7 @@ class PendingSnapshots:
     """Delays Raft snapshots. A snapshot checkpoints the database, and a session that reads an older
     state would lose it (F195)."""
 
-    send: Callable[[SnapshotPending], Iterable[int]]
+    send: Callable[[SnapshotPending | Pause], Iterable[int]]
     """Sends a frame to all workers that serve, and returns their numbers."""
     _last: int = 0
     _running: dict[int, _PendingSnapshot] = field(factory=dict[int, _PendingSnapshot], init=False)
@@ -88,14 +90,18 @@ class PendingSnapshots:
     async def unpinned(self, file: str) -> bool:
         """Wait until no session reads an old state of the database at ``file``. Returns False after
         :data:`SNAPSHOT_WAIT_S` seconds without such a moment."""
+        return await self.confirmed(lambda number: SnapshotPending(number, file), SNAPSHOT_WAIT_S)
+
+    async def confirmed(
+        self, frame: Callable[[int], SnapshotPending | Pause], within: float
+    ) -> bool:
+        """Whether every worker responds to the frame within so many seconds."""
         self._last += 1
         number = self._last
-        snapshot = self._running[number] = _PendingSnapshot(
-            set(self.send(SnapshotPending(number, file)))
-        )
+        snapshot = self._running[number] = _PendingSnapshot(set(self.send(frame(number))))
         try:
             if snapshot.awaited:
-                with trio.move_on_after(SNAPSHOT_WAIT_S):
+                with trio.move_on_after(within):
                     await snapshot.unpinned.wait()
             return not snapshot.awaited
         finally:
@@ -311,6 +317,16 @@ class GatewayHost:
     def allow(self, limits: AppLimits) -> None:
         """These applications have limits of their own, and no others."""
         self._reconfigure(limits, limits=limits)
+
+    def use_token_keys(self, keys: tuple[TokenKey, ...]) -> None:
+        self._reconfigure(TokenKeys(keys), token_keys=keys)
+
+    async def pause(self, incarnation: str, run: int, seconds: float, within: float) -> bool:
+        """Let no query begin at this run of rqlited for ``seconds``; 0 ends a pause. Returns
+        whether those in flight have ended after ``within`` seconds."""
+        return await self.snapshots.confirmed(
+            lambda number: Pause(number, incarnation, run, seconds), within
+        )
 
     def _use_certificate(self, pair: Pair) -> None:
         """Use this certificate for clients from now on."""

@@ -10,6 +10,7 @@ A database may hibernate only when no query is in flight (P30, F41, F56). So:
 - Releasing a permit twice counts once. Otherwise a database could hibernate under a query (F107).
 - A frame with a lower generation than the known one is ignored, and not acknowledged.
 - Nothing enters a stalled rqlited while other members serve the database (F160).
+- Nothing enters a run of rqlited that is paused for its restart (F481).
 - Nothing enters without a lease from the node, or after :meth:`Gates.shut`. So no gate stays open
   when the node that would close it is dead.
 
@@ -23,7 +24,7 @@ from typing import Final
 
 from attrs import define, field
 
-from runtime.gateway.frames import Gate, GateAck, Used
+from runtime.gateway.frames import Gate, GateAck, Pause, Used
 
 REPORT_S: Final = 1.0
 """Shortest time between two reports of use of one database (R41)."""
@@ -48,6 +49,10 @@ class _Counts:
     reported_in_flight: int = 0
     """What the last report gave as in flight."""
     reported_at: float = float("-inf")
+    pause: Pause | None = None
+    paused_until: float = 0.0
+    drained: Callable[[], None] | None = None
+    """Is called when the last query in flight ends during the pause."""
 
 
 @define
@@ -126,12 +131,22 @@ class Gates:
         if not gate.open or gate.url in self.stalled or self._shut or now >= self._leased_until:
             return None
         counts = self._counts[incarnation]
+        if counts.pause is not None and counts.pause.run == gate.run and now < counts.paused_until:
+            return None
         counts.in_flight += 1
         counts.unreported += 1
         self.in_flight += 1
         if now - counts.reported_at >= REPORT_S:
             self._report(incarnation, counts, now)
         return Permit(incarnation, gate.url)
+
+    def pause(self, pause: Pause, drained: Callable[[], None]) -> None:
+        """Apply the node's frame. ``drained`` is called once no query is in flight."""
+        counts = self._counts.get(pause.incarnation, _Counts())
+        counts.pause, counts.paused_until = pause, self.clock() + pause.seconds
+        counts.drained = drained if counts.in_flight else None
+        if not counts.in_flight:
+            drained()
 
     def again(self, permit: Permit) -> Permit:
         """Another permit for work that may outlive the query which began it. The gate may be closed
@@ -172,6 +187,9 @@ class Gates:
         counts = self._counts[permit.incarnation]
         counts.in_flight -= 1
         self.in_flight -= 1
+        if counts.drained is not None and not counts.in_flight:
+            drained, counts.drained = counts.drained, None
+            drained()
         gate = self._routes.get(permit.incarnation)
         if gate is None:
             self._drop_if_idle(permit.incarnation)

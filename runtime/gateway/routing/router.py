@@ -110,7 +110,11 @@ class Router:
 
     def opened(self, gate: Gate) -> None:
         """A gate has opened, perhaps to an rqlited that has restarted."""
-        if (local := self._locals.get(gate.incarnation)) and local.replica.gate != gate:
+        local = self._locals.get(gate.incarnation)
+        if local and local.claim != self._claim(gate):
+            # It has another password. Workers that differ in the claim would each be the writer.
+            self.forget(gate.incarnation)
+        elif local and local.replica.gate != gate:
             replica = local.replica
             if gate.run != replica.gate.run:
                 # Files that were moved away look like those of a database that nobody writes to.
@@ -153,12 +157,14 @@ class Router:
             if gate is None:
                 raise Retry(ApiError("unavailable", "the database is not awake here any more"))
             replica = Replica(gate, self._gates, self._upstream)
-            # The password is in it, so no other user of the machine can take the name first.
-            secret = f"{gate.url.rpartition('@')[0]} {gate.file} {self._config.peer}"
-            claim = hashlib.sha256(secret.encode()).hexdigest()[:32]
-            local = Local(replica, Writer(replica, self._services), claim)
+            local = Local(replica, Writer(replica, self._services), self._claim(gate))
             self._locals[permit.incarnation] = local
         return local
+
+    def _claim(self, gate: Gate) -> str:
+        """The password is in it, so no other user of the machine can take the name first."""
+        secret = f"{gate.url.rpartition('@')[0]} {gate.file} {self._config.peer}"
+        return hashlib.sha256(secret.encode()).hexdigest()[:32]
 
     async def run(self, call: Call, name: str, place: Place, work: Work) -> bytes:
         """Run ``work`` where ``place`` requires, with retries. If that is on another node or

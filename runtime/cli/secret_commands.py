@@ -1,0 +1,68 @@
+"""``torpor secret``: rotates the cluster secret, and shows what an older one still opens."""
+
+from __future__ import annotations
+
+import time
+from typing import Final
+
+import click
+
+from runtime.cli.admin import Admin, Answered, json_too, pass_admin, seconds_of
+from runtime.cli.progress import progress
+from runtime.operations import LONGEST_GRACE
+
+_POLL_S: Final = 0.25
+_STALLED_S: Final = 90.0
+"""Without progress for so long, the command stops waiting. The rotation goes on."""
+
+
+@click.group()
+def secret() -> None:
+    """The cluster secret, which admits machines and signs tokens."""
+
+
+@secret.command()
+@click.option(
+    "--keep-tokens",
+    default="24h",
+    show_default=True,
+    metavar="DURATION",
+    help="How long the tokens that were issued so far stay valid; 0s ends them now.",
+)
+@click.option(
+    "--trust", metavar="NODE", multiple=True, help="A node that joined after a retirement."
+)
+@click.option("--yes", is_flag=True, help="Do not prompt.")
+@json_too
+@pass_admin
+def rotate(admin: Admin, keep_tokens: str, trust: tuple[str, ...], *, yes: bool) -> None:
+    """Replace the secret while the cluster serves, so that retired machines cannot come back.
+
+    Awake databases pause for one restart each. Tenants need new tokens; API keys stay valid."""
+    keep = seconds_of("--keep-tokens", keep_tokens, 0, LONGEST_GRACE)
+    if not yes:
+        names = ", ".join(one["name"] for one in admin.request("nodes"))
+        question = f"{names} get the new secret, and tenants' tokens end in {keep_tokens}."
+        click.confirm(f"{question} Rotate it{admin.place}?", abort=True)
+    answer = admin.request("secret rotate", keep_tokens=keep, trust=list(trust))
+    with progress("Restarting awake databases", answer["awake"], unit="items") as advance:
+        until = time.monotonic() + _STALLED_S
+        while answer["awake"] and time.monotonic() < until:
+            time.sleep(_POLL_S)
+            before, answer = answer["awake"], admin.request("secret")
+            if answer["awake"] < before:
+                advance(before - answer["awake"])
+                until = time.monotonic() + _STALLED_S
+    _show(admin, answer)
+
+
+@secret.command()
+@json_too
+@pass_admin
+def status(admin: Admin) -> None:
+    """Show how far the last rotation is, and what an older secret still opens."""
+    _show(admin, admin.request("secret"))
+
+
+def _show(admin: Admin, answer: Answered) -> None:
+    admin.show(answer, answer["detail"], *(f"- {text}" for text in answer["remaining"]))

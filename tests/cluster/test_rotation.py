@@ -1,0 +1,284 @@
+"""The cluster secret is rotated on real nodes, and a retired machine tries to come back (P77)."""
+
+from __future__ import annotations
+
+import shutil
+import ssl
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import jwt
+import pytest
+import trio
+
+from runtime.gateway import tls
+from runtime.gateway.callers.tokens import signing_key
+from runtime.gateway.node_side import certificates
+from runtime.machine.directories import Directories
+from runtime.node.rpc import Rejected
+from runtime.rqlited import credentials
+from runtime.rqlited import tls as raft_tls
+from runtime.rqlited.raft import client_context, listens
+from runtime.spawned_cluster import node_rpc
+from runtime.transport import identity
+from runtime.transport.identity import DIRECTORY, SECRET
+from tests.cli.command import torpor
+from tests.cluster.cluster_world import cluster, is_live, merged
+from tests.gateway.test_hop import exchange
+from tests.node.node_world import APP, LOOK, World, action, event, inspected, until_asleep
+from torpor import AsyncClient
+
+pytestmark = [pytest.mark.real, pytest.mark.slow]
+
+TABLE = "CREATE TABLE t (n INT)"
+ENDED = "the token has ended with a rotation of the cluster secret"
+
+
+async def until(node: World, do: str, seen: Callable[[Any], object]) -> Any:
+    answer = None
+    with trio.move_on_after(100):
+        while not seen(answer := await node_rpc(node.node, do)):  # noqa: ASYNC110
+            await trio.sleep(4 * LOOK)
+        return answer
+    raise AssertionError(answer)
+
+
+def settled(status: Any) -> bool:
+    return not status["lacking"] and not status["awake"]
+
+
+def kinds(status: Any) -> set[str]:
+    return {one["kind"] for one in status["problems"] if one["kind"].startswith("secret")}
+
+
+async def stop(*nodes: World) -> None:
+    for node in nodes:
+        await node.node.stop()
+
+
+async def halts(node: World) -> str:
+    """Start a node that is not admitted. Returns its last line."""
+    since = len(node.lines)
+    await node.start()
+    last = await node.until(lambda line: line.get("text", "").startswith("torpor: "), since=since)
+    assert await node.node.process.wait() == 1
+    return last["text"]
+
+
+def as_new_peer(node: World) -> None:
+    """All that the machine keeps is its secret, which its node.yaml names."""
+    kept = node.directory / SECRET
+    shutil.copy(node.data / DIRECTORY / SECRET, kept)
+    shutil.rmtree(node.data)
+    node.configure(security={"cluster_secret_file": str(kept)})
+
+
+def _field(number: int, value: bytes) -> bytes:
+    """A short field of Protocol Buffers."""
+    return bytes((number << 3 | 2, len(value))) + value
+
+
+async def raft_ports(view: dict[str, Any], secret: bytes, directory: Path) -> list[bool]:
+    """Whether each member lets the holder of this secret read through its Raft port, as a follower
+    that forwards a query does. Otherwise it cannot pose as a member either."""
+    files = Directories(directory).replica("guest", "guest")
+    files.path.mkdir(parents=True, exist_ok=True)
+    files.tls.write_bytes(raft_tls.derive(secret, view["incarnation"], 1))
+    name, blind = raft_tls.server_name(view["incarnation"]), client_context(files.tls)
+    blind.check_hostname, blind.verify_mode = False, ssl.CERT_NONE
+    query = _field(3, _field(1, _field(2, _field(1, b"SELECT 'op' || 'en'"))))
+    user = _field(1, credentials.USER.encode()) + _field(2, credentials.password_of(files).encode())
+    command = b"\x08\x03" + query + _field(4, user)
+    found: list[bool] = []
+    for member in view["members"]:
+        plain = await trio.open_tcp_stream(member["host"], member["raft"])
+        async with trio.SSLStream(plain, blind, server_hostname=name) as stream:
+            await stream.send_all(b"\x02" + len(command).to_bytes(8, "little") + command)
+            response = b""
+            while len(response) <= 8:
+                response += await stream.receive_some() or pytest.fail("no response")
+        assert b"open" in response or b"unauthorized" in response, response
+        found.append(b"open" in response)
+        if not found[-1]:
+            address = f"{member['host']}:{member['raft']}"
+            assert not await listens(address, client_context(files.tls), name)
+    return found
+
+
+async def forwards(machine: World, to: World) -> bool:
+    """Whether the port for other gateways responds to the machine's certificate."""
+    who = identity.load(machine.data)
+    own = certificates.provide(machine.data / DIRECTORY, who.secret, who.peer)
+    (peer,) = [one for one in await node_rpc(to.node, "nodes") if one["me"]]
+    host, _, port = peer["gateway"].rpartition(":")
+    hello = b"GET /v1/member/hello HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
+    context = tls.client(str(own.file), own.authority)
+    return await trio.to_thread.run_sync(exchange, host, int(port), hello, context) != b""
+
+
+async def new_token(node: World) -> str:
+    async with AsyncClient(APP, [node.node.gateway], node.key) as client:
+        return (await client.database("users").create_token()).text
+
+
+async def rejections(nodes: list[World], token: str) -> list[str | None]:
+    found: list[str | None] = []
+    for node in nodes:
+        async with node.client() as http:
+            reply = await http.post(
+                "/v1/database/query",
+                json={"database": "users", "sql": "SELECT 1"},
+                headers={"Authorization": f"Bearer {token}"},
+            )
+        found.append(reply.json().get("detail"))
+    return found
+
+
+async def test_P77_F479_F481_F482_two_rotations_under_load_lock_a_retired_machine_out(
+    tmp_path: Path,
+) -> None:
+    async with cluster(tmp_path, 4, hibernation_timeout="10m") as (*nodes, gone):
+        first, second, _ = nodes
+        assert await forwards(gone, first)
+        await stop(gone)
+        code, text = await torpor(first, "node", "retire", "--yes", "node3")
+        assert (code, "until you run: torpor secret rotate" in text) == (0, True), text
+        for node in nodes:
+            await node.until(event("node retired"))
+        assert kinds(await node_rpc(first.node, "cluster status")) == {"secret-exposed"}
+        for name in ("asleep", "users"):
+            await first.execute(name, TABLE)
+        await node_rpc(first.node, "sleep", app=APP, name="asleep")
+        await until_asleep(nodes, "asleep")
+        old, view = identity.load(gone.data).secret, await inspected(first)
+        token = await new_token(first)
+        claims = jwt.decode(token, options={"verify_signature": False}) | {"iat": 0}
+        forged = jwt.encode(claims, signing_key(old), "HS256")
+        assert await rejections(nodes, forged) == [None] * 3
+        assert await raft_ports(view, old, tmp_path) == [True] * 3
+
+        written, over, since = list[int](), trio.Event(), [len(one.lines) for one in nodes]
+
+        async def write(node: World) -> None:
+            """Without a key or a retry, so every failure shows."""
+            while not over.is_set():
+                written.append(n := len(written))
+                await node.execute("users", "INSERT INTO t VALUES (?)", [n])
+                assert await node.rows("users", "SELECT n FROM t WHERE n = ?", [n])
+
+        async def transact(node: World) -> None:
+            async with node.client() as http:
+                while not over.is_set():
+                    written.append(n := len(written))
+                    step = {"database": "users", "queries": [f"INSERT INTO t VALUES ({n})"], "n": 1}
+                    reply = await http.post("/v1/transaction/step", json=step)
+                    assert reply.status_code == 200, reply.text
+                    end = {"transaction": reply.json()["transaction"]}
+                    reply = await http.post("/v1/transaction/commit", json=end)
+                    assert reply.json() == {"committed": True}, reply.text
+
+        async with trio.open_nursery() as load:
+            for node in nodes:
+                load.start_soon(write, node)
+            load.start_soon(transact, second)
+            async with trio.open_nursery() as both:
+                for node in (first, second):
+                    both.start_soon(node_rpc, node.node, "secret rotate")
+            for node in nodes:
+                await until(node, "secret", settled)
+            over.set()
+        rows = await first.rows("users", "SELECT n FROM t ORDER BY n")
+        assert [row["n"] for row in rows] == written
+        for node, at in zip(nodes, since, strict=True):
+            assert node.count(action("Start", internal=f"{APP}_users"), since=at)
+            assert not node.count(action("Start", internal=f"{APP}_asleep"), since=at)
+        (new,) = {identity.load(node.data).keyring.current.key for node in nodes}
+        assert await raft_ports(view, old, tmp_path) == [False] * 3
+        assert await raft_ports(view, new, tmp_path) == [True] * 3
+        assert not await forwards(gone, first)
+        assert kinds(await node_rpc(first.node, "cluster status")) == set()
+
+        code, text = await torpor(second, "secret", "status")
+        assert (code, "real or forged, are valid until" in text) == (0, True), text
+        assert await rejections(nodes, token) == [None] * 3
+        code, text = await torpor(second, "secret", "rotate", "--yes", "--keep-tokens", "0s")
+        assert (code, "is on node0, node1, node2\n" in text) == (0, True), text
+        assert "tokens" not in text
+        assert await rejections(nodes, forged) == await rejections(nodes, token) == [ENDED] * 3
+        assert await rejections(nodes, await new_token(second)) == [None] * 3
+        await first.execute("asleep", "INSERT INTO t VALUES (1)")
+        entries = (await node_rpc(first.node, "audit", limit=20))["entries"]
+        rotations = [one["outcome"] for one in entries if one["operation"] == "secret rotate"]
+        assert rotations == ["ok"] * 3
+
+        assert "an operator retired this node" in await halts(gone)
+        as_new_peer(gone)
+        assert "the cluster secret was rotated" in await halts(gone)
+        assert identity.load(gone.data).keyring.rotations == ()
+        assert len(await node_rpc(first.node, "nodes")) == 3
+
+
+@pytest.mark.long
+async def test_P77_F480_F483_a_node_that_was_down_catches_up_and_its_guest_does_not(
+    tmp_path: Path,
+) -> None:
+    async with cluster(tmp_path, 4, hibernation_timeout="10m") as (*nodes, gone):
+        first, second, late = nodes
+        await stop(gone)
+        await node_rpc(first.node, "retire", peer=gone.peer)
+        await late.until(event("node retired"))
+        await first.execute("users", TABLE)
+        await stop(late)
+        assert (await node_rpc(first.node, "secret rotate"))["lacking"] == ["node2"]
+        await until(first, "secret", lambda status: not status["awake"])
+        await first.execute("users", "INSERT INTO t VALUES (1)")
+        token = await new_token(first)
+        await until(first, "cluster status", lambda status: kinds(status) == {"secret-rotating"})
+
+        # The retired machine reaches that node before any member does.
+        await stop(first, second)
+        await late.start()
+        as_new_peer(gone)
+        gone.configure(discovery={"bootstrap_peers": late.node.status()["addresses"]})
+        await gone.start()
+        await late.until(is_live(gone))
+        while not await forwards(gone, late):  # noqa: ASYNC110
+            await trio.sleep(LOOK)
+        for node in (first, second):
+            await node.start()
+        assert await gone.node.process.wait() == 1
+        assert identity.load(gone.data).keyring.rotations == ()
+        await until(late, "secret", lambda status: status["number"] == 1 and settled(status))
+        assert await rejections(nodes, token) == [None] * 3
+        assert await late.rows("users", "SELECT n FROM t") == [{"n": 1}]
+        assert [await forwards(gone, node) for node in nodes] == [False] * 3
+        await until(first, "cluster status", lambda status: kinds(status) == {"secret-stranger"})
+        with pytest.raises(Rejected, match="may have joined with a secret that a retired"):
+            await node_rpc(first.node, "secret rotate")
+
+        # It was the operator's machine after all.
+        await node_rpc(first.node, "secret rotate", trust=[gone.peer])
+        since = len(gone.lines)
+        await gone.start()
+        await gone.until(merged, since=since)
+        await until(first, "secret", settled)
+        assert identity.load(gone.data).keyring == identity.load(first.data).keyring
+
+
+@pytest.mark.long
+async def test_F484_a_node_that_joined_after_a_retirement_has_to_be_named(tmp_path: Path) -> None:
+    async with cluster(tmp_path, 2) as (first, gone):
+        await stop(gone)
+        await node_rpc(first.node, "retire", peer=gone.peer)
+        as_new_peer(gone)
+        await gone.start()
+        await first.until(is_live(gone))
+        code, text = await torpor(first, "secret", "rotate", "--yes")
+        assert (code, "repeat this with --trust" in text) == (1, True), text
+        assert identity.load(first.data).keyring.rotations == ()
+        await node_rpc(first.node, "retire", peer=gone.peer, force="running")
+        code, text = await torpor(first, "secret", "rotate", "--yes")
+        assert (code, "is on node0\n" in text) == (0, True), text
+        await gone.node.process.wait()
+        assert identity.load(gone.data).keyring.rotations == ()
