@@ -54,6 +54,7 @@ nav:
       - guide/cluster-backup.md
       - guide/machine-down.md
       - guide/maintenance.md
+      - guide/secret.md
       - guide/upgrade.md
       - guide/capacity.md
       - guide/monitoring.md

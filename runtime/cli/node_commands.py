@@ -109,7 +109,8 @@ def node() -> None:
 def retire(admin: Admin, peer: str, *, yes: bool, force: bool, lose_writes: bool) -> None:
     """Stop counting a node, for good, because its machine will not come back (P64).
 
-    PEER is its name, as `torpor nodes` shows it, or its peer id."""
+    PEER is its name, as `torpor nodes` shows it, or its peer id. Its machine keeps the cluster
+    secret, so run `torpor secret rotate` afterwards."""
     if not yes:
         question = f"{peer} can never rejoin under its id, and its replicas are given up."
         click.confirm(f"{question} Retire it{admin.place}?", abort=True)

@@ -65,8 +65,8 @@ _FOR_EVER: Final = (
         "connections it can intercept, unless the gateways have a certificate of your own."
     ),
     (
-        "Raft ports take Raft's messages from any machine that reaches them, with or without a secret. "
-        "Take retired machines off their firewall's list."
+        "Raft ports accept Raft's own messages from any machine, with or without a secret. "
+        "Open them only to the nodes."
     ),
 )
 """What no rotation changes (F485)."""

@@ -6,7 +6,7 @@
   join, and that empty group may displace the real one (F306).
 - Any ``peers.json`` that this start did not write is removed first. One that a crash left could be
   used by a much later start, and make a second leader (P42, F55).
-- The Raft port always uses mutual TLS with the database's own identity, and the HTTP port requires
+- The Raft port always uses TLS with the database's own identity, and the HTTP port requires
   the database's own password (F126).
 
 The flags follow facts that were measured on 8.26. The node id is always given, so that a new port

@@ -1,13 +1,14 @@
 """The TLS identity of a database's Raft group, which each member derives by itself.
 
-Raft has no cluster id, so without mutual TLS a leader that remembers an old address could overwrite
+Raft has no cluster id, so without TLS a leader that remembers an old address could overwrite
 the database that listens there now. The members of one generation share a key and a self-signed
 certificate, and trust no other. So members of an earlier generation that return cannot reach them
 either (F402).
 
 The key comes from the cluster secret by HKDF (RFC 5869), and Ed25519 signs deterministically
 (RFC 8032). So all members compute the same bytes, and nothing is exchanged. The certificate is
-valid from 1970 to 9999, so no clock can invalidate it."""
+valid from 1970 to 9999, so no clock can invalidate it. rqlite 8.26.8 checks it only when it
+connects, not when it accepts a connection (F485)."""
 
 from __future__ import annotations
 

@@ -27,7 +27,7 @@ from tests.cli.command import torpor
 from tests.cluster.cluster_world import cluster, is_live, merged
 from tests.gateway.test_hop import exchange
 from tests.node.node_world import APP, LOOK, World, action, event, inspected, until_asleep
-from torpor import AsyncClient
+from torpor import AsyncAdmin, AsyncClient
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -182,9 +182,10 @@ async def test_P77_F479_F481_F482_two_rotations_under_load_lock_a_retired_machin
             for node in nodes:
                 load.start_soon(write, node)
             load.start_soon(transact, second)
-            async with trio.open_nursery() as both:
-                for node in (first, second):
-                    both.start_soon(node_rpc, node.node, "secret rotate")
+            key = (await node_rpc(first.node, "key create", scope="operator"))["key"]
+            async with AsyncAdmin([first.node.gateway], key) as admin, trio.open_nursery() as both:
+                both.start_soon(admin.rotate_secret)
+                both.start_soon(node_rpc, second.node, "secret rotate")
             for node in nodes:
                 await until(node, "secret", settled)
             over.set()

@@ -26,11 +26,11 @@ from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.callers.rate_limits import RateLimits
 from runtime.gateway.callers.tokens import BadKey, Tokens, verification_key
 from runtime.gateway.calls import Call, Caller, by_name, checked
-from runtime.gateway.frames import Key, Keys
+from runtime.gateway.frames import Described, Key, Keys
 from runtime.gateway.node_side import settings as issuers
 from runtime.gateway.node_side.bind import GatewayFailed
 from runtime.gateway.problems import ApiError
-from runtime.gateway.worker_config import Issuer, WorkerConfig
+from runtime.gateway.worker_config import Issuer, TokenKey, WorkerConfig
 from runtime.settings.load import JwtIssuer
 from tests.gateway.gateway_world import gateway, kind_of, post, rqliteds
 
@@ -530,3 +530,27 @@ def test_R69_tokens_have_the_limits_of_a_key_for_each_database_claim() -> None:
         with rate_limits.of(one):
             assert not passes(rate_limits, again, "t-1")
             assert passes(rate_limits, two, "t-2")
+
+
+def test_F482_a_token_waits_for_its_secret_and_ends_after_the_next_rotation() -> None:
+    clock, old, new = Clock(), TokenKey("", b"o" * 32), TokenKey("1-a", b"n" * 32)
+    database = Described(None, "i1", "active")
+    before, after = (
+        Tokens((), clock, (key,)).issue("shop", "users", database, "read", None)[0]
+        for key in (old, new)
+    )
+    known = callers(clock=clock, token_keys=(old,))
+    known.described(database)
+
+    async def story() -> None:
+        assert (await known.who(before)).app == "shop"  # and is remembered, without an expiry
+        early = asyncio.create_task(known.who(after))
+        await asyncio.sleep(0)
+        known.rotated((TokenKey("", old.key, int(NOW) + 60), new))
+        assert (await early).app == (await known.who(before)).app == "shop"
+        clock.now += 60
+        assert (await known.who(after)).app == "shop"
+        with pytest.raises(ApiError, match="ended with a rotation"):
+            await known.who(before)
+
+    asyncio.run(story())

@@ -6,7 +6,7 @@ import hypothesis.strategies as st
 from hypothesis import given, settings
 from hypothesis.stateful import Bundle, RuleBasedStateMachine, consumes, invariant, rule
 
-from runtime.gateway.frames import Gate, GateAck, Used
+from runtime.gateway.frames import Gate, GateAck, Pause, Used
 from runtime.gateway.routing.gates import REPORT_S, Gates, Permit
 
 LEASE_S = 5.0
@@ -285,3 +285,20 @@ def test_F56_a_worker_that_has_not_read_close_has_not_acknowledged_it(reads: lis
             break
         assert s.enter() is not None
         assert all(generation != 2 for generation, _ in s.acks)
+
+
+def test_F481_a_pause_drains_one_run_and_ends_with_it_or_by_itself() -> None:
+    s, drained = Station(), list[int]()
+    s.update(1, is_open=True)
+    running = s.enter()
+    assert running is not None
+    s.gates.pause(Pause(1, "i1", 0, LEASE_S / 2), lambda: drained.append(1))
+    assert (s.enter(), drained) == (None, [])
+    s.gates.leave(running)
+    assert (s.enter(), drained) == (None, [1])
+    s.now += LEASE_S / 2
+    assert s.enter() is not None
+    s.gates.pause(Pause(2, "i1", 0, LEASE_S), lambda: drained.append(2))
+    assert s.enter() is None
+    s.gates.update(Gate("i1", "app", "users", 2, True, "http://127.0.0.1:5001", run=1))
+    assert (s.enter() is not None, drained) == (True, [1])

@@ -2,6 +2,7 @@
 and without the TLS identity it could, and would overwrite it: the danger is real, and the guard
 is what ends it."""
 
+import ssl
 from contextlib import suppress
 from pathlib import Path
 
@@ -11,6 +12,7 @@ import trio
 from runtime.rqlited import lifecycle
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.preparation import arguments
+from runtime.rqlited.raft import TIMEOUT_NOW
 from tests.rqlited.rqlited_group import Group, group
 
 pytestmark = pytest.mark.real
@@ -86,3 +88,18 @@ async def test_P42_without_the_identity_it_takes_the_lone_replica_over(
                     RqliteError
                 ):  # their leader may be stepping down: the foreign group's term can be the higher one
                     await many.insert(101, await many.leader())
+
+
+async def test_F485_rqlited_takes_raft_messages_from_a_client_without_a_certificate(
+    tmp_path: Path,
+) -> None:
+    """A known limitation: rqlite ignores ``-node-verify-client`` before 8.43.3. When this fails,
+    delete it, and what the pages and ``torpor secret rotate`` say of it."""
+    anonymous = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    anonymous.check_hostname, anonymous.verify_mode = False, ssl.CERT_NONE
+    async with group(tmp_path, 1) as alone:
+        await alone.create()
+        plain = await trio.open_tcp_stream(*alone.specs[0].raft_bind)
+        async with trio.SSLStream(plain, anonymous, https_compatible=True) as stream:
+            await stream.send_all(TIMEOUT_NOW)
+            assert await stream.receive_some()
