@@ -3,8 +3,8 @@
 #
 #   torpor start --config configs/node.yaml --check     validates this file, and changes nothing
 #   torpor init --config configs/node.yaml              founds a new cluster, once
-#   torpor start --config configs/node.yaml             runs the node; the first start joins a cluster when
-#                                                       bootstrap_peers and cluster_secret_file name one
+#   torpor join URL --token … --config configs/node.yaml    or joins one, once
+#   torpor start --config configs/node.yaml             runs the node
 #
 # Any setting may also be given on the command line, after the file: --set database.replication_factor=1
 
@@ -14,6 +14,7 @@ node:
   data_dir: ./data              # relative to the working directory; one process owns it
   listen_addresses:             # for the other nodes
     - /ip4/0.0.0.0/tcp/4001
+  join_listen: ""               # for `torpor join` of new machines, such as 0.0.0.0:9345; "" = nowhere
   max_connections: 50           # to other nodes
   disk_reserve: 256MiB          # stays free on the disk of data_dir; with less, writes are rejected; 0B = none
   maintenance: 10m              # after a graceful stop, the others wait this long before they replace this node
@@ -36,16 +37,17 @@ database:
   port_range_raft_end: 7999
 
 discovery:
-  bootstrap_peers: []           # the first node has none; the others name one or more:
+  bootstrap_peers: []           # `torpor join` saves one; to join without it, name one or more:
   # - /ip4/192.0.2.7/tcp/4001/p2p/12D3KooW...
   discovery_interval: 30s       # the longest backoff between two attempts to connect to a node
   health_check_interval: 10s    # a peer that misses three counts as down
 
 gateway:
-  listen: 127.0.0.1:8080        # for clients; with a certificate, other machines may reach it too: 0.0.0.0:9443, say
-  tls_certificate: ""           # PEM of the certificate and its chain; renewed files are used without a restart
+  listen: 127.0.0.1:8080        # for clients; an address that other machines reach, such as 0.0.0.0:9443, has TLS
+  tls_names: []                 # more names for the certificate from the cluster's own CA: [db1.example.org]
+  tls_certificate: ""           # or your own: PEM, with its chain; renewed files are used without a restart
   tls_key: ""                   # PEM of its private key
-  tls_by_proxy: false           # true: a proxy in front does TLS, so no certificate is needed here
+  tls_by_proxy: false           # true: a proxy in front does TLS, and this gateway serves plain HTTP
   internal_listen: 127.0.0.1:0  # for other nodes' gateways, over mutual TLS; on several machines: 0.0.0.0:8443
   rqlite_listen: ""             # rqlite's own HTTP, for its clients (127.0.0.1:4002, say): user = database, password = key
   workers: 1                    # one saturates about one core
@@ -102,7 +104,7 @@ security:
   #   scope_claim: scope
   #   database_claim: database
   #   require_database_claim: false  # true: reject a token without it, which would open all databases
-  cluster_secret_file: ""       # to join a cluster: a copy of identity/cluster.secret of one of its nodes, mode 0600
+  cluster_secret_file: ""       # to join without a token: a copy of identity/cluster.secret of one of its nodes, mode 0600
 
 console:
   listen: ""                    # for a browser and for Prometheus, such as 127.0.0.1:8081; "" = nowhere

@@ -163,6 +163,11 @@ class RotateSecret(Arguments, frozen=True, kw_only=True):
     trust: tuple[Text, ...] = ()
 
 
+class JoinToken(Arguments, frozen=True, kw_only=True):
+    lifetime: Annotated[float, Meta(ge=1, le=30 * 86400)]
+    """Seconds."""
+
+
 class ReadAudit(Arguments, frozen=True, kw_only=True):
     """Only entries about this `app`, or by the `key` with this id. `cursor`: the last
     `next_cursor`. A page has at most 250 entries."""
@@ -560,6 +565,8 @@ OPERATIONS: Final = {one.name: one for one in (
     Operation("restore", Restore, True, "gateway", gives=Restored),
     # For the console, and for commands that read the node's disk.
     *map(Operation, ("status", "problems", "names", "figures", "overview", "console", "gateway")),
+    # A token is worth the cluster's secret, which is more than an operator key opens.
+    Operation("join token", JoinToken, True),
     Operation("databases", Paged),
     Operation("uses", Paged),
     Operation("replicas", OneDatabase),

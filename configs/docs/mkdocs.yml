@@ -38,6 +38,7 @@ nav:
   - Guide:
       - guide/getting-started.md
       - guide/three-machines.md
+      - guide/settings-file.md
       - guide/connecting.md
       - guide/typescript.md
       - guide/prisma.md

@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 
 import click
 
+from runtime import pins
 from runtime.cli import profiles, remote
 from runtime.cli.admin import Admin, json_too, new_table, pass_admin
 from runtime.cli.profiles import Profile, Unusable
@@ -24,6 +25,11 @@ from runtime.cli.profiles import Profile, Unusable
     help="A file of yours alone that holds the key. Default: a prompt, or standard input.",
 )
 @click.option("--ca", type=click.File(errors="replace"), help="The certificate of a private CA.")
+@click.option(
+    "--ca-hash",
+    metavar="sha256:…",
+    help="Trust the cluster's own CA, which has this hash; see `torpor ca --hash`.",
+)
 @click.option("--allow-http", is_flag=True, help="Send the key to another machine unencrypted.")
 @json_too
 @pass_admin
@@ -34,18 +40,25 @@ def login(
     name: str | None,
     key_file: Path | None,
     ca: TextIO | None,
+    ca_hash: str | None,
     allow_http: bool,
 ) -> None:
     """Check a key at the gateway URL, and save both as the current profile. Later commands go
-    there, unless a node runs on this machine."""
+    there, unless a node runs on this machine.
+
+    A CA that this machine does not trust is pinned in the profile. Without --ca or --ca-hash, its
+    hash is shown for you to confirm."""
     host = _host(url, allow_http=allow_http)
+    if ca and ca_hash is not None:
+        raise click.UsageError("give either --ca or --ca-hash")
+    authority = ca.read() if ca else _pinned(url, host, ca_hash)
     if key_file is not None:
         key = profiles.read_private(key_file)
     else:
         key = click.prompt("Key", hide_input=True) if sys.stdin.isatty() else sys.stdin.readline()
     if not key.strip():
         raise Unusable("no key: type it, give it on standard input, or use --key-file")
-    profile = Profile(url.rstrip("/"), key.strip(), ca.read() if ca else "")
+    profile = Profile(url.rstrip("/"), key.strip(), authority)
     who = remote.request(profile, "whoami", {})
     saved = profiles.load()
     saved.current = name or host
@@ -60,6 +73,61 @@ def login(
     if admin.remote != profile:
         first = "a node of this machine, or a TORPOR_ variable, comes first"
         click.echo(f"{first}: use torpor --profile {saved.current}", err=True)
+
+
+def _pinned(url: str, host: str, wanted: str | None) -> str:
+    """The PEM of the CA to trust for this gateway, or nothing for the system's. No key has been
+    sent yet."""
+    parts, saved = urlsplit(url), profiles.at(url, None).ca
+    if parts.scheme != "https":
+        if wanted is not None:
+            raise click.UsageError("--ca-hash needs an https URL")
+        return ""
+    port = parts.port or 443
+    try:
+        if wanted is None and not pins.rejection(host, port, saved):
+            return saved
+        authority = pins.presented(host, port)
+        reason = pins.rejection(host, port, authority)
+    except OSError:
+        if wanted is None:
+            return saved  # the request says what is wrong, or gets through a proxy
+        raise Unusable(f"{url} is not reachable, or does not speak TLS") from None
+    shown = f"sha256:{pins.hash_of(authority)}"
+    if wanted is not None and shown != f"sha256:{wanted.removeprefix('sha256:').lower()}":
+        raise Unusable(
+            f"{url} is not the cluster that you named: its CA has the hash {shown}. No key was sent"
+        )
+    if reason:
+        advice = "use --ca FILE if the CA is your own"
+        if "mismatch" in reason:
+            advice = f"add {host} to gateway.tls_names of that node, or use another address"
+        raise Unusable(f"the certificate of {url} is not accepted ({reason}); {advice}")
+    if wanted is None:
+        unknown = (
+            f"{url} has {'ANOTHER CA than at the last login' if saved else 'a private CA'}, with "
+            f"the hash {shown}. Compare that with `torpor ca --hash` on a node"
+        )
+        if saved or not sys.stdin.isatty():
+            raise Unusable(f"{unknown}, and give it as --ca-hash")
+        click.confirm(f"{unknown}. Is it the same?", abort=True)
+    return authority
+
+
+@click.command("ca")
+@click.option("--hash", "only_hash", is_flag=True, help="Only its hash, for torpor login.")
+@pass_admin
+def ca_(admin: Admin, *, only_hash: bool) -> None:
+    """Print the certificate of the cluster's CA in PEM, for clients to trust: on a node its own,
+    elsewhere the one that torpor login has pinned."""
+    authority = admin.remote.ca if admin.remote else admin.request("status")["ca"]
+    if not authority:
+        raise Unusable(
+            f"no CA is pinned for {admin.remote.url}; if it has a private one, use torpor login"
+            if admin.remote
+            else "this gateway has no certificate from the cluster's CA"
+        )
+    click.echo(f"sha256:{pins.hash_of(authority)}" if only_hash else authority.strip())
 
 
 def _host(url: str, *, allow_http: bool) -> str:

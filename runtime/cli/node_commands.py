@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from runtime.cli.admin import Admin, json_too, new_table, pass_admin
+from runtime.cli.admin import Admin, json_too, new_table, pass_admin, seconds_of
 
 
 @click.command()
@@ -97,6 +97,19 @@ def console(admin: Admin) -> None:
 @click.group()
 def node() -> None:
     """Decisions of an operator about a node."""
+
+
+@node.command()
+@click.option("--expires", metavar="1h", default="1h", help="At most 30d. Default: 1h.")
+@json_too
+@pass_admin
+def token(admin: Admin, expires: str) -> None:
+    """Print the command with which new machines join. Run this on any node.
+
+    Its token admits any number of machines, until it expires or the cluster's secret is rotated."""
+    admin.on_node("node token")
+    answer = admin.request("join token", lifetime=seconds_of("--expires", expires, 1, 30 * 86400))
+    admin.show(answer, answer["command"])
 
 
 @node.command()

@@ -1,17 +1,21 @@
-"""The commands that run nodes: ``torpor up``, ``init`` and ``start``."""
+"""The commands that run nodes: ``torpor up``, ``init``, ``join`` and ``start``."""
 
 from __future__ import annotations
 
+import json
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
 from runtime.cli.admin import HOME
 from runtime.cli.progress import progress
+
+if TYPE_CHECKING:
+    from runtime.settings.load import Settings
 
 
 @click.command()
@@ -43,7 +47,7 @@ def up(nodes: int | None, directory: Path | None, *, fresh: bool) -> None:
 def _settings(command: Any) -> Any:
     """Add the options that say what the settings of a node are."""
     file = click.option(
-        "--config", type=click.Path(path_type=Path), help="The settings. Without it: the defaults."
+        "--config", type=click.Path(path_type=Path), help="A file with your own settings."
     )
     changes = click.option(
         "--set", "changes", multiple=True, metavar="SECTION.KEY=VALUE", help="Change one setting."
@@ -51,8 +55,26 @@ def _settings(command: Any) -> Any:
     return file(changes(command))
 
 
+def _of_new_node(command: Any) -> Any:
+    """Add the options that ``init`` and ``join`` share."""
+    address = click.option(
+        "--address",
+        metavar="HOST",
+        help="At which the other nodes reach this machine, if it has several addresses.",
+    )
+    names = click.option(
+        "--tls-name",
+        "names",
+        multiple=True,
+        metavar="HOST",
+        help="A further name or address that clients use, for the gateway's certificate.",
+    )
+    no_start = click.option("--no-start", is_flag=True, help="Do not run the node.")
+    return address(names(no_start(_settings(command))))
+
+
 @click.command()
-@_settings
+@_of_new_node
 @click.option(
     "--from",
     "backup",
@@ -65,47 +87,106 @@ def _settings(command: Any) -> Any:
     help="That cluster's history secret. Default: history.secret_file.",
 )
 @click.option("--partial", is_flag=True, help="Restore what is there, even if some is missing.")
-def init(
+def init(backup: str | None, secret_file: Path | None, *, partial: bool, **options: Any) -> None:
+    """Found a new cluster, print the command with which other machines join it, and run its first
+    node. Do this once, on one machine. Later, `torpor start` starts the node again.
+
+    With --config, only that file's settings apply, and the node is not started."""
+    if backup is None and (secret_file or partial):
+        raise click.UsageError("--secret-file and --partial need --from")
+    from runtime.node import rebuild, setup  # the other commands do not wait for them to load
+    from runtime.node.command import NotFounded
+
+    def prepare(settings: Settings) -> None:
+        data_dir, secret = settings.node.data_dir, secret_file or settings.history.secret_file
+        if backup is None:
+            rebuild.abandon(data_dir)
+            return
+        if secret is None:
+            raise NotFounded("--from needs --secret-file, the old cluster's history.secret_file")
+        try:
+            with progress("Reading the backup", unit="items") as advance:
+                found = rebuild.prepare(data_dir, backup, secret, partial, advance)
+        except OSError as error:
+            raise NotFounded(f"the backup cannot be read into {data_dir}: {error}") from None
+        click.echo(found, nl=False)
+
+    def do(config: Path | None, changes: Sequence[str]) -> str:
+        return setup.init(config, changes, prepare, starts=not (config or options["no_start"]))
+
+    _set_up(do, ["--invite"], **options)
+
+
+@click.command()
+@click.argument("url")
+@click.option(
+    "--token",
+    default="",
+    envvar="TORPOR_JOIN_TOKEN",
+    help="From `torpor init` or `torpor node token`. Or set TORPOR_JOIN_TOKEN.",
+)
+@_of_new_node
+def join(url: str, token: str, **options: Any) -> None:
+    """Add this machine to the cluster of the node at URL, and run its node. Later, `torpor start`
+    starts the node again, and so does this command, which then needs no token.
+
+    With --config, the node is not started."""
+    from runtime.node import setup
+
+    os.environ.pop("TORPOR_JOIN_TOKEN", None)  # the node's processes have no use for it
+    _set_up(lambda config, changes: setup.join(config, changes, url, token), [], **options)
+
+
+def _set_up(
+    do: Callable[[Path | None, Sequence[str]], str],
+    arguments: Sequence[str],
     config: Path | None,
     changes: Sequence[str],
-    backup: str | None,
-    secret_file: Path | None,
+    address: str | None,
+    names: Sequence[str],
     *,
-    partial: bool,
+    no_start: bool,
 ) -> None:
-    """Found a new cluster in an empty data directory. Do this once, on the first machine only, and
-    then run `torpor start`. Other machines join by their settings."""
-    if backup is None:
-        if secret_file or partial:
-            raise click.UsageError("--secret-file and --partial need --from")
-        _become_node(config, changes, "--init")
-    from runtime.node.command import main  # the other commands do not wait for it to load
+    """Call ``do`` with the file and the changes. Then run the node, with these ``arguments``."""
+    from runtime.node.command import WILL_NOT_START, refuse
 
-    more = [f"--secret-file={secret_file}"] * bool(secret_file) + ["--partial"] * partial
-    arguments = _arguments(config, changes, "--init", f"--from={backup}", *more)
-    sys.exit(main(arguments, lambda: progress("Reading the backup", unit="items")))
+    options = [f"node.advertise_host={address}"] * bool(address)
+    options += [f"gateway.tls_names={json.dumps(names)}"] * bool(names)
+    config, changes = _chosen(config, [*options, *changes])
+    if config is not None and options:
+        raise click.UsageError(
+            "with --config, write node.advertise_host and gateway.tls_names into that file"
+        )
+    try:
+        click.echo(do(config, changes), nl=False)
+    except WILL_NOT_START as error:
+        sys.exit(refuse(error))
+    if config is None and not no_start:
+        _become_node(None, changes, *arguments)
+    click.echo(f"\nNow run `torpor start{f' --config {config}' if config else ''}`.")
 
 
 @click.command()
 @_settings
 @click.option("--check", is_flag=True, help="Only say whether the settings are right.")
 def start(config: Path | None, changes: Sequence[str], *, check: bool) -> None:
-    """Run a node until Ctrl-C or SIGTERM."""
-    _become_node(config, changes, *["--check"] * check)
+    """Run the node of this machine until Ctrl-C or SIGTERM.
+
+    It has the settings that `torpor init` or `torpor join` saved in its data directory, except for
+    those that --config or --set changes."""
+    _become_node(*_chosen(config, changes), *["--check"] * check)
 
 
 def _become_node(config: Path | None, changes: Sequence[str], *arguments: str) -> NoReturn:
     """The node takes over this process, so it gets the signals of whoever has started it."""
     # -P: no code is loaded from the working directory (F231).
-    command = [sys.executable, "-P", "-m", "runtime.node"]
-    os.execv(sys.executable, [*command, *_arguments(config, changes, *arguments)])  # noqa: S606
+    command = [sys.executable, "-P", "-m", "runtime.node", *arguments]
+    command += [f"--config={config}"] * bool(config) + [f"--set={one}" for one in changes]
+    os.execv(sys.executable, command)  # noqa: S606
 
 
-def _arguments(config: Path | None, changes: Sequence[str], *arguments: str) -> list[str]:
-    """Those of ``python -m runtime.node``."""
-    before, found = click.get_current_context().find_root().params, [*arguments]
-    if file := config or before["config"]:
-        found.append(f"--config={file}")
-    if before["data_dir"]:
-        found.append(f"--set=node.data_dir={before['data_dir']}")
-    return [*found, *(f"--set={one}" for one in changes)]
+def _chosen(config: Path | None, changes: Sequence[str]) -> tuple[Path | None, list[str]]:
+    """The file and the changes, with the options before the command's name."""
+    before = click.get_current_context().find_root().params
+    data_dir = [f"node.data_dir={before['data_dir']}"] * bool(before["data_dir"])
+    return config or before["config"], [*data_dir, *changes]

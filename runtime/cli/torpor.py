@@ -22,10 +22,12 @@ SECTIONS: Final = {
     "Run": {
         "up": ("start_commands:up", "Run Torpor on this machine, with data that stays."),
         "init": ("start_commands:init", "Found a cluster, once, on its first machine."),
-        "start": ("start_commands:start", "Run a node of a cluster."),
+        "join": ("start_commands:join", "Add this machine to a cluster, with a token."),
+        "start": ("start_commands:start", "Start this machine's node again."),
     },
     "Remote clusters": {
         "login": ("login_commands:login", "Manage a cluster from this machine."),
+        "ca": ("login_commands:ca_", "Print the CA certificate that clients have to trust."),
         "logout": ("login_commands:logout", "Forget a cluster and its key."),
         "profiles": ("login_commands:list_profiles", "List saved clusters, or choose one."),
     },
@@ -62,7 +64,7 @@ SECTIONS: Final = {
         "audit": ("audit_command:audit", "Show who has changed what."),
         "console": ("node_commands:console", "Print the link to the console."),
         "nodes": ("node_commands:nodes", "List all nodes."),
-        "node": ("node_commands:node", "Decommission or retire a node."),
+        "node": ("node_commands:node", "Make a join token; decommission or retire a node."),
         "upgrade": ("node_commands:upgrade", "Finish an upgrade to a new release."),
         "secret": ("secret_commands:secret", "Rotate the cluster secret."),
         "gateway": ("node_commands:gateway", "Restart the processes that answer queries."),

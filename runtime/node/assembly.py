@@ -33,6 +33,7 @@ from runtime import __version__, logs
 from runtime.gateway.frames import FromWorker, NewLeader
 from runtime.gateway.node_side import certificates
 from runtime.gateway.node_side.bind import bound, reached_at
+from runtime.gateway.node_side.cluster_ca import ClusterCa, IssuedTls
 from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.gateway.node_side.settings import worker_config
 from runtime.gateway.node_side.workers import GatewayHost
@@ -42,6 +43,7 @@ from runtime.history.bucket.service import DIRECTORY as BUCKET
 from runtime.history.bucket.service import Bucket, Schedule
 from runtime.history.segment import Segment
 from runtime.history.service import Histories
+from runtime.join.server import JoinServer, Welcome
 from runtime.machine import uploads
 from runtime.machine.directories import Directories
 from runtime.machine.ports import Ports
@@ -70,6 +72,7 @@ from runtime.node.rehearsals import Rehearsals
 from runtime.node.rotation import Rotation, token_keys
 from runtime.node.store import Store
 from runtime.node_names import name_of
+from runtime.operations import Identity as Caller
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import ConfinementStatus
 from runtime.rqlited.monitors.bounds import BoundsMonitor
@@ -81,6 +84,7 @@ from runtime.rqlited.monitors.stall import StallMonitor
 from runtime.rqlited.monitors.stuck import StuckMonitor
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.supervisor import StartSpec, Supervisor, Timers
+from runtime.settings import saved
 from runtime.settings.load import Settings
 from runtime.settings.sections import GatewaySettings
 from runtime.transport.addresses import PeerAddress, advertised, advertised_host
@@ -114,6 +118,8 @@ class Prerequisites:
     walls: ConfinementStatus
     history_secret: Secret | None = None
     """None without a bucket."""
+    invites: bool = False
+    """Print a join token, as soon as it works."""
 
 
 @frozen
@@ -165,6 +171,9 @@ class Parts:
     rehearsals: Rehearsals
     bucket: Bucket | None
     rebuild: Rebuild
+    ca: ClusterCa
+    joins: JoinServer | None
+    """None without ``node.join_listen``."""
     console: ConsoleHost | None
     recorder: Recorder | None
     """None if it is switched off."""
@@ -222,6 +231,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         config, gateway=reached_at(internal, config.host), fingerprint=certificate.fingerprint
     )
     engine = Node(config)
+    ca = ClusterCa(means.identity.secret, means.cluster)
 
     # The driver gives effects to parts whose outcomes come back to the driver. These functions
     # close the ring.
@@ -281,7 +291,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         deliver=deliver,
         internal=internal,
         rqlite=rqlite,
-        tls=_public_tls(settings),
+        tls=_public_tls(settings.gateway, ca, config.host),
         longest_s=_longest(settings.gateway),
         stderr=logs.descriptor(),
     )
@@ -446,6 +456,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
             monitors.sizes.fits_again,
         ),
     )
+    joins = control.joins = await _join_server(means, engine, ca, audit)
     erasures.elsewhere.append(control.past.erase)
     histories.on_segment.append(on_segment)
     histories.wake = control.wake
@@ -523,6 +534,8 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         rehearsals,
         bucket,
         rebuild,
+        ca,
+        joins,
         console,
         recorder,
         known,
@@ -545,9 +558,36 @@ def _longest(gateway: GatewaySettings) -> float:
     return max(gateway.query_timeout, gateway.transaction_timeout, gateway.transfer_timeout)
 
 
-def _public_tls(settings: Settings) -> PublicTls | None:
-    certificate, key = settings.gateway.tls_certificate, settings.gateway.tls_key
+def _public_tls(gateway: GatewaySettings, ca: ClusterCa, host: str) -> PublicTls | IssuedTls | None:
+    if gateway.uses_cluster_ca:
+        domain = [gateway.domain, f"*.{gateway.domain}"] if gateway.domain else []
+        bound_to = {gateway.listen.host} - {"0.0.0.0", "::"}  # noqa: S104 (compared with)
+        return IssuedTls(ca, [host, *bound_to, *gateway.tls_names, *domain])
+    certificate, key = gateway.tls_certificate, gateway.tls_key
     return None if certificate is None or key is None else PublicTls(certificate, key)
+
+
+async def _join_server(
+    means: Prerequisites, engine: Node, ca: ClusterCa, audit: AuditLog
+) -> JoinServer | None:
+    settings, keyring, config = means.settings, means.identity.keyring, engine.state.config
+    if settings.node.join_listen is None:
+        return None
+
+    def welcome() -> Welcome:
+        return Welcome(
+            keyring.text(),
+            list(config.addresses),
+            saved.inherited(settings),
+            means.history_secret.key if means.history_secret else b"",
+            engine.state.versions,
+        )
+
+    def admitted(host: str) -> None:
+        audit.record(Caller("token", "", "operator"), "join", {"machine": host}, "ok")
+
+    listener = await bound(str(settings.node.join_listen), "node.join_listen")
+    return JoinServer(listener, config.host, ca, lambda: keyring.current.key, welcome, admitted)
 
 
 def _ports(settings: Settings, raft_host: str, relay: Relay) -> Ports:
@@ -591,6 +631,7 @@ def _about(
         "tls": None
         if gateway.tls is None
         else {"ends": gateway.tls.ends.isoformat(), "problem": gateway.tls.problem},
+        "ca": gateway.tls.ca.pem if isinstance(gateway.tls, IssuedTls) else "",
         "addresses": list(config.addresses),
         "stuck": named(monitors.stuck.found()),
         "stalled": named(monitors.stalls.found()),

@@ -11,19 +11,21 @@ from __future__ import annotations
 import argparse
 import sqlite3
 import sys
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, cast
 
 import structlog
 import trio
+from attrs import evolve
 
 from protocol.wire.codec import CodecError
 from runtime import logs
 from runtime.gateway.node_side import bind
 from runtime.gateway.node_side.bind import GatewayFailed
 from runtime.history.bucket.encryption import BucketError, Secret
+from runtime.join.client import NotJoined
 from runtime.machine.directories import Directories, DirectoryUnusable
 from runtime.machine.reserve import DiskReserve
 from runtime.node import life, rebuild, version_file
@@ -54,7 +56,7 @@ class NotFounded(Exception):
     one line."""
 
 
-_WILL_NOT_START: Final = (
+WILL_NOT_START: Final = (
     SettingsError,
     RqlitedMissing,
     CannotConfine,
@@ -65,46 +67,75 @@ _WILL_NOT_START: Final = (
     GatewayFailed,
     CannotListen,
     NotFounded,
+    NotJoined,
     BucketError,
     life.OrphanUnstoppable,
 )
 
 
-Progress = Callable[[], AbstractContextManager[Callable[[int], object]]]
-
-
-def main(
-    arguments: Sequence[str] | None = None, progress: Progress = lambda: nullcontext(int)
-) -> int:
-    """Run the node. Returns the exit code. ``progress`` counts the databases of a backup."""
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Run the node. Returns the exit code."""
     given = _parser().parse_args(arguments)
     try:
-        settings = load(given.config, given.set, files=True)
+        settings = load(given.config, given.set, files=True, saved=True)
         version_file.check(settings.node.data_dir)
         if given.check:
             _rqlited(settings)
             _history_secret(settings)
             sys.stdout.write("torpor: the configuration is valid\n")
             return 0
-        if given.backup is None:
-            return _run(settings, found=given.found or given.init, serve=not given.init)
-        secret_file = given.secret_file or settings.history.secret_file
-        if secret_file is None:
-            raise NotFounded("--from needs --secret-file, the old cluster's history.secret_file")
+        if not given.init:
+            return _run(settings, founds=given.found, invites=given.invite)
+        found(settings)
+        place = settings.node.data_dir
+        sys.stdout.write(f"torpor: founded a cluster in {place}; now run `torpor start`\n")
+    except WILL_NOT_START as error:
+        return refuse(error)
+    return 0
 
-        def survey(data_dir: Path) -> None:
-            try:
-                with progress() as advance:
-                    text = rebuild.prepare(
-                        data_dir, given.backup, secret_file, given.partial, advance
-                    )
-            except OSError as error:
-                raise NotFounded(f"the backup cannot be read into {data_dir}: {error}") from None
-            sys.stdout.write(text)
 
-        return _run(settings, found=True, serve=not given.init, prepare=survey)
-    except _WILL_NOT_START as error:
-        return _refuse(error)
+def check_machine(settings: Settings) -> None:
+    """Check that a new node could run here, and change nothing. Otherwise the next try would find
+    a founded cluster, and refuse to found one. Raises one of :data:`WILL_NOT_START`."""
+    rqlited_confined.choose(settings.rqlite.confine, _rqlited(settings))
+    _history_secret(settings)
+    check_listen(settings.node.listen_addresses)
+    if settings.node.advertise_host:
+        check_own(settings.node.advertise_host)
+    for key, address in settings.listeners().items():
+        bind.check(address, key)
+
+
+@contextmanager
+def locked(data_dir: Path) -> Generator[None]:
+    """Make the data directory, and hold its lock. Raises one of :data:`WILL_NOT_START`, also for an
+    OSError of the block."""
+    version_file.check(data_dir)
+    lock = DirectoryLock(data_dir)
+    try:
+        Directories(data_dir).prepare()
+        yield
+    except OSError as error:
+        raise DirectoryUnusable(f"{data_dir} cannot be set up: {error}") from None
+    finally:
+        lock.release()
+
+
+def found(settings: Settings, prepare: Callable[[Path], None] = rebuild.abandon) -> None:
+    """:func:`found_cluster`, after all checks. Raises one of :data:`WILL_NOT_START`."""
+    data_dir = settings.node.data_dir
+    if not data_dir.joinpath(FILE).exists():
+        check_machine(settings)
+    with locked(data_dir):
+        found_cluster(data_dir, prepare)
+
+
+def has_cluster(data_dir: Path) -> bool:
+    """Whether a cluster was founded or joined in this locked directory."""
+    if not data_dir.joinpath(FILE).exists():
+        return False
+    with Store(data_dir) as store:
+        return bool(store.facts())
 
 
 def _rqlited(settings: Settings) -> Binary:
@@ -138,37 +169,25 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--check", action="store_true", help="only validate the settings and their rqlited"
     )
-    parser.add_argument("--from", dest="backup", metavar="URL", help="found it from this backup")
-    parser.add_argument("--secret-file", type=Path, metavar="FILE", help="opens that backup")
-    parser.add_argument("--partial", action="store_true", help="even if that is incomplete")
+    parser.add_argument("--invite", action="store_true", help="print how other machines join")
     return parser
 
 
-def _run(
-    settings: Settings,
-    *,
-    found: bool,
-    serve: bool,
-    prepare: Callable[[Path], None] = rebuild.abandon,
-) -> int:
+def _run(settings: Settings, *, founds: bool, invites: bool) -> int:
     binary, history_secret = _rqlited(settings), _history_secret(settings)
     walls = rqlited_confined.choose(settings.rqlite.confine, binary)
     directories = Directories(settings.node.data_dir)
     new = not directories.data_dir.joinpath(FILE).exists()
-    if new and not found and not settings.discovery.bootstrap_peers:
+    if new and not founds and not settings.discovery.bootstrap_peers:
         raise NotFounded(
-            f"no cluster in {directories.data_dir}, and discovery.bootstrap_peers "
-            "names no node of one. If this node was in a cluster, name one of the others there, "
-            "or set node.data_dir to where its data is. To found a new cluster, run `torpor init`"
+            f"no cluster in {directories.data_dir}. If this node has data, name its directory with "
+            "--data-dir or node.data_dir. Otherwise run `torpor join` to add it to a cluster, or "
+            "`torpor init` to found a new one"
         )
-    # Check the ports before founding. Otherwise the next try would find a founded cluster and
-    # refuse --found.
-    listen = check_listen(settings.node.listen_addresses) if new else ()
-    if settings.node.advertise_host:
-        check_own(settings.node.advertise_host)
     if new:
-        for key, address in settings.listeners().items():
-            bind.check(address, key)
+        check_machine(settings)
+    elif settings.node.advertise_host:
+        check_own(settings.node.advertise_host)
     lock = DirectoryLock(directories.data_dir)
     if DiskReserve(directories.data_dir, settings.node.disk_reserve).critical():
         # This node may not even start on a full disk. The rqlited of an earlier process would go on
@@ -176,24 +195,18 @@ def _run(
         trio.run(orphans.sweep, directories, str(binary.path))
     # Only after the lock: if the node runs already, its message is clearer than that of a taken
     # port.
-    listen = listen or check_listen(settings.node.listen_addresses)
+    listen = check_listen(settings.node.listen_addresses)
     directories.prepare()
-    if found:
-        found_cluster(directories.data_dir, prepare)
+    if founds:
+        found_cluster(directories.data_dir)
     elif settings.discovery.bootstrap_peers:
         join_cluster(directories.data_dir, settings.security.cluster_secret_file)
-    if not serve:
-        lock.release()
-        sys.stdout.write(
-            f"torpor: founded a cluster in {directories.data_dir}; now run `torpor start`\n"
-        )
-        return 0
     with Store(directories.data_dir) as store:
         facts = store.facts()
         if not facts:
             raise NotFounded(
-                f"the founding in {directories.data_dir} was cut off half way; run "
-                "`torpor init` once more"
+                f"the setup of {directories.data_dir} was cut off half way; run "
+                "`torpor init` or `torpor join` once more"
             )
         who = identity.load(directories.data_dir)
         cluster = _cluster(store, facts[CLUSTER], who.secret)
@@ -217,9 +230,9 @@ def _run(
                 walls,
                 history_secret,
             )
-            trio.run(life.live, means)
+            trio.run(life.live, evolve(means, invites=invites))
         except Halted as halted:
-            return _refuse(halted, 1)
+            return refuse(halted, 1)
         except BaseExceptionGroup as group:
             return _ended(group)
     lock.release()
@@ -247,10 +260,8 @@ def join_cluster(data_dir: Path, secret_file: Path | None) -> None:
     """Prepare a locked, empty data directory for a node of the cluster that this secret belongs to.
     A directory that has a store already stays as it is. The node belongs to the cluster from the
     first heartbeat that it gets (P61)."""
-    if data_dir.joinpath(FILE).exists():
-        with Store(data_dir) as store:
-            if store.facts():
-                return
+    if has_cluster(data_dir):
+        return
     identity.adopt(data_dir, secret_file)
     who = identity.load(data_dir)
     with Store(data_dir, create=True) as store:
@@ -275,11 +286,11 @@ def _ended(group: BaseExceptionGroup[BaseException]) -> int:
     fault with its traceback."""
     leaves = list(_leaves(group))
     for leaf in leaves:
-        if isinstance(leaf, _WILL_NOT_START):
-            return _refuse(leaf)
+        if isinstance(leaf, WILL_NOT_START):
+            return refuse(leaf)
     for leaf in leaves:
         if isinstance(leaf, sqlite3.Error):
-            return _refuse(
+            return refuse(
                 StoreUnusable(
                     f"the store cannot be written ({leaf}), so nothing may be done: see the disk"
                 ),
@@ -290,11 +301,11 @@ def _ended(group: BaseExceptionGroup[BaseException]) -> int:
                 f"the store holds a row that cannot be read ({leaf.__cause__}); restore it "
                 "from a copy"
             )
-            return _refuse(StoreUnusable(text))
+            return refuse(StoreUnusable(text))
         if isinstance(leaf, KeyboardInterrupt):
             return 130
     log.critical("node failed", exc_info=group)
-    return _refuse(leaves[0], 1)
+    return refuse(leaves[0], 1)
 
 
 def _leaves(error: BaseException) -> Iterator[BaseException]:
@@ -305,7 +316,8 @@ def _leaves(error: BaseException) -> Iterator[BaseException]:
         yield error
 
 
-def _refuse(error: BaseException, code: int = 2) -> int:
+def refuse(error: BaseException, code: int = 2) -> int:
+    """Print the error as one line, and return ``code``."""
     text = " ".join(str(error).split()) or type(error).__name__
     sys.stderr.write(f"torpor: {text}\n")
     return code

@@ -55,6 +55,7 @@ from runtime import operations
 from runtime.gateway import frames
 from runtime.gateway.callers.key_ring import id_of, new_key
 from runtime.gateway.node_side.workers import GatewayHost, NotRestarted
+from runtime.join.server import JoinServer
 from runtime.monitoring import status
 from runtime.monitoring.monitor import Monitor
 from runtime.node.audit import AuditLog
@@ -145,6 +146,7 @@ class Control:
         self._gateway = gateway
         self._audit = audit
         self.past: Final = past(self._operate)
+        self.joins: JoinServer | None = None
         self._frames = trio.open_memory_channel[frames.Operate](math.inf)
         """Bounded by the workers, each of which limits its requests to the node."""
         self._do: dict[str, Callable[[_Request[Any]], Any]] = {
@@ -164,6 +166,7 @@ class Control:
             "uses": self._uses,
             "database list": self._database_list,
             "inspect": lambda request: [self._shown(one) for one in self._named(request.given)],
+            "join token": self._join_token,
             "retire": self._retire,
             "decommission": self._decommission,
             "upgrade finalize": self._finalize,
@@ -539,6 +542,14 @@ class Control:
             each = " or ".join(self._names()[peer] for peer in meant)
             raise Rejected(f"{len(meant)} nodes are called {text}: write {each}")
         return meant[0]
+
+    def _join_token(self, request: _Request[operations.JoinToken]) -> Any:
+        if self.joins is None:
+            raise Rejected(
+                "no machine can join through this node: set node.join_listen to 0.0.0.0:9345, and "
+                "start it again"
+            )
+        return self.joins.invitation(request.given.lifetime)
 
     async def _retire(self, request: _Request[operations.Retire]) -> Any:
         """Collect what only other nodes know. The engine decides (:mod:`protocol.drop.guards`)."""

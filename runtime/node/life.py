@@ -26,12 +26,14 @@ import trio
 
 from protocol.inputs import Stopping
 from runtime.gateway.node_side.workers import NotRestarted
+from runtime.join.server import instructions
 from runtime.machine.directories import write_atomic
 from runtime.node import housekeeping
 from runtime.node.assembly import Parts, Prerequisites, assemble
 from runtime.node.collector import short_pauses
 from runtime.node.execute import Halted
 from runtime.rqlited.supervisor import Supervisor
+from runtime.settings.kinds import Address
 
 STATUS: Final = "node.json"
 """A file for tools in the data directory, which exists while the node serves. It has the node's
@@ -126,7 +128,7 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         # so no query waits for it.
         serving = trio.Event()
         parts.rotation.halt = lambda because: stop.halt(Halted(because))
-        control.start_soon(_open_network, control, parts, serving)
+        control.start_soon(_open_network, control, means, parts, serving)
         # First, so that a taken port ends the node before any rqlited is started.
         await control.start(parts.gateway.run)
         _log_start(means, parts)
@@ -201,14 +203,30 @@ def _log_start(means: Prerequisites, parts: Parts) -> None:
         )
 
 
-async def _open_network(control: trio.Nursery, parts: Parts, serving: trio.Event) -> None:
+async def _open_network(
+    control: trio.Nursery, means: Prerequisites, parts: Parts, serving: trio.Event
+) -> None:
     await control.start(parts.network.run)
     # If a taken port keeps the node from serving, it reports only that.
     await serving.wait()
+    if parts.joins is not None:
+        control.start_soon(parts.joins.run)
     log.info("listening for other nodes", addresses=parts.config.addresses)
     _print(
         "other nodes reach this one by discovery.bootstrap_peers: "
         f"{json.dumps(parts.config.addresses)}"
+    )
+    while parts.engine.state.syncing:  # noqa: ASYNC110 (the engine has no callback)
+        await trio.sleep(0.1)
+    _print("this node is ready" + (f"\n{_instructions(means, parts)}" if means.invites else ""))
+
+
+def _instructions(means: Prerequisites, parts: Parts) -> str:
+    gateway = Address(parts.config.host, int(parts.gateway.url.rpartition(":")[2]))
+    return instructions(
+        parts.ca,
+        parts.joins.invitation() if parts.joins else None,
+        gateway if means.settings.gateway.uses_cluster_ca else None,
     )
 
 

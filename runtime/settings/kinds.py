@@ -290,6 +290,13 @@ HOST_OR_NOTHING: Final = Kind(
 )
 
 
+def _read_tls_name(value: Value) -> str:
+    text = text_of(value, "an address or a host name")
+    if text.startswith("*.") and _HOST.fullmatch(text[2:]):
+        return text.lower()
+    return _read_host_or_nothing(value).lower()
+
+
 def _is_ip(text: str, version: int) -> bool:
     try:
         return ipaddress.ip_address(text).version == version
@@ -358,6 +365,14 @@ LISTEN_ADDRESSES: Final = Kind("list of multiaddrs", _at_least_one, _write_all, 
 PEER_ADDRESSES: Final = Kind(
     "list of multiaddrs with /p2p/",
     list_of(lambda part: _multiaddr(part, peer=True), "multiaddrs"),
+    _write_all,
+    collection=True,
+)
+
+
+TLS_NAMES: Final = Kind(
+    "list of host names and addresses",
+    list_of(_read_tls_name, "host names and addresses"),
     _write_all,
     collection=True,
 )

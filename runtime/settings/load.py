@@ -6,6 +6,7 @@ between settings raise one :class:`SettingsError` that names the file, the line 
 from __future__ import annotations
 
 import difflib
+import os
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, cast
@@ -20,6 +21,7 @@ from runtime.settings.security import ApiKey, JwtIssuer
 from runtime.settings.tls_pair import InvalidPair
 
 __all__ = [
+    "SAVED",
     "Address",
     "ApiKey",
     "JwtIssuer",
@@ -29,6 +31,9 @@ __all__ = [
     "load",
     "sections",
 ]
+
+SAVED: Final = "settings.yaml"
+"""In the data directory: the settings that ``torpor init`` or ``torpor join`` has saved."""
 
 DEPRECATED: Final = {
     "database.data_dir": "each database has its own directory below node.data_dir",
@@ -50,22 +55,21 @@ def fields_of(section: Any) -> Iterator[tuple[str, Kind[Any], Any, str]]:
         )
 
 
-def load(path: Path | None, overrides: Sequence[str] = (), *, files: bool = False) -> Settings:
+def load(
+    path: Path | None, overrides: Sequence[str] = (), *, files: bool = False, saved: bool = False
+) -> Settings:
     """Return validated settings.
 
     Args:
         path: A YAML file, or None for the defaults.
         overrides: Strings ``section.key=value``, applied after the file.
         files: Also read and validate the TLS certificate and key.
+        saved: Take what neither of them sets from :data:`SAVED`, if that exists.
 
     Raises:
         SettingsError: For the first problem found.
     """
-    given: dict[str, tuple[Location, Any]] = {}  # dotted key -> where it was written, and its value
-    if path is not None:
-        for section, value in read_file(path).items():
-            for key, entry in _entries(section, value):
-                given[f"{section}.{key}"] = (entry.location, _read(section, key, entry))
+    given = {} if path is None else _given(path)
     for text in overrides:
         dotted, equals, written = text.partition("=")
         section, dot, key = dotted.strip().partition(".")
@@ -74,6 +78,9 @@ def load(path: Path | None, overrides: Sequence[str] = (), *, files: bool = Fals
         collection = _kind(section, key, Location(OVERRIDES)).collection
         value = read_text(written, OVERRIDES, collection=collection)
         given[f"{section}.{key}"] = (value.location, _read(section, key, value))
+    _, data_dir = given.get("node.data_dir", (None, Settings().node.data_dir))
+    if saved and os.path.exists(data_dir / SAVED):  # noqa: PTH110 (False without permission)
+        given = _given(data_dir / SAVED) | given
     settings = Settings(
         **{
             section.name: type(section.default)(
@@ -92,7 +99,6 @@ def load(path: Path | None, overrides: Sequence[str] = (), *, files: bool = Fals
     )
     check_ports(settings, locations, whole)
     check_tls(settings.gateway, locations, whole, files=files)
-    check_clear_text(settings.gateway, locations, whole)
     if settings.history.url and settings.history.secret_file is None:
         raise SettingsError(
             locations["history.url"],
@@ -100,6 +106,15 @@ def load(path: Path | None, overrides: Sequence[str] = (), *, files: bool = Fals
             "needs history.secret_file; create one with: (umask 077; openssl rand -hex 32 > FILE)",
         )
     return settings
+
+
+def _given(path: Path) -> dict[str, tuple[Location, Any]]:
+    """For each dotted key of a file: where it was written, and its value."""
+    return {
+        f"{section}.{key}": (entry.location, _read(section, key, entry))
+        for section, value in read_file(path).items()
+        for key, entry in _entries(section, value)
+    }
 
 
 def sections() -> dict[str, Any]:
@@ -238,28 +253,10 @@ def check_tls(
     except InvalidPair as invalid:
         key = f"gateway.tls_{invalid.of}"
         raise SettingsError(locations.get(key, whole), key, str(invalid)) from None
-
-
-def check_clear_text(
-    gateway: GatewaySettings, locations: Mapping[str, Location], whole: Location
-) -> None:
-    """Reject a public listener without TLS or a declared proxy, since it would expose API keys."""
-
-    def fail(name: str, reason: str) -> None:
-        key = f"gateway.{name}"
-        raise SettingsError(locations.get(key, whole), key, reason)
-
-    if gateway.tls_certificate is not None:
-        if gateway.tls_by_proxy:
-            # It would open the port in clear text on the day when somebody removes the certificate.
-            fail("tls_by_proxy", "has no use beside gateway.tls_certificate: remove one of them")
-        return
-    for name in ("listen", "rqlite_listen"):
-        address: Address | None = getattr(gateway, name)
-        if address is not None and not address.local and not gateway.tls_by_proxy:
-            fail(
-                name,
-                f"other machines reach {address}, and keys would travel there in clear text: set "
-                "gateway.tls_certificate and gateway.tls_key, or gateway.tls_by_proxy: true if a "
-                "proxy in front does TLS",
-            )
+    if gateway.tls_by_proxy and gateway.tls_certificate is not None:
+        # It would open the port in clear text on the day when somebody removes the certificate.
+        raise SettingsError(
+            locations["gateway.tls_by_proxy"],
+            "gateway.tls_by_proxy",
+            "has no use beside gateway.tls_certificate: remove one of them",
+        )

@@ -23,6 +23,7 @@ from runtime.settings.kinds import (
     PATH_OR_NOTHING,
     PEER_ADDRESSES,
     REPLICAS,
+    TLS_NAMES,
     ZONE,
     Address,
     choice,
@@ -81,6 +82,12 @@ class NodeSettings:
         "",
         "The failure domain of this node, such as a rack or a data centre. The replicas of a "
         "database are placed in different zones where possible.",
+    )
+    join_listen: Address | None = setting(
+        ADDRESS_OR_NOTHING,
+        None,
+        "Where new machines present their token (`torpor join`). Without `--config`, `torpor init` "
+        "and `torpor join` set it to 0.0.0.0:9345. Empty: no machine joins through this node.",
     )
 
 
@@ -204,7 +211,13 @@ class GatewaySettings:
         ADDRESS,
         Address("127.0.0.1", 8080),
         "Where clients send their requests. Every request carries a key. So an address that other "
-        "machines can reach needs `tls_certificate` or `tls_by_proxy`.",
+        "machines can reach has TLS: with `tls_certificate`, or else from the cluster's own CA.",
+    )
+    tls_names: tuple[str, ...] = setting(
+        TLS_NAMES,
+        (),
+        "Further names and addresses by which clients reach this gateway, for its certificate from "
+        "the cluster's CA. That always has the machine's own name and addresses, and `domain`.",
     )
     tls_certificate: Path | None = setting(
         PATH_OR_NOTHING,
@@ -222,7 +235,7 @@ class GatewaySettings:
         switch(),
         False,
         "Set it to true if a proxy in front of this gateway does TLS. Then `listen` and "
-        "`rqlite_listen` need no certificate. Keys travel in clear text from the proxy to the "
+        "`rqlite_listen` serve plain HTTP. Keys travel in clear text from the proxy to the "
         "gateway, so let only the proxy reach these ports.",
     )
     internal_listen: Address = setting(
@@ -371,6 +384,13 @@ class GatewaySettings:
         "How long a client may take to send the request headers. It gets one more second for each "
         "32 KiB of request body or response.",
     )
+
+    @property
+    def uses_cluster_ca(self) -> bool:
+        """Whether its certificate comes from the cluster's CA. No key travels in clear text to an
+        address that other machines reach, unless a proxy is declared (F140)."""
+        public = any(one and not one.local for one in (self.listen, self.rqlite_listen))
+        return public and self.tls_certificate is None and not self.tls_by_proxy
 
 
 @frozen
@@ -569,6 +589,7 @@ class Settings:
     def listeners(self) -> dict[str, Address]:
         """Where the node serves HTTP, by the key of each setting."""
         named = {
+            "node.join_listen": self.node.join_listen,
             "gateway.listen": self.gateway.listen,
             "gateway.internal_listen": self.gateway.internal_listen,
             "gateway.rqlite_listen": self.gateway.rqlite_listen,

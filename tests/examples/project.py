@@ -18,6 +18,7 @@ from tests.pages.blocks import ROOT, Block
 
 TOOLS: Final = Path(sys.prefix) / "examples"
 """What ``configs/example-tools.sh`` has installed."""
+GO: Final = {"GOTOOLCHAIN": "local", "GOFLAGS": "-mod=readonly -buildvcs=false"}
 
 
 @frozen
@@ -70,8 +71,7 @@ def project(directory: Path, node: World) -> Project:
         "PATH": f"{TOOLS}/bin:{sys.prefix}/bin:{os.environ['PATH']}",
         "TORPOR_URL": node.node.gateway,
         "TORPOR_KEY": node.key,
-        "GOTOOLCHAIN": "local",
-        "GOFLAGS": "-mod=readonly -buildvcs=false",
+        **GO,
         # Or Prisma would download the engine of Prisma Migrate, and both would check for updates.
         "PRISMA_SCHEMA_ENGINE_BINARY": "/bin/true",
         "CHECKPOINT_DISABLE": "1",

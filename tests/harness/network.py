@@ -50,11 +50,12 @@ def _ip(*arguments: str, inside: Sequence[str] = ()) -> None:
     subprocess.run([*inside, "ip", *arguments], check=True)
 
 
-def switch() -> None:
-    """Create the bridge that all cables lead to. This process is on it too."""
+def switch(network: str = _NETWORK) -> None:
+    """Create the bridge that all cables lead to. This process is on it too, as the machines' router.
+    ``network``: the first three numbers of their addresses."""
     _ip("link", "set", "lo", "up")
     _ip("link", "add", _SWITCH, "type", "bridge")
-    _ip("address", "add", f"{_NETWORK}.254/24", "dev", _SWITCH)
+    _ip("address", "add", f"{network}.254/24", "dev", _SWITCH)
     _ip("link", "set", _SWITCH, "up")
 
 
@@ -64,10 +65,11 @@ class Cable:
 
     number: int
     keeper: int
+    network: str = _NETWORK
 
     @property
     def host(self) -> str:
-        return f"{_NETWORK}.{self.number}"
+        return f"{self.network}.{self.number}"
 
     @property
     def inside(self) -> Sequence[str]:
@@ -102,7 +104,7 @@ class Cable:
 
 
 @contextmanager
-def cable(number: int) -> Generator[Cable]:
+def cable(number: int, network: str = _NETWORK) -> Generator[Cable]:
     """Connect a new machine to the switch, until the block ends."""
     # The keeper ends when its pipe does.
     reading, writing = os.pipe()
@@ -112,13 +114,14 @@ def cable(number: int) -> Generator[Cable]:
         os.write(writing, b"ready")
         assert keeper.stdout is not None
         assert keeper.stdout.read(5) == b"ready"
-        made = Cable(number, keeper.pid)
+        made = Cable(number, keeper.pid, network)
         name = f"cable{number}"
         _ip("link", "add", name, "type", "veth", "peer", "name", "eth0", "netns", str(keeper.pid))
         _ip("link", "set", name, "master", _SWITCH, "up")
         _ip("link", "set", "lo", "up", inside=made.inside)
         _ip("address", "add", f"{made.host}/24", "dev", "eth0", inside=made.inside)
         _ip("link", "set", "eth0", "up", inside=made.inside)
+        _ip("route", "add", "default", "via", f"{network}.254", inside=made.inside)
         yield made
     finally:
         os.close(writing)

@@ -23,6 +23,8 @@ EXAMPLES: Final = [
 """The pages about the programs in ``specs/examples``."""
 BUCKET_PAGE: Final = "specs/guide/cluster-backup.md"
 """Its commands need a bucket, and a cluster to lose: ``tests/bucket/test_real_nodes.py``."""
+MACHINES_PAGE: Final = "specs/guide/three-machines.md"
+"""Its commands need four machines: ``tests/wheels/hosts.py``."""
 
 _FENCED: Final = re.compile(r"^( *)```(\S*)[^\n]*\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
 _SETTING: Final = re.compile(r"`([a-z]+)\.([a-z_]+): ([^`\n]+)`")

@@ -25,7 +25,6 @@ from tests.pages.blocks import ROOT, Block
 START_WITHIN: Final = 60.0
 COMMANDS: Final = """
 torpor() { .venv/bin/torpor "$@"; }
-scp() { cp "$MACHINES/${1%%:*}/${1#*:}" "$2"; }
 """
 """Commands that do something else here than on real machines."""
 CERTIFICATE: Final = """
@@ -47,7 +46,7 @@ if (rest := eval(code, {"key": os.environ["TORPOR_KEY"]})) is not None:
 """Runs an example in Python, which may await outside a function, as at the prompt of asyncio."""
 TORPOR: Final = f"""#!/bin/sh
 case "$1" in
-  init | start) set -- "$@" $SETTINGS
+  init | join | start) set -- "$@" $SETTINGS
 esac
 exec {sys.executable} -m runtime.cli.torpor "$@"
 """
@@ -65,9 +64,8 @@ class Machines:
 
     def here(self, text: str) -> str:
         """The text with the values of this run."""
-        for shown, real in self.values.items():
-            text = text.replace(shown, real)
-        return text
+        shown = "|".join(map(re.escape, sorted(self.values, key=len, reverse=True)))
+        return re.sub(shown, lambda found: self.values[found[0]], text)
 
     def place(self, number: int) -> Path:
         """Where Torpor is installed on a machine."""
@@ -102,7 +100,7 @@ class Machines:
         said = await _printed(place / "printed", "other nodes reach this one by")
         node.gateway = node.status()["gateway"]
         if number == 1:
-            self.values["12D3KooW…"] = re.findall(r"/p2p/(\w+)", said)[0]
+            self.values["torpor_join_…"] = re.findall(r"--token (\w+)", said)[0]
 
     async def run(self, text: str, *, python: bool = False, **environment: str) -> str:
         """What is printed when this is typed on the first machine, and each question is answered
@@ -127,8 +125,8 @@ class Machines:
 @asynccontextmanager
 async def machines(directory: Path) -> AsyncGenerator[Machines]:
     """No machine yet."""
-    ports = {name: str(free_port("127.0.0.1")) for name in ("4001", "8443", "4002", "8081")}
-    environment = os.environ | {"PYTHONPATH": str(ROOT), "MACHINES": str(directory)}
+    ports = {name: str(free_port("127.0.0.1")) for name in ("4001", "8443", "9345", "4002", "8081")}
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
     await trio.run_process(["bash", "-ec", CERTIFICATE], cwd=directory, capture_stderr=True)
     for name in ("SSL_CERT_FILE", "CURL_CA_BUNDLE"):
         environment[name] = str(directory / "fullchain.pem")

@@ -33,9 +33,6 @@ KINDS = {
     "mermaid": "a diagram: there is nothing to run",
 }
 
-SHORTENED = "12D3KooW…"
-PEER = "12D3KooWBtg3aaRMjxwedh83aGiUkwSxDwUZkzuJcfaqUmo7R3pq"
-
 
 def test_F143_a_kind_of_block_that_no_test_runs_is_noticed() -> None:
     unknown = [f"{block}: {block.kind or 'no language'}" for block in blocks()]
@@ -66,7 +63,7 @@ def test_F143_the_settings_of_a_page_are_accepted_alone_and_together(tmp_path: P
     for page, parts in pages.items():
         together: defaultdict[str, dict[str, Any]] = defaultdict(dict)
         for part in parts:
-            path.write_text(part.replace(SHORTENED, PEER))
+            path.write_text(part)
             assert load(path), page
             for section, values in yaml.safe_load(path.read_text()).items():
                 together[section] |= values

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from runtime.spawned_cluster import formed
-from tests.pages.blocks import BUCKET_PAGE, Block, blocks
+from tests.pages.blocks import BUCKET_PAGE, MACHINES_PAGE, Block, blocks
 from tests.pages.machines import end, machines
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -27,8 +27,9 @@ NOT_HERE = {
     STARTS: "tests/runtime/test_demo.py runs the first, and CI the second",
     INSTALLS: "tests/wheels/test_wheels.py runs it",
 }
+ELSEWHERE = (BUCKET_PAGE, MACHINES_PAGE)
 FOUNDS = "torpor init"
-JOINS = "bootstrap_peers"
+JOINS = "torpor join"
 CREATES_KEY = "torpor key create --app myapp --scope"
 LOGS_IN = "torpor login"
 AUDITS = "torpor audit"
@@ -37,7 +38,7 @@ RETIRES = "node retire"
 
 
 def only(text: str) -> Block:
-    (found,) = (one for one in blocks("sh") if text in one.text and one.page != BUCKET_PAGE)
+    (found,) = (one for one in blocks("sh") if text in one.text and one.page not in ELSEWHERE)
     return found
 
 
@@ -68,7 +69,7 @@ async def test_F143_what_the_pages_show_runs_as_it_stands(tmp_path: Path) -> Non
         done = {only(FOUNDS), only(JOINS), only(CREATES_KEY), only(RETIRES)}
         printed: dict[str, str] = {}
         for block in blocks("sh", "python"):
-            if block in done or block.text in NOT_HERE or block.page == BUCKET_PAGE:
+            if block in done or block.text in NOT_HERE or block.page in ELSEWHERE:
                 continue
             key = keys["demo" if block.page == "README.md" else "myapp"]
             printed[str(block)] = await m.run(

@@ -376,21 +376,14 @@ LOCAL = ["127.0.0.1:80", "127.9.9.9:80", "[::1]:80", "[::ffff:127.0.0.1]:0", "lo
 
 
 @pytest.mark.parametrize("key", ["gateway.listen", "gateway.rqlite_listen"])
-def test_F140_an_address_that_others_reach_needs_a_certificate_or_a_declared_proxy(
-    key: str,
-) -> None:
+def test_F140_an_address_that_others_reach_has_tls_or_a_declared_proxy(key: str) -> None:
     for address in OPEN:
-        with pytest.raises(SettingsError) as caught:
-            load(None, [f"{key}={address}"])
-        said = str(caught.value)
-        assert said.startswith(f"--set: {key}: other machines reach {address}, and keys would")
-        assert "gateway.tls_certificate" in said
-        assert "gateway.tls_by_proxy: true" in said
+        assert load(None, [f"{key}={address}"]).gateway.uses_cluster_ca
         for protected in (CERTIFICATE, PROXY):
-            assert load(None, [f"{key}={address}", *protected])
+            assert not load(None, [f"{key}={address}", *protected]).gateway.uses_cluster_ca
     for address in LOCAL:
         for protected in ([], CERTIFICATE, PROXY):
-            assert load(None, [f"{key}={address}", *protected])
+            assert not load(None, [f"{key}={address}", *protected]).gateway.uses_cluster_ca
 
 
 def test_F140_a_declared_proxy_beside_a_certificate_is_refused() -> None:

@@ -24,7 +24,8 @@ import pytest
 from runtime import __version__
 from runtime.gateway.callers.key_ring import new_key
 from runtime.rqlited.binary import BUNDLED, PINNED, VARIABLE, find_binary
-from runtime.spawned import sections, write_settings
+from runtime.spawned import sections
+from tests.harness.network import unshare
 from tests.runtime.leftovers import REPOSITORY
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -99,8 +100,7 @@ def root(tmp_path: Path, wheels: Path) -> Path:
     (tmp_path / "project/runtime/__init__.py").write_text('OWNER = "the project"')
     (tmp_path / "project/main.py").write_text(FIRST_ROW)
     install(tmp_path, "client", "torpor_client-*.whl")
-    for place in ("var/lib/torpor", "etc/torpor"):
-        (tmp_path / place).mkdir(parents=True)
+    (tmp_path / "var/lib/torpor").mkdir(parents=True)
     for module in ("runtime", "sim", "trio", "attrs"):
         (tmp_path / f"var/lib/torpor/{module}.py").write_text("raise SystemExit('of a user')")
     return tmp_path
@@ -139,8 +139,15 @@ def as_a_service(root: Path) -> None:
     unit.read(file)
     start, reload = (shlex.split(unit["Service"][name]) for name in ("ExecStart", "ExecReload"))
     key, digest = new_key()
-    config = write_settings(root / "etc/torpor/node.yaml", sections(Path(), {digest: "app"}))
-    assert "founded" in run(start[0], "init", "--config", config, **bare(root))
+    its = sections(Path(), {digest: "app"})
+    its["node"] |= {"join_listen": "127.0.0.1:0", "advertise_host": "127.0.0.1"}
+    its["gateway"]["internal_listen"] = "127.0.0.1:0"
+    changes = [
+        f"--set={section}.{name}={value if isinstance(value, str) else json.dumps(value)}"
+        for section, values in its.items()
+        for name, value in values.items()
+    ]
+    assert "founded" in run(start[0], "init", "--no-start", *changes, **bare(root))
     with serving(start, "serving", **bare(root)) as output:
         assert "workers are new" in run(*reload, **bare(root))
         assert first_row(root, output[2], key) == "a row"
@@ -197,6 +204,31 @@ def test_R66_F231_the_wheels_serve_by_the_commands_of_the_container_and_the_unit
     assert len(list(root.glob("opt/client/lib/*/site-packages/*.dist-info"))) <= 12
     as_a_container(root)
     as_a_service(root)
+
+
+def on_hosts(root: Path, story: str) -> None:
+    """Play a story of ``hosts.py``. No process outlives its namespace of pids."""
+    private = unshare("--net", "--mount")
+    assert private, "this test needs network namespaces: run it as root, or allow user namespaces"
+    install(root, "torpor", "*.whl")
+    alone = [*private, "--pid", "--fork", "--mount-proc", "--kill-child"]
+    own = {} if HAS_PINNED else {VARIABLE: str(find_binary().path)}
+    program = [sys.executable, "-m", "tests.wheels.hosts", story, root]
+    run(*alone, *program, cwd=REPOSITORY, env=os.environ | own)
+
+
+@pytest.mark.tools
+@pytest.mark.timeout(300)
+def test_F143_F472_three_machines_and_a_laptop_need_only_the_commands_of_the_guide(
+    root: Path,
+) -> None:
+    on_hosts(root, "guide")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_F143_the_commands_of_the_compose_file_form_a_cluster(root: Path) -> None:
+    on_hosts(root, "compose")
 
 
 @pytest.mark.long

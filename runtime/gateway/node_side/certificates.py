@@ -28,8 +28,8 @@ FILE: Final = "gateway.pem"
 """This file in the directory ``identity/`` (mode 0600) holds the private key and the
 certificate."""
 
-_BEGIN: Final = dt.datetime(2000, 1, 1, tzinfo=dt.UTC)
-_END: Final = dt.datetime(9999, 12, 31, tzinfo=dt.UTC)
+BEGIN: Final = dt.datetime(2000, 1, 1, tzinfo=dt.UTC)
+END: Final = dt.datetime(9999, 12, 31, tzinfo=dt.UTC)
 _AUTHORITY: Final = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "torpor cluster")])
 _ORDER: Final = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 """The order of the group of P-256. A private key is a number from 1 to this minus 1."""
@@ -50,14 +50,14 @@ class Certificate:
 def provide(identity: Path, secret: bytes, peer: str) -> Certificate:
     """Load this gateway's certificate from the directory ``identity``, or create one for the node
     ``peer``, signed with the key derived from the cluster's ``secret``. Raises OSError."""
-    key = _authority_key(secret)
-    authority = _certificate(_AUTHORITY, key.public_key(), key, authority=True)
+    key = derived_key(secret, b"torpor gateway authority 1")
+    authority = _certificate(_AUTHORITY, key.public_key(), key)
     file = identity / FILE
     certificate = _load(file, authority)
     if certificate is None:
         own = ec.generate_private_key(ec.SECP256R1())
         name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, peer)])
-        certificate = _certificate(name, own.public_key(), key, authority=False)
+        certificate = _certificate(name, own.public_key(), key)
         private = own.private_bytes(
             serialization.Encoding.PEM,
             serialization.PrivateFormat.PKCS8,
@@ -71,20 +71,32 @@ def provide(identity: Path, secret: bytes, peer: str) -> Certificate:
     return Certificate(file, pem, certificate.fingerprint(hashes.SHA256()))
 
 
-def _authority_key(secret: bytes) -> ec.EllipticCurvePrivateKey:
-    derived = HKDF(hashes.SHA256(), 48, salt=None, info=b"torpor gateway authority 1").derive(
-        secret
-    )
+def derived_key(secret: bytes, purpose: bytes) -> ec.EllipticCurvePrivateKey:
+    """A key on P-256 that is the same wherever it is derived."""
+    derived = HKDF(hashes.SHA256(), 48, salt=None, info=purpose).derive(secret)
     return ec.derive_private_key(int.from_bytes(derived, "big") % (_ORDER - 1) + 1, ec.SECP256R1())
 
 
 def _certificate(
+    subject: x509.Name, public: ec.EllipticCurvePublicKey, signer: ec.EllipticCurvePrivateKey
+) -> x509.Certificate:
+    return (
+        builder(subject, public, _AUTHORITY, signer)
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(BEGIN)
+        .not_valid_after(END)
+        .sign(signer, hashes.SHA256())
+    )
+
+
+def builder(
     subject: x509.Name,
     public: ec.EllipticCurvePublicKey,
+    issuer: x509.Name,
     signer: ec.EllipticCurvePrivateKey,
-    *,
-    authority: bool,
-) -> x509.Certificate:
+) -> x509.CertificateBuilder:
+    """A certificate without its serial number and dates. One that is its own issuer is a CA."""
+    authority = subject == issuer
     usage = x509.KeyUsage(
         digital_signature=not authority,
         content_commitment=False,
@@ -96,14 +108,11 @@ def _certificate(
         encipher_only=False,
         decipher_only=False,
     )
-    builder = (
+    return (
         x509.CertificateBuilder()
         .subject_name(subject)
-        .issuer_name(_AUTHORITY)
+        .issuer_name(issuer)
         .public_key(public)
-        .serial_number(x509.random_serial_number())
-        .not_valid_before(_BEGIN)
-        .not_valid_after(_END)
         .add_extension(
             x509.BasicConstraints(ca=authority, path_length=0 if authority else None), critical=True
         )
@@ -113,7 +122,6 @@ def _certificate(
             x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()), critical=False
         )
     )
-    return builder.sign(signer, hashes.SHA256())
 
 
 def _load(file: Path, authority: x509.Certificate) -> x509.Certificate | None:

@@ -49,6 +49,7 @@ from runtime.gateway.frames import (
     pack,
 )
 from runtime.gateway.node_side.bind import bound
+from runtime.gateway.node_side.cluster_ca import IssuedTls
 from runtime.gateway.node_side.process import (
     KILL_MARGIN_S,
     STARTUP_S,
@@ -147,7 +148,7 @@ class GatewayHost:
     queries from them."""
     rqlite: socket.socket | None = None
     """The bound socket for clients of rqlite, which this object closes. None: it serves none."""
-    tls: PublicTls | None = None
+    tls: PublicTls | IssuedTls | None = None
     """The certificate for clients; None means plain HTTP."""
     longest_s: float = 60.0
     """How long a request in flight may still take when its worker is replaced."""

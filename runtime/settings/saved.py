@@ -1,0 +1,54 @@
+"""The settings that ``torpor init`` and ``join`` save, and those that a new node inherits."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from itertools import groupby
+from pathlib import Path
+from typing import Any, Final
+
+from runtime.settings.kinds import Address, Kind
+from runtime.settings.load import Settings, fields_of, sections
+
+_SHARED: Final = ("database.", "gateway.", "history.", "discovery.health_check_interval")
+_OF_MACHINE: Final = (
+    *("database.max_databases", "database.port_range_", "history.secret_file"),
+    *("gateway.listen", "gateway.internal_listen", "gateway.rqlite_listen"),
+    *("gateway.tls_", "gateway.workers"),
+)
+"""The beginnings of the keys that a new node inherits, and the exceptions."""
+
+
+def inherited(settings: Settings) -> list[str]:
+    """What a node that joins through this one takes over, as ``--set`` takes it. Otherwise it
+    might, for example, not back up the databases that it leads (F477)."""
+    return [
+        f"{section}.{name}={kind.write(value)}"
+        for section, name, kind, value in _changed(settings)
+        if f"{section}.{name}".startswith(_SHARED)
+        and not f"{section}.{name}".startswith(_OF_MACHINE)
+    ]
+
+
+def text(settings: Settings) -> str:
+    """The file for :data:`runtime.settings.load.SAVED`: all that differs from the defaults. Paths
+    are absolute, and the data directory itself is left out, so that it can be moved."""
+    lines = ["# Saved when this node was set up. Edit it, and restart with `torpor start`."]
+    changed = (one for one in _changed(settings) if one[:2] != ("node", "data_dir"))
+    for section, entries in groupby(changed, lambda one: one[0]):
+        lines.append(f"{section}:")
+        for _, name, kind, value in entries:
+            plain = value.absolute() if isinstance(value, Path) else value
+            quoted = isinstance(value, str | Path | Address)
+            written = json.dumps(str(plain), ensure_ascii=False) if quoted else kind.write(value)
+            lines.append(f"  {name}: {written}")
+    return "\n".join(lines) + "\n"
+
+
+def _changed(settings: Settings) -> Iterator[tuple[str, str, Kind[Any], Any]]:
+    for section in sections():
+        values = getattr(settings, section)
+        for name, kind, default, _ in fields_of(values):
+            if (value := getattr(values, name)) != default:
+                yield section, name, kind, value

@@ -1,0 +1,208 @@
+"""Machines in network namespaces, which have the installed wheels and nothing else of Torpor.
+
+``python -m tests.wheels.hosts STORY ROOT`` needs private namespaces for the network and for pids;
+see ``test_wheels.py``. The machines have the addresses and ports that the reader sees, so only what
+stands as ``…`` is filled in, from what the commands have printed.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Generator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import yaml
+from attrs import define
+
+from runtime.node import rpc
+from runtime.rqlited.binary import VARIABLE
+from tests.examples.project import GO, TOOLS
+from tests.harness.network import Cable, cable, switch
+from tests.pages.blocks import MACHINES_PAGE, ROOT, blocks
+
+WITHIN_S: Final = 90.0
+UP: Final = "this node is ready"
+
+
+@define
+class Host:
+    name: str
+    cable: Cable
+    home: Path
+    environment: dict[str, str]
+    node: subprocess.Popen[bytes] | None = None
+
+    def _shell(self, text: str) -> list[str]:
+        script = f"echo {self.name} > /proc/sys/kernel/hostname\n{text}"
+        return [*self.cable.inside, "unshare", "--uts", "bash", "-ec", script]
+
+    def run(self, text: str, typed: str = "") -> str:
+        """The standard output of commands that have to succeed."""
+        done = subprocess.run(
+            self._shell(text),
+            cwd=self.home,
+            env=self.environment,
+            input=typed,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        assert done.returncode == 0, f"{self.name}: {text}\n{done.stdout}{done.stderr}"
+        return done.stdout
+
+    def start(self, command: str) -> None:
+        with self.home.with_suffix(".log").open("wb") as log:
+            self.node = subprocess.Popen(
+                self._shell(f"exec {command}"),
+                cwd=self.home,
+                env=self.environment,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
+
+    def printed(self, text: str = UP) -> str:
+        """All that its node has printed, as soon as this is there."""
+        log = self.home.with_suffix(".log")
+        until(lambda: text in log.read_text() or not self.node or self.node.poll() is not None)
+        assert text in log.read_text(), log.read_text()
+        return log.read_text()
+
+    def stop(self) -> None:
+        assert self.node is not None
+        self.node.terminate()
+        assert self.node.wait() == 0, self.printed()
+
+
+def until(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + WITHIN_S
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
+def formed(*nodes: Host) -> None:
+    """Wait until each is ready, and has a heartbeat and the name of every other. A reader would be
+    slower than that."""
+    for host in nodes:
+        host.printed()
+    names = {host.name for host in nodes}
+    for host in nodes:
+        peers = partial(rpc.request, host.home / "data", "nodes")
+        until(lambda peers=peers: {one["name"] for one in peers() if one["eligible"]} == names)
+
+
+@contextmanager
+def hosts(root: Path, addresses: dict[str, str]) -> Generator[list[Host]]:
+    """One for each name, with its address. All are in one /24."""
+    (network,) = {address.rpartition(".")[0] for address in addresses.values()}
+    switch(network)
+    tools = [shutil.which(name) or name for name in ("bash", "nsenter", "curl")]
+    path = ":".join(map(str, [root / "opt/torpor/bin", *(Path(one).parent for one in tools)]))
+    with ExitStack() as stack:
+        made: list[Host] = []
+        for name, address in addresses.items():
+            (home := root / name).mkdir()
+            plugged = stack.enter_context(cable(int(address.rpartition(".")[2]), network))
+            own = {VARIABLE: os.environ[VARIABLE]} if VARIABLE in os.environ else {}
+            made.append(Host(name, plugged, home, {"HOME": str(home), "PATH": path} | own))
+        yield made
+
+
+def filled_in(shown: str, printed: str) -> str:
+    """The commands, with their line that ends in ``…`` as it was printed."""
+    (line,) = (one for one in shown.splitlines() if one.endswith("…"))
+    (real,) = re.findall(rf"^ *({re.escape(line[:-1])}\w+)$", printed, re.MULTILINE)
+    return shown.replace(line, real).strip()
+
+
+def guide(root: Path) -> None:
+    """Every block of the page, in its order."""
+    page = [one.text for one in blocks() if one.page == MACHINES_PAGE]
+    inits, joins, creates_key, logs_in, exports, curl, python, node, go, starts, invites = page
+    addresses = {name: f"10.0.0.{n}" for n, name in enumerate(("db1", "db2", "db3", "laptop"), 1)}
+    with hosts(root, addresses) as (one, two, three, laptop):
+        one.start(inits)
+        printed = one.printed("torpor login")
+        for host in (two, three):
+            host.start(filled_in(joins, printed))
+        formed(one, two, three)
+        key = one.run(creates_key)
+        said = laptop.run(filled_in(logs_in, printed), typed=key)
+        assert all(word in said for word in ("as operator", "db1", "db2", "db3", "Ada")), said
+
+        # The applications, on a machine that has their tools too.
+        (laptop.home / "node_modules").symlink_to(TOOLS / "node_modules")
+        (laptop.home / "go").symlink_to(ROOT / "specs/examples/go")
+        tools = f"export PATH=$PATH:{TOOLS}/bin:{sys.prefix}/bin:{os.environ['PATH']}\n"
+        caches = subprocess.check_output(["go", "env", "-json", "GOMODCACHE", "GOCACHE"])
+        laptop.environment |= GO | json.loads(caches)
+        client = f"{root}/opt/client/bin/python -c {shlex.quote(python)}\n"
+        said = laptop.run(f"{exports}{tools}{curl}echo\n{client}{node}{go}")
+        assert '"Ada"' in said.splitlines()[0], said
+        assert said.splitlines()[1:3] == ["Ada", "Ada"], said
+        assert "grace 70" in said, said
+
+        # A node that has joined restarts, serves, and lets another machine join.
+        three.stop()
+        three.start(starts)
+        three.printed()
+        sql = "SSL_CERT_FILE=torpor-ca.pem torpor sql myapp/users -c 'SELECT name FROM people'"
+        assert "Ada" in laptop.run(
+            f"TORPOR_URL=https://10.0.0.3:9443 TORPOR_KEY={key.strip()} {sql}"
+        )
+        assert "joined the cluster" in laptop.run(f"{three.run(invites).strip()} --no-start")
+        audited = rpc.request(three.home / "data", "audit")["entries"]
+        assert {"machine": laptop.cable.host} in [one["arguments"] for one in audited]
+
+
+def compose(root: Path) -> None:
+    """What Docker would run for the instructions at the top of the file. The image, its user, the
+    volumes and the published ports are not tested."""
+    text = (ROOT / "configs/install/compose.yaml").read_text()
+    services = yaml.safe_load(text)["services"]
+    inits, ups, creates_key, logs_in = re.findall(r"^#   (.+)$", text, re.MULTILINE)
+    build = services["db1"]["build"]
+    assert (ROOT / "configs/install" / build["context"]).resolve() == ROOT / "dist"
+    assert Path(os.path.normpath(ROOT / "dist" / build["dockerfile"])).exists()
+    addresses = {
+        one["hostname"]: one["networks"]["cluster"]["ipv4_address"] for one in services.values()
+    }
+
+    def up(token: str) -> None:
+        for host, service in zip(nodes, services.values(), strict=True):
+            host.environment |= dict.fromkeys(service.get("environment", ()), token)
+            host.start(shlex.join(["torpor", *service["command"]]))
+            host.printed("serving")
+            host.run(shlex.join(service["healthcheck"]["test"][1:]))
+        formed(*nodes)
+
+    with hosts(root, addresses) as nodes:
+        first = nodes[0]
+        printed = first.run(inits.replace("docker compose run --rm db1", "torpor"))
+        assert ups.startswith(f"{next(iter(services['db2']['environment']))}=torpor_join_… ")
+        up(*re.findall(r"torpor_join_\w+", printed))
+        key = first.run(creates_key.removeprefix("docker compose exec db1 "))
+        # On its own machine, `localhost` leads to the same port as the published one.
+        login = filled_in(logs_in, printed.replace(first.cable.host, "localhost"))
+        first.run(login, typed=key)
+        sql = "torpor --profile localhost sql app/first -c"
+        first.run(f"{sql} \"CREATE TABLE t AS SELECT 'a row' AS a\"")
+        for host in nodes:
+            host.stop()
+        up("")
+        assert "a row" in first.run(f"{sql} 'SELECT a FROM t'")
+
+
+if __name__ == "__main__":
+    {"guide": guide, "compose": compose}[sys.argv[1]](Path(sys.argv[2]))
