@@ -38,7 +38,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited test-tools django-tests run test test-ci long lint types format pages docs screenshot fuzz seeds mutants stalls endure chaos storm bench lock dist clean distclean
+.PHONY: help install dev rqlited test-tools django-tests run test test-ci long lint types format pages docs console-libraries screenshot fuzz seeds mutants stalls endure chaos storm bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
@@ -89,6 +89,9 @@ pages: $(VENV)/.run ## Regenerate the generated pages in specs/
 
 docs: $(VENV)/.docs ## Build the documentation site into dist/site; a broken link fails (ARGS=serve: serve it instead)
 	$(VENV)/docs/bin/mkdocs $(or $(ARGS),build) --strict --config-file configs/docs/mkdocs.yml
+
+console-libraries: $(VENV)/.dev ## Rebuild runtime/console/vendor from configs/console/package-lock.json
+	@configs/console/build.sh $(VENV) runtime/console/vendor
 
 screenshot: dev test-tools ## Take the picture of the console that the README and the guide show
 	$(PY) -m tests.console.screenshot

@@ -106,8 +106,8 @@ security:
   #   require_database_claim: false  # true: reject a token without it, which would open all databases
   cluster_secret_file: ""       # to join without a token: a copy of identity/cluster.secret of one of its nodes, mode 0600
 
-console:
-  listen: ""                    # for a browser and for Prometheus, such as 127.0.0.1:8081; "" = nowhere
+metrics:
+  listen: ""                    # for Prometheus, such as 127.0.0.1:8081; "" = nowhere
 
 logging:
   level: info                   # debug, info, warning, error

@@ -58,6 +58,8 @@ SKIPPED: Final = (
     "configs/terms.py",
     "tests/test_terms.py",
     "configs/lock/",
+    "configs/console/package-lock.json",
+    "runtime/console/vendor/",
     "specs/examples/package-lock.json",
     "specs/examples/go/go.sum",
 )

@@ -182,6 +182,10 @@ class AtPoint(OneDatabase, frozen=True, kw_only=True):
     at: Text = NOW
 
 
+class Resolve(AtPoint, frozen=True, kw_only=True):
+    before: Text = ""
+
+
 class Search(OneDatabase, frozen=True, kw_only=True):
     grep: str = ""
     cursor: Text = ""
@@ -198,8 +202,7 @@ class Fork(AtPoint, frozen=True, kw_only=True):
     """Seconds; 0: it stays."""
 
 
-class Restore(AtPoint, frozen=True, kw_only=True):
-    before: Text = ""
+class Restore(Resolve, frozen=True, kw_only=True):
     key: Text = ""
     """The client's idempotency key."""
 
@@ -242,7 +245,7 @@ class Changed(Struct, frozen=True):
 
 class DatabaseInfo(Struct, frozen=True):
     """A database. `size`: bytes. `last_used`: Unix seconds. `replicas`: those on nodes that are up,
-    of `replication_factor`."""
+    of `replication_factor`. `health`: `degraded` if it lacks some, `unavailable` if most."""
 
     app: str
     name: str
@@ -254,6 +257,7 @@ class DatabaseInfo(Struct, frozen=True):
     last_used: int | None
     replicas: int
     replication_factor: int
+    health: Literal["healthy", "degraded", "unavailable"]
     sleep_after: float | str
 
 
@@ -295,6 +299,25 @@ class Inspected(Struct, frozen=True):
     epoch: int
     members: list[dict[str, Any]]
     decisions: list[dict[str, Any]]
+
+
+class Replicas(Struct, frozen=True):
+    """`members`: the `name` of each node, whether it `answers`, and its replica's `state`, `size`,
+    `error` and last `decisions`. `sealed_at`: the log index at which it hibernates."""
+
+    phase: str
+    sealed_at: int | None
+    members: list[dict[str, Any]]
+
+
+class NodeUsage(Struct, frozen=True):
+    """`machines`: the disk, memory and awake replicas of each node that responds, by its peer id.
+    `requests` and `awake` databases: one number for each `step_s` seconds, oldest first."""
+
+    machines: dict[str, dict[str, float]]
+    step_s: int
+    requests: list[int]
+    awake: list[int]
 
 
 class KeyInfo(Struct, frozen=True):
@@ -506,6 +529,8 @@ OPERATIONS: Final = {one.name: one for one in (
     Operation("inspect", OneDatabase, False, "operator", "database/inspect", Inspected, many=True,
               summary="The members of a database, and the reasons for its state",
               example=_DATABASE),
+    Operation("replicas", OneDatabase, False, "operator", "database/replicas", Replicas,
+              summary="What each member reports of its replica of a database", example=_DATABASE),
     Operation("set", SetDatabase, True, "admin", "database/set", Changed,
               summary="Change when a database hibernates, or its number of replicas",
               example=_DATABASE | {"sleep_after": 3600}),
@@ -540,6 +565,8 @@ OPERATIONS: Final = {one.name: one for one in (
               summary="What is wrong in the cluster, and the state of the responding node"),
     Operation("nodes", Arguments, False, "operator", "node/list", NodeInfo, many=True,
               summary="The nodes, and which are up"),
+    Operation("overview", Arguments, False, "operator", "node/usage", NodeUsage,
+              summary="The resources of each node, and the cluster's load in the last minutes"),
     Operation("decommission", Decommission, True, "operator", "node/decommission", Changed,
               summary="Move all replicas of a node to others", example=_NODE),
     Operation("retire", Retire, True, "operator", "node/retire", Changed,
@@ -556,20 +583,18 @@ OPERATIONS: Final = {one.name: one for one in (
     Operation("audit", ReadAudit, False, "operator", "audit", AuditPage,
               summary="The audit log of all nodes"),
     Operation("history", Search, False, "gateway", gives=HistoryPage),
-    Operation("resolve", AtPoint, False, "gateway", gives=Resolved),
+    Operation("resolve", Resolve, False, "gateway", gives=Resolved),
     Operation("materialize", AtPoint, False, "gateway", gives=PastFile),
     Operation("bookmarks", OneDatabase, False, "gateway", gives=Bookmarks),
     Operation("bookmark", SetBookmark, True, "gateway", gives=Resolved),
     Operation("bookmark delete", SetBookmark, True, "gateway", gives=Resolved),
     Operation("fork", Fork, True, "gateway", gives=Forked),
     Operation("restore", Restore, True, "gateway", gives=Restored),
-    # For the console, and for commands that read the node's disk.
-    *map(Operation, ("status", "problems", "names", "figures", "overview", "console", "gateway")),
     # A token is worth the cluster's secret, which is more than an operator key opens.
     Operation("join token", JoinToken, True),
+    # For the metrics, and for commands that read the node's disk.
+    *map(Operation, ("status", "problems", "names", "figures", "gateway")),
     Operation("databases", Paged),
-    Operation("uses", Paged),
-    Operation("replicas", OneDatabase),
     # The steps of an import, which its gateway authorizes and audits.
     Operation("import stage", Stage),
     Operation("import", Import),

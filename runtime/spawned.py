@@ -111,7 +111,7 @@ def sections(
             "port_range_raft_end": block.raft[1],
         },
         "gateway": {"listen": "127.0.0.1:0"},
-        "console": {"listen": "127.0.0.1:0"},
+        "metrics": {"listen": "127.0.0.1:0"},
         "security": {
             "api_keys": [{"application": app, "sha256": digest} for digest, app in keys.items()]
         },

@@ -26,7 +26,7 @@ def status(admin: Admin) -> None:
             + (f", certificate until {answer['tls']['ends']}" if answer["tls"] else ""),
         ),
         ("for rqlite's clients", answer["rqlite"] or "(gateway.rqlite_listen is not set)"),
-        ("console", answer["console"] or "(console.listen is not set)"),
+        ("metrics", answer["metrics"] or "(metrics.listen is not set)"),
         ("reached at", ", ".join(answer["addresses"]) or "(by nobody: no other node is known)"),
         ("state", "syncing" if answer["syncing"] else "serving"),
         ("nodes", f"{live} of {len(answer['peers'])} are up"),
@@ -87,11 +87,15 @@ def nodes(admin: Admin) -> None:
 @json_too
 @pass_admin
 def console(admin: Admin) -> None:
-    """Print the link to this node's console. Whoever has it may press its buttons, until the node
-    is started again."""
-    admin.on_node("console")
-    answer = admin.request("console")
-    admin.show(answer, answer["link"])
+    """Print the link to the web console.
+
+    On a node, the link signs in as an operator, at this node's gateway and until the node restarts.
+    Elsewhere it has no key, so that none that lasts gets into a browser's history."""
+    if admin.remote:
+        link = f"{admin.remote.url.rstrip('/')}/console/"
+    else:
+        link = "{url}/console/#key={key}".format(**admin.request("gateway"))
+    admin.show({"link": link}, link)
 
 
 @click.group()

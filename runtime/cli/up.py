@@ -44,7 +44,7 @@ from runtime.transport.identity import DIRECTORY, SECRET
 APP: Final = "app"
 """The application of the key. ``torpor key create`` makes keys for others."""
 GATEWAY: Final = 8080
-CONSOLE: Final = 8081
+METRICS: Final = 8081
 """The ports of the first node, if nobody else has them."""
 _COPIES_PER_CORE: Final = 20
 _HTTP: Final = 130
@@ -146,14 +146,14 @@ def _write(
     """The settings of a new node. It joins the first one of these nodes, or founds the cluster."""
     peers, last = block.http
     gateway = GATEWAY if not nodes and can_bind("127.0.0.1", GATEWAY) else peers + 1
-    console = CONSOLE if not nodes and can_bind("127.0.0.1", CONSOLE) else peers + 2
+    metrics = METRICS if not nodes and can_bind("127.0.0.1", METRICS) else peers + 2
     rest = PortBlock((peers + 3, last), block.raft)
     its: dict[str, dict[str, Any]] = sections(
         place, {digest_of(key): APP} if key else {}, log=place / "node.log", block=rest
     )
     its["node"]["listen_addresses"] = [f"/ip4/127.0.0.1/tcp/{peers}"]
     its["gateway"]["listen"] = f"127.0.0.1:{gateway}"
-    its["console"]["listen"] = f"127.0.0.1:{console}"
+    its["metrics"]["listen"] = f"127.0.0.1:{metrics}"
     its["database"]["replication_factor"] = max(one for one in REPLICA_COUNTS if one <= count)
     its["database"]["max_databases"] = _awake(count)
     if nodes:
@@ -182,6 +182,6 @@ async def _greet(
     say(f"  export TORPOR_URL={url} TORPOR_KEY={key or '(make one: torpor key create)'}")
     say(f"  torpor sql {APP}/first")
     say(f"\nTry each request in a browser: {url}/docs")
-    with suppress(Rejected):  # somebody has switched it off
-        say(f"Watch your databases:          {(await node_rpc(nodes[0], 'console'))['link']}")
+    local = await node_rpc(nodes[0], "gateway")
+    say(f"Browse your databases:         {local['url']}/console/#key={local['key']}")
     say("Ctrl-C ends it." + (" The next `torpor up` goes on with the same data." * stays))

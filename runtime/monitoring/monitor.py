@@ -264,13 +264,10 @@ class Monitor:
         replacing = any(one[-1] for peer, one in counts.items() if peer in live)
         replicas, verdict = health.replicas(record, live - lacking)
         return {
-            "database": f"{creation.app}/{creation.name}",
             "incarnation": creation.incarnation,
-            "phase": record.phase,
             "state": "replacing" if replacing else record.phase,
             "health": verdict,
             "replicas": replicas,
-            "wanted": record.wanted,
             "size": max(sizes) or None,
             "queries": sum(queries),
             "wakes": max(wakes),

@@ -6,7 +6,7 @@ here. Nothing runs yet.
     engine ── driver ── executor ──┬── network (other nodes)
                  │                 ├── supervisor (rqlited) ── keys, from other nodes
               recorder             ├── gateway (workers)
-                                   └── control (the operator) ── monitor, console
+                                   └── control (the operator) ── monitor, metrics
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ from runtime.monitoring.health import Consumption
 from runtime.monitoring.monitor import Monitor
 from runtime.node import legacy_limits
 from runtime.node.audit import AuditLog
-from runtime.node.console import ConsoleHost
+from runtime.node.metrics import MetricsHost
 from runtime.node.control import Control
 from runtime.node.driver import Driver, monotonic
 from runtime.node.dropped import Dropped
@@ -174,7 +174,7 @@ class Parts:
     ca: ClusterCa
     joins: JoinServer | None
     """None without ``node.join_listen``."""
-    console: ConsoleHost | None
+    metrics: MetricsHost | None
     recorder: Recorder | None
     """None if it is switched off."""
     known: int
@@ -359,10 +359,10 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     )
     gateway.served = monitor.usage.served
     logs.name_nodes(monitor.names.shown)
-    console = None
-    if settings.console.listen is not None:
-        listener = await bound(str(settings.console.listen), "console.listen")
-        console = ConsoleHost(listener, data_dir, config.host)
+    metrics = None
+    if settings.metrics.listen is not None:
+        listener = await bound(str(settings.metrics.listen), "metrics.listen")
+        metrics = MetricsHost(listener, data_dir)
     histories = Histories(
         engine.state,
         means.directories,
@@ -443,7 +443,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
             engine.state, operate, bucket, network, monitor.live, monitor.names.shown
         ),
         rotation=rotation,
-        console=console,
+        metrics=metrics,
         audit=audit,
         past=partial(
             Past,
@@ -536,7 +536,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         rebuild,
         ca,
         joins,
-        console,
+        metrics,
         recorder,
         known,
     )

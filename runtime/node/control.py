@@ -59,7 +59,7 @@ from runtime.join.server import JoinServer
 from runtime.monitoring import status
 from runtime.monitoring.monitor import Monitor
 from runtime.node.audit import AuditLog
-from runtime.node.console import ConsoleHost
+from runtime.node.metrics import MetricsHost
 from runtime.node.dropped import Dropped
 from runtime.node.erasure import Erasures
 from runtime.node.imports import Imports
@@ -90,7 +90,7 @@ _LIMITS: Final[tuple[LimitKind, ...]] = get_args(LimitKind)
 _AUDITED_S: Final = 2.0
 """How long a response waits for its entry of the audit log to reach the disk."""
 _BUCKET_FIGURES: Final = ("lag_seconds", "faults", "requests", "restore_tests")
-_COUNTED: Final = ("size", "queries", "wakes", "last_used", "replicas")
+_COUNTED: Final = ("size", "queries", "wakes", "last_used", "replicas", "health")
 _IDLE: Final = {"never": 0, "default": -1}
 """As in :class:`protocol.wire.records.Preference`, whose other values are microseconds."""
 
@@ -128,7 +128,7 @@ class Control:
         imports: Imports,
         recovery: Recovery,
         rotation: Rotation,
-        console: ConsoleHost | None,
+        metrics: MetricsHost | None,
         audit: AuditLog,
         past: Callable[[Operate], Past],
     ) -> None:
@@ -140,7 +140,7 @@ class Control:
         self._monitor = monitor
         self._erasures = erasures
         self._names = monitor.names.shown
-        self._console = console
+        self._metrics = metrics
         self._requests = 0
         self._waiting: dict[int, tuple[trio.Event, list[Answer]]] = {}
         self._gateway = gateway
@@ -159,11 +159,9 @@ class Control:
             "overview": lambda _: monitor.overview(),
             "problems": self._problems,
             "replicas": lambda request: monitor.replicas(self._record(request.given)),
-            "console": self._console_link,
             "gateway": lambda _: gateway.local_access(),
             "wake": self._wake,
             "databases": self._databases,
-            "uses": self._uses,
             "database list": self._database_list,
             "inspect": lambda request: [self._shown(one) for one in self._named(request.given)],
             "join token": self._join_token,
@@ -362,7 +360,7 @@ class Control:
             **self._node(view),
             **self._about(),
             "problems": self._shown_problems(view.advice),
-            "console": "" if self._console is None else self._console.url,
+            "metrics": "" if self._metrics is None else self._metrics.url,
         }
 
     async def _cluster_status(self, request: object) -> Any:
@@ -398,12 +396,6 @@ class Control:
             "certificate_expiry_timestamp_seconds": ends,
         }
 
-    def _console_link(self, _request: object) -> Any:
-        if self._console is None:
-            raise Rejected("this node has no console: set console.listen, and start it again")
-        url, key = self._console.url, self._console.key
-        return {"url": url, "key": key, "link": f"{url}/#key={key}"}
-
     def _page(self, given: operations.Paged) -> tuple[list[Record], str]:
         prefix, cursor = given.prefix, given.cursor
         if given.app:
@@ -420,13 +412,11 @@ class Control:
         found = views.directory(self._engine.state, records)
         return _Page([self._shown(attrs.evolve(view, decisions=())) for view in found], cursor)
 
-    async def _uses(self, request: _Request[operations.Paged]) -> _Page:
-        records, cursor = self._page(request.given)
-        return _Page(await self._monitor.uses(records, first=not request.given.cursor), cursor)
-
     async def _database_list(self, request: _Request[operations.Paged]) -> _Page:
         known, names = self._databases(request), self._names()
-        uses = {row["incarnation"]: row for row in (await self._uses(request)).rows}
+        records, _ = self._page(request.given)
+        rows = await self._monitor.uses(records, first=not request.given.cursor)
+        uses = {row["incarnation"]: row for row in rows}
         for one in known.rows:
             use = uses[one["incarnation"]]
             one.update({key: use[key] for key in _COUNTED}, cluster_state=use["state"])

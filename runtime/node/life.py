@@ -146,8 +146,8 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         control.start_soon(parts.rebuild.run)
         if parts.bucket is not None:
             control.start_soon(parts.bucket.run)
-        if parts.console is not None:
-            control.start_soon(parts.console.run)
+        if parts.metrics is not None:
+            control.start_soon(parts.metrics.run)
         _publish(means, parts)
         # On standard output: the program that started the node waits for this line, and the logs
         # may go anywhere.

@@ -98,8 +98,9 @@ class Past:
                 return await resolve(incarnation, at=_bookmarked(record, at))
             return await resolve(incarnation, time=moment(at, time.time_ns()))
 
-    async def resolve(self, record: Record, given: operations.AtPoint) -> operations.Resolved:
-        return operations.Resolved(record.incarnation, str(await self._position(record, given.at)))
+    async def resolve(self, record: Record, given: operations.Resolve) -> operations.Resolved:
+        position = await self._position(record, given.at, given.before)
+        return operations.Resolved(record.incarnation, str(position))
 
     async def history(self, record: Record, given: operations.Search) -> operations.HistoryPage:
         before = _position(given.cursor, "cursor") if given.cursor else None

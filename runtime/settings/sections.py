@@ -465,14 +465,13 @@ class SecuritySettings:
 
 
 @frozen
-class ConsoleSettings:
-    """The console and the metrics (R62, R67)."""
+class MetricsSettings:
+    """Metrics for Prometheus (R62)."""
 
     listen: Address | None = setting(
         ADDRESS_OR_NOTHING,
         None,
-        "The address of the web console and of Prometheus's `/metrics`. It needs no key, and "
-        "shows the names and sizes of all databases, but no rows.",
+        "The address of `/metrics`. It needs no key, and names no database or application.",
     )
 
 
@@ -582,7 +581,7 @@ class Settings:
     rqlite: RqliteSettings = RqliteSettings()
     history: HistorySettings = HistorySettings()
     security: SecuritySettings = SecuritySettings()
-    console: ConsoleSettings = ConsoleSettings()
+    metrics: MetricsSettings = MetricsSettings()
     logging: LoggingSettings = LoggingSettings()
     recorder: RecorderSettings = RecorderSettings()
 
@@ -593,6 +592,6 @@ class Settings:
             "gateway.listen": self.gateway.listen,
             "gateway.internal_listen": self.gateway.internal_listen,
             "gateway.rqlite_listen": self.gateway.rqlite_listen,
-            "console.listen": self.console.listen,
+            "metrics.listen": self.metrics.listen,
         }
         return {key: address for key, address in named.items() if address is not None}

@@ -180,12 +180,9 @@ async def _timed(node: SpawnedNode, pauses: dict[str, float], what: str) -> Asyn
 
 async def _use_views(ours: Measured, databases: int) -> None:
     node = ours.nodes[0]
-    console = (await node_rpc(node, "console"))["url"]
-    (await ours.client.get(f"{console}/metrics")).raise_for_status()
-    counts = {
-        url: len((await ours.client.get(url)).raise_for_status().json()["databases"])
-        for url in (f"{node.gateway}/v1/database/list", f"{console}/api/cluster")
-    }
+    (await ours.client.get((await node_rpc(node, "status"))["metrics"])).raise_for_status()
+    url = f"{node.gateway}/v1/database/list"
+    counts = {url: len((await ours.client.get(url)).raise_for_status().json()["databases"])}
     await _run(_TORPOR, "--data-dir", str(node.data), "status")
     listed = await _run(_TORPOR, "--data-dir", str(node.data), "databases", "--json")
     counts["torpor databases"] = listed.count('"incarnation"')

@@ -170,7 +170,7 @@ def test_R70_a_cluster_is_managed_from_a_machine_that_is_no_node(
     torpor("app", "set", "laptop", "--max-databases", "5")
     assert "laptop" in torpor("app", "list").output
     key = three.known(torpor("key", "create", "--app", "laptop", "--scope", "admin").stdout.strip())
-    assert "on a node" in torpor("console", code=2).output
+    assert torpor("console").stdout == f"{three.urls[1]}/console/\n"
     assert three.urls[1] in torpor("drop", "laptop/copy", input="y\n").output
 
     torpor(*login, "--name", "app", input=key)
@@ -293,7 +293,7 @@ def test_R70_malformed_requests_change_nothing(three: Cluster) -> None:
             (b" " * 100_000, 413),
         ):
             assert http.post("/v1/admin/key/create", content=body).status_code == status, body[:30]
-        for path in ("admin/gateway", "admin/console", "admin/", "member/admin/key/list"):
+        for path in ("admin/gateway", "admin/figures", "admin/", "member/admin/key/list"):
             assert http.get(f"/v1/{path}").status_code == 404
         assert len(http.get("/v1/admin/key/list").json()["items"]) == 1
         unnamed = http.get(

@@ -138,8 +138,8 @@ async def test_F71_a_replacement_that_dies_is_replaced_in_its_turn(
 
 async def in_console(node: World) -> tuple[str, str]:
     """The state and the health from which the console chooses the only database's badge."""
-    (row,) = await node_rpc(node.node, "uses")
-    return row["state"], row["health"]
+    (row,) = await node_rpc(node.node, "database list")
+    return row["cluster_state"], row["health"]
 
 
 def kill_the_first(node: World, dead: list[World]) -> None:

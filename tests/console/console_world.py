@@ -1,4 +1,4 @@
-"""What the tests of the console share: its address, its metrics, and the programs that judge."""
+"""What the tests of the console and the metrics share: a node's metrics, and the programs that judge."""
 
 from __future__ import annotations
 
@@ -40,11 +40,10 @@ def promtool(*arguments: str | Path, given: str = "") -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-async def request(w: World, path: str, **options: Any) -> httpx.Response:
-    """A GET, or a POST if it has ``json``."""
-    url = (await node_rpc(w.node, "console"))["url"]
+async def scrape(w: World) -> str:
+    url = (await node_rpc(w.node, "status"))["metrics"]
     async with httpx.AsyncClient(timeout=60, verify=False) as client:
-        return await client.request("POST" if "json" in options else "GET", url + path, **options)
+        return (await client.get(url)).raise_for_status().text
 
 
 class Metrics:
@@ -62,8 +61,7 @@ async def until_metrics(w: World, seen: Callable[[Metrics], object] = bool) -> M
     metrics = Metrics("")
     with trio.move_on_after(60):
         while True:
-            reply = await request(w, "/metrics")
-            if seen(metrics := Metrics(reply.raise_for_status().text)):
+            if seen(metrics := Metrics(await scrape(w))):
                 return metrics
             await trio.sleep(0.2)
     raise AssertionError(metrics.text)

@@ -1,10 +1,12 @@
 """Takes the picture of the console that the README and the guide show (``make screenshot``).
 
-It starts three real nodes, creates some databases, and lets most of them hibernate.
+It starts three real nodes, fills a tenant's database, and browses it while it hibernates.
 """
 
 from __future__ import annotations
 
+import json
+import random
 import tempfile
 from pathlib import Path
 from typing import Final
@@ -14,41 +16,65 @@ from playwright.sync_api import expect, sync_playwright
 
 from runtime.spawned_cluster import node_rpc
 from tests.cluster.cluster_world import cluster
-from tests.console.console_world import TABLE, program
+from tests.console.console_world import program
+from tests.node.node_world import APP, until_asleep
 
 PICTURE: Final = Path(__file__).parents[2] / "specs" / "guide" / "console.png"
-DATABASES: Final = 20
+SCHEMA: Final = """
+CREATE TABLE customers (
+  id INTEGER PRIMARY KEY, name TEXT NOT NULL, email TEXT NOT NULL UNIQUE, plan TEXT DEFAULT 'free',
+  balance REAL, country TEXT, created_at TEXT
+);
+CREATE TABLE products (id INTEGER PRIMARY KEY, title TEXT NOT NULL, cents INTEGER, image BLOB);
+CREATE TABLE orders (id INTEGER PRIMARY KEY, customer_id INTEGER REFERENCES customers, status TEXT);
+CREATE TABLE order_items (order_id REFERENCES orders, product_id REFERENCES products, amount INT);
+CREATE TABLE invoices (id INTEGER PRIMARY KEY, order_id REFERENCES orders, paid_at TEXT);
+CREATE VIEW open_orders AS SELECT * FROM orders WHERE status = 'open'"""
+FILL: Final = """
+INSERT INTO customers SELECT key + 1, value ->> 0, value ->> 1, value ->> 2, value ->> 3, value ->> 4,
+  datetime('2026-01-05', (key * 7919) || ' seconds') FROM json_each(?)"""
+FIRST: Final = "Ada Bruno Chen Dalia Emil Farah Goran Hana Ines Jonas Keiko Luca Mira Noor".split()
+LAST: Final = "Almeida Berg Costa Dubois Eze Fischer Haddad Ito Kowalski Novak Okafor Rao".split()
 
 
-def photograph(link: str) -> None:
+def customers() -> str:
+    pick, rows = random.Random(1), list[list[object]]()
+    for number in range(2480):
+        first, last = pick.choice(FIRST), pick.choice(LAST)
+        plan, balance = pick.choice(("free", "team", "pro")), pick.randrange(90_000) / 100
+        country = pick.choice(("DE", "US", "JP", "BR", "NG", "FR", None))
+        rows.append([f"{first} {last}", f"{first.lower()}{number}@example.org", plan, balance, country])
+    return json.dumps(rows)
+
+
+def photograph(gateway: str, key: str) -> None:
     with sync_playwright() as driver:
         browser = driver.chromium.launch(executable_path=program("chromium"))
-        page = browser.new_page(viewport={"width": 1200, "height": 600})
-        page.goto(link)
-        expect(page.locator("#map i")).to_have_count(DATABASES, timeout=60_000)
-        page.wait_for_timeout(6000)  # for the other nodes' counters, and the animations
-        page.screenshot(path=PICTURE, full_page=True)
+        page = browser.new_page(viewport={"width": 1360, "height": 730}, device_scale_factor=1.5)
+        page.goto(f"{gateway}/console/#key={key}")
+        page.get_by_role("link", name=f"{APP}/acme").click()
+        page.get_by_role("button", name="Filter").click()
+        page.get_by_label("Column").select_option("plan")
+        page.get_by_label("Operator").select_option("is not")
+        page.get_by_label("Value").fill("free")
+        page.get_by_role("button", name="Apply").click()
+        page.get_by_role("columnheader", name="created_at").click()
+        expect(page.locator(".pager")).to_contain_text("of 1,6")
+        expect(page.locator(".grid")).to_have_attribute("aria-busy", "false")
+        expect(page.locator(".top")).to_contain_text("Hibernating")
+        page.evaluate("document.activeElement.blur()")
+        page.screenshot(path=PICTURE)
         browser.close()
 
 
 async def main(directory: Path) -> None:
-    names = [{"node": {"name": f"db{number}"}} for number in (1, 2, 3)]
-    async with cluster(directory, hibernation_timeout="3s", each=names) as nodes:
-        for number in range(DATABASES):
-            await nodes[number % 3].execute(f"tenant-{number}", TABLE)
-
-        async def keep_busy(number: int) -> None:
-            while True:
-                await nodes[number % 3].execute(f"tenant-{number}", "INSERT INTO t VALUES (1)")
-                await trio.sleep(0.5)
-
-        async with trio.open_nursery() as clients:
-            for number in (2, 7, 15):
-                clients.start_soon(keep_busy, number)
-            await trio.sleep(10)
-            link = (await node_rpc(nodes[0], "console"))["link"]
-            await trio.to_thread.run_sync(photograph, link)
-            clients.cancel_scope.cancel()
+    async with cluster(directory) as nodes:
+        await nodes[0].execute("acme", SCHEMA)
+        await nodes[0].execute("acme", FILL, [customers()])
+        await node_rpc(nodes[0].node, "sleep", all=True)
+        await until_asleep(nodes, "acme")
+        key = (await node_rpc(nodes[0].node, "key create", scope="operator"))["key"]
+        await trio.to_thread.run_sync(photograph, nodes[0].node.gateway, key)
 
 
 if __name__ == "__main__":

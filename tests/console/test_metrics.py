@@ -1,4 +1,4 @@
-"""What real nodes count is what their clients did (R62), and who may see and do what (F200, F201)."""
+"""What real nodes count is what their clients did (R62), and a flood of scrapes harms nothing (F200)."""
 
 from __future__ import annotations
 
@@ -13,16 +13,15 @@ import psutil
 import pytest
 import trio
 
-from runtime.console.__main__ import CONNECTIONS
-from runtime.console.app import WAITING, Console
-from runtime.console.cache import Shared
+from runtime.metrics.__main__ import CONNECTIONS
+from runtime.metrics.cache import Shared
 from runtime.monitoring.monitor import NAMES, USAGE
 from runtime.spawned import children
 from runtime.spawned_cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.cluster import cluster_world
 from tests.cluster.cluster_world import cluster, die, members, until_named
-from tests.console.console_world import CONFIGS, TABLE, promtool, request, until_metrics
+from tests.console.console_world import CONFIGS, TABLE, promtool, until_metrics
 from tests.node.node_world import APP, World, inspected, until_asleep, world
 
 EACH = 30
@@ -98,36 +97,18 @@ async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
         lost = await until_metrics(member, lambda m: m("peers_live") == 2)
         assert lost("databases_without_quorum") == lost("databases_underreplicated") == 1
         assert f"! {others[0].directory.name} is down" in (await torpor(member, "status"))[1]
-        (row,) = (await request(member, "/api/top")).json()
+        (row,) = await answer(member, "databases")
         assert (row["queries"] >= 3 * EACH, row["wakes"]) == (True, 1), "they outlive the process"
 
 
 @pytest.mark.real
-async def test_F200_F201_hostile_clients_of_the_console_change_and_stop_nothing(
+async def test_F200_hostile_clients_of_the_metrics_stop_nothing(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
         await w.execute("users", TABLE)
-        assert children(w.node.pid, "runtime.console") == [], "nobody has looked yet"
-        link = await node_rpc(w.node, "console")
-        drop = {"do": "drop", "app": APP, "name": "users"}
-        for key, order, status in (
-            ("none", drop, 401),
-            (w.key, drop, 401),
-            (link["key"], {"do": "key create"}, 400),
-            (link["key"], drop | {"incarnation": "an earlier one"}, 409),
-            (link["key"], drop | {"do": "wake", "name": "typo"}, 409),
-        ):
-            headers = {"Authorization": f"Bearer {key}"}
-            assert (
-                await request(w, "/api/orders", json=order, headers=headers)
-            ).status_code == status
-        for path in ("/api/cluster", "/api/top", f"/api/databases/{APP}/users"):
-            assert link["key"] not in (await request(w, path)).raise_for_status().text
-            for host in ("evil.example", "a{b.evil.example:8081"):
-                assert (await request(w, path, headers={"Host": host})).status_code == 403
-        for path in ("/%2e%2e/app.py", "/api/databases/a/%00"):
-            assert (await request(w, path)).status_code == 404
+        assert children(w.node.pid, "runtime.metrics") == [], "nobody has looked yet"
+        url = httpx.URL((await node_rpc(w.node, "status"))["metrics"])
         async with w.client() as client:
             for number in range(20):
                 await client.get(f"/made-up-{number}")
@@ -135,15 +116,14 @@ async def test_F200_F201_hostile_clients_of_the_console_change_and_stop_nothing(
 
         async with AsyncExitStack() as mute:
             for _ in range(CONNECTIONS + 20):
-                port = httpx.URL(link["url"]).port
-                await mute.enter_async_context(await trio.open_tcp_stream("127.0.0.1", port))
+                await mute.enter_async_context(await trio.open_tcp_stream("127.0.0.1", url.port))
             assert await w.rows("users", "SELECT n FROM t") == []
             await until_metrics(w)
-        (first,) = children(w.node.pid, "runtime.console")
+        (first,) = children(w.node.pid, "runtime.metrics")
         first.kill()
-        await w.until(lambda line: line.get("event") == "console ended")
+        await w.until(lambda line: line.get("event") == "metrics ended")
         await until_metrics(w)
-        (second,) = children(w.node.pid, "runtime.console")
+        (second,) = children(w.node.pid, "runtime.metrics")
         await w.killed()
         _, left = await trio.to_thread.run_sync(psutil.wait_procs, [second], 20)
         assert all(one.status() == psutil.STATUS_ZOMBIE for one in left)
@@ -154,14 +134,7 @@ async def test_F200_F201_hostile_clients_of_the_console_change_and_stop_nothing(
         assert [one["name"] for one in await answer(w, "databases")] == ["users"]
 
 
-async def test_F201_the_key_of_the_console_is_refused_from_another_machine(tmp_path: Path) -> None:
-    afar = httpx.ASGITransport(Console(tmp_path, "k", "").application(), client=("192.0.2.7", 1))
-    async with httpx.AsyncClient(transport=afar, headers={"Authorization": "Bearer k"}) as client:
-        reply = await client.post("http://localhost/api/orders", json={"do": "decommission"})
-    assert (reply.status_code, "SSH tunnel" in reply.text) == (403, True)
-
-
-def test_F200_a_thousand_viewers_are_one_question_to_the_node() -> None:
+def test_F200_a_thousand_scrapes_are_one_question_to_the_node() -> None:
     asked: list[int] = []
 
     async def make() -> int:
@@ -175,18 +148,8 @@ def test_F200_a_thousand_viewers_are_one_question_to_the_node() -> None:
     assert set(asyncio.run(look())) == {1}
 
 
-def test_F251_only_a_few_questions_about_single_databases_wait(tmp_path: Path) -> None:
-    async def flood() -> Counter[int]:
-        transport = httpx.ASGITransport(Console(tmp_path, "k", "").application())
-        async with httpx.AsyncClient(transport=transport) as client:
-            asked = [client.get("http://localhost/api/databases/a/b") for _ in range(100)]
-            return Counter(reply.status_code for reply in await asyncio.gather(*asked))
-
-    assert asyncio.run(flood()) == {503: WAITING, 429: 100 - WAITING}
-
-
 @pytest.mark.real
-async def test_F252_the_console_shows_what_is_wrong_on_another_machine(
+async def test_F252_the_status_shows_what_is_wrong_on_another_machine(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
@@ -196,7 +159,7 @@ async def test_F252_the_console_shows_what_is_wrong_on_another_machine(
 
         async def until_shown(text: str) -> None:
             with trio.fail_after(60):
-                while text not in (await request(first, "/api/cluster")).text:  # noqa: ASYNC110
+                while text not in str(await node_rpc(first.node, "cluster status")):  # noqa: ASYNC110
                     await trio.sleep(0.2)
 
         await first.execute("users", "CREATE TABLE t AS SELECT zeroblob(2000000) AS n")

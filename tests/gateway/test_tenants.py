@@ -77,7 +77,7 @@ async def new_key(nodes: list[World], *options: str) -> str:
 
 async def _examples_work(client: httpx.AsyncClient) -> None:
     page = await client.get("/", headers={"Authorization": ""}, follow_redirects=True)
-    assert (page.status_code, page.url.path) == (200, "/docs")
+    assert (page.status_code, page.url.path) == (200, "/console/")
     answers = await tour(client)
     assert kind_of(answers.pop("post rollback")) == "already-committed"
     assert {name: one.text for name, one in answers.items() if not one.is_success} == {}

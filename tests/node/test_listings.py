@@ -9,7 +9,7 @@ import trio
 
 from runtime.node import control, execute
 from tests.cli.command import answer, torpor
-from tests.console.console_world import add_sleepers, request
+from tests.console.console_world import add_sleepers
 from tests.node.node_world import World, world
 from torpor import AsyncClient, Client
 
@@ -61,14 +61,6 @@ async def as_an_operator(w: World) -> None:
     assert "write it as APP/NAME" in str(await torpor(w, "databases", "--cursor", "d10"))
     text = (await torpor(w, "databases", "--prefix", "old/d10", "--limit", "2"))[1]
     assert f"next page: --cursor old/{D10[1]}" in text
-
-    cluster = (await request(w, "/api/cluster")).json()
-    assert [row["database"] for row in cluster["databases"]] == [f"old/{one}" for one in NAMES]
-    page = (await request(w, f"/api/cluster?prefix=old/d10&cursor=old/{D10[0]}&limit=2")).json()
-    assert [row["database"] for row in page["databases"]] == [f"old/{one}" for one in D10[1:3]]
-    assert (page["next_cursor"], page["totals"]["databases"]) == (f"old/{D10[2]}", len(NAMES))
-    for wrong in ("limit=0", "cursor=d10"):
-        assert (await request(w, f"/api/cluster?{wrong}")).status_code == 400
 
 
 @pytest.mark.real

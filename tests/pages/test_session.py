@@ -45,7 +45,7 @@ def only(text: str) -> Block:
 async def test_F143_what_the_pages_show_runs_as_it_stands(tmp_path: Path) -> None:
     async with machines(tmp_path) as m:
         await m.add(
-            only(FOUNDS), "gateway.rqlite_listen=127.0.0.1:4002", "console.listen=127.0.0.1:8081"
+            only(FOUNDS), "gateway.rqlite_listen=127.0.0.1:4002", "metrics.listen=127.0.0.1:8081"
         )
         for _ in range(2):
             await m.add(only(JOINS))

@@ -25,7 +25,7 @@ from starlette.exceptions import HTTPException
 from starlette.routing import Route, Router
 
 from runtime import operations
-from runtime.gateway.api import bodies, platform, rqlite_interface
+from runtime.gateway.api import bodies, console, platform, rqlite_interface
 from runtime.gateway.api.endpoint import (
     CALL,
     CALLER,
@@ -135,7 +135,7 @@ class Gateway:
         public = (*endpoints, *history_endpoints(sql), *Management(sql.queues).table())
         described = Description((*public, healthz, readyz))
         pages = [healthz, readyz, *described.pages(bounds)]
-        self._open = {page.path: _router([page], str) for page in pages}
+        self._open = {page.path: _router([page], str) for page in pages} | console.pages()
         self._platform = platform.Platform(config, callers, {one.path: one for one in public})
         self._keyed = _router(public, public_path)
         self._at = {(method, public_path(e.path)): e for e in public for method in e.methods}

@@ -101,9 +101,11 @@ class Search(Named, frozen=True):
 
 
 class Resolve(Named, frozen=True):
-    """A point in a database's history."""
+    """Either a point in a database's history, or the state just ``before`` the write at a
+    position."""
 
     at: Point = "now"
+    before: Short = ""
 
 
 class DeleteBookmark(Named, frozen=True):

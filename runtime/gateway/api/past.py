@@ -72,7 +72,10 @@ class Past:
 
     async def resolve(self, call: Call) -> bytes:
         body = bodies.parameters(call.body, bodies.Resolve)
-        return await self._node(call, "resolve", checked(call, body.database), at=body.at)
+        name = checked(call, body.database)
+        if body.before and body.at != NOW:
+            raise ApiError("bad-request", "give either at or before")
+        return await self._node(call, "resolve", name, at=body.at, before=body.before)
 
     async def bookmarks(self, call: Call) -> bytes:
         name = checked(call, bodies.decode(call.body, bodies.Named).database)

@@ -1,12 +1,11 @@
-"""Starts the process that serves the console and the metrics, when somebody first connects.
+"""Starts the process that serves the metrics, when somebody first connects.
 
 Whoever reaches this port never talks to the node's own process. So no flood and no fault there
-holds up a database (F200), and a console that nobody opens costs nothing.
+holds up a database (F200), and metrics that nobody requests cost nothing.
 """
 
 from __future__ import annotations
 
-import secrets
 import socket
 import subprocess
 import sys
@@ -15,7 +14,7 @@ from typing import Final
 
 import structlog
 import trio
-from attrs import Factory, frozen
+from attrs import frozen
 
 from runtime import logs
 from runtime.gateway.node_side.bind import reached_at
@@ -27,21 +26,17 @@ PAUSE_S: Final = 1.0
 """Between the end of the process and the next start."""
 STOP_S: Final = 0.3
 
-log = structlog.stdlib.get_logger("console")
+log = structlog.stdlib.get_logger("metrics")
 
 
 @frozen
-class ConsoleHost:
+class MetricsHost:
     listener: socket.socket
     data_dir: Path
-    host: str
-    """How other machines reach this one."""
-    key: str = Factory(lambda: secrets.token_urlsafe(24))
-    """Whoever has it may press the buttons. It ends with the node's process."""
 
     @property
     def url(self) -> str:
-        return f"http://{reached_at(self.listener, '127.0.0.1')}"
+        return f"http://{reached_at(self.listener, '127.0.0.1')}/metrics"
 
     async def run(self) -> None:
         """Until cancelled."""
@@ -49,17 +44,17 @@ class ConsoleHost:
             while True:
                 await trio.lowlevel.wait_readable(self.listener)
                 try:
-                    log.warning("console ended", exit_code=await self._serve())
+                    log.warning("metrics ended", exit_code=await self._serve())
                 except OSError as error:
-                    log.warning("console not started", because=str(error))
+                    log.warning("metrics not started", because=str(error))
                 await trio.sleep(PAUSE_S)
 
     async def _serve(self) -> int:
         """The process ends when its input does, so it never outlives a node that was killed."""
         descriptor = self.listener.fileno()
-        arguments = (str(descriptor), str(self.data_dir), self.host)
+        arguments = (str(descriptor), str(self.data_dir))
         process = await trio.lowlevel.open_process(
-            [sys.executable, "-m", "runtime.console", *arguments],
+            [sys.executable, "-m", "runtime.metrics", *arguments],
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             stderr=logs.descriptor(),

@@ -1,4 +1,4 @@
-"""Shares the node's responses among all viewers of the console.
+"""Shares the node's responses among all who request its metrics.
 
 However many there are, the node spends only a small part of its time on them (F200). A response is
 reused while it is fresh, and one that took longer stays fresh for longer.
@@ -9,10 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from pathlib import Path
-from typing import Any, Final, Generic, TypeVar
-
-from runtime.node import rpc
+from typing import Final, Generic, TypeVar
 
 FRESH_S: Final = (0.5, 5.0)
 """An answer is used again for at least and at most so long."""
@@ -20,11 +17,6 @@ REST: Final = 10
 """Between these bounds: so many times as long as it took."""
 
 T = TypeVar("T")
-
-
-async def request_node(data_dir: Path, do: str, **arguments: str) -> Any:
-    """As :func:`runtime.node.rpc.request`."""
-    return await asyncio.to_thread(rpc.request, data_dir, do, **arguments)
 
 
 class Shared(Generic[T]):

@@ -1,0 +1,174 @@
+// The SQL editor: CodeMirror, with completion from the schema.
+import { useLoad, viewer } from "./api.js";
+import { Grid, pageSize, visible } from "./grid.js";
+import { cell, namesOf, PREVIEW, quoted } from "./sql.js";
+import { Button, counted, Empty, Icon, Notice, Pending, sentence, usePage } from "./ui.js";
+import { html, useEffect, useRef, useState } from "./vendor/core.js";
+
+const RUN = /Mac/.test(navigator.platform) ? "⌘ ↵" : "Ctrl ↵";
+
+export function Editor({ db }) {
+  const library = useLoad(() => import("./vendor/codemirror.js"), []);
+  const names = useLoad((signal) => namesOf(db, signal), []);
+  const [outcome, setOutcome] = useState();
+  const [editor, setEditor] = useState();
+  const host = useRef();
+  const running = useRef(false);
+
+  async function run(sql) {
+    if (running.current || !sql.trim()) return;
+    running.current = true;
+    setOutcome({ running: true });
+    const began = performance.now();
+    try {
+      const response = await db.run(sql);
+      const results = response.results ?? [response];
+      setOutcome({ results, began, ms: Math.round(performance.now() - began), asleep: response.asleep });
+      if (results.some((one) => "rows_affected" in one)) names.reload();
+    } catch (error) {
+      setOutcome({ error });
+    }
+    running.current = false;
+  }
+  useEffect(() => {
+    if (!library.data) return;
+    const made = mount(library.data, host.current, `torpor.draft.${db.title}`, run);
+    setEditor(made);
+    return made.destroy;
+  }, [library.data]);
+  useEffect(() => void (names.data && editor?.complete(names.data)), [editor, names.data]);
+
+  return html`
+    <div class="workspace">
+      <aside class="pane wide" aria-label="Schema">
+        <h1>SQL editor</h1>
+        <div class="entries">
+          ${[...(names.data ?? [])].slice(0, 500).map(([table, columns]) => html`<${Outline} key=${table} table=${table} columns=${columns} />`)}
+          <${Pending} of=${names} />
+        </div>
+      </aside>
+      <section class="work">
+        <div class="editor" ref=${host}></div>
+        <div class="toolbar">
+          <${Button} kind="primary" icon="Play" off=${!editor || outcome?.running} onClick=${() => run(editor.text())}>Run<kbd>${RUN}</kbd><//>
+          <span class="grow"></span>
+          <small>${db.at || viewer.scope === "read" ? "Read-only" : "Writes take effect at once"}</small>
+        </div>
+        ${library.error ? html`<div class="padded"><${Pending} of=${library} /></div>` : html`<${Outcome} key=${outcome?.began} ...${outcome} />`}
+      </section>
+    </div>`;
+}
+
+function Outline({ table, columns }) {
+  const [open, setOpen] = useState(false);
+  return html`
+    <details onToggle=${(event) => setOpen(event.target.open)}>
+      <summary><${Icon} name="ChevronRight" /><span>${visible(table)}</span></summary>
+      ${open && columns.map(([name, type]) => html`<p><span>${visible(name)}</span><small>${visible(type)}</small></p>`)}
+    </details>`;
+}
+
+function Outcome({ running, error, results, ms, asleep }) {
+  const [chosen, choose] = useState((results?.length ?? 0) - 1);
+  const result = results?.[chosen];
+  const columns = (result?.columns ?? []).map((name, at) => ({ name, type: result.types[at] }));
+  const [rows, pager, offset] = usePage(result?.rows ?? [], pageSize(columns), chosen);
+  if (running) return html`<p class="pending" role="status">Running…</p>`;
+  if (error) {
+    return html`<div class="padded"><${Notice} tone="bad">${sentence(error.message)}${error.unknown && " A write may have taken effect."}<//></div>`;
+  }
+  if (!result) return html`<${Empty} icon="SquareTerminal" title="Run a statement">With a selection, only that runs. A read does not wake the database.<//>`;
+  const summary = [
+    columns.length > 0 && counted(result.rows.length, "row"),
+    "rows_affected" in result && `${counted(result.rows_affected.value, "row")} changed`,
+    `${ms} ms`,
+    asleep && "read without waking",
+  ];
+  return html`
+    <div class="toolbar">
+      ${results.length > 1 && html`
+        <select aria-label="Statement" value=${chosen} onChange=${(event) => choose(+event.target.value)}>
+          ${results.map((_, at) => html`<option value=${at}>Statement ${at + 1} of ${results.length}</option>`)}
+        </select>`}
+      <span class="done" id="summary" role="status"><${Icon} name="Check" />${summary.filter(Boolean).join(" · ")}</span>
+      <span class="grow"></span>
+      ${result.rows?.length > pageSize(columns) && pager}
+    </div>
+    ${columns.length > 0 && html`
+      <${Grid} key=${chosen} label="Result" columns=${columns} offset=${offset} rows=${rows.map((row) => row.map((value) => cell(value, PREVIEW)))}
+        more=${async (row, column, most) => cell(rows[row][column], most)} />`}`;
+}
+
+/** The text is kept for this tab under the name `draft`. */
+function mount(cm, host, draft, run) {
+  const { tags } = cm;
+  const language = new cm.Compartment();
+  const color = (name, ...tag) => ({ tag, color: `var(--${name})` });
+  const view = new cm.EditorView({
+    // In a shadow root, CodeMirror needs no style element, which the page's policy forbids.
+    parent: host.attachShadow({ mode: "open" }),
+    doc: sessionStorage.getItem(draft) ?? "",
+    extensions: [
+      cm.keymap.of([
+        { key: "Mod-Enter", run: () => (run(text()), true) },
+        { key: "Tab", run: cm.acceptCompletion }, // otherwise it leaves the editor
+        ...cm.closeBracketsKeymap, ...cm.defaultKeymap, ...cm.historyKeymap,
+      ]),
+      language.of(cm.sql({ dialect: cm.SQLite })),
+      cm.lineNumbers(), cm.history(), cm.closeBrackets(), cm.bracketMatching(), cm.highlightSpecialChars(),
+      cm.autocompletion({ icons: false }),
+      cm.placeholder("SELECT * FROM …"),
+      cm.EditorView.lineWrapping,
+      cm.EditorView.contentAttributes.of({ "aria-label": "SQL" }),
+      cm.EditorView.updateListener.of(({ docChanged, state }) => docChanged && state.doc.length < 1 << 18 && sessionStorage.setItem(draft, state.doc)),
+      cm.syntaxHighlighting(cm.HighlightStyle.define([
+        color("accent", tags.keyword), color("good", tags.string), color("number", tags.number, tags.bool, tags.null),
+        color("warn", tags.typeName, tags.standard(tags.name)), color("dim", tags.comment), color("text", tags.special(tags.string)),
+      ])),
+      cm.EditorView.theme({
+        "&": { height: "100%" },
+        "&.cm-focused": { outline: "none" },
+        ".cm-scroller": { font: "inherit" },
+        ".cm-content": { padding: "14px 0", caretColor: "var(--text)" },
+        ".cm-gutters": { background: "none", border: "none", color: "var(--dim)", padding: "0 8px 0 12px" },
+        ".cm-placeholder": { color: "var(--dim)" },
+        ".cm-tooltip": { background: "var(--surface)", border: "1px solid var(--line)", borderRadius: "8px", boxShadow: "var(--shadow)", padding: "4px" },
+        ".cm-tooltip.cm-tooltip-autocomplete > ul": { font: "inherit", maxHeight: "13em" },
+        ".cm-tooltip.cm-tooltip-autocomplete > ul > li": { padding: "4px 8px", borderRadius: "5px", display: "flex", justifyContent: "space-between", gap: "24px" },
+        ".cm-tooltip.cm-tooltip-autocomplete > ul > li[aria-selected]": { background: "var(--accent-soft)", color: "var(--text)" },
+        ".cm-completionMatchedText": { textDecoration: "none", color: "var(--accent)", fontWeight: 600 },
+        ".cm-completionDetail": { fontStyle: "normal", color: "var(--dim)" },
+      }),
+    ],
+  });
+  view.focus();
+
+  /** The selection, or else everything. */
+  function text() {
+    const { from, to, empty } = view.state.selection.main;
+    return empty ? view.state.doc.toString() : view.state.sliceDoc(from, to);
+  }
+
+  function complete(names) {
+    // CodeMirror puts quotes around a name without escaping those inside, so such names are not offered.
+    const offered = (name) => /^[^"`'\]\\\p{C}]+$/u.test(name);
+    const keywords = new Set(cm.SQLite.spec.keywords.split(" "));
+    const option = (label, detail, boost) => ({ label, detail, boost, apply: /^[a-z_]\w*$/i.test(label) && !keywords.has(label.toLowerCase()) ? label : quoted(label) });
+    const tables = [...names].filter(([table]) => offered(table)).map(([table, columns]) => ({
+      self: option(table, "table", 1),
+      children: columns.filter(([name]) => offered(name)).map(([name, type]) => option(name, visible(type), 2)),
+    }));
+    const schema = Object.fromEntries(tables.map((one) => [one.self.label.replaceAll(".", "\\."), one]));
+    const support = cm.sql({ dialect: cm.SQLite, schema, upperCaseKeywords: true });
+    // CodeMirror offers columns only after "table.". Add those of each table that the text names.
+    const columns = cm.ifNotIn(["QuotedIdentifier", "String", "LineComment", "BlockComment"], (context) => {
+      const word = context.matchBefore(/[\w.]*/);
+      if (word.text.includes(".") || !(word.text || context.explicit)) return null;
+      const all = context.state.doc.toString().toLowerCase();
+      const options = tables.filter((one) => all.includes(one.self.label.toLowerCase())).flatMap((one) => one.children);
+      return { from: word.from, options, validFor: /^\w*$/ };
+    });
+    view.dispatch({ effects: language.reconfigure([support, support.language.data.of({ autocomplete: columns })]) });
+  }
+  return { text, complete, destroy: () => view.destroy() };
+}

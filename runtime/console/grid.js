@@ -1,0 +1,123 @@
+// Rows in a grid, for a table and for the result of a statement; and one row in full.
+import { literal, PREVIEW } from "./sql.js";
+import { Button, bytes, Copy, count, Failure, Icon, modal } from "./ui.js";
+import { html, useLayoutEffect, useRef, useState } from "./vendor/core.js";
+
+const SHOWN = 1 << 18; // The most bytes of one value that are laid out.
+
+/** Rows of a page: fewer of a very wide table, whose cells would stall the browser. */
+export const pageSize = (columns) => Math.max(5, Math.min(50, Math.floor(5000 / columns.length)));
+
+/** Replaces characters that are invisible, or that reorder their neighbours. `lines`: keeps line ends and tabs. */
+export function visible(text, lines = false) {
+  return text.replace(/[\0-\x1f\x7f-\x9f\u061c\u200b\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff]/g, (char) => {
+    const code = char.charCodeAt(0);
+    if (lines && "\n\t".includes(char)) return char;
+    return char === "\n" ? "↵" : code < 32 ? String.fromCharCode(0x2400 + code) : `‹U+${code.toString(16).toUpperCase().padStart(4, "0")}›`;
+  });
+}
+
+function brief({ type, text, size, cut }) {
+  if (type === "blob") return html`<small>${bytes(size)}</small> ${text.slice(0, 24)}${text.length > 24 && "…"}`;
+  if (text === "") return html`<small>empty</small>`;
+  return visible(text.slice(0, PREVIEW)) + (cut || text.length > PREVIEW ? "…" : "");
+}
+
+/**
+ * One stop for Tab. The arrow keys move between cells, and Enter sorts by a heading or opens a row.
+ * `columns`: {name, type, key, refers}. `rows`: arrays of cells. `follow(column, value)`: the address of a parent row.
+ * `more(row, column, bytes)`: resolves to a longer cell for one that is cut.
+ */
+export function Grid({ label, columns, rows, offset, busy, sort, descending, onSort, follow, more }) {
+  const table = useRef();
+  const stop = () => table.current.querySelector('[tabindex="0"]');
+  useLayoutEffect(() => void (stop() || (table.current.rows[0].cells[1].tabIndex = 0)));
+  useLayoutEffect(() => void (table.current.parentNode.scrollTop = 0), [offset]);
+
+  function focused({ target }) {
+    if (stop()) stop().tabIndex = -1;
+    target.tabIndex = 0;
+  }
+  function activate(target) {
+    const [row, column] = [target.parentNode.rowIndex - 1, target.cellIndex - 1];
+    if (row < 0) return column >= 0 && onSort?.(columns[column].name);
+    const title = `Row ${count(offset + row + 1)}`;
+    modal(title, "sheet", (close) => html`
+      <section>
+        <header><h2>${title}</h2><${Button} kind="quiet" icon="X" label="Close" onClick=${() => close()} /></header>
+        <dl>${columns.map((one, at) => html`
+          <${Value} column=${one} first=${rows[row][at]} chosen=${at === column} follow=${follow} more=${(most) => more(row, at, most)} />`)}
+        </dl>
+      </section>`);
+  }
+  function pressed(event) {
+    const { target, key } = event;
+    const [row, column] = [target.parentNode.rowIndex, target.cellIndex];
+    const to = {
+      ArrowUp: [row - 1, column], ArrowDown: [row + 1, column], ArrowLeft: [row, column - 1], ArrowRight: [row, column + 1],
+      PageUp: [Math.max(0, row - 10), column], PageDown: [Math.min(rows.length, row + 10), column],
+      Home: [row, 1], End: [row, columns.length],
+    }[key];
+    if (event.altKey || !(to || key === "Enter" || key === " ")) return;
+    event.preventDefault();
+    if (to) table.current.rows[to[0]]?.cells[Math.max(1, to[1])]?.focus();
+    else activate(target);
+  }
+  function clicked(event) {
+    const target = event.target.closest("th, td");
+    if (target && (target.tagName === "TH" || event.detail === 2 || event.pointerType === "touch")) activate(target);
+  }
+
+  const numeric = columns.map((_, at) => /integer|real/.test(rows.find((row) => row[at].type !== "null")?.[at].type));
+  return html`
+    <div class="grid" aria-busy=${!!busy}>
+      <table ref=${table} role="grid" aria-label=${label} aria-readonly="true" onKeyDown=${pressed} onClick=${clicked} onFocusIn=${focused}>
+        <thead><tr>
+          <th aria-label="Row"></th>
+          ${columns.map((one, at) => html`
+            <th tabindex="-1" scope="col" class="${onSort ? "sorts" : ""} ${numeric[at] ? "number" : ""}"
+              aria-sort=${one.name === sort ? (descending ? "descending" : "ascending") : undefined}>
+              <div>
+                ${one.key > 0 && html`<${Icon} name="KeyRound" />`}<b>${visible(one.name)}</b><small>${visible(one.type)}</small>
+                ${onSort && html`<${Icon} name=${one.name !== sort ? "ChevronsUpDown" : descending ? "ArrowDown" : "ArrowUp"} />`}
+              </div>
+            </th>`)}
+        </tr></thead>
+        <tbody>
+          ${rows.map((row, at) => html`
+            <tr>
+              <th scope="row" title="Open this row">${offset + at + 1}</th>
+              ${row.map((one) => html`<td tabindex="-1" class=${one.type}>${brief(one)}</td>`)}
+            </tr>`)}
+        </tbody>
+      </table>
+      ${!rows.length && html`<p class="pending">No rows.</p>`}
+    </div>`;
+}
+
+function Value({ column, first, chosen, follow, more }) {
+  const [{ cell, error, loaded }, set] = useState({ cell: first });
+  const load = () => more(SHOWN).then((cell) => set({ cell, loaded: true }), (error) => set({ cell, error }));
+  const element = useRef();
+  useLayoutEffect(() => {
+    if (chosen) queueMicrotask(() => element.current.scrollIntoView({ block: "nearest" }));
+    if (chosen && cell.cut) load();
+  }, []);
+  const text = cell.type === "blob" ? cell.text : visible(cell.text.slice(0, SHOWN), true);
+  const partial = cell.cut || (cell.type === "text" && cell.text.length > SHOWN);
+  return html`
+    <div ref=${element} class=${chosen ? "chosen" : ""}>
+      <dt>
+        <b>${visible(column.name)}</b><small>${cell.type}${cell.size !== undefined && ` · ${bytes(cell.size)}`}</small>
+        ${column.refers && !partial && cell.type !== "null" && html`
+          <${Button} kind="quiet" icon="ArrowRight" href=${follow(column, literal(cell))}>${visible(column.refers.table)}<//>`}
+        ${cell.cut && !loaded && html`<${Button} kind="quiet" onClick=${load}>Show more<//>`}
+        ${!cell.cut && cell.type !== "null" && html`<${Copy} text=${cell.text} label="Copy the value" />`}
+      </dt>
+      <dd>
+        <pre class=${cell.type}>${text}${partial && "…"}</pre>
+        ${partial && html`<small>This is only its beginning.</small>`}
+        <${Failure} error=${error} />
+      </dd>
+    </div>`;
+}

@@ -1,0 +1,128 @@
+// A database's history: its writes, its bookmarks, and the way back to any of them.
+import { useLoad } from "./api.js";
+import { visible } from "./grid.js";
+import { Button, Empty, Field, go, Icon, linkTo, List, moment, Notice, Page, Pending, prompt, Search, since, toast } from "./ui.js";
+import { html, useEffect, useState } from "./vendor/core.js";
+
+const PAGE = 50;
+
+/** A point is {at}, or {before} the write at a position. */
+const described = ({ at, before }) => (before ? `just before the write at ${before}` : at === "now" ? "now" : `at ${at}`);
+const resolved = async (db, point) => (await db.get("resolve", point)).position;
+
+export async function fork(db, point = { at: "now" }) {
+  const made = await prompt({
+    title: `Fork ${db.title}`,
+    verb: "Create fork",
+    body: html`
+      <p>A fork is a new database with the contents ${point.at === "now" ? "that this one has" : "that this one had"} ${described(point)}. This one does not change.</p>
+      <${Field} label="Name" name="name" defaultValue=${`${db.name}-fork`} required />
+      <${Field} label="Drop it after" name="ttl" options=${[["", "Never"], ["1h", "1 hour"], ["1d", "1 day"], ["7d", "7 days"]]} />`,
+    submit: async ({ name, ttl }) => db.post("fork", { name, ttl: ttl || null, at: point.at ?? (await resolved(db, point)) }),
+  });
+  if (made) go(linkTo({ app: db.app, name: made.database }, "history"));
+  if (made) toast(`${db.app}/${made.database} was created`);
+}
+
+export function History({ db, id }) {
+  const [typed, setTyped] = useState("");
+  const [{ grep, cursors }, setView] = useState({ grep: "", cursors: [] });
+  useEffect(() => {
+    const timer = setTimeout(() => typed !== grep && setView({ grep: typed, cursors: [] }), 250);
+    return () => clearTimeout(timer);
+  }, [typed]);
+  const log = useLoad((signal) => db.get("history", { grep, cursor: cursors.at(-1), limit: PAGE }, signal), [grep, cursors]);
+  const marks = useLoad((signal) => db.get("bookmarks", {}, signal), []);
+  // Kept for the tab, so that one can check the tables and then still undo.
+  const stored = `torpor.restored.${id}`;
+  const [restored, setRestored] = useState(() => JSON.parse(sessionStorage.getItem(stored)));
+
+  async function restore(point, entry, undoes) {
+    const done = await prompt({
+      title: undoes ? "Undo the restore" : `Restore ${db.title}`,
+      verb: undoes ? "Undo" : "Restore",
+      danger: true,
+      body: html`
+        <p>The database goes back to its state ${described(point)}. <b>All later writes are undone too</b>, including those of other clients. They stay in history, so you can undo this.</p>
+        ${entry && html`<div class="code"><pre>${statements(entry)}</pre></div>`}`,
+      submit: () => db.post("restore", point),
+    });
+    if (!done) return;
+    sessionStorage.setItem(stored, JSON.stringify(done));
+    setRestored(done);
+    setView({ grep, cursors: [] });
+    log.reload();
+  }
+  const browse = (point) => resolved(db, point).then((at) => go(linkTo(db, "tables", { at })), (error) => toast(error.message, "bad"));
+  const bookmark = () => prompt({
+    title: "Add a bookmark",
+    verb: "Add",
+    body: html`<p>It keeps the present state beyond the retention, until you delete it. One of the same name is moved.</p>
+      <${Field} label="Name" name="name" placeholder="before-deploy" required />`,
+    submit: ({ name }) => db.post("bookmark", { name }),
+  }).then(marks.reload);
+  const unmark = (name) => prompt({
+    title: `Delete the bookmark ${name}`,
+    verb: "Delete",
+    danger: true,
+    body: html`<p>If its state is older than the retention, it is lost.</p>`,
+    submit: () => db.post("delete-bookmark", { name }),
+  }).then(marks.reload);
+  const travel = () => prompt({
+    title: "Go to a time",
+    verb: "Continue",
+    body: html`
+      <${Field} label="Time, in your time zone" name="time" type="datetime-local" step="1" required />
+      <${Field} label="Then" name="then" options=${[["browse", "Browse its tables"], ["fork", "Fork it"], ["restore", "Restore it"]]} />`,
+    submit: async ({ time, then }) => [then, await resolved(db, { at: new Date(time).toISOString() })],
+  }).then((chosen) => chosen && { browse, restore, fork: (point) => fork(db, point) }[chosen[0]]({ at: chosen[1] }));
+
+  const actions = (point, entry) => html`
+    <${Button} kind="quiet" icon="Eye" label=${`Browse the state ${described(point)}`} onClick=${() => browse(point)} />
+    <${Button} kind="quiet" icon="GitBranch" label=${`Fork the state ${described(point)}`} onClick=${() => fork(db, point)} />
+    <${Button} icon="Undo2" label=${`Restore the state ${described(point)}`} onClick=${() => restore(point, entry)}>Restore<//>`;
+  const bookmarks = Object.entries(marks.data?.bookmarks ?? {});
+  const entries = log.data?.entries ?? [];
+  return html`
+    <${Page} title="History" about="Every write is a restore point. Find the wrong one, and go back to just before it." actions=${html`
+      <${Button} icon="History" onClick=${travel}>Go to a time<//>
+      <${Button} icon="Bookmark" onClick=${bookmark}>Bookmark<//>
+      <${Button} icon="GitBranch" kind="primary" onClick=${() => fork(db)}>Fork<//>`}>
+      ${restored && html`
+        <${Notice} tone="good" action=${html`<${Button} icon="Undo2" onClick=${() => restore({ at: restored.undo }, null, true)}>Undo<//>`}>
+          Restored to <b>${restored.position}</b>. What it had before is at <b>${restored.undo}</b>.
+        <//>`}
+      ${bookmarks.length > 0 && html`
+        <div class="card">
+          <${List} label="Bookmarks" rows=${bookmarks} columns=${[
+            ["Bookmark", ([name]) => html`<span class="named"><${Icon} name="Bookmark" />${name}</span>`, "fill"],
+            ["Position", ([, position]) => position, "mono dim wide"],
+            ["", ([name]) => html`<div class="row end">
+              <${Button} kind="quiet" icon="Trash2" label=${`Delete the bookmark ${name}`} onClick=${() => unmark(name)} />${actions({ at: name })}</div>`],
+          ]} />
+        </div>`}
+      <div class="card" aria-busy=${log.loading || typed !== grep}>
+        <div class="toolbar">
+          <${Search} label="Search statements" value=${typed} onInput=${setTyped} />
+          <span class="grow"></span>
+          <${Button} icon="ChevronLeft" label="Newer" off=${!cursors.length} onClick=${() => setView({ grep, cursors: cursors.slice(0, -1) })} />
+          <${Button} icon="ChevronRight" label="Older" off=${log.loading || !log.data?.next_cursor} onClick=${() => setView({ grep, cursors: [...cursors, log.data.next_cursor] })} />
+          <${Button} icon="RefreshCw" label="Refresh" onClick=${log.reload} />
+        </div>
+        <${Pending} of=${log} />
+        ${log.data?.gaps.length > 0 && html`<${Notice} tone="warn">These parts could not be searched: ${log.data.gaps.join(", ")}<//>`}
+        ${entries.length > 0 && html`
+          <${List} label="Writes" rows=${entries} id=${(one) => one.position} columns=${[
+            ["Time", (one) => html`<time title=${moment(one.time)}>${clock(one.time)}</time><small>${since(one.time)}</small>`, "stacked"],
+            ["Statements", (one) => html`<pre>${statements(one)}</pre>`, "fill"],
+            ["Key", (one) => one.keys.join(" "), "mono dim wide"],
+            ["Position", (one) => one.position, "mono dim wide"],
+            ["Just before it", (one) => html`<div class="row end">${actions({ before: one.position }, one)}</div>`, "number actions"],
+          ]} />`}
+        ${log.data && !entries.length && html`<${Empty} icon="History" title=${grep ? "No write matches" : "No writes yet"} />`}
+      </div>
+    <//>`;
+}
+
+const clock = (unix) => new Date(unix * 1000).toLocaleString([], { month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
+const statements = (entry) => entry.statements.map((one) => visible(one.replace(/\s+/g, " "))).join("\n");

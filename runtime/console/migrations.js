@@ -1,0 +1,76 @@
+// The progress of each set of migrations over its databases.
+import { admin, useLoad } from "./api.js";
+import { visible } from "./grid.js";
+import { Badge, Button, count, counted, Empty, linkTo, List, Page, Pending, prompt, report, sentence, toast } from "./ui.js";
+import { html } from "./vendor/core.js";
+
+const STATES = {
+  rolling: ["Rolling out", "calm"],
+  paused: ["Paused", "warn"],
+  done: ["Done", "good"],
+  undoing: ["Undoing", "warn"],
+  undone: ["Undone", "plain"],
+};
+
+export function Migrations() {
+  const sets = useLoad((signal) => admin.get("migration/list", {}, signal), [], 2000);
+  return html`
+    <${Page} title="Migrations" about="Each tenant's schema. A hibernating database migrates when it is next used.">
+      <${Pending} of=${sets} />
+      ${sets.data?.items.map((set) => html`<${Rollout} key=${`${set.app}/${set.match}`} set=${set} onChange=${sets.reload} />`)}
+      ${sets.data?.items.length === 0 && html`
+        <div class="card">
+          <${Empty} icon="Layers" title="No migrations yet">Push a folder of them: <code>torpor migrate push DIR --match 'shop/t-*'</code><//>
+        </div>`}
+    <//>`;
+}
+
+function Rollout({ set, onChange }) {
+  const { app, match, state, migrations, databases, current, failures } = set;
+  const title = `${app}/${match}`;
+  const order = (verb) => report(admin.post(`migration/${verb}`, { app, match })).then(onChange);
+  const undo = () => prompt({
+    title: `Undo the last push to ${title}`,
+    verb: "Undo",
+    danger: true,
+    type: title,
+    body: html`<p>Each database that it has migrated is restored to just before that.</p>`,
+    submit: () => admin.post("migration/undo", { app, match }),
+  }).then((done) => done && (toast(done.detail), onChange()));
+  const parts = [
+    ["good", "up to date", current],
+    ["bad", "failed", failures.length],
+    ["warn", "unknown", set.unknown],
+    ["plain", "waiting", Math.max(0, databases - current - failures.length - set.unknown)],
+  ].filter(([, , n]) => n);
+  const having = (number) => set.schemas.reduce((total, one) => total + (one.number >= number ? one.databases : 0), 0);
+  const newest = migrations.map((name, at) => [at + 1, name]).reverse().slice(0, 10);
+  return html`
+    <section class="card rollout" aria-label=${title}>
+      <div class="setting">
+        <div><h2 class="row"><code>${title}</code><${Badge} tone=${STATES[state][1]}>${STATES[state][0]}<//></h2><p>${sentence(set.detail)}</p></div>
+        <div class="row">
+          ${!state.startsWith("undo") && html`<${Button} icon="Undo2" onClick=${undo}>Undo<//>`}
+          ${state === "rolling" && html`<${Button} icon="Pause" onClick=${() => order("pause")}>Pause<//>`}
+          ${state === "paused" && html`<${Button} kind="primary" icon="Play" onClick=${() => order("resume")}>Resume<//>`}
+        </div>
+      </div>
+      <div class="progress">
+        <p><b>${count(current)}</b> of ${counted(databases, "database")}</p>
+        <div role="progressbar" aria-label="Databases that are up to date" aria-valuemax=${databases} aria-valuenow=${current}>
+          ${parts.map(([tone, , n]) => html`<i class=${tone} style=${{ flexGrow: n }}></i>`)}
+        </div>
+        <div class="row">${parts.map(([tone, text, n]) => html`<${Badge} tone=${tone}>${count(n)} ${text}<//>`)}</div>
+      </div>
+      ${failures.length > 0 && html`
+        <${List} label="Failures" rows=${failures} columns=${[
+          ["Failed", ({ database }) => html`<a href=${linkTo({ app, name: database }, "sql")}>${database}</a>`],
+          ["Error", ({ error }) => html`<pre>${visible(error, true)}</pre>`, "fill"],
+        ]} />`}
+      <${List} label="Migrations" rows=${newest} columns=${[
+        ["#", ([number]) => number, "dim"],
+        [migrations.length > newest.length ? `The newest ${newest.length} migrations` : "Migration", ([, name]) => visible(name), "mono fill"],
+        ["Applied to", ([number]) => `${count(having(number))} of ${count(databases)}`, "number"],
+      ]} />
+    </section>`;
+}

@@ -1,0 +1,99 @@
+// The cluster's nodes and problems, worst first (F496).
+import { admin, useLoad } from "./api.js";
+import { ago, Badge, Button, bytes, count, counted, Icon, List, Notice, Page, Pending, prompt, toast } from "./ui.js";
+import { html } from "./vendor/core.js";
+
+const STATES = [
+  ["Down", "bad", (node) => !node.live],
+  ["Unhealthy", "bad", (node) => node.unhealthy],
+  ["Not responding", "warn", (node, problems) => problems.some((one) => one.kind === "unresponsive" && one.node === node.name)],
+  ["Decommissioning", "calm", (node) => node.decommissioning],
+  ["Up", "good", () => true],
+];
+
+/** The top bar's summary of `useLoad(status)`: {tone, short}, and `alarm` if every page must show it. */
+export function verdict({ data, error }) {
+  if (error) return { tone: "bad", short: "No status", alarm: `What you see may be old. ${error.message}` };
+  if (!data) return null;
+  const down = data.peers.filter((node) => !node.live).map((node) => node.name);
+  const problems = data.problems.filter((one) => one.severity !== "info");
+  const critical = problems.find((one) => one.severity === "critical");
+  if (down.length) {
+    const alarm = `${down.join(", ")} ${down.length > 1 ? "are" : "is"} down.`;
+    return { tone: "bad", short: `${counted(down.length, "node")} down`, alarm };
+  }
+  const unhealthy = data.peers.find((node) => node.unhealthy);
+  if (unhealthy) return { tone: "bad", short: "Unhealthy node", alarm: `${unhealthy.name} is unhealthy: ${unhealthy.unhealthy_reason}` };
+  if (problems.length) return { tone: critical ? "bad" : "warn", short: counted(problems.length, "problem"), alarm: critical?.text };
+  return { tone: "good", short: `${counted(data.peers.length, "node")} up` };
+}
+
+const Meter = ({ part, whole, children }) => html`
+  <span>${children}</span><meter min="0" max=${whole} value=${part} high=${0.9 * whole} optimum="0" aria-hidden="true"></meter>`;
+
+function Chart({ title, values, format }) {
+  const most = Math.max(...values);
+  const line = values.map((value, at) => `${at},${38 - (36 * value) / (most || 1)}`).join(" ");
+  return html`
+    <figure class="card chart">
+      <figcaption><span>${title}</span><b>${format(values.at(-1))}</b><small>at most ${format(most)} in 15 minutes</small></figcaption>
+      <svg viewBox="0 0 ${values.length - 1} 40" preserveAspectRatio="none" aria-hidden="true">
+        <polygon points="0,40 ${line} ${values.length - 1},40" /><polyline points=${line} />
+      </svg>
+    </figure>`;
+}
+
+export function Nodes({ cluster }) {
+  const usage = useLoad((signal) => admin.get("node/usage", {}, signal), [], 3000);
+  if (!cluster.data) return html`<${Page} title="Nodes"><${Pending} of=${cluster} /><//>`;
+  const { peers, problems, name } = cluster.data;
+  const nodes = peers
+    .map((node) => ({ ...node, rank: STATES.findIndex(([, , is]) => is(node, problems)), uses: usage.data?.machines[node.peer] }))
+    .sort((a, b) => a.rank - b.rank || a.name.localeCompare(b.name, "en", { numeric: true }));
+
+  const change = (node, verb, text, path, more, danger) => prompt({
+    title: `${verb} ${node.name}`,
+    verb,
+    danger,
+    type: danger && node.name,
+    body: html`<p>${text}</p>`,
+    submit: () => admin.post(`node/${path}`, { peer: node.peer, ...more }),
+  }).then((done) => done && (toast(done.detail), cluster.reload()));
+  function action(node) {
+    const how = !node.live
+      ? ["Retire", "Only if its machine will not come back. It can never rejoin under its id, and its replicas are given up.", "retire", {}, true]
+      : node.decommissioning
+        ? ["Keep", "It stays in the cluster, with the replicas that it still has.", "decommission", { undo: true }]
+        : ["Decommission", "Its replicas move to other nodes while it serves. Then you can stop and retire it.", "decommission"];
+    return html`<${Button} kind=${node.live ? "quiet" : ""} label=${`${how[0]} ${node.name}`} onClick=${() => change(node, ...how)}>${how[0]}<//>`;
+  }
+  const state = (node) => html`
+    <${Badge} tone=${STATES[node.rank][1]}>${STATES[node.rank][0]}<//>
+    ${!node.live && node.last_seen_s !== null && html`<small>last seen ${ago(node.last_seen_s)}</small>`}
+    ${node.live && node.unhealthy && html`<small class="reason">${node.unhealthy_reason}</small>`}`;
+  return html`
+    <${Page} title="Nodes" about="As ${name} sees them.">
+      <${Pending} of=${cluster} />
+      <div class="card">
+        <${List} label="Nodes" rows=${nodes} id=${(node) => node.peer} columns=${[
+          ["Node", (node) => html`<b class="named"><${Icon} name="Server" />${node.name}</b>${node.zone && html`<small>zone ${node.zone}</small>`}`, "stacked"],
+          ["State", state, "stacked"],
+          ["Version", (node) => node.version || "–", "mono"],
+          ["Replicas", (node) => count(node.databases), "number wide"],
+          ["Awake", ({ uses }) => uses && html`<${Meter} part=${uses.awake} whole=${uses.most_awake}>${count(uses.awake)} of ${count(uses.most_awake)}<//>`, "stacked wide"],
+          ["Disk", ({ uses }) => uses && html`<${Meter} part=${uses.disk_size_bytes - uses.disk_free_bytes} whole=${uses.disk_size_bytes}>${bytes(uses.disk_free_bytes)} free<//>`, "stacked wide"],
+          ["Memory", ({ uses }) => uses && bytes(uses.rqlited_resident_memory_bytes), "number wide"],
+          ["", action, "number"],
+        ]} />
+      </div>
+      ${problems.length > 0 && html`
+        <section class="problems" aria-label="Problems">
+          ${problems.map((one) => html`<${Notice} tone=${{ critical: "bad", warning: "warn" }[one.severity]}>${one.text}<//>`)}
+        </section>`}
+      ${usage.data && html`
+        <div class="charts">
+          <${Chart} title="Requests a second" values=${usage.data.requests} format=${(n) => count((n / usage.data.step_s).toFixed(1))} />
+          <${Chart} title="Awake databases" values=${usage.data.awake} format=${count} />
+        </div>`}
+    <//>`;
+}

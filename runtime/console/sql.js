@@ -1,0 +1,154 @@
+// The SQL that the console writes, and the values that come back (F495).
+// A name gets into a statement only through `quoted`, and a value only as an argument.
+import { LosslessNumber } from "./vendor/core.js";
+
+export const PREVIEW = 256; // Bytes of each value that a page of a table fetches.
+export const COUNTED = 100_000; // Rows are counted up to here, so that a large table opens at once.
+
+export const quoted = (name) => `"${name.replaceAll('"', '""')}"`;
+
+// Values. A cell is {type, text}, with `size` in bytes for a text or a blob, and `cut` if `text` is only its beginning.
+
+const fromHex = (hex) => Uint8Array.from(hex.match(/../g) ?? [], (pair) => parseInt(pair, 16));
+const fromBase64 = (text) => Uint8Array.from(atob(text), (char) => char.charCodeAt(0));
+const toHex = (bytes) => Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
+const decoded = (bytes, options) => new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes, options);
+
+/** The cell for a value of a response. `most`: the bytes of a blob that are decoded. */
+export function cell(value, most = Infinity) {
+  if (value === null) return { type: "null", text: "NULL" };
+  if (typeof value === "string") return { type: "text", text: value };
+  if (value instanceof LosslessNumber) {
+    return { type: /^-?\d+$/.test(value.value) ? "integer" : "real", text: value.value.replace(/^(-?)9e999$/, "$1Inf") };
+  }
+  const { base64 } = value;
+  const size = (base64.length / 4) * 3 - (base64.slice(-2).split("=").length - 1);
+  const bytes = fromBase64(base64.slice(0, 4 * Math.ceil(most / 3)));
+  return { type: "blob", text: toHex(bytes), size, cut: bytes.length < size };
+}
+
+/** Selects at most `most` bytes of a value. As hex, since one text that is not UTF-8 would fail the whole page. */
+const bounded = (value, most) =>
+  `iif(typeof(${value}) IN ('text','blob'), printf('%s %d %s', typeof(${value}), octet_length(${value}), ` +
+  `hex(substr(CAST(${value} AS BLOB), 1, ${most}))), ${value})`;
+
+function boundedCell(value) {
+  if (typeof value !== "string") return cell(value);
+  const [type, size, hex] = value.split(" ");
+  const cut = hex.length / 2 < size;
+  return { type, size: +size, cut, text: type === "blob" ? hex.toLowerCase() : decoded(fromHex(hex), { stream: cut }) };
+}
+
+// The schema. Names are read as blobs, for the same reason.
+
+const text = (value) => (value === null ? null : decoded(fromBase64(value.base64)));
+const OWN = String.raw`name NOT LIKE 'sqlite\_%' ESCAPE '\'`;
+
+/** Tables and views, as {name, type, rowid}. */
+export async function tablesOf(db, signal) {
+  const { rows } = await db.read(
+    `SELECT CAST(name AS BLOB), type, wr FROM pragma_table_list
+     WHERE schema = 'main' AND type != 'shadow' AND ${OWN} ORDER BY name COLLATE NOCASE`, null, signal);
+  return rows.map(([name, type, wr]) => ({ name: text(name), type, rowid: type === "table" && wr.value === "0" }));
+}
+
+/** The columns of one table, as {name, type, required, fallback, key, refers}. `key`: its place in the primary key. */
+export async function columnsOf(db, table, signal) {
+  const { rows } = await db.read(
+    `SELECT CAST(c.name AS BLOB), CAST(c.type AS BLOB), c."notnull", CAST(c.dflt_value AS BLOB), c.pk, CAST(f."table" AS BLOB),
+       CAST(coalesce(f."to", (SELECT name FROM pragma_table_info(f."table") WHERE pk = 1)) AS BLOB)
+     FROM pragma_table_xinfo(?1) AS c
+     LEFT JOIN (SELECT * FROM pragma_foreign_key_list(?1) GROUP BY id HAVING count(*) = 1) AS f ON f."from" = c.name
+     WHERE c.hidden != 1 GROUP BY c.cid ORDER BY c.cid`, [table], signal);
+  return rows.map(([name, type, required, fallback, key, parent, to]) => ({
+    name: text(name),
+    type: text(type).toLowerCase(),
+    required: required.value === "1",
+    fallback: text(fallback),
+    key: +key.value,
+    refers: to && { table: text(parent), column: text(to) },
+  }));
+}
+
+/** The statements that create a table with its indexes and triggers. */
+export async function definitionsOf(db, table, signal) {
+  const { rows } = await db.read(
+    "SELECT CAST(sql AS BLOB) FROM sqlite_schema WHERE tbl_name = ? COLLATE NOCASE AND sql NOT NULL ORDER BY type IN ('index', 'trigger'), name",
+    [table], signal);
+  return rows.map(([sql]) => `${text(sql)};`).join("\n\n");
+}
+
+/** Table → [[column, type]]. A broken view would fail the query, so only those that SQLite could resolve are opened. */
+export async function namesOf(db, signal) {
+  const { rows } = await db.read(
+    `SELECT CAST(t.name AS BLOB), CAST((SELECT json_group_array(json_array(name, lower(type))) FROM pragma_table_info(t.name)) AS BLOB)
+     FROM (SELECT name FROM pragma_table_list WHERE schema = 'main' AND type != 'shadow' AND ncol > 0 AND ${OWN}) AS t
+     ORDER BY t.name COLLATE NOCASE`, null, signal);
+  return new Map(rows.map(([table, columns]) => [text(table), JSON.parse(text(columns))]));
+}
+
+// Pages of a table.
+
+export const OPERATORS = new Map([
+  ...["=", "<", "<=", ">", ">="].map((sign) => [sign, (column) => `${column} ${sign} ?`]),
+  ["is not", (column) => `${column} IS NOT ?`],
+  ["contains", (column) => `instr(lower(${column}), lower(?))`],
+  ["like", (column) => `${column} LIKE ?`],
+  ["is null", (column) => `${column} IS NULL`],
+  ["is not null", (column) => `${column} IS NOT NULL`],
+]);
+export const takesValue = (operator) => !operator.endsWith("null");
+
+/** What the viewer typed: 'text' in quotes, x'00' a blob, a number unless the column is of text, and else text. */
+function argument(typed, column) {
+  if (/^'.*'$/s.test(typed)) return typed.slice(1, -1).replaceAll("''", "'");
+  if (/^x'([0-9a-f]{2})*'$/i.test(typed)) return { base64: btoa(String.fromCharCode(...fromHex(typed.slice(2, -1)))) };
+  if (/char|clob|text/.test(column.type) && !column.type.includes("int")) return typed;
+  if (/^-?(0|[1-9]\d*)$/.test(typed)) return new LosslessNumber(BigInt.asIntN(64, BigInt(typed)) === BigInt(typed) ? typed : `${typed}.0`);
+  if (/^-?(0|[1-9]\d*)(\.\d+)?(e[+-]?\d+)?$/i.test(typed) && isFinite(typed)) return new LosslessNumber(typed);
+  return typed;
+}
+
+/** The inverse of `argument`. */
+export const literal = ({ type, text }) => (type === "text" ? `'${text.replaceAll("'", "''")}'` : type === "blob" ? `x'${text}'` : text);
+
+/** The rows of `table` that pass `filters`, which are [column, operator, value], ordered by the column `sort`. */
+export function selection(db, table, columns, filters, sort, descending) {
+  // Qualified, because SQLite takes an unknown "name" alone for a string.
+  const of = (name) => `t.${quoted(name)}`;
+  const args = [];
+  const conditions = filters.map(([name, operator, typed]) => {
+    const column = columns.find((one) => one.name === name);
+    if (!column || !OPERATORS.has(operator)) throw new Error(`The filter on ${name} does not fit this table.`);
+    if (takesValue(operator)) args.push(["contains", "like"].includes(operator) ? typed : argument(typed, column));
+    return OPERATORS.get(operator)(of(name));
+  });
+  const source = `FROM main.${quoted(table.name)} AS t ${conditions.length ? `WHERE ${conditions.join(" AND ")}` : ""}`;
+
+  // Equal values are ordered by the key, so that no row is on two pages.
+  const rowid = table.rowid && ["rowid", "_rowid_", "oid"].find((name) => !columns.some((one) => one.name.toLowerCase() === name));
+  const key = rowid ? [rowid] : columns.filter((one) => one.key).sort((a, b) => a.key - b.key).map((one) => one.name);
+  const terms = [...(sort === undefined ? [] : [sort]), ...key].map((name) => `${of(name)}${descending ? " DESC" : ""}`);
+  const order = terms.length ? `ORDER BY ${terms.join(", ")}` : "";
+
+  async function rows(offset, limit, signal, most = () => PREVIEW) {
+    const values = columns.map(({ name }, at) => bounded(of(name), most(at)));
+    const found = await db.read(`SELECT ${values.join(", ")} ${source} ${order} LIMIT ? OFFSET ?`, [...args, limit, offset], signal);
+    return found.rows.map((row) => row.map(boundedCell));
+  }
+  return {
+    rows,
+    async count(most, signal) {
+      const found = await db.read(`SELECT count(*) FROM (SELECT 1 ${source} LIMIT ?)`, [...args, most], signal);
+      return +found.rows[0][0].value;
+    },
+    /** More of one value of `row`. A view has no key, so the row is found by its place, and then compared. */
+    async value(offset, row, column, most) {
+      const [now] = await rows(offset, 1, undefined, (at) => (at === column ? most : PREVIEW));
+      if (!now?.every((one, at) => one.type === row[at].type && one.size === row[at].size && (row[at].cut ? one.text.startsWith(row[at].text) : one.text === row[at].text))) {
+        throw new Error("The table has changed. Refresh it, and open the row again.");
+      }
+      return now[column];
+    },
+  };
+}

@@ -1,0 +1,209 @@
+// The parts that all pages share. Text reaches the page only as text nodes and attribute values.
+import { html, icons, render, useEffect, useId, useLayoutEffect, useRef, useState } from "./vendor/core.js";
+
+// Addresses.
+
+export function link(path, query = {}) {
+  const given = new URLSearchParams(Object.entries(query).filter(([, value]) => value));
+  return `#/${path}${given.size ? `?${given}` : ""}`;
+}
+export const linkTo = (db, page = "tables", query = {}) => link(`db/${db.app}/${db.name}/${page}`, query);
+export const go = (address) => void (location.hash = address);
+
+// Numbers and times.
+
+export const count = (n) => Number(n).toLocaleString("en-US");
+export const counted = (n, noun) => `${count(n)} ${noun}${Number(n) === 1 ? "" : "s"}`;
+export const sentence = (text) => text.replace(/^[a-z]+(?= )/, (word) => word[0].toUpperCase() + word.slice(1));
+
+export function bytes(n) {
+  if (n == null) return "–";
+  const power = Math.min(4, Math.floor(Math.log2(n || 1) / 10));
+  const scaled = n / 1024 ** power;
+  return `${+scaled.toFixed(scaled < 100 ? 1 : 0)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+export function span(seconds) {
+  const [size, unit] = [[86400, "d"], [3600, "h"], [60, "min"]].find(([size]) => seconds >= size) ?? [1, "s"];
+  return `${Math.floor(seconds / size)} ${unit}`;
+}
+export const ago = (seconds) => (seconds < 5 ? "just now" : `${span(seconds)} ago`);
+export const since = (unix) => (unix ? ago(Date.now() / 1000 - unix) : "–");
+export const moment = (unix) => new Date(unix * 1000).toLocaleString([], { dateStyle: "medium", timeStyle: "medium" });
+
+// Elements.
+
+export const Icon = ({ name }) => html`
+  <svg class="icon" viewBox="0 0 24 24" aria-hidden="true">
+    ${icons[name].map(([tag, attributes]) => html`<${tag} ...${attributes} />`)}
+  </svg>`;
+
+/** `label` names a button that has only an icon. `off` disables it, but leaves it the focus. */
+export function Button({ icon, kind = "", label, off, onClick, children, ...rest }) {
+  return html`
+    <${rest.href ? "a" : "button"} type=${rest.href ? undefined : "button"} class="button ${kind} ${children ? "" : "square"}"
+      aria-label=${label} title=${label} aria-disabled=${off ? "true" : undefined}
+      onClick=${off ? (event) => event.preventDefault() : onClick} ...${rest}>
+      ${icon && html`<${Icon} name=${icon} />`}${children}
+    <//>`;
+}
+
+/** `tone`: good, calm, warn, bad or plain. */
+export const Badge = ({ tone = "plain", children }) => html`<span class="badge ${tone}">${children}</span>`;
+
+export const Notice = ({ tone = "plain", action, children }) => html`
+  <div class="notice ${tone}" role=${tone === "bad" ? "alert" : "status"}>
+    <${Icon} name=${{ bad: "CircleAlert", warn: "TriangleAlert", good: "Check", calm: "History" }[tone] ?? "Info"} />
+    <div>${children}</div>${action}
+  </div>`;
+
+export const Failure = ({ error }) => error && html`<${Notice} tone="bad">${sentence(error.message)}<//>`;
+
+/** What stands in for a result of `useLoad` until it is there. */
+export const Pending = ({ of }) =>
+  of.error ? html`<${Failure} error=${of.error} />` : !of.data && html`<p class="pending" role="status">Loading…</p>`;
+
+export const Empty = ({ icon, title, children }) => html`
+  <div class="empty"><${Icon} name=${icon} /><h2>${title}</h2>${children && html`<p>${children}</p>`}</div>`;
+
+export const Page = ({ title, about, actions, children }) => html`
+  <div class="page">
+    <header><div><h1>${title}</h1>${about && html`<p>${about}</p>`}</div><div class="row">${actions}</div></header>
+    ${children}
+  </div>`;
+
+export const Stats = ({ of }) => html`
+  <dl class="stats card">
+    ${of.map(([label, value, note]) => html`<div><dt>${label}</dt><dd>${value}${note && html`<small>${note}</small>`}</dd></div>`)}
+  </dl>`;
+
+export const Search = ({ label, value, onInput }) => html`
+  <label class="search"><${Icon} name="Search" />
+    <input type="search" aria-label=${label} placeholder=${label} value=${value} spellcheck=${false}
+      onInput=${(event) => onInput(event.target.value)} />
+  </label>`;
+
+/** `total`: a number, or text if it is only a bound. */
+export const Pager = ({ offset, shown, size, more, total, onPage }) => html`
+  <div class="pager">
+    <span role="status">${shown ? `${count(offset + 1)}–${count(offset + shown)}` : "0"}${total !== undefined && ` of ${total}`}</span>
+    <${Button} icon="ChevronLeft" label="Previous page" off=${!offset} onClick=${() => onPage(Math.max(0, offset - size))} />
+    <${Button} icon="ChevronRight" label="Next page" off=${!more} onClick=${() => onPage(offset + size)} />
+  </div>`;
+
+/** Returns the current page of `all`, and its pager. It begins again when `reset` changes. */
+export function usePage(all, size, reset) {
+  const [[from, wanted], set] = useState([reset, 0]);
+  const offset = from === reset && wanted < all.length ? wanted : 0;
+  const rows = all.slice(offset, offset + size);
+  const pager = html`<${Pager} offset=${offset} shown=${rows.length} size=${size} total=${count(all.length)}
+    more=${offset + size < all.length} onPage=${(next) => set([reset, next])} />`;
+  return [rows, pager, offset];
+}
+
+/** `columns`: [heading, cell(row), class]. The class `wide` hides a column on a phone. */
+export const List = ({ label, columns, rows, id }) => html`
+  <div class="scroll">
+    <table class="list" aria-label=${label}>
+      <thead><tr>${columns.map(([heading, , kind]) => html`<th class=${kind}>${heading}</th>`)}</tr></thead>
+      <tbody>
+        ${rows.map((row) => html`<tr key=${id?.(row)}>${columns.map(([, cell, kind]) => html`<td class=${kind}>${cell(row)}</td>`)}</tr>`)}
+      </tbody>
+    </table>
+  </div>`;
+
+export function Copy({ text, label = "Copy" }) {
+  const [done, setDone] = useState(false);
+  useEffect(() => {
+    const timer = setTimeout(setDone, 1500, false);
+    return () => clearTimeout(timer);
+  }, [done]);
+  // A browser has no clipboard for a page without TLS.
+  return navigator.clipboard && html`<${Button} kind="quiet" icon=${done ? "Check" : "Copy"} label=${label}
+    onClick=${() => navigator.clipboard.writeText(text).then(() => setDone(true))} />`;
+}
+
+export const Code = ({ text }) => html`<div class="code"><pre>${text}</pre><${Copy} text=${text} /></div>`;
+
+/** An input of a form. With `options`, which are [value, label], it is a select. */
+export function Field({ label, hint, options, ...rest }) {
+  const id = useId();
+  return html`
+    <div class="field">
+      <label for=${id}>${label}</label>
+      ${options
+        ? html`<select id=${id} ...${rest}>${options.map(([value, text]) => html`<option value=${value}>${text}</option>`)}</select>`
+        : html`<input id=${id} autocomplete="off" autocapitalize="off" spellcheck=${false} ...${rest} />`}
+      ${hint && html`<small>${hint}</small>`}
+    </div>`;
+}
+
+// Dialogs. The browser's own element traps the focus, closes on Escape, and gives the focus back.
+
+/** Shows `content(close)`. Resolves to what `close` was given, or undefined. */
+export function modal(label, kind, content) {
+  return new Promise((resolve) => {
+    const dialog = document.body.appendChild(Object.assign(document.createElement("dialog"), { className: kind }));
+    let result;
+    const close = (value) => ((result = value), dialog.close());
+    const leave = () => dialog.close();
+    dialog.setAttribute("aria-label", label);
+    dialog.onmousedown = (event) => kind !== "form" && event.target === dialog && leave();
+    dialog.onclose = () => (removeEventListener("hashchange", leave), render(null, dialog), dialog.remove(), resolve(result));
+    addEventListener("hashchange", leave);
+    render(content(close), dialog);
+    dialog.showModal();
+  });
+}
+
+/**
+ * A form whose `submit(values)` makes a request. It stays open with the error if that fails.
+ * `type`: what the viewer must type first. Resolves to the result of `submit`, or undefined.
+ */
+export const prompt = (options) => modal(options.title, "form", (close) => html`<${Form} close=${close} ...${options} />`);
+
+function Form({ title, body, verb, danger, type, submit, close }) {
+  const [{ busy, error }, setState] = useState({});
+  const [typed, setTyped] = useState("");
+  const form = useRef();
+  // While the request runs, Escape must not hide its result: it may be a key, or the way to undo it.
+  useLayoutEffect(() => void (form.current.parentNode.oncancel = () => !busy), [busy]);
+  async function send(event) {
+    event.preventDefault();
+    setState({ busy: true });
+    try {
+      close((await submit(Object.fromEntries(new FormData(event.target)))) ?? true);
+    } catch (error) {
+      setState({ error });
+    }
+  }
+  return html`
+    <form ref=${form} onSubmit=${send}>
+      <h2>${title}</h2>
+      ${body}
+      ${type && html`<${Field} label=${`Type ${type} to confirm`} onInput=${(event) => setTyped(event.target.value)} />`}
+      ${error && html`<${Notice} tone="bad">${sentence(error.message)}${error.unknown && " It may have taken effect."}<//>`}
+      <footer>
+        <${Button} off=${busy} onClick=${() => close()}>Cancel<//>
+        <${Button} type="submit" kind=${danger ? "danger" : "primary"} off=${busy || (type && typed !== type)}>${verb}${busy && "…"}<//>
+      </footer>
+    </form>`;
+}
+
+export const reveal = (title, secret, note) =>
+  modal(title, "form", (close) => html`
+    <section>
+      <h2>${title}</h2><p>Copy it now. It is not shown again. ${note}</p><${Code} text=${secret} />
+      <footer><${Button} kind="primary" onClick=${() => close()}>Done<//></footer>
+    </section>`);
+
+let toastTimer;
+export function toast(text, tone = "good") {
+  const place = document.getElementById("toast");
+  render(html`<${Notice} tone=${tone}>${sentence(text)}<//>`, place);
+  clearTimeout(toastTimer);
+  toastTimer = setTimeout(() => render(null, place), 6000);
+}
+
+/** Reports how a request ended that needs no form. */
+export const report = (request) => request.then(({ detail }) => toast(detail), (error) => toast(error.message, "bad"));

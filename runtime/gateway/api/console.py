@@ -1,0 +1,79 @@
+"""Serves the files of the web console, ``runtime/console/``, below ``/console/`` (R67).
+
+They need no key, and hold no data. The page calls the same API as any client, with the viewer's own
+key, so it has no rights of its own (F201). Names and values from a database are hostile input to
+it. Its policy lets no string become markup or code, and nothing be sent to another site (F494).
+"""
+
+from __future__ import annotations
+
+import gzip
+import hashlib
+from functools import cached_property
+from pathlib import Path
+from typing import Final
+
+from runtime.gateway.api.endpoint import GIVEN, Application, Headers, Receive, Scope, Send, respond
+from runtime.gateway.problems import ApiError
+
+PREFIX: Final = "/console/"
+FILES: Final = Path(__file__).parents[2] / "console"
+_TYPES: Final = {
+    ".html": "text/html; charset=utf-8",
+    ".css": "text/css; charset=utf-8",
+    ".js": "text/javascript; charset=utf-8",
+    ".txt": "text/plain; charset=utf-8",
+    ".svg": "image/svg+xml",
+    ".woff2": "font/woff2",
+}
+_HEADERS: Final = (
+    (
+        b"content-security-policy",
+        b"default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; "
+        b"img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; "
+        b"frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'",
+    ),
+    (b"x-content-type-options", b"nosniff"),
+    (b"referrer-policy", b"no-referrer"),
+    (b"cross-origin-opener-policy", b"same-origin"),
+    (b"cache-control", b"no-cache"),  # a browser revalidates, so it sees an upgrade at once
+    (b"vary", b"accept-encoding"),
+)
+
+
+def pages() -> dict[str, Application]:
+    """What answers each path. No path of a request is ever looked up on the disk."""
+    found = (path for path in FILES.rglob("*") if path.suffix in _TYPES)
+    files = {PREFIX + path.relative_to(FILES).as_posix(): _File(path) for path in found}
+    return {**files, PREFIX: files[f"{PREFIX}index.html"], PREFIX.rstrip("/"): _redirect}
+
+
+async def _redirect(_scope: Scope, _receive: Receive, send: Send) -> None:
+    await respond(send, 302, "text/plain", b"", [(b"location", b"console/")])
+
+
+class _File:
+    """It is read at the first request for it."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    @cached_property
+    def _contents(self) -> tuple[bytes, bytes, bytes]:
+        """Its bytes, the same compressed, and its ETag."""
+        body = self._path.read_bytes()
+        tag = b'W/"%b"' % hashlib.sha256(body).hexdigest()[:32].encode()
+        return body, gzip.compress(body, 3, mtime=0), tag
+
+    async def __call__(self, scope: Scope, _receive: Receive, send: Send) -> None:
+        if scope["method"] != "GET":
+            raise ApiError("method-not-allowed", "allowed: GET", headers=(("allow", "GET"),))
+        body, packed, tag = self._contents
+        headers: Headers = [*_HEADERS, (b"etag", tag)]
+        if scope[GIVEN].get(b"if-none-match") == tag:
+            await send({"type": "http.response.start", "status": 304, "headers": headers})
+            await send({"type": "http.response.body", "body": b""})
+            return
+        if b"gzip" in scope[GIVEN].get(b"accept-encoding", b""):
+            body, headers = packed, [*headers, (b"content-encoding", b"gzip")]
+        await respond(send, 200, _TYPES[self._path.suffix], body, headers)
