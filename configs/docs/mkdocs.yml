@@ -44,6 +44,7 @@ nav:
       - guide/prisma.md
       - guide/go.md
       - guide/python-libsql.md
+      - guide/console.md
       - guide/mcp.md
       - guide/keys.md
       - guide/remote.md

@@ -86,6 +86,14 @@ class Admin:
         """For a prompt: where a change will happen, unless that is this machine."""
         return f" at {self.remote.url}" if self.remote else ""
 
+    def on_node(self, command: str) -> None:
+        """End a command that needs the node's own disk or socket, unless it is for this machine."""
+        if self.remote:
+            raise Unreachable(
+                f"torpor {command} does not work through {self.remote.url}: run it on a node, "
+                "with --data-dir"
+            )
+
     def request(self, do: str, **arguments: object) -> Answered:
         """Run one of :data:`runtime.operations.OPERATIONS`, as :func:`runtime.node.rpc.request`."""
         if self.remote:

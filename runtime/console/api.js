@@ -50,7 +50,7 @@ async function request(path, { key, query, body, app, headers, signal, decode = 
   let problem = { detail: `The response has the status ${response.status}.`, may_have_committed: true };
   if (response.headers.get("content-type")?.includes("problem+json")) problem = JSON.parse(text);
   if (response.status === 401 && !key) signOut(problem.detail);
-  throw Object.assign(new Error(problem.detail), { status: response.status, unknown: problem.may_have_committed });
+  throw Object.assign(new Error(problem.detail), { type: problem.type?.match(/[\w-]*$/)[0], unknown: problem.may_have_committed });
 }
 
 /** The management API. */
@@ -61,15 +61,21 @@ export const admin = {
 
 /** The endpoints of one database. `at`: a point in its history, which `read` and `run` then see. */
 export function database(app, name, at) {
-  // Neither a read nor a pending migration wakes it. Numbers keep their digits and their type.
-  const statement = (path, sql, args, signal) =>
-    request(`database/${path}`, {
-      app,
-      signal,
-      decode: parse,
-      headers: path === "query" ? { "X-Torpor-Schema": "any" } : {},
-      body: { database: name, sql, args, at, wake: false, format: "rows" },
-    });
+  // Numbers keep their digits and their type.
+  const statement = (path, body, options) =>
+    request(`database/${path}`, { app, decode: parse, body: { database: name, at, format: "rows", ...body }, ...options });
+
+  /** Wakes nothing, not even for a pending migration. An error with `wake` offers to do so. */
+  async function read(sql, args, signal, tries = 3) {
+    try {
+      return await statement("query", { sql, args, wake: "never" }, { signal, headers: { "X-Torpor-Schema": "any" } });
+    } catch (error) {
+      if (error.type !== "hibernating") throw error;
+      if (tries === 1) throw Object.assign(error, { wake: () => statement("query", { sql: "SELECT 1", wake: true }) });
+      await new Promise((resolve) => setTimeout(resolve, 250)); // a database is sealed a moment after it hibernates
+      return read(sql, args, signal, tries - 1);
+    }
+  }
   return {
     app,
     name,
@@ -77,8 +83,8 @@ export function database(app, name, at) {
     title: `${app}/${name}`,
     get: (path, query, signal) => request(`database/${path}`, { app, signal, query: { database: name, ...query } }),
     post: (path, body) => request(`database/${path}`, { app, body: { database: name, ...body } }),
-    read: (sql, args, signal) => statement("query", sql, args, signal),
-    run: (sql) => statement("sql", sql),
+    read,
+    run: (sql) => statement("sql", { sql, wake: false }),
   };
 }
 

@@ -68,14 +68,13 @@ export function Grid({ label, columns, rows, offset, busy, sort, descending, onS
     if (target && (target.tagName === "TH" || event.detail === 2 || event.pointerType === "touch")) activate(target);
   }
 
-  const numeric = columns.map((_, at) => /integer|real/.test(rows.find((row) => row[at].type !== "null")?.[at].type));
   return html`
     <div class="grid" aria-busy=${!!busy}>
       <table ref=${table} role="grid" aria-label=${label} aria-readonly="true" onKeyDown=${pressed} onClick=${clicked} onFocusIn=${focused}>
         <thead><tr>
           <th aria-label="Row"></th>
           ${columns.map((one, at) => html`
-            <th tabindex="-1" scope="col" class="${onSort ? "sorts" : ""} ${numeric[at] ? "number" : ""}"
+            <th tabindex="-1" scope="col" class=${onSort && "sorts"}
               aria-sort=${one.name === sort ? (descending ? "descending" : "ascending") : undefined}>
               <div>
                 ${one.key > 0 && html`<${Icon} name="KeyRound" />`}<b>${visible(one.name)}</b><small>${visible(one.type)}</small>

@@ -60,11 +60,19 @@ export const Notice = ({ tone = "plain", action, children }) => html`
 export const Failure = ({ error }) => error && html`<${Notice} tone="bad">${sentence(error.message)}<//>`;
 
 /** What stands in for a result of `useLoad` until it is there. */
-export const Pending = ({ of }) =>
-  of.error ? html`<${Failure} error=${of.error} />` : !of.data && html`<p class="pending" role="status">Loading…</p>`;
+export function Pending({ of }) {
+  const [waking, setWaking] = useState(false);
+  if (!of.error) return !of.data && html`<p class="pending" role="status">Loading…</p>`;
+  if (!of.error.wake) return html`<${Failure} error=${of.error} />`;
+  const wake = () => (setWaking(true), of.error.wake().then(of.reload, (error) => toast(error.message, "bad")).then(() => setWaking(false)));
+  return html`
+    <${Empty} icon="Moon" title="It has to wake to be read" action=${html`<${Button} kind="primary" icon="Sun" off=${waking} onClick=${wake}>Wake it<//>`}>
+      This is so after a fork or a restore, or if it did not hibernate cleanly.
+    <//>`;
+}
 
-export const Empty = ({ icon, title, children }) => html`
-  <div class="empty"><${Icon} name=${icon} /><h2>${title}</h2>${children && html`<p>${children}</p>`}</div>`;
+export const Empty = ({ icon, title, action, children }) => html`
+  <div class="empty"><${Icon} name=${icon} /><h2>${title}</h2>${children && html`<p>${children}</p>`}${action}</div>`;
 
 export const Page = ({ title, about, actions, children }) => html`
   <div class="page">

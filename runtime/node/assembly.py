@@ -54,7 +54,6 @@ from runtime.monitoring.health import Consumption
 from runtime.monitoring.monitor import Monitor
 from runtime.node import legacy_limits
 from runtime.node.audit import AuditLog
-from runtime.node.metrics import MetricsHost
 from runtime.node.control import Control
 from runtime.node.driver import Driver, monotonic
 from runtime.node.dropped import Dropped
@@ -62,6 +61,7 @@ from runtime.node.erasure import Erasures
 from runtime.node.execute import Executor
 from runtime.node.imports import Imports
 from runtime.node.leftovers import Leftovers
+from runtime.node.metrics import MetricsHost
 from runtime.node.origins import Origins
 from runtime.node.past import Past
 from runtime.node.rebuild import Rebuild

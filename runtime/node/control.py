@@ -59,10 +59,10 @@ from runtime.join.server import JoinServer
 from runtime.monitoring import status
 from runtime.monitoring.monitor import Monitor
 from runtime.node.audit import AuditLog
-from runtime.node.metrics import MetricsHost
 from runtime.node.dropped import Dropped
 from runtime.node.erasure import Erasures
 from runtime.node.imports import Imports
+from runtime.node.metrics import MetricsHost
 from runtime.node.past import Past
 from runtime.node.reconfiguration import Operate
 from runtime.node.recovery import Recovery

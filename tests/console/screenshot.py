@@ -33,8 +33,8 @@ CREATE VIEW open_orders AS SELECT * FROM orders WHERE status = 'open'"""
 FILL: Final = """
 INSERT INTO customers SELECT key + 1, value ->> 0, value ->> 1, value ->> 2, value ->> 3, value ->> 4,
   datetime('2026-01-05', (key * 7919) || ' seconds') FROM json_each(?)"""
-FIRST: Final = "Ada Bruno Chen Dalia Emil Farah Goran Hana Ines Jonas Keiko Luca Mira Noor".split()
-LAST: Final = "Almeida Berg Costa Dubois Eze Fischer Haddad Ito Kowalski Novak Okafor Rao".split()
+FIRST: Final = ["Ada", "Bruno", "Chen", "Dalia", "Emil", "Farah", "Goran", "Hana", "Ines", "Jonas", "Keiko", "Luca", "Mira", "Noor"]
+LAST: Final = ["Almeida", "Berg", "Costa", "Dubois", "Eze", "Fischer", "Haddad", "Ito", "Kowalski", "Novak", "Okafor", "Rao"]
 
 
 def customers() -> str:
@@ -43,7 +43,9 @@ def customers() -> str:
         first, last = pick.choice(FIRST), pick.choice(LAST)
         plan, balance = pick.choice(("free", "team", "pro")), pick.randrange(90_000) / 100
         country = pick.choice(("DE", "US", "JP", "BR", "NG", "FR", None))
-        rows.append([f"{first} {last}", f"{first.lower()}{number}@example.org", plan, balance, country])
+        rows.append(
+            [f"{first} {last}", f"{first.lower()}{number}@example.org", plan, balance, country]
+        )
     return json.dumps(rows)
 
 
@@ -72,7 +74,7 @@ async def main(directory: Path) -> None:
         await nodes[0].execute("acme", SCHEMA)
         await nodes[0].execute("acme", FILL, [customers()])
         await node_rpc(nodes[0].node, "sleep", all=True)
-        await until_asleep(nodes, "acme")
+        await until_asleep(nodes, "acme", sealed=True)
         key = (await node_rpc(nodes[0].node, "key create", scope="operator"))["key"]
         await trio.to_thread.run_sync(photograph, nodes[0].node.gateway, key)
 

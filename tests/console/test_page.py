@@ -1,110 +1,463 @@
-"""The console in a real Chromium, served by a real node with 5,000 databases (R67)."""
+"""The console in a real Chromium, against real nodes (R67). Plain SQLite gives the expected rows."""
 
 from __future__ import annotations
 
+import sqlite3
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
+from typing import Any
 
+import httpx
 import pytest
-import trio
-from playwright.sync_api import Page, expect, sync_playwright
+from attrs import frozen
+from playwright.sync_api import Browser, Page, expect
 
+from runtime import __version__
+from runtime.gateway.api.console import FILES
 from runtime.spawned_cluster import node_rpc
-from tests.console.console_world import TABLE, add_sleepers, program, until_metrics
-from tests.node.node_world import APP, World, world
+from tests.cluster.cluster_world import SharedCluster, die, shared_cluster, until_named
+from tests.console.browser import chromium, console, expect_column, press, tab_to, visit
+from tests.console.console_world import add_sleepers, until_metrics
+from tests.node.node_world import APP, ELSE, inspected, until_asleep
 
-SLEEPERS = 5000
-USERS = f"{APP}/users"
-TIMEOUT_MS = 90_000
+pytestmark = [pytest.mark.real, pytest.mark.tools, pytest.mark.together]
 
-
-def on_a_phone_in_the_dark_without_the_key(page: Page, url: str) -> None:
-    page.set_viewport_size({"width": 360, "height": 740})
-    page.emulate_media(color_scheme="dark")
-    page.goto(url)
-    expect(page.locator("#total")).to_have_text("5,001")
-    expect(page.locator("#map i")).to_have_count(SLEEPERS + 1)
-    expect(page.locator("body")).to_have_css("background-color", "rgb(15, 17, 27)")
-    assert page.evaluate("document.documentElement.scrollWidth") == 360
-    page.locator("#map i[title='old/d4321']").click()
-    expect(page.locator("#name")).to_have_text("old/d4321")
-    expect(page.locator("#detail .danger")).to_be_disabled()
-    assert page.evaluate("database.scrollWidth <= database.clientWidth")
-    page.goto(f"{url}/?prefix=old/d43&limit=100")
-    expect(page.locator("#map i")).to_have_count(100)
-    expect(page.locator("#total")).to_have_text("5,001")
-    page.get_by_text("Next page").click()
-    expect(page.locator("#map i")).to_have_count(11)
-    expect(page.get_by_text("Next page")).to_be_hidden()
-    page.goto(f"{url}/#<img src=x>")
-    expect(page.locator("#detail")).to_have_text("There is no such database.")
+PHONE: dict[str, Any] = {"viewport": {"width": 360, "height": 740}, "color_scheme": "dark"}
+SHOP = """
+CREATE TABLE customers (id INTEGER PRIMARY KEY, name TEXT, plan TEXT);
+INSERT INTO customers VALUES (1, 'Ada', 'pro'), (2, 'Bo', NULL), (3, 'Cy', 'free');
+CREATE TABLE orders (id INTEGER PRIMARY KEY, customer REFERENCES customers, cents INTEGER);
+WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 120)
+INSERT INTO orders SELECT i, 1 + i % 3, i * 37 % 11 FROM n;
+CREATE VIEW pairs AS SELECT a.id FROM orders AS a, orders AS b, orders AS c"""
 
 
-def by_keyboard_with_the_key(page: Page, link: str) -> None:
-    def press(label: str) -> None:
-        page.keyboard.press("Tab")
-        expect(page.locator(":focus")).to_have_text(label)
-        page.keyboard.press("Enter")
+@frozen
+class Site:
+    cluster: SharedCluster
 
-    page.goto(link)
-    expect(page.locator("#verdict")).to_have_text("All is well")
-    assert "key" not in page.url
-    page.keyboard.type("/users")
-    expect(page.locator("#search")).to_have_value("users")
-    page.keyboard.press("Tab")
-    expect(page.locator("#search")).not_to_be_focused()
-    page.keyboard.type("/\n")
-    state = page.locator("#detail > .badge")
-    expect(state).to_be_visible()
-    press("Wake")
-    expect(page.locator("#outcome")).to_have_text(f"{USERS} is awake")
-    expect(state).to_have_text("awake")
-    press("Sleep")
-    expect(state).to_have_text("asleep")
-    expect(page.locator("#detail ol")).to_contain_text("all stopped cleanly")
-    press("Drop")
-    page.keyboard.type(USERS[:-1])
-    expect(page.locator("#yes")).to_be_disabled()
-    page.keyboard.type(USERS[-1] + "\n")
-    expect(page.locator("#detail")).to_have_text("There is no such database.")
-    page.keyboard.press("Escape")
-    expect(page.get_by_text("No database matches.")).to_be_visible()
+    @property
+    def url(self) -> str:
+        return self.cluster.nodes[0].node.gateway
 
+    def rpc(self, do: str, **arguments: Any) -> Any:
+        return self.cluster.run(node_rpc, self.cluster.nodes[0].node, do, **arguments)
 
-def look(w: World, console: dict[str, str]) -> None:
-    expect.set_options(timeout=TIMEOUT_MS)
-    faults: list[object] = []
-    with sync_playwright() as driver:
-        browser = driver.chromium.launch(executable_path=program("chromium"))
+    def key(self, scope: str, app: str = APP) -> str:
+        return self.rpc("key create", scope=scope, app="" if scope == "operator" else app)["key"]
 
-        def new_page() -> Page:
-            page = browser.new_page()
-            page.set_default_timeout(TIMEOUT_MS)
-            page.on("pageerror", lambda error: faults.append(error))  # noqa: PLW0108 (it takes no builtin)
-            page.on("console", lambda line: "Policy" in line.text and faults.append(line.text))
-            return page
+    def execute(self, database: str, sql: str, *args: object, app: str = APP) -> None:
+        self.cluster.run(self.cluster.nodes[0].execute, database, sql, [*args], app)
 
-        with new_page() as page:
-            on_a_phone_in_the_dark_without_the_key(page, console["url"])
-        with new_page() as page:
-            by_keyboard_with_the_key(page, console["link"])
-            page.evaluate("location.hash = 'old/d1'")
-            expect(page.locator("#detail > .badge")).to_be_visible()
-            trio.from_thread.run(w.node.stop)
-            expect(page.locator("#detail")).to_have_text("The node does not answer.")
-            expect(page.locator("#verdict")).to_contain_text("What you see is old")
-        browser.close()
-    assert faults == []
+    def hibernate(self, database: str) -> None:
+        self.rpc("sleep", app=APP, name=database)
+        self.cluster.run(until_asleep, self.cluster.nodes, database, sealed=True)
+
+    def state(self, database: str) -> tuple[str, int]:
+        """It changes with a wake, even if the database hibernates again."""
+        found = self.cluster.run(inspected, self.cluster.nodes[0], database)
+        return found["phase"], found["epoch"]
+
+    def query(self, key: str, database: str, **more: object) -> httpx.Response:
+        body = {"database": database, "sql": "SELECT 1"} | more
+        headers = {"Authorization": f"Bearer {key}"}
+        return httpx.post(f"{self.url}/v1/database/query", json=body, headers=headers, timeout=60)
 
 
-@pytest.mark.real
-@pytest.mark.slow
-@pytest.mark.tools
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with chromium() as it:
+        yield it
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[Site]:
+    """One node, on which the database ``shop`` hibernates."""
+    with shared_cluster(tmp_path_factory.mktemp("console"), 1, hibernation_timeout="1h") as shared:
+        it = Site(shared)
+        it.execute("shop", SHOP)
+        it.hibernate("shop")
+        yield it
+
+
+def in_sqlite(sql: str) -> list[object]:
+    with closing(sqlite3.connect(":memory:")) as connection:
+        connection.executescript(SHOP)
+        return [value for (value,) in connection.execute(sql)]
+
+
+def add_filter(page: Page, column: int, operator: str, value: str | None = None) -> None:
+    press(page, "Filter")
+    page.get_by_label("Column").select_option(index=column - 1)
+    page.get_by_label("Operator").select_option(operator)
+    if value is not None:
+        page.get_by_label("Value").fill(value)
+    press(page, "Apply")
+
+
+def run(page: Page, sql: str) -> None:
+    page.get_by_role("textbox", name="SQL").fill(sql)
+    page.keyboard.press("Control+Enter")
+
+
+def test_R67_by_keyboard_a_hibernating_database_is_browsed_and_queried_and_sleeps_on(
+    browser: Browser, site: Site
+) -> None:
+    before = site.state("shop")
+    with console(browser, site.url) as page:
+        keys = page.keyboard
+        tab_to(page, "input[name=key]")
+        keys.type(f"{site.key('write')}\n")
+        expect(page.get_by_role("heading", name="Databases")).to_be_visible()
+        expect(page.locator("main")).to_be_focused()
+        keys.press("Control+k")
+        keys.type("/sho")
+        expect(page.get_by_role("option")).to_have_text([f"{APP}/shop"])
+        keys.press("Enter")
+        tab_to(page, ".entries a:has-text('orders')")
+        keys.press("Enter")
+        expect_column(page, 1, in_sqlite("SELECT id FROM orders LIMIT 50"))
+
+        tab_to(page, ".grid [tabindex='0']")
+        keys.press("End")
+        keys.press("Enter")
+        expect_column(page, 1, in_sqlite("SELECT id FROM orders ORDER BY cents, id LIMIT 50"))
+        keys.press("Enter")
+        ordered = "SELECT id FROM orders {} ORDER BY cents DESC, id DESC LIMIT 50 OFFSET {}"
+        expect_column(page, 1, in_sqlite(ordered.format("", 0)))
+        tab_to(page, "#filter")
+        keys.press("Enter")
+        expect(page.get_by_label("Column")).to_be_focused()
+        for key in ("ArrowDown", "Tab", ">", "Tab", "1", "Enter"):
+            keys.press(key)
+        expect(page.locator(".pager")).to_have_text("1–50 of 80")
+        tab_to(page, "[aria-label='Next page']")
+        keys.press("Enter")
+        second = in_sqlite(ordered.format("WHERE customer > 1", 50))
+        expect_column(page, 1, second)
+        page.reload()
+        expect_column(page, 1, second)
+
+        tab_to(page, ".grid [tabindex='0']")
+        keys.press("ArrowDown")
+        keys.press("Enter")
+        tab_to(page, "dialog a:has-text('customers')")
+        keys.press("Enter")
+        parent = f"SELECT name FROM customers, orders ON customers.id = customer WHERE orders.id = {second[0]}"
+        expect_column(page, 2, in_sqlite(parent))
+
+        tab_to(page, ".side a:has-text('SQL editor')")
+        keys.press("Enter")
+        expect(page.get_by_role("textbox", name="SQL")).to_be_focused()
+        expect(page.locator("summary")).to_have_text(["customers", "orders", "pairs"])
+        for typed, offered in (("SELECT id FROM ord", "orders"), (" WHERE cen", "cents")):
+            keys.type(typed)
+            expect(page.get_by_role("option", selected=True)).to_contain_text(offered)
+            page.get_by_role("option", selected=True).click()
+        keys.type(" = 3")
+        keys.press("Control+Enter")
+        expect_column(page, 1, in_sqlite("SELECT id FROM orders WHERE cents = 3"))
+        tab_to(page, ".grid [tabindex='0']")  # the editor does not trap the focus
+        expect(page.locator("#state")).to_have_text("Hibernating")
+    assert site.state("shop") == before
+
+
+def test_R67_every_page_fits_a_phone_in_the_dark_and_wakes_nothing(
+    browser: Browser, site: Site
+) -> None:
+    before = site.state("shop")
+    with console(browser, site.url, site.key("operator"), **PHONE) as page:
+        page.get_by_role("link", name=f"{APP}/shop").click()
+        for name, loaded in (
+            ("SQL editor", ".cm-content"),
+            ("Tables", ".grid td"),
+            ("History", "table[aria-label=Writes]"),
+            ("Connect", ".code"),
+            ("Details", "table[aria-label=Replicas]"),
+            ("API keys", "table[aria-label=Keys]"),
+            ("Nodes", ".chart"),
+            ("Databases", "table[aria-label=Databases]"),
+        ):
+            press(page, "Menu")
+            page.locator(".side").get_by_role("link", name=name).click()
+            expect(page.locator(loaded).first).to_be_visible()
+            for box in ("html", "main"):
+                assert page.locator(box).evaluate("(it) => it.scrollWidth") == 360, name
+        expect(page.locator("main")).to_have_css("background-color", "rgb(19, 20, 25)")
+        press(page, "Menu")
+        press(page, "Light theme")
+        page.reload()
+        expect(page.locator("main")).to_have_css("background-color", "rgb(255, 255, 255)")
+    assert site.state("shop") == before
+
+
+def test_F494_F495_hostile_names_and_values_are_shown_as_they_are(
+    browser: Browser, site: Site
+) -> None:
+    table, column = '<img src=x onerror=alert(1)>"; DROP TABLE t; --', "a\"' <b>?1 :x %s #&"
+    quoted = ['"' + name.replace('"', '""') + '"' for name in (table, column)]
+    values = {
+        "9223372036854775807": "9223372036854775807",
+        "9223372036854775806": "9223372036854775806",
+        "'9223372036854775807'": "9223372036854775807",
+        "1.0": "1.0",
+        "-9e999": "-Inf",
+        "NULL": "NULL",
+        "'NULL'": "NULL",
+        "''": "empty",
+        "x'00ff'": "2 B 00ff",
+        "zeroblob(3000000)": f"2.9 MiB {'0' * 24}…",
+        "printf('%.*c', 1000, 'é') || 'end'": f"{'é' * 128}…",
+        "CAST(x'61ff0062' AS TEXT)": "a�␀b",
+        "'<script>alert(1)</script>' || char(10, 8238)": "<script>alert(1)</script>↵‹U+202E›",
+    }
+    rows = ", ".join(f"({value})" for value in values)
+    site.execute(
+        "hostile",
+        f"""CREATE TABLE {quoted[0]} ({quoted[1]}, rowid, __proto__, "");
+        INSERT INTO {quoted[0]} ({quoted[1]}) VALUES {rows};
+        CREATE TABLE "" (constructor PRIMARY KEY) WITHOUT ROWID; INSERT INTO "" VALUES ('nameless');
+        CREATE TABLE t (n); CREATE VIEW broken AS SELECT * FROM missing""",
+    )
+    with console(browser, site.url, site.key("admin")) as page:
+        visit(page, f"/db/{APP}/hostile/tables")
+        expect_column(page, 1, ["nameless"])
+        page.get_by_role("link", name="broken").click()
+        expect(page.get_by_role("alert")).to_contain_text("missing")
+        page.get_by_role("link", name=table).click()
+        expect(page.locator(".grid th b")).to_have_text([column, "rowid", "__proto__", ""])
+        expect_column(page, 1, [*values.values()])
+        cells = page.locator(".grid td:nth-of-type(1)")
+        types = cells.evaluate_all("(all) => all.slice(0, 7).map((it) => it.className)")
+        assert types == ["integer", "integer", "text", "real", "real", "null", "text"]
+        cells.nth(10).dblclick()
+        expect(page.locator("dialog pre").first).to_have_text(f"{'é' * 1000}end")
+        page.keyboard.press("Escape")
+
+        for operator, typed, kinds in (
+            ("=", "9223372036854775807", ["integer"]),
+            ("=", "'9223372036854775807'", ["text"]),
+            ("=", "x'00ff'", ["blob"]),
+            ("is null", None, ["null"]),
+            ("contains", "' OR 1 --", []),
+        ):
+            add_filter(page, 1, operator, typed)
+            expect(page.locator(".pager")).to_contain_text(f"{len(kinds)} of {len(kinds)}")
+            expect(cells).to_have_class(kinds)
+            press(page, "Remove the filter")
+            expect(cells).to_have_count(len(values))
+        page.get_by_role("columnheader").nth(1).click()
+        expect(cells.first).to_have_class("null")
+        site.execute("hostile", f"DELETE FROM {quoted[0]} WHERE {quoted[1]} IS NULL")
+        cells.filter(has_text="é").dblclick()
+        expect(page.get_by_role("alert")).to_contain_text("The table has changed")
+        page.keyboard.press("Escape")
+        page.get_by_role("link", name="Structure").click()
+        expect(page.locator(".code")).to_contain_text(f"CREATE TABLE {quoted[0]}")
+
+        page.get_by_role("link", name="SQL editor").click()
+        expect(page.locator("summary")).to_have_text(["", table, "t"])
+        run(page, "SELECT -9223372036854775808 AS __proto__, 2.0 AS __proto__, zeroblob(100000)")
+        expect(page.locator(".grid td")).to_have_text(
+            ["-9223372036854775808", "2.0", f"97.7 KiB {'0' * 24}…"]
+        )
+        page.get_by_role("link", name="History").click()
+        expect(page.get_by_role("table", name="Writes")).to_contain_text("<img src=x")
+        assert page.locator("main img, main script").count() == 0
+        # The second line of defence: no string becomes markup, and nothing leaves for another site.
+        with browser.new_page() as bare:
+            bare.goto(f"{site.url}/console/")
+            attempt = (
+                "() => { try { document.body.innerHTML = '<b>' } catch (it) { return it.name } }"
+            )
+            assert bare.evaluate(attempt) == "TypeError"
+            elsewhere = site.url.replace("127.0.0.1", "localhost") + "/healthz"
+            sent = "(url) => fetch(url, {mode: 'no-cors'}).then(() => true, () => false)"
+            assert not bare.evaluate(sent, elsewhere)
+
+        visit(page, f"/db/{APP}/shop/tables?table=%22pairs%22")
+        expect(page.locator(".pager")).to_have_text("1–50 of 100,000+")
+        press(page, "Count all")
+        expect(page.locator(".pager")).to_have_text(f"1–50 of {120**3:,}")
+
+
+def test_R67_a_mistake_is_found_looked_at_forked_restored_and_the_restore_undone(
+    browser: Browser, site: Site
+) -> None:
+    site.execute("cafe", "CREATE TABLE t (n); INSERT INTO t VALUES (1), (2)")
+    with console(browser, site.url, site.key("admin")) as page:
+
+        def just_before_the_mistake(verb: str) -> None:
+            visit(page, f"/db/{APP}/cafe/history")
+            page.get_by_label("Search statements").fill("delete from")
+            expect(page.locator("tbody pre")).to_have_text(["DELETE FROM t WHERE n = 1"])
+            page.get_by_role("button", name=f"{verb} the state just before").click()
+
+        def expect_rows(*rows: int) -> None:
+            page.get_by_role("link", name="Tables").click()
+            page.locator(".grid, button:has-text('Wake it')").click()
+            expect_column(page, 1, [*rows])
+
+        visit(page, f"/db/{APP}/cafe/sql")
+        run(page, "DELETE FROM t WHERE n = 1")
+        expect(page.locator("#summary")).to_contain_text("1 row changed")
+        just_before_the_mistake("Browse")
+        expect(page.get_by_text("This is the past")).to_be_visible()
+        expect_column(page, 1, [1, 2])
+        page.get_by_role("link", name="Back to now").click()
+        expect_column(page, 1, [2])
+
+        just_before_the_mistake("Fork")
+        press(page, "Create fork")
+        expect(page.locator(".switcher")).to_contain_text("cafe-fork")
+        page.get_by_role("link", name="Tables").click()
+        expect(page.get_by_text("It has to wake to be read")).to_be_visible()
+        assert site.state("cafe-fork")[0] == "hibernating"
+        press(page, "Wake it")
+        expect_column(page, 1, [1, 2])
+
+        just_before_the_mistake("Restore")
+        press(page, "Restore")
+        expect(page.get_by_text("Restored to")).to_be_visible()
+        expect_rows(1, 2)
+        page.get_by_role("link", name="History").click()
+        press(page, "Undo")
+        press(page, "Undo")
+        expect(page.locator("dialog")).to_have_count(0)
+        expect_rows(2)
+
+        page.get_by_role("link", name="Details").click()
+        press(page, "Drop")
+        expect(page.locator("dialog [type=submit]")).to_be_disabled()
+        page.keyboard.type(f"{APP}/cafe\n")
+        expect(page.get_by_role("heading", name="Databases")).to_be_visible()
+        press(page, "Bring back")
+        press(page, "Bring back")
+        page.get_by_role("link", name="cafe", exact=True).click()
+        expect_rows(2)
+
+
+def test_F201_a_viewer_can_do_what_their_key_can_and_no_more(browser: Browser, site: Site) -> None:
+    site.execute("secret", "CREATE TABLE t (n)", app=ELSE)
+    with console(browser, site.url, site.key("admin")) as owner:
+        expect(owner.get_by_role("link", name="shop", exact=True)).to_be_visible()
+        expect(owner.locator("main")).not_to_contain_text("secret")
+        expect(owner.locator(".side > a")).to_have_text(["Databases", "Migrations", "API keys"])
+        visit(owner, f"/db/{ELSE}/secret/tables")
+        expect(owner.get_by_role("alert")).to_contain_text(f"key is of the application {APP}")
+
+        visit(owner, f"/db/{APP}/shop/connect")
+        press(owner, "Create token")
+        press(owner, "Create")
+        token = owner.locator("dialog pre").inner_text()
+        assert site.query(token, "shop", wake=False).status_code == 200
+        press(owner, "Done")
+        press(owner, "Revoke all")
+        press(owner, "Revoke all")
+        expect(owner.locator("#toast")).to_contain_text("are revoked")
+        assert site.query(token, "shop", wake=False).status_code == 401
+
+        owner.get_by_role("link", name="API keys").click()
+        press(owner, "Create key")
+        owner.get_by_label("Scope").select_option("read")
+        press(owner, "Create")
+        key = owner.locator("dialog pre").inner_text()
+        press(owner, "Done")
+        with console(browser, site.url) as guest:
+            guest.get_by_label("API key").fill(key[:-4] + "0000")
+            press(guest, "Sign in")
+            expect(guest.get_by_role("alert")).to_contain_text("is not known")
+            guest.get_by_label("API key").fill(key)
+            press(guest, "Sign in")
+            guest.get_by_role("link", name="shop", exact=True).click()
+            guest.get_by_role("link", name="SQL editor").click()
+            expect(guest.get_by_role("link", name="History")).to_have_count(0)
+            run(guest, "DELETE FROM orders")
+            expect(guest.get_by_role("alert")).to_contain_text("scope read")
+            run(guest, "SELECT count(*) FROM orders")
+            expect_column(guest, 1, [120])
+            assert guest.context.cookies() == []
+            press(owner, f"Revoke {key.split('_')[1]}")
+            press(owner, "Revoke")
+            expect(guest.locator(".sign-in")).to_contain_text("was revoked")
+
+
+def test_F201_only_the_consoles_own_files_need_no_key(site: Site) -> None:
+    with httpx.Client(base_url=site.url) as client:
+        page = client.get("/console", follow_redirects=True)
+        assert page.content == (FILES / "index.html").read_bytes()
+        again = client.get("/console/", headers={"If-None-Match": page.headers["etag"]})
+        assert (again.status_code, again.content) == (304, b"")
+        assert client.post("/console/").status_code == 405
+        for path in ("%2e%2e/operations.py", "vendor/", "main.js%00"):
+            assert client.get(f"/console/{path}").status_code == 401
+
+
+def test_F496_F497_any_node_reads_without_a_wake_and_a_dead_one_comes_first(
+    browser: Browser, tmp_path: Path, rqlited_path: Path
+) -> None:
+    options: dict[str, Any] = {"hibernation_timeout": "1h", "database": {"replication_factor": 1}}
+    with shared_cluster(tmp_path, **options) as shared:
+        site, key = Site(shared), shared.nodes[0].key
+        site.execute("users", "CREATE TABLE t (n)")
+        site.rpc("fork", app=APP, name="users", fork="copy")
+        site.hibernate("users")
+        shared.run(until_asleep, shared.nodes, "copy")
+        before = site.state("users"), site.state("copy")
+        for node in shared.nodes:
+            there = Site(SharedCluster([node], shared._loop))
+            assert there.query(node.key, "users", wake="never").json()["asleep"]
+            assert (
+                there.query(node.key, "copy", wake="never").json()["type"].endswith("hibernating")
+            )
+        assert (site.state("users"), site.state("copy")) == before
+        assert site.query(key, "copy", wake=False).status_code == 200
+
+        shared.run(until_named, shared.nodes[0], "node0", "node1", "node2")
+        with console(browser, site.url, site.key("operator")) as page:
+            expect(page.locator(".health")).to_be_visible()
+            shared.run(die, shared.nodes[2])
+            expect(page.get_by_role("alert")).to_contain_text("node2 is down")
+            page.get_by_role("link", name="Show nodes").click()
+            rows = page.get_by_role("table", name="Nodes").locator("tbody tr")
+            expect(rows.locator("b")).to_have_text(["node2", "node0", "node1"])
+            expect(rows.first).to_contain_text("Down")
+            expect(rows.last).to_contain_text(__version__)
+            shared.run(shared.nodes[0].node.stop)
+            expect(page.locator(".health")).to_have_text("No status")
+
+
 @pytest.mark.long
-async def test_R62_R67_five_thousand_databases_on_a_phone_and_by_keyboard(tmp_path: Path) -> None:
-    async with world(tmp_path, hibernation_timeout="1h") as w:
-        series = len((await until_metrics(w)).samples)
-        await w.execute("users", TABLE)
-        await add_sleepers(w, SLEEPERS)
-        metrics = await until_metrics(w)
-        assert (metrics("databases"), len(metrics.samples)) == (SLEEPERS + 1, series)
-        await trio.to_thread.run_sync(look, w, await node_rpc(w.node, "console"))
+def test_R62_R67_five_thousand_databases_are_listed_and_found(
+    browser: Browser, tmp_path: Path, rqlited_path: Path
+) -> None:
+    with shared_cluster(tmp_path, 1, hibernation_timeout="1h") as shared:
+        site, (node,) = Site(shared), shared.nodes
+        series = len(shared.run(until_metrics, node).samples)
+        shared.run(add_sleepers, node, 5000)
+        metrics = shared.run(until_metrics, node)
+        assert (metrics("databases"), len(metrics.samples)) == (5000, series)
+        with console(browser, site.url, site.key("operator"), **PHONE) as page:
+            expect(page.locator(".pager")).to_have_text("1–50 of 5,000")
+            page.get_by_label("Search databases").fill("d43")
+            for _ in range(2):
+                press(page, "Next page")
+            expect(page.locator("tbody a")).to_have_text([f"old/d{n}" for n in range(4389, 4400)])
+            page.locator(".switcher").click()
+            page.keyboard.type("d999")
+            page.get_by_role("option", name="old/d999").click()
+            expect(page.locator(".switcher")).to_contain_text("d999")
+
+
+def test_R67_the_bundled_libraries_are_what_their_lock_gives(tmp_path: Path) -> None:
+    script = FILES.parents[1] / "configs" / "console" / "build.sh"
+    subprocess.run([script, sys.prefix, tmp_path], check=True)
+    built, vendored = (
+        {path.name: path.read_bytes() for path in folder.iterdir()}
+        for folder in (tmp_path, FILES / "vendor")
+    )
+    assert built.keys() == vendored.keys()
+    assert [name for name in built if built[name] != vendored[name]] == []

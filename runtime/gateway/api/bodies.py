@@ -184,12 +184,13 @@ class Query(Struct, frozen=True, forbid_unknown_fields=True):
         ),
     ] = None
     wake: Annotated[
-        bool | None,
+        bool | Literal["never"] | None,
         Meta(
             extra_json_schema={
                 "description": (
                     "What happens if the database sleeps. false: it answers and sleeps on. true: "
-                    "it is woken first. By default it answers, and is woken a second later."
+                    "it is woken first. By default it answers, and is woken a second later. never: "
+                    "as false, but if it has to wake to answer, the query fails instead."
                 )
             }
         ),

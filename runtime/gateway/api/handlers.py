@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import msgspec
 import orjson
@@ -61,7 +61,7 @@ class Reading:
 
     consistency: str = "weak"
     max_stale_s: float = 0.0
-    wake: bool | None = None
+    wake: bool | Literal["never"] | None = None
 
 
 AWAKE: Final = Reading(wake=True)
@@ -101,6 +101,8 @@ class Handlers:
             call = msgspec.structs.replace(call, writes=False, creates=call.creates or creates)
         if answer := await self._read_sealed(call, name, request, render, reading):
             return answer
+        if reading.wake == "never":
+            await self._require_awake(call, name)
 
         async def work(call: Call, local: Local, permit: Permit) -> bytes:
             replica = local.replica
@@ -146,6 +148,19 @@ class Handlers:
                 self.sealed_reader.visit(call.app, name)
             return render(reply.outcomes[0], b'"asleep":true')
         return None
+
+    async def _require_awake(self, call: Call, name: str) -> None:
+        """Raises :class:`ApiError` if routing the call would wake the database (F497). A call that
+        goes on to a member is checked there."""
+        reader = self.sealed_reader
+        if reader.gates.is_open(call.app, name) or (
+            not call.caller.forwarded and reader.routes.get(call.app, name)
+        ):
+            return
+        found = await self.queues.describe(call.app, name, call.deadline)
+        if found.phase == "hibernating" and call.caller.reaches(found.incarnation):
+            detail = f"{name!r} hibernates, and has no sealed replica that can be read: wake it"
+            raise ApiError("hibernating", detail)
 
     async def on_empty(self, call: Call, name: str, request: Request) -> Outcome:
         """What a request that only reads gives in a database without tables."""
@@ -334,6 +349,7 @@ class Handlers:
 
     async def info(self, call: Call) -> bytes:
         name = checked(call, bodies.decode(call.body, bodies.Named).database)
+        call.named.clear()  # it is polled, and is no use of the database
         found = await self.queues.describe(call.app, name, call.deadline)
         if not call.caller.reaches(found.incarnation):
             raise unauthorized(DROPPED)

@@ -89,7 +89,9 @@ class Description:
             yield Endpoint(f"/docs/{name}", ("GET",), "", _File(name, kind), bounds)
 
     async def _root(self, _call: Call) -> Page:
-        return Page(b"Torpor: see /console/ and /docs\n", "text/plain", ((b"location", b"console/"),), 302)
+        return Page(
+            b"Torpor: see /console/ and /docs\n", "text/plain", ((b"location", b"console/"),), 302
+        )
 
     async def _openapi(self, _call: Call) -> bytes:
         return self.document

@@ -61,7 +61,7 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
             json,
             bodies.Query,
             bodies.Rows,
-            problems=(*PAST, *SQL, *ROWS, "wrong-endpoint"),
+            problems=(*PAST, *SQL, *ROWS, "wrong-endpoint", "hibernating"),
         ),
         Endpoint(
             "exec",
@@ -85,7 +85,7 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
             bodies.Answered,
             writes=True,
             keyed=True,
-            problems=(*write, *ROWS, key, "not-in-history"),
+            problems=(*write, *ROWS, key, "not-in-history", "hibernating"),
         ),
         Endpoint(
             "transaction",
