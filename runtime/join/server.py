@@ -29,6 +29,7 @@ from runtime.gateway.node_side.cluster_ca import ClusterCa, der
 from runtime.join.tokens import LIFETIME_S, Token
 from runtime.settings import tls_pair
 from runtime.settings.kinds import Address
+from runtime.settings.load import Settings
 
 PATH: Final = "/v1/join"
 PROOF: Final = "X-Torpor-Proof"
@@ -70,14 +71,18 @@ def invitation(
     return {"url": url, "token": token.text, "expires": token.expires, "command": command}
 
 
-def instructions(ca: ClusterCa, made: dict[str, Any] | None, gateway: Address | None) -> str:
+def instructions(
+    settings: Settings, ca: ClusterCa, made: dict[str, Any] | None, gateway: Address
+) -> str:
     """What ``torpor init`` prints. ``made``: an :func:`invitation`, if machines can join.
-    ``gateway``: its address, if it has a certificate from ``ca``."""
-    text = ""
+    ``gateway``: where clients reach this node."""
+    raft = f"{settings.database.port_range_raft_start} to {settings.database.port_range_raft_end}"
+    # rqlited does not check who connects to them (F485).
+    text = f"\nIn your firewall, open the Raft ports {raft} only to the other nodes.\n"
     if made is not None:
-        text += f"\nTo add a machine, run this on it before {utc(made['expires'])}:\n\n"
+        text += f"\nTo add a machine, run this on it before {_utc(made['expires'])}:\n\n"
         text += f"  {made['command']}\n"
-    if gateway is not None:
+    if settings.gateway.uses_cluster_ca:
         text += "\nTo log in from elsewhere, with a key from `torpor key create`:\n\n"
         text += f"  torpor login https://{gateway} --ca-hash sha256:{ca.hash}\n"
     return text
@@ -160,7 +165,7 @@ class JoinServer:
         if not hmac.compare_digest(token.request_proof(certificate).encode(), found[2]):
             reason = "the token is wrong, or older than the last rotation of the cluster's secret"
         elif token.expires <= time.time():
-            reason = f"the token expired at {utc(token.expires)}"
+            reason = f"the token expired at {_utc(token.expires)}"
         else:
             body = msgspec.json.encode(self._welcome())
             self._admitted(host)
@@ -169,7 +174,7 @@ class JoinServer:
         return _response(HTTPStatus.FORBIDDEN, f"{reason}; {NEW_TOKEN}".encode())
 
 
-def utc(seconds: int) -> str:
+def _utc(seconds: int) -> str:
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M} UTC"
 
 

@@ -195,7 +195,8 @@ def _log_start(means: Prerequisites, parts: Parts) -> None:
         confinement=means.walls.description,
     )
     wanted = parts.config.replication_factor
-    if parts.known < wanted:
+    joining = means.joined and parts.known == 1  # it has yet to learn how many there are
+    if parts.known < wanted and not joining:
         log.warning(
             "too few nodes for new databases",
             because=f"database.replication_factor is {wanted}, {parts.known} known yet: "
@@ -223,11 +224,8 @@ async def _open_network(
 
 def _instructions(means: Prerequisites, parts: Parts) -> str:
     gateway = Address(parts.config.host, int(parts.gateway.url.rpartition(":")[2]))
-    return instructions(
-        parts.ca,
-        parts.joins.invitation() if parts.joins else None,
-        gateway if means.settings.gateway.uses_cluster_ca else None,
-    )
+    made = parts.joins.invitation() if parts.joins else None
+    return instructions(means.settings, parts.ca, made, gateway)
 
 
 def _print(text: str) -> None:

@@ -56,7 +56,8 @@ def init(
     """
     settings = _settings(config, changes)
     host, data_dir = _host(settings), settings.node.data_dir
-    if config is None and not settings.node.advertise_host and Address(host, 0).local:
+    guessed = config is None and not settings.node.advertise_host
+    if guessed and Address(host, 0).local and not _has_cluster(data_dir):
         raise NotFounded(
             "this machine has no default route, so its address is not known; name it with "
             "--address, or use `torpor up` for a cluster on this machine alone"
@@ -73,12 +74,11 @@ def init(
     text = f"torpor: founded a cluster in {data_dir}\n"
     if starts:
         return text
-    who, gateway, at = identity.load(data_dir), settings.gateway, settings.node.join_listen
-    return text + instructions(
-        ca := _ca(who),
-        invitation(ca, who.keyring.current.key, Address(host, at.port)) if at and at.port else None,
-        Address(host, gateway.listen.port) if gateway.uses_cluster_ca else None,
-    )
+    who, at = identity.load(data_dir), settings.node.join_listen
+    ca, made = _ca(who), None
+    if at is not None and at.port:
+        made = invitation(ca, who.keyring.current.key, Address(host, at.port))
+    return text + instructions(settings, ca, made, Address(host, settings.gateway.listen.port))
 
 
 def join(config: Path | None, changes: Sequence[str], url: str, text: str) -> str:

@@ -23,7 +23,7 @@ T = TypeVar("T")
 _SIZES: Final = {"B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 _SIZE: Final = re.compile(r"(\d+) ?(B|KiB|MiB|GiB)")
 _LABEL: Final = r"[A-Za-z0-9](?:[A-Za-z0-9-]{0,61}[A-Za-z0-9])?"
-_HOST: Final = re.compile(rf"(?=.{{1,253}}\Z){_LABEL}(?:\.{_LABEL})*")
+HOST: Final = re.compile(rf"(?=.{{1,253}}\Z){_LABEL}(?:\.{_LABEL})*")
 _ADDRESS: Final = re.compile(r"(?:\[([0-9A-Fa-f:.]+)\]|([^:\[\]]+)):(\d{1,5})")
 _PEER: Final = re.compile(r"[1-9A-HJ-NP-Za-km-z]{40,64}")
 _S3: Final = re.compile(r"s3://[a-z0-9][a-z0-9.-]+(?:/[A-Za-z0-9._=-]+)*")
@@ -249,7 +249,7 @@ def _read_address(value: Value) -> Address:
         )
     host = match[1] or match[2]
     if not _is_ip(host, 6 if match[1] else 4) and (
-        match[1] or not _HOST.fullmatch(host) or host.replace(".", "").isdigit()
+        match[1] or not HOST.fullmatch(host) or host.replace(".", "").isdigit()
     ):
         raise InvalidValue(
             f"{quoted(value)} names no host (write 127.0.0.1:8080, 0.0.0.0:8080 or [::1]:8080)"
@@ -272,7 +272,7 @@ def _read_host_or_nothing(value: Value) -> str:
     if (
         not _is_ip(text, 4)
         and not _is_ip(text, 6)
-        and (not _HOST.fullmatch(text) or text.replace(".", "").isdigit())
+        and (not HOST.fullmatch(text) or text.replace(".", "").isdigit())
     ):
         raise InvalidValue(
             f"{quoted(value)} is not an address or a host name (write 192.0.2.7 or db1.example.org)"
@@ -292,7 +292,7 @@ HOST_OR_NOTHING: Final = Kind(
 
 def _read_tls_name(value: Value) -> str:
     text = text_of(value, "an address or a host name")
-    if text.startswith("*.") and _HOST.fullmatch(text[2:]):
+    if text.startswith("*.") and HOST.fullmatch(text[2:]):
         return text.lower()
     return _read_host_or_nothing(value).lower()
 
@@ -319,7 +319,7 @@ def _multiaddr(value: Value, *, peer: bool) -> str:
     host_fits = (
         _is_ip(parts[1], int(parts[0][2]))
         if parts[0] in ("ip4", "ip6")
-        else bool(_HOST.fullmatch(parts[1]))
+        else bool(HOST.fullmatch(parts[1]))
     )
     port_fits = parts[3].isascii() and parts[3].isdigit() and peer <= int(parts[3]) <= 65535
     if not host_fits or not port_fits:
@@ -392,7 +392,7 @@ ORIGINS: Final = Kind("list of origins", list_of(_origin, "origins"), _write_all
 
 
 def _read_domain(value: Value) -> str:
-    if value.data != "" and not _HOST.fullmatch(text_of(value, "a domain such as db.example.org")):
+    if value.data != "" and not HOST.fullmatch(text_of(value, "a domain such as db.example.org")):
         raise InvalidValue(f"{quoted(value)} is not a domain (write db.example.org)")
     return str(value.data).lower()
 

@@ -23,6 +23,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from runtime.gateway.node_side import certificates
 from runtime.pins import hash_of
+from runtime.settings.kinds import HOST
 from runtime.settings.tls_pair import Pair
 
 POLL_S: Final = 10.0
@@ -111,7 +112,8 @@ class IssuedTls:
 
 def own_hosts() -> frozenset[str]:
     """This machine's name, and the addresses of its interfaces, without link-local ones."""
-    found = {"localhost", socket.gethostname().lower()}
+    name = socket.gethostname().lower()
+    found = {"localhost", name} if HOST.fullmatch(name) else {"localhost"}
     try:
         interfaces = psutil.net_if_addrs()
     except OSError:  # a sandbox without netlink
@@ -119,7 +121,7 @@ def own_hosts() -> frozenset[str]:
     for addresses in interfaces.values():
         ips = [one.address for one in addresses if one.family in (socket.AF_INET, socket.AF_INET6)]
         found |= {one for one in ips if not ipaddress.ip_address(one).is_link_local}
-    return frozenset(one for one in found if one and one.isascii())
+    return frozenset(found)
 
 
 def der(pair: Pair) -> bytes:
