@@ -61,8 +61,8 @@ _AT_ONCE: Final = 2
 _FOR_EVER: Final = (
     (
         "a retired machine keeps the data on its disk, the history secret, and the key of the "
-        "cluster's certificate authority. With that key it can pose as a gateway to clients whose "
-        "connections it can intercept, unless the gateways have a certificate of your own."
+        "cluster's certificate authority. With that key it can pose as a gateway to clients that "
+        "trust it, so take its address out of DNS and of their lists."
     ),
     (
         "Raft ports accept Raft's own messages from any machine, with or without a secret. "
@@ -122,8 +122,8 @@ class Rotation:
         self._trusted = {self._me}
         keyring.holders.add(self._me)
         self._note(self._saved)
-        self._told: dict[str, tuple[str, frozenset[str]]] = {}
-        """Peer → the secret and its holders, as of the last exchange."""
+        self._told: dict[str, tuple[tuple[Secret, ...], frozenset[str]]] = {}
+        """Peer → the rotations and holders that were last sent to it."""
         self._stale: dict[str, frozenset[str]] = {}
         self._tried: dict[str, tuple[float, float]] = {}
         """Incarnation → when its drain failed first, and last."""
@@ -255,7 +255,7 @@ class Rotation:
                     await self._exchange(
                         peer
                         for peer in self._network.connected()
-                        if self._told.get(peer) != (own.secret, own.holders)
+                        if self._told.get(peer) != (self._keyring.rotations, own.holders)
                         or self._stale.get(peer)
                     )
                 await self._file.store(self._saved)
@@ -300,8 +300,7 @@ class Rotation:
                 payload = msgspec.msgpack.encode(own)
                 response = await self._network.request(peer, _EXCHANGE, payload, _EXCHANGE_S)
                 reports[peer] = await self._take(peer, response)
-                if reports[peer].secret == own.secret:
-                    self._told[peer] = own.secret, own.holders
+                self._told[peer] = own.rotations, own.holders
 
         async with trio.open_nursery() as nursery:
             for peer in set(peers) - {self._me}:

@@ -172,7 +172,8 @@ async def test_P64_F33_a_node_that_is_gone_for_good_is_retired_and_ends_should_i
         code, text = await torpor(first, "node", "retire", "--yes", "node1")
         assert (code, "node1 is retired for good; 1 nodes are known" in text) == (0, True), text
         assert [node["me"] for node in await answer(first, "nodes")] == [True]
-        assert (await answer(first, "status"))["problems"] == []
+        problems = (await answer(first, "status"))["problems"]
+        assert [one["kind"] for one in problems] == ["secret-exposed"]
 
         await second.start()
         assert await second.node.process.wait() == 1

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import httpx
 import jwt
 import pytest
 import trio
@@ -16,6 +17,7 @@ from runtime.gateway import tls
 from runtime.gateway.callers.tokens import signing_key
 from runtime.gateway.node_side import certificates
 from runtime.machine.directories import Directories
+from runtime.node.rotation import FORCE_AFTER_S, RETRY_S
 from runtime.node.rpc import Rejected
 from runtime.rqlited import credentials
 from runtime.rqlited import tls as raft_tls
@@ -25,6 +27,7 @@ from runtime.transport import identity
 from runtime.transport.identity import DIRECTORY, SECRET
 from tests.cli.command import torpor
 from tests.cluster.cluster_world import cluster, is_live, merged
+from tests.gateway.gateway_world import kind_of
 from tests.gateway.test_hop import exchange
 from tests.node.node_world import APP, LOOK, World, action, event, inspected, until_asleep
 from torpor import AsyncAdmin, AsyncClient
@@ -265,6 +268,43 @@ async def test_P77_F480_F483_a_node_that_was_down_catches_up_and_its_guest_does_
         await gone.until(merged, since=since)
         await until(first, "secret", settled)
         assert identity.load(gone.data).keyring == identity.load(first.data).keyring
+
+
+@pytest.mark.long
+async def test_F481_a_transaction_delays_the_restart_of_its_database_but_not_for_ever(
+    tmp_path: Path,
+) -> None:
+    async with cluster(tmp_path, hibernation_timeout="10m") as nodes, nodes[0].client() as http:
+        first, open_ = nodes[0], dict[str, dict[str, Any]]()
+
+        async def step(name: str, sql: str) -> httpx.Response:
+            body = open_.setdefault(name, {"database": name, "n": 0})
+            body["n"] += 1
+            reply = await http.post("/v1/transaction/step", json=body | {"queries": [sql]})
+            if reply.is_success:
+                open_[name] = {"transaction": reply.json()["transaction"], "n": body["n"]}
+            return reply
+
+        for name in ("short", "endless"):
+            await first.execute(name, TABLE)
+        for name in ("short", "endless"):
+            assert (await step(name, "INSERT INTO t VALUES (1)")).is_success
+        began = trio.current_time()
+        await node_rpc(first.node, "secret rotate")
+        while (reply := await step("endless", "SELECT 1")).is_success:
+            for node in nodes:
+                assert await node.rows("endless", "SELECT n FROM t") == []
+            if "short" in open_ and trio.current_time() > began + 2 * RETRY_S:
+                assert (await node_rpc(first.node, "secret"))["awake"] == 2
+                end = {"transaction": open_.pop("short")["transaction"]}
+                assert (await http.post("/v1/transaction/commit", json=end)).json()["committed"]
+            await trio.sleep(0.5)
+        assert kind_of(reply) == "transaction-gone"
+        assert trio.current_time() > began + FORCE_AFTER_S
+        await until(first, "secret", settled)
+        await first.execute("endless", "INSERT INTO t VALUES (2)")
+        assert await first.rows("endless", "SELECT n FROM t") == [{"n": 2}]
+        assert await first.rows("short", "SELECT n FROM t") == [{"n": 1}]
 
 
 @pytest.mark.long

@@ -110,11 +110,7 @@ class Router:
 
     def opened(self, gate: Gate) -> None:
         """A gate has opened, perhaps to an rqlited that has restarted."""
-        local = self._locals.get(gate.incarnation)
-        if local and local.claim != self._claim(gate):
-            # It has another password. Workers that differ in the claim would each be the writer.
-            self.forget(gate.incarnation)
-        elif local and local.replica.gate != gate:
+        if (local := self._locals.get(gate.incarnation)) and local.replica.gate != gate:
             replica = local.replica
             if gate.run != replica.gate.run:
                 # Files that were moved away look like those of a database that nobody writes to.
@@ -122,6 +118,9 @@ class Router:
                 replica.source = Source.running(gate.file, gate.run)
             replica.gate = gate
             replica.doubt()
+            if local.claim != self._claim(gate):
+                # It has a new password. Workers that differ in the claim would each be the writer.
+                self.forget(gate.incarnation)
 
     def new_leader(self, incarnation: str) -> None:
         if local := self._locals.get(incarnation):
