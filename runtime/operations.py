@@ -22,6 +22,8 @@ PAGE: Final = 250
 
 LONGEST_GRACE: Final = 365 * 86400
 """Seconds for which tokens may outlive a rotation of the cluster secret."""
+FILES_BYTES: Final = 2 << 20
+"""The largest request with the files of migrations."""
 
 NOW: Final = "now"
 """As a point in a database's history: after every write that was acknowledged."""
@@ -31,6 +33,8 @@ Count = Annotated[int, Meta(ge=1, lt=2**62)]
 Limit = Annotated[int, Meta(ge=-1, lt=2**62)]
 KeyScope = Literal["read", "write", "admin", "operator"]
 Idle = Annotated[float, Meta(ge=0.1, le=30 * 86400)] | Literal["never", "default"]
+RolloutState = Literal["rolling", "paused", "done", "undoing", "undone"]
+Wave = Literal["", "first", "ten", "awake", "rest"]
 
 
 class Rejected(Exception):
@@ -176,6 +180,51 @@ class ReadAudit(Arguments, frozen=True, kw_only=True):
     key: Text = ""
     cursor: Annotated[str, Meta(pattern=r"^([0-9]{1,18}-[0-9A-Za-z]{1,64})?$")] = ""
     limit: Count = PAGE
+
+
+class OfSet(OfApp, frozen=True, kw_only=True):
+    """A migration set. `match`: the names of its databases, as a pattern such as `t-*`."""
+
+    match: Text
+
+
+class ListMigrations(OfApp, frozen=True, kw_only=True):
+    """All migration sets, or only the one with the pattern `match`."""
+
+    match: Text = ""
+
+
+class CheckMigrations(OfSet, frozen=True, kw_only=True):
+    """`files`: the texts of a folder by their relative paths: every `.sql` file, and drizzle-kit's
+    `meta/_journal.json`. `baseline`: of plain files that were applied by hand, the last one that
+    all databases have."""
+
+    files: dict[str, str]
+    baseline: Text = ""
+
+
+class PushMigrations(CheckMigrations, frozen=True, kw_only=True):
+    """As for a check. `eager`: also wake and migrate the hibernating databases. `force`: go on
+    without the databases on which it fails."""
+
+    eager: bool = False
+    force: bool = False
+
+
+class ResumeMigrations(OfSet, frozen=True, kw_only=True):
+    """`force`: go on without the databases on which it fails."""
+
+    force: bool = False
+
+
+class UndoMigrations(OfSet, frozen=True, kw_only=True):
+    """`force`: also restore databases that have writes after the migration."""
+
+    force: bool = False
+
+
+class MigrationFailed(OneDatabase, frozen=True, kw_only=True):
+    error: str
 
 
 class AtPoint(OneDatabase, frozen=True, kw_only=True):
@@ -433,6 +482,68 @@ class AuditPage(Struct, frozen=True):
     next_cursor: str | None
 
 
+class DatabaseError(Struct, frozen=True):
+    """What is wrong with one database."""
+
+    database: str
+    error: str
+
+
+class Rehearsal(Struct, frozen=True):
+    """What the migrations through `number` would do. Of the `databases`, so many are `behind`, have
+    `adopted` some from their tool's own table, have `failed`, or have `drifted` from what their
+    migrations give. The lists name at most 100. `new_database`: the error on an empty one."""
+
+    number: int
+    databases: int
+    behind: int
+    adopted: int
+    failed: int
+    failures: list[DatabaseError]
+    new_database: str
+    drifted: int
+    drift: list[DatabaseError]
+    slowest: str
+    slowest_seconds: float
+    seconds: float
+
+
+class Pushed(Changed, frozen=True):
+    """The migrations through `number` are stored. The rollout has begun, unless `rehearsal` is
+    null: then there was nothing to do."""
+
+    number: int
+    rehearsal: Rehearsal | None
+
+
+class SchemaCount(Struct, frozen=True):
+    """So many `databases` have the migrations through `number`."""
+
+    number: int
+    databases: int
+
+
+class MigrationStatus(Struct, frozen=True):
+    """A migration set. The number of a migration is its place in `migrations`, from 1. `previous`:
+    the schema before the last push. `target`: the one that a database gets before its next
+    statement. `current`: how many of the `databases` have all migrations. `unknown`: how many could
+    not be read. `failures` names at most 100."""
+
+    app: str
+    match: str
+    state: RolloutState
+    wave: Wave
+    migrations: list[str]
+    previous: int
+    target: int
+    databases: int
+    current: int
+    schemas: list[SchemaCount]
+    unknown: int
+    failures: list[DatabaseError]
+    detail: str
+
+
 class HistoryEntry(Struct, frozen=True):
     """One entry of a database's log. Requests that were committed together share it. `time`: Unix
     seconds, by the leader's clock. `statements`: their beginnings, without arguments. `keys` and
@@ -518,6 +629,8 @@ class Operation(Struct, frozen=True):
 
 
 _DATABASE: Final = {"name": "docs-example-copy"}
+_SET: Final = {"match": "docs-tenant-*"}
+_PUSH: Final = _SET | {"files": {"0001_users.sql": "CREATE TABLE users (id INTEGER PRIMARY KEY);"}}
 _NODE: Final = {"peer": "name-of-a-node"}
 
 # fmt: off
@@ -549,6 +662,20 @@ OPERATIONS: Final = {one.name: one for one in (
     Operation("recover", Recover, True, "operator", "database/recover", Recovered, many=True,
               summary="Continue databases from a minority of their replicas, which may lose writes",
               example={"all": True, "dry_run": True}),
+    Operation("migrate check", CheckMigrations, True, "admin", "migration/check", Rehearsal,
+              summary="Rehearse migrations on all databases that match a pattern", example=_PUSH),
+    Operation("migrate push", PushMigrations, True, "admin", "migration/push", Pushed,
+              summary="Rehearse migrations, and begin to roll them out", example=_PUSH),
+    Operation("migrate status", ListMigrations, False, "admin", "migration/list", MigrationStatus,
+              many=True, summary="Migration sets, and how many databases have each schema"),
+    Operation("migrate pause", OfSet, True, "admin", "migration/pause", Changed,
+              summary="Stop applying the last push", example=_SET),
+    Operation("migrate resume", ResumeMigrations, True, "admin", "migration/resume", Changed,
+              summary="Continue a rollout that is paused", example=_SET),
+    Operation("migrate undo", UndoMigrations, True, "admin", "migration/undo", Changed,
+              summary="Withdraw the last push, and begin to restore its databases", example=_SET),
+    Operation("migrate forget", OfSet, True, "admin", "migration/forget", Changed,
+              summary="Remove a migration set, and leave its databases as they are", example=_SET),
     Operation("key create", CreateKey, True, "admin", "key/create", NewKey,
               summary="Create an API key",
               example={"scope": "read", "databases": "docs-example", "name": "example"}),
@@ -599,6 +726,8 @@ OPERATIONS: Final = {one.name: one for one in (
     Operation("import stage", Stage),
     Operation("import", Import),
     Operation("import end", Import),
+    # A worker could not migrate a database for its client.
+    Operation("migrate failed", MigrationFailed),
     # Also to an even number, as a resize leaves it for a moment. Tests keep a database there.
     Operation("resize", SetDatabase, True),
 )}
@@ -609,8 +738,14 @@ def timeout_of(name: str) -> float:
     """Seconds for one operation. A forced retirement compares the logs of all of a node's
     replicas. A gateway has its own deadline for what may copy a whole database."""
     copies = name in ("import stage", "import", "undrop", "recover")
-    if copies or (name in OPERATIONS and OPERATIONS[name].access == "gateway"):
+    if (
+        copies
+        or name in ("migrate check", "migrate push")
+        or (name in OPERATIONS and OPERATIONS[name].access == "gateway")
+    ):
         return 3600.0
+    if name.startswith("migrate"):  # it waits for all nodes, or reads all databases of a set
+        return 120.0
     return {"retire": 600.0, "erase": 60.0}.get(name, 30.0)
 
 

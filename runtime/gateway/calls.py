@@ -9,6 +9,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from functools import lru_cache
@@ -30,6 +31,10 @@ FORWARDED: Final = b"x-torpor-call"
 _FLAGS: Final = ("awake", "stand_in", "settling")
 INCARNATION: Final = b"x-torpor-incarnation"
 """Between gateways: :attr:`Caller.incarnation`."""
+SCHEMA: Final = b"x-torpor-schema"
+"""From a client: the number of the migration that its database must have, or ``any``. Between
+gateways: the number, and perhaps its checksum."""
+_SCHEMA: Final = re.compile(rb"([0-9]{1,9})(?: ([0-9a-f]{64}))?")
 REQUEST_ID: Final = b"x-request-id"
 IDEMPOTENCY_KEY: Final = b"idempotency-key"
 JSON: Final = "application/json"
@@ -152,6 +157,12 @@ class Call(msgspec.Struct, frozen=True):
     """Its session is unreachable, so it only resolves the outcome of its step."""
     first_key_id: str = ""
     """If it was forwarded: the id of the key that the first gateway has checked."""
+    schema: int = 0
+    """Its statements run only if the database has the migration with this number."""
+    checksum: str = ""
+    """If not empty, that migration must have this checksum."""
+    migrates: bool = True
+    """A database that is behind its set is migrated first."""
 
     changes: list[tuple[str, dict[str, Any]]] = msgspec.field(default_factory=list)  # pyright: ignore[reportUnknownVariableType]
     """See :meth:`audit`."""
@@ -185,13 +196,23 @@ class Call(msgspec.Struct, frozen=True):
     def too_late(self) -> str:
         return f"the request did not end within {self.timeout_s:g} s"
 
-    def as_forwarded(self, headers: ByName) -> Call:
-        """This call with the key id and flags of the first gateway, if it was forwarded."""
-        if not self.caller.forwarded:
-            return self
+    def with_headers(self, headers: ByName) -> Call:
+        """This call with the schema that it names, and with the key id and flags of the first
+        gateway if it was forwarded. Raises :class:`ApiError`."""
+        call = self
+        if (schema := headers.get(SCHEMA)) == b"any":
+            call = msgspec.structs.replace(call, migrates=False)
+        elif schema is not None:
+            if (found := _SCHEMA.fullmatch(schema)) is None:
+                detail = "X-Torpor-Schema must be the number of a migration, such as 7, or any"
+                raise ApiError("bad-request", detail)
+            checksum = (found[2] or b"").decode()
+            call = msgspec.structs.replace(call, schema=int(found[1]), checksum=checksum)
+        if not call.caller.forwarded:
+            return call
         _, key_id, flags = forwarded_with(headers)
         return msgspec.structs.replace(
-            self, first_key_id=key_id, **{flag: flag in flags for flag in _FLAGS}
+            call, first_key_id=key_id, **{flag: flag in flags for flag in _FLAGS}
         )
 
     def hop_headers(self, seconds_left: float) -> str:
@@ -204,6 +225,8 @@ class Call(msgspec.Struct, frozen=True):
         )
         if self.caller.incarnation:
             headers += f"{INCARNATION.decode()}: {self.caller.incarnation}\r\n"
+        if self.schema:
+            headers += f"{SCHEMA.decode()}: {self.schema} {self.checksum}".rstrip() + "\r\n"
         return headers + (
             f"{IDEMPOTENCY_KEY.decode()}: {self.idempotency_key}\r\n"
             if self.idempotency_key

@@ -271,6 +271,32 @@ class Operated:
     """JSON, which may hold a new key."""
 
 
+@frozen
+class MigrationSets:
+    """All migration sets of an application, as JSON; see :mod:`runtime.gateway.sql.sets`."""
+
+    app: str
+    sets: bytes = field(repr=False)
+
+
+@frozen
+class SetsLoaded:
+    """The worker has been sent the migration sets of all applications."""
+
+
+@frozen
+class Submit:
+    """The node itself sends a request to an endpoint, with the rights of the application's admin
+    key. It migrates nothing by the way. The worker responds with :class:`Submitted`."""
+
+    number: int
+    app: str
+    endpoint: str
+    """Empty: the worker responds at once, which shows that it has applied all earlier frames."""
+    body: bytes = field(repr=False)
+    timeout_s: float
+
+
 # From a worker to the node.
 
 Who = tuple[str, str, str, str]
@@ -304,6 +330,17 @@ class Audited:
     caller: Who
     request_id: str
     outcome: str
+
+
+@frozen
+class Submitted:
+    """The response to a :class:`Submit`: its body, or a problem. It is only for the host."""
+
+    worker: int
+    number: int
+    body: bytes = field(default=b"", repr=False)
+    type: str = ""
+    detail: str = ""
 
 
 @frozen
@@ -512,6 +549,9 @@ ToWorker = (
     | Writes
     | Full
     | AppLimits
+    | MigrationSets
+    | SetsLoaded
+    | Submit
 )
 FromWorker = (
     WorkerJoined
@@ -530,7 +570,7 @@ FromWorker = (
     | LeaderSuspected
 )
 
-ToHost = Alive | Unpinned | Served | Operate | Audited
+ToHost = Alive | Unpinned | Served | Operate | Audited | Submitted
 
 Frame = ToWorker | FromWorker | ToHost
 

@@ -56,6 +56,7 @@ from runtime.gateway.frames import (
     Keys,
     Lease,
     Leave,
+    MigrationSets,
     Names,
     NewCertificate,
     NewLeader,
@@ -63,7 +64,10 @@ from runtime.gateway.frames import (
     Pause,
     Routed,
     SealedReplica,
+    SetsLoaded,
     SnapshotPending,
+    Submit,
+    Submitted,
     ToHost,
     TokenKeys,
     Trusted,
@@ -80,6 +84,7 @@ from runtime.gateway.routing.hops import Hops, Routes
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Router
 from runtime.gateway.routing.sandboxes import Sandboxes
+from runtime.gateway.routing.schema_gate import KnownSets, SchemaGate
 from runtime.gateway.routing.sealed import SealedReader
 from runtime.gateway.routing.sessions import Sessions
 from runtime.gateway.routing.siblings import Siblings
@@ -115,7 +120,11 @@ class Components:
 
 
 def assemble(
-    config: WorkerConfig, send: Callable[[FromWorker | ToHost], None], log: Log, storage: Storage
+    config: WorkerConfig,
+    send: Callable[[FromWorker | ToHost], None],
+    log: Log,
+    storage: Storage,
+    sets: KnownSets,
 ) -> Components:
     """Build a worker's components. ``send`` queues a frame for the node."""
     gates = Gates(config.worker, config.lease_s, send, time.monotonic)
@@ -145,8 +154,9 @@ def assemble(
         time.monotonic,
         lambda app: storage.limits.rates.get(app, 0),
     )
+    gate = SchemaGate(sets, router, queues, sandboxes)
     sql = Handlers(
-        config, queues, router, sandboxes, sealed_reader, storage, exports, scheduler, past
+        config, queues, router, sandboxes, sealed_reader, storage, exports, scheduler, past, gate
     )
     sessions = Sessions(config, services, router, siblings)
     of_sessions = SessionEndpoints(config, sql, sessions)
@@ -236,6 +246,8 @@ class Worker:
         self._public: ssl.SSLContext | None = None
         self._storage = Storage()
         self._token_keys: TokenKeys | None = None
+        self._sets = KnownSets()
+        self._submitted: set[asyncio.Task[Submitted]] = set()
         self._log = Log("info", 0)
         self._ends_at = math.inf
 
@@ -246,7 +258,9 @@ class Worker:
         async with asyncio.timeout(10):  # a node that sends nothing is dead
             config = await self._configured
         self._log = Log(config.log_level, config.worker, access=config.access)
-        self._parts = parts = assemble(config, self._channel.send, self._log, self._storage)
+        self._parts = parts = assemble(
+            config, self._channel.send, self._log, self._storage, self._sets
+        )
         if self._token_keys is not None:
             parts.callers.rotated(self._token_keys.keys)
         if config.certificate and self._public is None:
@@ -332,7 +346,15 @@ class Worker:
             if not self._configured.done():
                 self._storage.takes_writes, self._storage.full = frame.writes, frame.full
                 self._storage.limits = frame.limits
+                if not frame.awaits_sets:
+                    self._sets.loaded.set()
                 self._configured.set_result(frame)
+            return
+        if isinstance(frame, MigrationSets):
+            self._sets.learn(frame)
+            return
+        if isinstance(frame, SetsLoaded):
+            self._sets.loaded.set()
             return
         if isinstance(frame, Writes):
             self._storage.takes_writes = frame.taken
@@ -394,11 +416,20 @@ class Worker:
             case Described():
                 parts.callers.described(frame)
                 parts.queues.responded(frame)
+            case Submit():
+                task = asyncio.create_task(parts.gateway.submitted(frame))
+                self._submitted.add(task)
+                task.add_done_callback(self._respond)
             case Leave():
                 parts.router.leave()
                 self.end(frame.drain_s, frame.idle_s)
             case _:
                 raise ChannelBroken(f"a {type(frame).__name__} was sent in the wrong direction")
+
+    def _respond(self, task: asyncio.Task[Submitted]) -> None:
+        self._submitted.remove(task)
+        if not task.cancelled():
+            self._channel.send(task.result())
 
     def _unpin(self, parts: Components, frame: SnapshotPending, tries: int) -> None:
         """Answer as soon as no statement reads an old state of this database. A short one may: it

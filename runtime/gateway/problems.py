@@ -58,6 +58,7 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "busy": (503, "Too many requests at once"),
     "stopping": (503, "This gateway is stopping"),
     "listening": (503, "This node is still syncing with its cluster"),
+    "schema-behind": (503, "The database lacks a migration that the request needs"),
     "query-timeout": (504, "The query took too long"),
     # From the node: creation and wake.
     "insufficient-nodes": (503, "Too few nodes can host the database"),
@@ -71,6 +72,7 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     # From the node: an operator's command.
     "rejected": (409, "The node has rejected the operation"),
     "origin-unavailable": (409, "The members cannot get the contents to begin with"),
+    "migration-failed": (409, "The rehearsal of a migration has failed"),
     "not-retired": (409, "The node is not retired"),
     "not-finalized": (409, "The upgrade was not finalized"),
     "not-drained": (409, "The node is not being decommissioned"),
@@ -99,6 +101,7 @@ RETRY_AFTER: Final = frozenset(
         "busy",
         "stopping",
         "listening",
+        "schema-behind",
         "insufficient-nodes",
         "members-unheard",
         "max-databases",

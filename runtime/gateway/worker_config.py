@@ -129,6 +129,8 @@ class WorkerConfig:
     """Who holds as much as it may when the worker starts."""
     limits: AppLimits = field(factory=AppLimits)
     """Those of single applications when the worker starts."""
+    awaits_sets: bool = False
+    """Statements wait for :class:`runtime.gateway.frames.SetsLoaded`."""
     cold_reads: bool = False
     """Whether databases that sleep answer reads of their newest rows (P35)."""
     writes_create: bool = True

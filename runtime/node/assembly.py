@@ -49,6 +49,7 @@ from runtime.machine.directories import Directories
 from runtime.machine.ports import Ports
 from runtime.machine.quota import AT_ITS_LIMIT, Quota
 from runtime.machine.reserve import DiskReserve
+from runtime.migrations.store import SetStore
 from runtime.monitoring import status
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.monitor import Monitor
@@ -62,6 +63,7 @@ from runtime.node.execute import Executor
 from runtime.node.imports import Imports
 from runtime.node.leftovers import Leftovers
 from runtime.node.metrics import MetricsHost
+from runtime.node.migrations import Migrations
 from runtime.node.origins import Origins
 from runtime.node.past import Past
 from runtime.node.rebuild import Rebuild
@@ -69,6 +71,7 @@ from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.node.recorder import Recorder
 from runtime.node.recovery import Recovery
 from runtime.node.rehearsals import Rehearsals
+from runtime.node.rollouts import Rollouts
 from runtime.node.rotation import Rotation, token_keys
 from runtime.node.store import Store
 from runtime.node_names import name_of
@@ -168,7 +171,7 @@ class Parts:
     erasures: Erasures
     rotation: Rotation
     histories: Histories
-    rehearsals: Rehearsals
+    rollouts: Rollouts
     bucket: Bucket | None
     rebuild: Rebuild
     ca: ClusterCa
@@ -287,6 +290,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
             uploads=str(data_dir / uploads.DIRECTORY),
             peer=means.identity.peer,
             token_keys=token_keys(means.identity.keyring),
+            awaits_sets=True,
         ),
         deliver=deliver,
         internal=internal,
@@ -429,6 +433,9 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         monitor.names.shown,
     )
     monitor.findings.append(rotation.problems)
+    sets = SetStore(engine.state, gateway, network, monitor.live)
+    rollouts = Rollouts(engine.state, sets, gateway, rehearsals, histories, operate, monitor.live)
+    monitor.findings += [sets.problems, rollouts.problems]
     control = Control(
         engine,
         feed,
@@ -445,6 +452,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         rotation=rotation,
         metrics=metrics,
         audit=audit,
+        migrations=Migrations(engine.state, sets, rehearsals),
         past=partial(
             Past,
             engine.state,
@@ -531,7 +539,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         erasures,
         rotation,
         histories,
-        rehearsals,
+        rollouts,
         bucket,
         rebuild,
         ca,

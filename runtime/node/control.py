@@ -63,6 +63,7 @@ from runtime.node.dropped import Dropped
 from runtime.node.erasure import Erasures
 from runtime.node.imports import Imports
 from runtime.node.metrics import MetricsHost
+from runtime.node.migrations import Migrations
 from runtime.node.past import Past
 from runtime.node.reconfiguration import Operate
 from runtime.node.recovery import Recovery
@@ -71,7 +72,7 @@ from runtime.node.rpc import SOCKET, short
 from runtime.node_names import with_names
 from runtime.operations import OPERATIONS, OPERATOR, PAGE, Identity, Operation, Rejected, timeout_of
 
-LINE: Final = 64 * 1024
+LINE: Final = operations.FILES_BYTES
 """The most bytes that a request may have."""
 CONNECTIONS: Final = 32
 READ_S: Final = 30.0
@@ -128,6 +129,7 @@ class Control:
         imports: Imports,
         recovery: Recovery,
         rotation: Rotation,
+        migrations: Migrations,
         metrics: MetricsHost | None,
         audit: AuditLog,
         past: Callable[[Operate], Past],
@@ -179,6 +181,14 @@ class Control:
             "dropped": lambda request: dropped.listed(request.given),
             "undrop": lambda request: dropped.undrop(request.given),
             "recover": lambda request: recovery.recover(request.given),
+            "migrate check": lambda request: migrations.check(request.given),
+            "migrate push": lambda request: migrations.push(request.given),
+            "migrate status": lambda request: migrations.status(request.given),
+            "migrate pause": lambda request: migrations.pause(request.given),
+            "migrate resume": lambda request: migrations.resume(request.given),
+            "migrate undo": lambda request: migrations.undo(request.given),
+            "migrate forget": lambda request: migrations.forget(request.given),
+            "migrate failed": lambda request: migrations.failed(request.given),
             "import stage": lambda request: imports.stage(request.given),
             "import": lambda request: imports.apply(request.given),
             "import end": lambda request: imports.end(request.given),
@@ -299,6 +309,8 @@ class Control:
         except msgspec.ValidationError as error:
             raise Rejected(f"the request is not understood: {error}", "bad-request") from None
         outcome, logged = "unknown", msgspec.to_builtins(arguments)
+        if "files" in logged:
+            logged["files"] = len(logged["files"])  # their SQL may have anything
         try:
             arguments = operations.authorized(operation, caller, arguments)
             if isinstance(arguments, operations.RevokeKey) and caller.scope == "operator":
@@ -684,10 +696,10 @@ def _plain(value: object) -> Any:
 async def _line(stream: trio.SocketStream) -> dict[str, Any]:
     data = b""
     while not data.endswith(b"\n"):
-        more = await stream.receive_some(LINE)
+        more = await stream.receive_some()
         data += more
         if not more or len(data) > LINE:
-            raise Rejected("a request is one line of JSON")
+            raise Rejected(f"a request is one line of JSON, of at most {LINE >> 20} MiB")
     try:
         return msgspec.json.decode(data, type=dict[str, Any])
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):

@@ -119,6 +119,7 @@ class _Sandbox:
         ours, theirs = trio.socket.socketpair()
         with ExitStack() as undo, theirs:
             undo.callback(ours.close)
+            os.set_blocking(theirs.fileno(), True)
             process = await trio.lowlevel.open_process(
                 [sys.executable, "-m", _PROCESS, msgspec.json.encode(limits).decode()],
                 stdin=theirs.fileno(),

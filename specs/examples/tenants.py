@@ -13,8 +13,9 @@ import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
-from torpor import Client, Database, Transaction, Unavailable
+from torpor import Client, Database, Unavailable
 
 APP = "app"
 AMOUNTS = (1900, 4900, 9900)
@@ -27,22 +28,16 @@ MIGRATIONS = {
 }
 
 
-def migrate(tenant: Database, version: int) -> None:
-    """Each database knows which migrations it has had. So none is applied twice, or by half."""
-
-    def once(transaction: Transaction) -> None:
-        noted = transaction.execute("INSERT OR IGNORE INTO migrations VALUES (?)", [version])
-        if noted.rows_affected:
-            transaction.execute(MIGRATIONS[version])
-
-    tenant.atomically(once)
+def migrate(version: int) -> None:
+    """Push the migrations through this one to all tenants, and to those that sign up later."""
+    with tempfile.TemporaryDirectory() as folder:
+        for number in range(1, version + 1):
+            Path(folder, f"{number}.sql").write_text(MIGRATIONS[number])
+        torpor("migrate", "push", folder, "--match", f"{APP}/tenant-*", "--eager")
 
 
 def sign_up(tenant: Database) -> None:
-    """The first write creates the database."""
-    table = "CREATE TABLE IF NOT EXISTS migrations (version INTEGER PRIMARY KEY)"
-    tenant.execute(table, idempotency_key=True)
-    migrate(tenant, 1)
+    """The first write creates the database, with its tables."""
     invoice = "INSERT OR IGNORE INTO invoices (number, cents) VALUES (?, ?)"
     tenant.transaction([(invoice, one) for one in enumerate(AMOUNTS, 1)], idempotency_key=True)
 
@@ -78,10 +73,12 @@ def main(count: int) -> None:
     url, key = os.environ["TORPOR_URL"], os.environ["TORPOR_KEY"]
     with Client(APP, [url], key) as client:
         tenants = [client.database(f"tenant-{number}") for number in range(1, count + 1)]
+        if not any(name.startswith("tenant-") for name in client.list()):
+            migrate(1)
         for_each(tenants, sign_up)
         print(f"{count} tenants have signed up, and written their invoices")
 
-        for_each(tenants, lambda tenant: migrate(tenant, 2))
+        migrate(2)
         print("all of them have the new column")
 
         torpor("drop", f"{APP}/tenant-{count}", "--yes")

@@ -326,7 +326,7 @@ def test_R70_the_audit_log_has_all_nodes_in_order_and_no_secret(three: Cluster) 
             assert text[16:].encode() not in stored
 
 
-def test_R70_both_python_clients_have_every_operation(three: Cluster) -> None:
+def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: Path) -> None:
     three.create("python", "a", "b")
 
     async def story(admin: Any) -> None:
@@ -354,6 +354,15 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster) -> None:
         assert [one.name for one in await call("list_dropped", app="python")] == ["b"]
         assert (await call("erase", "b", app="python")).done
         assert await call("recover", all=True) == ()
+        (tmp_path / "1_notes.sql").write_text("CREATE TABLE notes (text)")
+        of_set = {"match": "m-*", "app": "python"}
+        assert not (await call("check_migrations", tmp_path, **of_set)).new_database
+        assert (await call("push_migrations", tmp_path, **of_set)).number == 1
+        await call("pause_migrations", **of_set)
+        assert [one.state for one in await call("list_migrations", **of_set)] == ["paused"]
+        await call("resume_migrations", **of_set)
+        assert "1_notes" in await call("undo_migrations", **of_set)
+        await call("forget_migrations", **of_set)
         await call("set_limits", "python", max_databases=9, max_size="none")
         assert managed.AppInfo("python", 2, 0, 9, None) in await call("list_apps")
         key = await call("create_key", app="python")

@@ -33,8 +33,36 @@ CREATE VIEW open_orders AS SELECT * FROM orders WHERE status = 'open'"""
 FILL: Final = """
 INSERT INTO customers SELECT key + 1, value ->> 0, value ->> 1, value ->> 2, value ->> 3, value ->> 4,
   datetime('2026-01-05', (key * 7919) || ' seconds') FROM json_each(?)"""
-FIRST: Final = ["Ada", "Bruno", "Chen", "Dalia", "Emil", "Farah", "Goran", "Hana", "Ines", "Jonas", "Keiko", "Luca", "Mira", "Noor"]
-LAST: Final = ["Almeida", "Berg", "Costa", "Dubois", "Eze", "Fischer", "Haddad", "Ito", "Kowalski", "Novak", "Okafor", "Rao"]
+FIRST: Final = [
+    "Ada",
+    "Bruno",
+    "Chen",
+    "Dalia",
+    "Emil",
+    "Farah",
+    "Goran",
+    "Hana",
+    "Ines",
+    "Jonas",
+    "Keiko",
+    "Luca",
+    "Mira",
+    "Noor",
+]
+LAST: Final = [
+    "Almeida",
+    "Berg",
+    "Costa",
+    "Dubois",
+    "Eze",
+    "Fischer",
+    "Haddad",
+    "Ito",
+    "Kowalski",
+    "Novak",
+    "Okafor",
+    "Rao",
+]
 
 
 def customers() -> str:

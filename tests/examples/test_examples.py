@@ -80,6 +80,8 @@ def test_F143_a_drizzle_service_signs_up_tenants_and_migrates_them(
     installs, starts, uses, migrates = of_page("typescript.md")
     assert "npm ci" in installs.text  # as `make test-tools` has done
 
+    drizzle_kit = "cd drizzle && DATABASE_URL=$TORPOR_URL/db/{}/ DATABASE_TOKEN=$TORPOR_KEY npx drizzle-kit {}"
+
     # A shop from before the second migration, with rows that have to survive it.
     journal = here.directory / "drizzle/migrations/meta/_journal.json"
     current = journal.read_text()
@@ -87,7 +89,7 @@ def test_F143_a_drizzle_service_signs_up_tenants_and_migrates_them(
     journal.write_text(json.dumps(json.loads(current) | {"entries": [first]}))
     globex = client.database("globex")
     globex.create()
-    here.run(migrates.text.replace("acme globex", "globex"))
+    here.run(drizzle_kit.format("globex", "migrate"))
     globex.execute(
         "INSERT INTO products VALUES (1, 'bolt', 7); INSERT INTO orders VALUES (1, 1, 3)"
     )
@@ -112,15 +114,15 @@ def test_F143_a_drizzle_service_signs_up_tenants_and_migrates_them(
                 assert sorted(reply.status_code for reply in replies) == [201] * 5 + [409] * 3
 
     assert "ALTER COLUMN" in next(here.directory.glob("drizzle/migrations/0001_*.sql")).read_text()
-    here.follow(migrates)
+    # Other tests share the application.
+    assert "1 had some" in here.run(migrates.text.replace("myapp/*", f"{APP}/glob*"))
 
     assert globex.query("SELECT name, stock FROM products").rows == (("bolt", 7),)
     assert globex.query("SELECT * FROM orders").rows == ((1, 1, 3),)
     with pytest.raises(SQLError, match="NOT NULL"):
         globex.execute("UPDATE products SET stock = NULL")
 
-    pushes = "cd drizzle && DATABASE_URL=$TORPOR_URL/db/globex/ DATABASE_TOKEN=$TORPOR_KEY npx drizzle-kit push"
-    assert "No changes detected" in here.run(pushes)
+    assert "No changes detected" in here.run(drizzle_kit.format("acme", "push"))
 
 
 def test_F143_the_prisma_example_runs_and_all_typescript_has_the_right_types(here: Project) -> None:

@@ -466,7 +466,7 @@ def _described() -> dict[tuple[str, str], tuple[str, ...]]:
     endpoint can."""
     nothing: Any = SimpleNamespace(run=None)
     config = WorkerConfig({})
-    sql = Handlers(config, *[nothing] * 7, Past(nothing, nothing, nothing))
+    sql = Handlers(config, *[nothing] * 7, Past(nothing, nothing, nothing), nothing)
     table = endpoints_of(sql) + history_endpoints(sql)
     table += SessionEndpoints(config, nothing, nothing).table()
     table += TokenEndpoints(config, nothing, nothing).table()

@@ -37,11 +37,7 @@ NEEDS = {
 def test_R36_each_endpoint_needs_its_scope_and_each_scope_implies_the_smaller_ones() -> None:
     nothing: Any = None
     exports: Any = type("Exports", (), {"run": None})
-    table = endpoints_of(
-        Handlers(
-            WorkerConfig({}), nothing, nothing, nothing, nothing, nothing, exports, nothing, nothing
-        )
-    )
+    table = endpoints_of(Handlers(WorkerConfig({}), *[nothing] * 5, exports, *[nothing] * 3))
     assert {each.path: each.scope for each in table} == NEEDS
     assert [[have for have in SCOPES if Caller("app", have).may(need)] for need in SCOPES] == [
         ["read", "write", "admin"],

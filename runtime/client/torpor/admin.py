@@ -15,16 +15,20 @@ from torpor.managed import (
     DatabaseInfo,
     DroppedInfo,
     Erased,
+    Folder,
     Force,
     Identity,
     Idle,
     Inspected,
     KeyInfo,
     Limit,
+    MigrationStatus,
     NewKey,
     NodeInfo,
     Page,
+    Pushed,
     Recovered,
+    Rehearsal,
     Rotation,
     Scope,
     Status,
@@ -32,6 +36,8 @@ from torpor.managed import (
 
 COPY_S: Final = 3605.0
 """Bringing a database back copies it to its members, for up to an hour."""
+SET_S: Final = 125.0
+"""A change of a migration set waits for all nodes, and its status reads all its databases."""
 RETIRE_S: Final = 605.0
 """A forced retirement compares the logs of all of the node's replicas, for up to ten minutes."""
 
@@ -261,6 +267,124 @@ class Admin:
         """
         how = {"all": all, "dry_run": dry_run, "without_bucket": without_bucket}
         return self._client.request(managed.recover(app=app, name=name, **how), COPY_S)
+
+    def check_migrations(
+        self, folder: Folder, match: str, *, app: str | None = None, baseline: str | None = None
+    ) -> Rehearsal:
+        """Rehearse migrations on the data of every database. This changes nothing, and wakes none.
+
+        Args:
+            folder: What drizzle-kit, Prisma or dbmate writes, or numbered ``.sql`` files, or the
+                file from ``alembic upgrade head --sql``.
+            match: The names of the set's databases, as a pattern such as ``"t-*"``.
+            app: The application. Defaults to the key's; an operator has to name one.
+            baseline: Of plain files that were applied by hand, the last that all databases have.
+
+        Raises:
+            Conflict: A migration that was pushed before has changed, has moved or is missing.
+            OSError: The folder cannot be read.
+        """
+        what = {"app": app, "match": match, "baseline": baseline}
+        call = managed.with_files("migration/check", Rehearsal, folder, **what)
+        return self._client.request(call, COPY_S)
+
+    def push_migrations(
+        self,
+        folder: Folder,
+        match: str,
+        *,
+        app: str | None = None,
+        baseline: str | None = None,
+        eager: bool = False,
+        force: bool = False,
+    ) -> Pushed:
+        """Rehearse migrations, and begin to roll them out. It is safe to repeat this.
+
+        Programs can rely on the new schema once :meth:`list_migrations` shows the state ``done``.
+
+        Args:
+            folder: What drizzle-kit, Prisma or dbmate writes, or numbered ``.sql`` files, or the
+                file from ``alembic upgrade head --sql``.
+            match: The names of the set's databases, as a pattern such as ``"t-*"``.
+            app: The application. Defaults to the key's; an operator has to name one.
+            baseline: Of plain files that were applied by hand, the last that all databases have.
+            eager: Also wake the hibernating databases and migrate them.
+            force: Go on without the databases on which it fails.
+
+        Raises:
+            Refused: The rehearsal has failed (``migration-failed``), and nothing has changed.
+            Conflict: A migration that was pushed before has changed, has moved or is missing.
+            OSError: The folder cannot be read.
+        """
+        what = {"app": app, "match": match, "baseline": baseline, "eager": eager, "force": force}
+        call = managed.with_files("migration/push", Pushed, folder, **what)
+        return self._client.request(call, COPY_S)
+
+    def list_migrations(
+        self, match: str | None = None, *, app: str | None = None
+    ) -> tuple[MigrationStatus, ...]:
+        """List migration sets, with how many databases have each schema. This wakes none.
+
+        Args:
+            match: Only the set with this pattern.
+            app: Only this application's. An application's key sees only its own.
+        """
+        call = managed.page("migration/list", MigrationStatus, app=app, match=match)
+        return self._client.request(call, SET_S).items
+
+    def pause_migrations(self, match: str, *, app: str | None = None) -> str:
+        """Stop applying the last push. All databases serve with the schema that they have.
+
+        Args:
+            match: The names of the set's databases, as a pattern such as ``"t-*"``.
+            app: The application. Defaults to the key's; an operator has to name one.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        call = managed.change("migration/pause", app=app, match=match)
+        return self._client.request(call, SET_S)
+
+    def resume_migrations(self, match: str, *, app: str | None = None, force: bool = False) -> str:
+        """Continue a rollout that is paused. Databases that have failed are tried again.
+
+        Args:
+            match: The names of the set's databases, as a pattern such as ``"t-*"``.
+            app: The application. Defaults to the key's; an operator has to name one.
+            force: Go on without the databases on which it fails.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        call = managed.change("migration/resume", app=app, match=match, force=force)
+        return self._client.request(call, SET_S)
+
+    def undo_migrations(self, match: str, *, app: str | None = None, force: bool = False) -> str:
+        """Withdraw the last push, and begin to restore its databases to the moment before it.
+
+        Args:
+            match: The names of the set's databases, as a pattern such as ``"t-*"``.
+            app: The application. Defaults to the key's; an operator has to name one.
+            force: Also restore those with later writes, which then stay only in their history.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        call = managed.change("migration/undo", app=app, match=match, force=force)
+        return self._client.request(call, SET_S)
+
+    def forget_migrations(self, match: str, *, app: str | None = None) -> str:
+        """Remove a migration set. Its databases stay as they are.
+
+        Args:
+            match: The names of the set's databases, as a pattern such as ``"t-*"``.
+            app: The application. Defaults to the key's; an operator has to name one.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        call = managed.change("migration/forget", app=app, match=match)
+        return self._client.request(call, SET_S)
 
     def create_key(
         self,
@@ -644,6 +768,128 @@ class AsyncAdmin:
         """
         how = {"all": all, "dry_run": dry_run, "without_bucket": without_bucket}
         return await self._client.request(managed.recover(app=app, name=name, **how), COPY_S)
+
+    async def check_migrations(
+        self, folder: Folder, match: str, *, app: str | None = None, baseline: str | None = None
+    ) -> Rehearsal:
+        """Rehearse migrations on the data of every database. This changes nothing, and wakes none.
+
+        Args:
+            folder: What drizzle-kit, Prisma or dbmate writes, or numbered ``.sql`` files, or the
+                file from ``alembic upgrade head --sql``.
+            match: The names of the set's databases, as a pattern such as ``"t-*"``.
+            app: The application. Defaults to the key's; an operator has to name one.
+            baseline: Of plain files that were applied by hand, the last that all databases have.
+
+        Raises:
+            Conflict: A migration that was pushed before has changed, has moved or is missing.
+            OSError: The folder cannot be read.
+        """
+        what = {"app": app, "match": match, "baseline": baseline}
+        call = managed.with_files("migration/check", Rehearsal, folder, **what)
+        return await self._client.request(call, COPY_S)
+
+    async def push_migrations(
+        self,
+        folder: Folder,
+        match: str,
+        *,
+        app: str | None = None,
+        baseline: str | None = None,
+        eager: bool = False,
+        force: bool = False,
+    ) -> Pushed:
+        """Rehearse migrations, and begin to roll them out. It is safe to repeat this.
+
+        Programs can rely on the new schema once :meth:`list_migrations` shows the state ``done``.
+
+        Args:
+            folder: What drizzle-kit, Prisma or dbmate writes, or numbered ``.sql`` files, or the
+                file from ``alembic upgrade head --sql``.
+            match: The names of the set's databases, as a pattern such as ``"t-*"``.
+            app: The application. Defaults to the key's; an operator has to name one.
+            baseline: Of plain files that were applied by hand, the last that all databases have.
+            eager: Also wake the hibernating databases and migrate them.
+            force: Go on without the databases on which it fails.
+
+        Raises:
+            Refused: The rehearsal has failed (``migration-failed``), and nothing has changed.
+            Conflict: A migration that was pushed before has changed, has moved or is missing.
+            OSError: The folder cannot be read.
+        """
+        what = {"app": app, "match": match, "baseline": baseline, "eager": eager, "force": force}
+        call = managed.with_files("migration/push", Pushed, folder, **what)
+        return await self._client.request(call, COPY_S)
+
+    async def list_migrations(
+        self, match: str | None = None, *, app: str | None = None
+    ) -> tuple[MigrationStatus, ...]:
+        """List migration sets, with how many databases have each schema. This wakes none.
+
+        Args:
+            match: Only the set with this pattern.
+            app: Only this application's. An application's key sees only its own.
+        """
+        call = managed.page("migration/list", MigrationStatus, app=app, match=match)
+        return (await self._client.request(call, SET_S)).items
+
+    async def pause_migrations(self, match: str, *, app: str | None = None) -> str:
+        """Stop applying the last push. All databases serve with the schema that they have.
+
+        Args:
+            match: The names of the set's databases, as a pattern such as ``"t-*"``.
+            app: The application. Defaults to the key's; an operator has to name one.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        call = managed.change("migration/pause", app=app, match=match)
+        return await self._client.request(call, SET_S)
+
+    async def resume_migrations(
+        self, match: str, *, app: str | None = None, force: bool = False
+    ) -> str:
+        """Continue a rollout that is paused. Databases that have failed are tried again.
+
+        Args:
+            match: The names of the set's databases, as a pattern such as ``"t-*"``.
+            app: The application. Defaults to the key's; an operator has to name one.
+            force: Go on without the databases on which it fails.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        call = managed.change("migration/resume", app=app, match=match, force=force)
+        return await self._client.request(call, SET_S)
+
+    async def undo_migrations(
+        self, match: str, *, app: str | None = None, force: bool = False
+    ) -> str:
+        """Withdraw the last push, and begin to restore its databases to the moment before it.
+
+        Args:
+            match: The names of the set's databases, as a pattern such as ``"t-*"``.
+            app: The application. Defaults to the key's; an operator has to name one.
+            force: Also restore those with later writes, which then stay only in their history.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        call = managed.change("migration/undo", app=app, match=match, force=force)
+        return await self._client.request(call, SET_S)
+
+    async def forget_migrations(self, match: str, *, app: str | None = None) -> str:
+        """Remove a migration set. Its databases stay as they are.
+
+        Args:
+            match: The names of the set's databases, as a pattern such as ``"t-*"``.
+            app: The application. Defaults to the key's; an operator has to name one.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        call = managed.change("migration/forget", app=app, match=match)
+        return await self._client.request(call, SET_S)
 
     async def create_key(
         self,

@@ -10,7 +10,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from os import PathLike
 from types import TracebackType
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Literal, Self, TypeVar
 
 import anyio
 import anyio.to_thread
@@ -751,6 +751,8 @@ class AsyncClient:
             is tried once even with 0.
         tls: The certificates to trust for https addresses. Defaults to the system's.
         connections: The maximum number of open connections.
+        schema: The number of the migration that this program needs. A statement on a database that
+            lacks it raises ``Unavailable`` (``schema-behind``). ``"any"``: migrate no database.
 
     Raises:
         ValueError: An address or the key is malformed.
@@ -766,10 +768,11 @@ class AsyncClient:
         retry_timeout: float = 5.0,
         tls: ssl.SSLContext | None = None,
         connections: int = 100,
+        schema: int | Literal["any"] | None = None,
     ) -> None:
         self.app = app
         self._gateways = Gateways(peers)
-        self._wire = wire(app, peers, key, tls, connections)
+        self._wire = wire(app, peers, key, tls, connections, schema)
         self._timeout = timeout
         self._retry_timeout = retry_timeout
         self._http: httpx.AsyncClient | None = None

@@ -4,6 +4,8 @@ them. Times are Unix seconds, and sizes are bytes."""
 from __future__ import annotations
 
 from collections.abc import Callable
+from os import PathLike
+from pathlib import Path
 from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
 import orjson
@@ -17,6 +19,7 @@ T = TypeVar("T")
 Scope: TypeAlias = Literal["read", "write", "admin", "operator"]
 Idle: TypeAlias = "float | Literal['never', 'default']"
 Limit: TypeAlias = "int | Literal['none', 'default'] | None"
+Folder: TypeAlias = "str | PathLike[str]"
 Force: TypeAlias = Literal["running", "lose-writes"]
 
 
@@ -213,6 +216,79 @@ class Rotation:
 
 
 @frozen
+class DatabaseError:
+    """What is wrong with one database."""
+
+    database: str
+    error: str
+
+
+@frozen
+class Rehearsal:
+    """What the migrations through ``number`` would do. Of the ``databases``, so many are
+    ``behind``, have ``adopted`` some from their tool's own table, have ``failed``, or have
+    ``drifted`` from what their migrations give. The lists name at most 100. ``new_database``: the
+    error on an empty one."""
+
+    number: int
+    databases: int
+    behind: int
+    adopted: int
+    failed: int
+    failures: tuple[DatabaseError, ...] = field(converter=_each(DatabaseError))
+    new_database: str
+    drifted: int
+    drift: tuple[DatabaseError, ...] = field(converter=_each(DatabaseError))
+    slowest: str
+    slowest_seconds: float
+    seconds: float
+
+
+def _rehearsal(members: dict[str, Any] | None) -> Rehearsal | None:
+    return None if members is None else calls.made(Rehearsal, members)
+
+
+@frozen
+class Pushed:
+    """The migrations through ``number`` are stored. The rollout has begun, unless ``rehearsal`` is
+    None: then there was nothing to do."""
+
+    detail: str
+    number: int
+    rehearsal: Rehearsal | None = field(converter=_rehearsal)
+
+
+@frozen
+class SchemaCount:
+    """So many ``databases`` have the migrations through ``number``."""
+
+    number: int
+    databases: int
+
+
+@frozen
+class MigrationStatus:
+    """A migration set. The number of a migration is its place in ``migrations``, from 1.
+    ``previous``: the schema before the last push. ``target``: the one that a database gets before
+    its next statement. ``current``: how many of the ``databases`` have all migrations. ``unknown``:
+    how many could not be read. ``failures`` names at most 100."""
+
+    app: str
+    match: str
+    state: Literal["rolling", "paused", "done", "undoing", "undone"]
+    wave: Literal["", "first", "ten", "awake", "rest"]
+    migrations: list[str]
+    previous: int
+    target: int
+    databases: int
+    current: int
+    schemas: tuple[SchemaCount, ...] = field(converter=_each(SchemaCount))
+    unknown: int
+    failures: tuple[DatabaseError, ...] = field(converter=_each(DatabaseError))
+    detail: str
+
+
+@frozen
 class Page(Generic[T]):
     """Part of a listing. ``next_cursor`` is None on the last page."""
 
@@ -259,6 +335,29 @@ def create_key(**arguments: object) -> Call[NewKey]:
     return calls.manage(
         "POST", "key/create", arguments, lambda body: calls.made(NewKey, orjson.loads(body))
     )
+
+
+def migration_files(folder: Folder) -> dict[str, str]:
+    """What a node needs of a tool's folder, or of one file, by relative paths. Raises OSError, and
+    ValueError for a file that is not UTF-8."""
+    path = Path(folder)
+    root, found = path.parent, [path]
+    if path.is_dir():
+        patterns = ("*.sql", "*/*.sql", "meta/_journal.json", "*/snapshot.json")
+        root, found = path, [file for pattern in patterns for file in path.glob(pattern)]
+    files: dict[str, str] = {}
+    for file in found:
+        try:  # of a snapshot, only its presence matters
+            text = "" if file.name == "snapshot.json" else file.read_bytes().decode()
+        except UnicodeDecodeError:
+            raise ValueError(f"{file} is not UTF-8: save it in that encoding") from None
+        files[file.relative_to(root).as_posix()] = text
+    return files
+
+
+def with_files(path: str, kind: type[T], folder: Folder, **arguments: object) -> Call[T]:
+    arguments["files"] = migration_files(folder)
+    return calls.manage("POST", path, arguments, lambda body: calls.made(kind, orjson.loads(body)))
 
 
 def set_limits(app: str, **limits: Limit) -> Call[str]:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 import ssl
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any, Final, Literal
 from urllib.parse import quote
 
 import httpx
@@ -40,6 +40,7 @@ class Wire:
     tls: ssl.SSLContext | None
     """For gateways at https addresses."""
     connections: int
+    schema: int | Literal["any"] | None
 
     def options(self) -> dict[str, Any]:
         """The options for ``httpx.Client`` and ``httpx.AsyncClient``."""
@@ -49,6 +50,8 @@ class Wire:
         }
         if self.app is not None:
             headers["x-torpor-application"] = quote(self.app, safe="", errors="replace")
+        if self.schema is not None:
+            headers["x-torpor-schema"] = str(self.schema)
         return {
             "headers": headers,
             "verify": self.tls or False,
@@ -63,7 +66,12 @@ class Wire:
 
 
 def wire(
-    app: str | None, peers: Sequence[str], key: str, tls: ssl.SSLContext | None, connections: int
+    app: str | None,
+    peers: Sequence[str],
+    key: str,
+    tls: ssl.SSLContext | None,
+    connections: int,
+    schema: int | Literal["any"] | None,
 ) -> Wire:
     """Raises ValueError for a key in the wrong format. Loading the system's certificates takes 50
     ms, so it is only done when TLS is used."""
@@ -71,7 +79,7 @@ def wire(
         raise ValueError("a key is printable ASCII without spaces")
     if tls is None and any(peer.startswith("https://") for peer in peers):
         tls = ssl.create_default_context()
-    return Wire(app, key, tls, connections)
+    return Wire(app, key, tls, connections, schema)
 
 
 def timeouts(seconds: float) -> httpx.Timeout:

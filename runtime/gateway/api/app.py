@@ -75,13 +75,14 @@ from runtime.gateway.calls import (
     forwarded_with,
     public_path,
 )
-from runtime.gateway.frames import Audited
+from runtime.gateway.frames import Audited, Submit, Submitted
 from runtime.gateway.log import Log
 from runtime.gateway.problems import ApiError
-from runtime.gateway.routing import divergence
+from runtime.gateway.routing import divergence, schema_gate
 from runtime.gateway.routing.gates import Gates
 from runtime.gateway.routing.hops import HELLO
 from runtime.gateway.routing.sandboxes import Slots
+from runtime.gateway.sql.sets import MIGRATION_S
 from runtime.gateway.worker_config import WorkerConfig
 
 _PROBLEM: Final = "application/problem+json"
@@ -146,9 +147,11 @@ class Gateway:
         self._hrana = hrana.Http(runs, callers, self._at["POST", public_path("import")])
         self.sockets = Sockets(runs, callers, self._of_socket, Slots(config.of_one_application))
         run = runs.endpoint()
-        self._by_path = {endpoint.path: endpoint for endpoint in (*endpoints, run)}
+        long = Bounds(MIGRATION_S, config.body_bytes)
+        migrate = Endpoint(schema_gate.ENDPOINT, ("POST",), "admin", sql.schema_gate.endpoint, long)
+        self._by_path = {endpoint.path: endpoint for endpoint in (*endpoints, run, migrate)}
         self._internal = _router(
-            (*endpoints, position, run), _member_path, hello, *rqlite.internal()
+            (*endpoints, position, run, migrate), _member_path, hello, *rqlite.internal()
         )
         self._rqlite = Router(rqlite.public(), redirect_slashes=False, default=_nothing)
         self._paths = {
@@ -201,6 +204,28 @@ class Gateway:
             raise ApiError(
                 "internal-error", f"a bug: report request {call.request_id}", call.writes
             ) from None
+
+    async def submitted(self, frame: Submit) -> Submitted:
+        """Answer a request of the node itself. It is retried as one with an idempotency key."""
+        if not frame.endpoint:
+            return Submitted(self._worker, frame.number)
+        request_id, endpoint = _new_id(), self._by_path[frame.endpoint]
+        call = Call(
+            Caller(frame.app, key_id=operations.LOCAL),
+            request_id,
+            frame.endpoint,
+            frame.body,
+            frame.timeout_s,
+            self._clock() + frame.timeout_s,
+            endpoint.writes,
+            request_id if endpoint.keyed else "",
+            creates=endpoint.writes,
+            migrates=False,
+        )
+        try:
+            return Submitted(self._worker, frame.number, await self.sibling(call))
+        except ApiError as problem:
+            return Submitted(self._worker, frame.number, b"", problem.type, problem.detail)
 
     async def _answer(
         self,

@@ -206,7 +206,7 @@ class Endpoint:
             self.writes,
             _idempotency_key(scope[GIVEN]) if self.keyed else "",
             creates=self.creates,
-        ).as_forwarded(scope[GIVEN])
+        ).with_headers(scope[GIVEN])
 
 
 async def _pieces(receive: Receive) -> AsyncIterator[bytes]:

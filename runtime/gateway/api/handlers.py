@@ -8,7 +8,7 @@ a sealed replica.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Final, Literal
 
 import msgspec
@@ -26,8 +26,10 @@ from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing import divergence
 from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.queues import Queues
+from runtime.gateway.routing.replica import Replica
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.sandboxes import EMPTY, Crashed, Sandboxes, Source, seconds_until
+from runtime.gateway.routing.schema_gate import SchemaGate
 from runtime.gateway.routing.sealed import SealedReader
 from runtime.gateway.routing.storage import Storage
 from runtime.gateway.routing.write_lock import Rejected
@@ -80,16 +82,27 @@ class Handlers:
     exports: Exports
     scheduler: Scheduler
     past: Past
+    schema_gate: SchemaGate
 
     # The path of every statement.
 
-    async def execute(
+    def execute(
         self, call: Call, name: str, request: Request, render: Render, reading: Reading = AWAKE
-    ) -> bytes:
+    ) -> Awaitable[bytes]:
         """Run a request without a session, on whichever node has the database ``name``.
 
         Returns the body that ``render`` makes of the outcome. Raises :class:`ApiError`.
         """
+        if self.schema_gate.applies(call):
+            return self.schema_gate.run(
+                call, name, lambda call: self._execute(call, name, request, render, reading)
+            )
+        return self._execute(call, name, request, render, reading)
+
+    async def _execute(
+        self, call: Call, name: str, request: Request, render: Render, reading: Reading
+    ) -> bytes:
+        request.schema = call.schema, call.checksum
         if statements.writes(request.statements):
             return await self._write(call, name, request, render)
         if call.writes:
@@ -105,14 +118,20 @@ class Handlers:
             await self._require_awake(call, name)
 
         async def work(call: Call, local: Local, permit: Permit) -> bytes:
-            replica = local.replica
-            batches = await replica.confirm(call, permit, reading.consistency)
+            outcome = await read(call, local.replica, permit, reading.consistency)
+            if outcome.behind and reading.consistency == "none":  # it may only lag its leader
+                call = msgspec.structs.replace(call, stand_in=True)
+                outcome = await read(call, local.replica, permit, "weak")
+            return render(_unless_behind(outcome), b"")
+
+        async def read(call: Call, replica: Replica, permit: Permit, consistency: str) -> Outcome:
+            batches = await replica.confirm(call, permit, consistency)
             reply = await replica.caught_up(
                 permit,
                 call.deadline,
                 lambda: self._in_sandbox(call, name, replica.source, request, batches),
             )
-            return render(reply.outcomes[0], b"")
+            return reply.outcomes[0]
 
         place = "any replica" if reading.consistency == "none" else "leader"
         return await self.router.run(call, name, place, work)
@@ -124,7 +143,7 @@ class Handlers:
 
         async def work(call: Call, local: Local, permit: Permit) -> bytes:
             outcome = await local.writer.submit(call, permit, request, digest)
-            return render(outcome, _REPEATED * outcome.repeated)
+            return render(_unless_behind(outcome), _REPEATED * outcome.repeated)
 
         return await self.router.run(call, name, "writer", work)
 
@@ -139,7 +158,7 @@ class Handlers:
             found = await self.sealed_reader.read(
                 call, name, max_stale_s, lambda files: self._in_sandbox(call, name, files, request)
             )
-            if found is None:
+            if found is None or found[0].outcomes[0].behind:
                 continue
             reply, age_s = found
             if max_stale_s is not None:
@@ -162,9 +181,16 @@ class Handlers:
             detail = f"{name!r} hibernates, and has no sealed replica that can be read: wake it"
             raise ApiError("hibernating", detail)
 
-    async def on_empty(self, call: Call, name: str, request: Request) -> Outcome:
-        """What a request that only reads gives in a database without tables."""
-        return (await self._in_sandbox(call, name, EMPTY, request)).outcomes[0]
+    async def as_if_new(
+        self, call: Call, name: str, request: Request, render: Render, reading: Reading
+    ) -> bytes:
+        """Answer a read of a database that does not exist as a new one would: without tables. If it
+        would have those of a set, it is created, provided that a write of this caller may."""
+        if self.schema_gate.has_schema(call, name):
+            call = msgspec.structs.replace(call, creates=self.config.writes_create)
+            return await self.execute(call, name, request, render, reading)
+        reply = await self._in_sandbox(call, name, EMPTY, request)
+        return render(_unless_behind(reply.outcomes[0]), b"")
 
     async def _in_sandbox(
         self, call: Call, name: str, source: Source, request: Request, batches: int = 0
@@ -380,6 +406,13 @@ class Handlers:
             return await divergence.answer(local.replica, permit, request, call.deadline - 0.1)
 
         return await self.router.run(call, checked(call, request.database), "any replica", work)
+
+
+def _unless_behind(outcome: Outcome) -> Outcome:
+    """This is an error of the whole call, also where statements have errors of their own."""
+    if outcome.error is not None and outcome.behind:
+        raise statements.error_of(outcome.error)
+    return outcome
 
 
 def _reading(body: bodies.Query) -> Reading:

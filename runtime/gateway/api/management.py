@@ -32,6 +32,7 @@ _PROBLEMS: Final = (
     "not-drained",
     "not-finalized",
 )
+_OF_SETS: Final = ("conflict", "not-found", "migration-failed")
 
 
 class Management:
@@ -46,12 +47,12 @@ class Management:
                 (one.method,),
                 "read" if one.access == "any" else "admin",
                 partial(self._run, one),
-                Bounds(operations.timeout_of(one.name), BODY_BYTES),
+                Bounds(operations.timeout_of(one.name), _body_bytes(one)),
                 one.takes,
                 _list_of(one.gives) if one.many else one.gives,
                 writes=one.changes,
                 keyed=None,
-                problems=_PROBLEMS,
+                problems=_PROBLEMS + _OF_SETS * one.name.startswith("migrate"),
             )
             for one in OPERATIONS.values()
             if one.path
@@ -75,6 +76,11 @@ class Management:
             return await self._queues.operate(operation, call, arguments)
         finally:
             loop.call_later(min(loop.time() - began, LONGEST_REST_S), lock.release)
+
+
+def _body_bytes(operation: Operation) -> int:
+    has_files = issubclass(operation.takes, operations.CheckMigrations)
+    return operations.FILES_BYTES if has_files else BODY_BYTES
 
 
 @cache

@@ -37,7 +37,7 @@ DIRECTORY: Final = (
 PAST: Final = (*DATABASE, "not-in-history")
 SQL: Final = (
     *("sql-error", "sql-refused", "sql-too-long", "sql-too-deep"),
-    *("too-many-parameters", "too-many-statements", "limit-exceeded"),
+    *("too-many-parameters", "too-many-statements", "limit-exceeded", "schema-behind"),
 )
 ROWS: Final = ("too-many-rows", "value-not-exact")
 

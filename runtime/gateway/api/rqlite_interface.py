@@ -156,14 +156,15 @@ class RqliteInterface:
 
         # A follower does not know how stale it is, and the leader is always fresh enough.
         level = "weak" if "freshness" in options else _LEVELS.get(options.get("level", ""), "weak")
+        reading = Reading(level, wake=True)
         try:
-            return await self.sql.execute(call, name, request, render, Reading(level, wake=True))
+            return await self.sql.execute(call, name, request, render, reading)
         except ApiError as problem:
             if problem.type != "no-such-database" or statements.writes(parsed):
                 raise
         # These clients cannot create a database, and read before their first write: a pool checks
         # its connection, an ORM the schema. To them it exists, and is empty (R23).
-        return render(await self.sql.on_empty(call, name, request), b"")
+        return await self.sql.as_if_new(call, name, request, render, reading)
 
 
 def _results(parsed: list[Statement], outcome: Outcome, atomic: bool) -> dict[int, bytes]:
@@ -275,7 +276,7 @@ class _Operation:
             timeout_s,
             scope[CLOCK]() + timeout_s,
             self.name != "query",
-        ).as_forwarded(scope[GIVEN])
+        ).with_headers(scope[GIVEN])
         await scope[SCHEDULER].yield_if_large(call.app, call.body)
         answer = await self.interface.answer(call)
         await respond(send, 200, _JSON, answer, [(b"x-request-id", call.request_id.encode())])

@@ -9,6 +9,7 @@ Later steps may be sent to any gateway. They find their session by its token.
 
 from __future__ import annotations
 
+from collections.abc import Awaitable
 from typing import Any, Final
 
 import msgspec
@@ -105,7 +106,11 @@ class SessionEndpoints:
                 self.sessions.end(session)
                 raise
 
-        return await self.sql.router.run(call, name, "writer", work)
+        def attempt(call: Call) -> Awaitable[bytes]:
+            return self.sql.router.run(call, name, "writer", work)
+
+        gate = self.sql.schema_gate
+        return await (gate.run(call, name, attempt) if gate.applies(call) else attempt(call))
 
     # Sessions.
 

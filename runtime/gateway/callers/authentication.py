@@ -31,6 +31,7 @@ from runtime.gateway.callers.tokens import (
 from runtime.gateway.calls import APPLICATION, NO_APP, ByName, Caller
 from runtime.gateway.frames import Described, Key, Keys
 from runtime.gateway.problems import ApiError
+from runtime.gateway.sql.sets import SYSTEM_APP
 from runtime.gateway.worker_config import TokenKey, WorkerConfig
 from runtime.operations import LOCAL
 
@@ -106,7 +107,7 @@ class Callers:
             token = await self._verified(text)
             if token.caller.incarnation:
                 await self._check_generation(token)
-            return token.caller
+            return _of_tenant(token.caller)
         key_id = id_of(text)
         if key_id is None:
             raise unauthorized(
@@ -130,7 +131,7 @@ class Callers:
         if key.scope == "operator":
             key_id = LOCAL if key.sha256 == self._local else key_id
             return Caller(_acted_for(app), "admin", key_id, operator=True)
-        return Caller(key.app, key.scope, key_id, databases=key.databases)
+        return _of_tenant(Caller(key.app, key.scope, key_id, databases=key.databases))
 
     async def _verified(self, text: str) -> Verified:
         """Another node may have signed it with a secret that is still on its way here."""
@@ -173,6 +174,13 @@ class Callers:
                 raise unauthorized(DROPPED) from None
             detail = f"the token cannot be checked now: {problem.detail}"
             raise ApiError("unavailable", detail) from None
+
+
+def _of_tenant(caller: Caller) -> Caller:
+    """Whoever writes the migration sets runs SQL in the databases of all applications."""
+    if caller.app == SYSTEM_APP:
+        raise ApiError("forbidden", f"the application {SYSTEM_APP} is reserved for operators")
+    return caller
 
 
 def _acted_for(app: str) -> str:

@@ -108,6 +108,7 @@ _TAKES: Final = (
     "Authorization",
     "X-API-Key",
     "X-Torpor-Application",
+    "X-Torpor-Schema",
     "Content-Type",
     "Idempotency-Key",
     "X-Namespace",

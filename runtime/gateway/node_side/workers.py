@@ -12,9 +12,10 @@ The host stores no gates. After WorkerJoined, the engine sends the open ones to 
 
 from __future__ import annotations
 
+import itertools
 import re
 import socket
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -32,13 +33,17 @@ from runtime.gateway.frames import (
     ChannelBroken,
     FromWorker,
     Leave,
+    MigrationSets,
     NewCertificate,
     Operate,
     Pause,
     SealedAck,
     SealedReplica,
     Served,
+    SetsLoaded,
     SnapshotPending,
+    Submit,
+    Submitted,
     ToHost,
     TokenKeys,
     ToWorker,
@@ -60,6 +65,7 @@ from runtime.gateway.node_side.process import (
     start,
 )
 from runtime.gateway.node_side.public_tls import PublicTls
+from runtime.gateway.problems import ApiError
 from runtime.gateway.worker_config import TokenKey, WorkerConfig
 from runtime.machine.quota import AppLimits, Full
 from runtime.settings.load import Address
@@ -164,6 +170,13 @@ class GatewayHost:
     """Where it serves clients of rqlite, if it does."""
     snapshots: PendingSnapshots = field(init=False)
     _running: dict[int, WorkerProcess] = field(factory=dict[int, WorkerProcess], init=False)
+    _sets: dict[str, bytes] = field(factory=dict[str, bytes], init=False)
+    """The packed frames about migration sets, for later workers. The key of SetsLoaded is empty."""
+    _submitted: dict[tuple[int, int], trio.MemorySendChannel[Submitted]] = field(
+        factory=dict[tuple[int, int], trio.MemorySendChannel[Submitted]], init=False
+    )
+    """By the numbers of the worker and of the request."""
+    _numbers: Iterator[int] = field(factory=itertools.count, init=False)
     _started: int = field(default=0, init=False)
     _local_key: str = field(init=False, repr=False)
     _slots: list[Slot] = field(factory=list[Slot], init=False)
@@ -329,6 +342,43 @@ class GatewayHost:
             lambda number: Pause(number, incarnation, run, seconds), within
         )
 
+    def publish(self, frame: MigrationSets | SetsLoaded) -> None:
+        """Send this to every worker that runs or starts, and to later ones."""
+        data = self._sets[frame.app if isinstance(frame, MigrationSets) else ""] = pack(frame)
+        for worker in self._running.values():
+            worker.send(data)
+
+    async def submit(self, app: str, endpoint: str, body: bytes, timeout_s: float) -> bytes:
+        """Have a worker answer a request of the node itself; see :class:`Submit`. Returns the body
+        of the response. Raises :class:`ApiError`, after which a write may have happened."""
+        frame = Submit(next(self._numbers), app, endpoint, body, timeout_s)
+        workers = [one.worker for one in self._slots if one.worker and one.worker.joined]
+        if not workers:
+            raise ApiError("unavailable", "no gateway worker serves on this node")
+        return await self._submit(workers[frame.number % len(workers)], frame)
+
+    async def flush(self) -> None:
+        """Wait until each worker has applied the frames that were sent to it, or has ended."""
+        for worker in [one for one in self._running.values() if one.joined]:
+            with suppress(ApiError):
+                await self._submit(worker, Submit(next(self._numbers), "", "", b"", 0.0))
+
+    async def _submit(self, worker: WorkerProcess, frame: Submit) -> bytes:
+        key = worker.number, frame.number
+        self._submitted[key], response = trio.open_memory_channel[Submitted](1)
+        try:
+            if worker.number not in self._running:
+                raise trio.EndOfChannel
+            worker.send(pack(frame))
+            found = await response.receive()
+        except trio.EndOfChannel:
+            raise ApiError("unavailable", "a gateway worker has ended") from None
+        finally:
+            del self._submitted[key]
+        if found.type:
+            raise ApiError(found.type, found.detail)
+        return found.body
+
     def _use_certificate(self, pair: Pair) -> None:
         """Use this certificate for clients from now on."""
         self._reconfigure(
@@ -379,6 +429,7 @@ class GatewayHost:
         worker = slot.worker = await start(self._started, self._sockets(), self.stderr)
         self._running[worker.number] = worker
         worker.send(pack(attrs.evolve(self.config, worker=worker.number)))
+        worker.send(b"".join(self._sets[app] for app in sorted(self._sets, reverse=True)))
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(worker.write)
@@ -398,6 +449,9 @@ class GatewayHost:
             slot.worker = None
             slot.started.set()
             self.snapshots.left(worker.number)
+            for (number, _), response in self._submitted.items():
+                if number == worker.number:
+                    response.close()
             if worker.joined:
                 self.deliver(WorkerLeft(worker.number))
         return worker.process.returncode
@@ -420,6 +474,10 @@ class GatewayHost:
             return
         if isinstance(frame, Operate | Audited):
             self.managed(frame)
+            return
+        if isinstance(frame, Submitted):
+            if response := self._submitted.get((frame.worker, frame.number)):
+                response.send_nowait(frame)
             return
         if isinstance(frame, Served):
             self.served(frame)

@@ -6,5 +6,6 @@
 - ``replica``: read consistency. ``sealed``: reads of hibernating databases.
 - ``sessions``: open transactions. ``sandboxes``: the pool of processes that run SQL.
 - ``forwarding``, ``hops``: calls to other nodes. ``siblings``: calls to other workers of this node.
+- ``schema_gate``: migrates a database that is behind its set, before a statement runs.
 - ``storage``: quotas. ``stalls``: a frozen rqlited. ``divergence``: a leader that missed a write.
 """

@@ -218,10 +218,13 @@ class Sessions:
             outcome.error = self._services.storage.failure(gate.app, gate.incarnation, growth)
         while outcome.error is None:
             part = msgspec.structs.replace(request, statements=rest, key=key)
+            part.schema = call.schema, call.checksum
             reply = await self._run(call, session, part, consistency)
             (ran,) = reply.outcomes
             if ran.stored is not None:
                 raise ApiError(GONE, "its outcome was requested before it was sent")
+            if ran.error is not None and ran.behind:
+                raise ApiError(ran.error.type, ran.error.detail)
             done, rest = rest[: len(ran.results)], rest[len(ran.results) :]
             outcome.results += ran.results
             outcome.error, outcome.state = ran.error, ran.state or outcome.state

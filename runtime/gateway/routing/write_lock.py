@@ -199,14 +199,16 @@ class Writer:
 
     # Requests without a session.
 
-    async def submit(self, call: Call, permit: Permit, request: Request, digest: str) -> Outcome:
-        """Queue a request for the write lock, run it, and commit it with its group.
+    async def submit(
+        self, call: Call, permit: Permit, request: Request, digest: str, *, alone: bool = False
+    ) -> Outcome:
+        """Queue a request for the write lock, run it, and commit it with its group, or ``alone``.
 
         ``digest`` identifies the request, to detect a reused idempotency key. Returns its outcome,
         which may be an SQL error. Raises :class:`Retry` if nothing has happened, and
         :class:`ApiError`.
         """
-        write = _Write(call, request, digest, asyncio.get_running_loop().create_future())
+        write = _Write(call, request, digest, asyncio.get_running_loop().create_future(), alone)
         self._queue.append(write)
         if self._draining is None:
             self._draining = asyncio.create_task(self._drain(self._services.gates.again(permit)))
@@ -301,11 +303,15 @@ class Writer:
             request, error = write.request, outcome.error
             used_up = error is None or error.type in FINAL
             partial = bool(outcome.results) and not request.implicit
-            if outcome.stored is None and (used_up or error != request.rejected):
+            if (
+                outcome.stored is None
+                and (used_up or error != request.rejected)
+                and not outcome.behind
+            ):
                 origins.append(origin(write.call, request.statements))
                 if request.key and (used_up or partial):
                     keys += self.key(request.key, write.digest, outcome)
-        if origins:  # otherwise all were stored already, or rejected for lack of room
+        if origins:  # otherwise all were stored already, or rejected before they ran
             statements, vacuums = await _statements(reply.changes)
             if any(write.answer.done() for write, _ in ran):
                 return  # a client's timeout has promised that its write did not happen

@@ -30,9 +30,12 @@ from runtime.gateway.sql import lexer
 from runtime.gateway.sql.definitions import MODULES, why_not_storable
 from runtime.gateway.sql.lexer import literal, quoted
 from runtime.gateway.sql.messages import (
+    BEHIND,
     KEYS,
+    MIGRATIONS,
     RESERVED,
     STATE,
+    Failure,
     Form,
     Limits,
     Position,
@@ -128,6 +131,8 @@ class Connection:
         self._age = 0
         """Part of the text of each cached statement. apsw would otherwise describe its columns by
         the schema that it was first prepared with."""
+        self._has_schema: tuple[int, str] | None = None
+        """A migration that was found in this state of the replica."""
         self._defined = self._created = False
         self._pragmas: dict[str, str] = {}
         self._defaults: dict[str, str] = {}
@@ -177,6 +182,7 @@ class Connection:
                 raise failed(error) from None
 
     def _read_state(self) -> None:
+        self._has_schema = None
         if (cookie := self.snapshot.xRead(4, 40)) != self._cookie:
             self._schema_changed()
             self._query("PRAGMA writable_schema = RESET")
@@ -220,6 +226,25 @@ class Connection:
         sql = f"SELECT CAST(digest AS TEXT), CAST(outcome AS BLOB) FROM main.{KEYS} WHERE key = ?"
         found = self._query(sql, (key,))
         return (found[0][0] or "", found[0][1] or b"") if found else None
+
+    def lacks(self, schema: tuple[int, str]) -> Failure | None:
+        """The error for a request that needs this migration; see :attr:`Request.schema`. Raises
+        :class:`Failed`."""
+        if schema == self._has_schema:
+            return None
+        sql = f"SELECT number, checksum FROM main.{MIGRATIONS} WHERE number <= ? ORDER BY 1 DESC"
+        try:
+            exists = self._query("SELECT 1 FROM main.sqlite_schema WHERE name = ?", (MIGRATIONS,))
+            found = self._query(f"{sql} LIMIT 1", schema[:1]) if exists else []
+        except apsw.Error as error:
+            raise failed(error) from None
+        number, checksum = found[0] if found else (0, "")
+        if number == schema[0] and schema[1] in ("", checksum):
+            self._has_schema = schema
+            return None
+        has = f"another migration {number}" if number == schema[0] else f"schema {number}"
+        detail = f"the request needs schema {schema[0]}, and the database has {has}"
+        return Failure(BEHIND, f"{detail}: see `torpor migrate status`")
 
     # What a session remembers.
 

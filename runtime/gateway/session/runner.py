@@ -224,7 +224,9 @@ class Runner:
             if request.serial and outcome.stored and int(outcome.stored[0]) < request.serial:
                 outcome.stored = None
         if outcome.stored is None:
-            outcome.error = request.rejected
+            needs_schema = request.schema[0] and request.statements
+            behind = connection.lacks(request.schema) if needs_schema else None
+            outcome.error = behind or request.rejected
         return outcome.stored is None and outcome.error is None
 
     def _max_rows(self, form: Form, fetch: int = 0) -> int:

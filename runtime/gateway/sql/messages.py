@@ -29,6 +29,7 @@ MIGRATIONS_SQL: Final = (
 ``baseline``, if the database had it before, and its statements have not run."""
 RESERVED: Final = (STATE, "_torpor_")
 """Clients cannot create or write tables with these prefixes."""
+BEHIND: Final = "schema-behind"
 RAW_TEXT: Final = 1
 """The MessagePack extension type for a text that is not UTF-8."""
 
@@ -142,6 +143,9 @@ class Request(Struct, array_like=True):
     serial: int = 0
     """If not 0, ``key`` is used for one request after another, and this numbers them. The request
     also runs if the key is stored with a lower number."""
+    schema: tuple[int, str] = (0, "")
+    """It fails with :data:`BEHIND` unless the database has the migration with this number, and with
+    this checksum if that is not empty."""
 
 
 class Position(Struct, frozen=True, array_like=True):
@@ -187,6 +191,11 @@ class Outcome(Struct, array_like=True):
     """The digest and the encoded outcome that its idempotency key has. Nothing has run."""
     repeated: bool = False
     """It is the stored outcome of an earlier request."""
+
+    @property
+    def behind(self) -> bool:
+        """Nothing has run, because the database lacks :attr:`Request.schema`."""
+        return self.error is not None and self.error.type == BEHIND
 
 
 Status = Literal["done", "files", "lock", "behind", "fenced", "aborted"]

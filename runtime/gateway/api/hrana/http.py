@@ -113,7 +113,8 @@ def call_of(scope: Scope, message: bytes, config: WorkerConfig) -> Call:
     """The call for one message of a client, whose caller is known."""
     timeout_s = max(config.transaction_timeout_s, config.query_timeout_s)
     deadline = scope[CLOCK]() + timeout_s
-    scope[CALL] = Call(scope[CALLER], scope[REQUEST], "", message, timeout_s, deadline)
+    call = Call(scope[CALLER], scope[REQUEST], "", message, timeout_s, deadline)
+    scope[CALL] = call.with_headers(scope[GIVEN])
     return scope[CALL]
 
 

@@ -147,4 +147,4 @@ class Runs:
         except ApiError as problem:
             if problem.type != "no-such-database" or run.commits or not creates:
                 raise
-        return render(await self._sql.on_empty(call, name, request))
+        return await self._sql.as_if_new(call, name, request, render, _READING)

@@ -1,0 +1,228 @@
+"""Migrates a database of a set before a statement runs on an older schema (decision 0065).
+
+The first gateway gives each call the migration that its database must have. The sandbox checks that
+in the snapshot that it is about to use, and otherwise fails with ``schema-behind``. Only then does
+the gateway have the database's writer migrate it, and repeat the call. No gateway remembers a
+database's schema, so wakes, creations, restores, forks and imports need no rule of their own (P72).
+
+If the migration fails, the node is notified, and the database serves with the schema that it has.
+A client that has named a schema never gets an older one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final
+from weakref import WeakValueDictionary
+
+import msgspec
+import orjson
+from attrs import evolve
+from msgspec.structs import replace
+
+from runtime.gateway.calls import Call, Caller, checked
+from runtime.gateway.frames import MigrationSets
+from runtime.gateway.problems import ApiError
+from runtime.gateway.routing.gates import Permit
+from runtime.gateway.routing.queues import Queues
+from runtime.gateway.routing.router import Local, Router
+from runtime.gateway.routing.sandboxes import Crashed, Sandboxes, seconds_until
+from runtime.gateway.sql import sets
+from runtime.gateway.sql.messages import BEHIND, MIGRATIONS, Form, Request, Run, Statement
+from runtime.gateway.sql.sets import MIGRATION_S, MigrationSet
+from runtime.operations import LOCAL, OPERATIONS
+
+ENDPOINT: Final = "migrate"
+LOADING_S: Final = 5.0
+"""How long the calls of a new worker wait for the sets. Then they run without them."""
+RETRY_S: Final = 10.0
+"""A worker tries a migration that has failed again after this time, or when the sets change."""
+_MARGIN_S: Final = 2.0
+"""A migration ends this long before its call, so that its timeout is a failure with a name."""
+_LAST: Final = (
+    f"SELECT number, checksum FROM {MIGRATIONS} WHERE number <= ? ORDER BY 1 DESC LIMIT 1"  # noqa: S608
+)
+_ITS_FAULT: Final = ("sql-refused", "limit-exceeded", "query-timeout")
+_NODE: Final = Caller("", key_id=LOCAL, operator=True)
+
+
+class Migrate(msgspec.Struct, frozen=True):
+    """Apply the migrations through ``number``, as far as the writer's copy of the set allows."""
+
+    database: str
+    number: int
+
+
+class Migrated(msgspec.Struct, frozen=True):
+    """The database has the migrations through ``number``. ``error``: why it lacks the next one."""
+
+    number: int
+    error: str = ""
+
+
+class KnownSets:
+    """The sets that the node has sent to this worker."""
+
+    def __init__(self) -> None:
+        self.of_app: dict[str, tuple[MigrationSet, ...]] = {}
+        self.loaded = asyncio.Event()
+        self.failed: set[tuple[str, str]] = set()
+        """The application and name of databases whose migration has just failed."""
+
+    def learn(self, frame: MigrationSets) -> None:
+        self.failed = {one for one in self.failed if one[0] != frame.app}
+        if found := sets.decode(frame.sets):
+            self.of_app[frame.app] = found
+        else:
+            self.of_app.pop(frame.app, None)
+
+    def of(self, app: str, name: str) -> MigrationSet | None:
+        return sets.set_of(self.of_app.get(app, ()), name)
+
+    async def wait(self) -> None:
+        """Until they are loaded. One database that is down must not stop all others."""
+        if not self.loaded.is_set():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(LOADING_S):
+                    await self.loaded.wait()
+            self.loaded.set()
+
+
+class SchemaGate:
+    def __init__(
+        self, known: KnownSets, router: Router, queues: Queues, sandboxes: Sandboxes
+    ) -> None:
+        self._known, self._router, self._queues, self._sandboxes = known, router, queues, sandboxes
+        self._running: dict[tuple[str, str, int, str], asyncio.Task[Migrated]] = {}
+        self._locks = WeakValueDictionary[str, asyncio.Lock]()
+        """By incarnation."""
+
+    # The first gateway.
+
+    def applies(self, call: Call) -> bool:
+        """Whether a call has to go through :meth:`run`. This is all that other applications pay."""
+        known = self._known
+        in_question = call.app in known.of_app or not known.loaded.is_set()
+        return in_question and call.migrates and not call.caller.forwarded
+
+    def has_schema(self, call: Call, name: str) -> bool:
+        """Whether a database of this name would begin with tables."""
+        found = self._known.of(call.app, name)
+        return call.migrates and found is not None and found.target > 0
+
+    async def run(
+        self, call: Call, name: str, attempt: Callable[[Call], Awaitable[bytes]]
+    ) -> bytes:
+        """The result of ``attempt``, on at least the schema of the database's set. Raises
+        :class:`ApiError`."""
+        await self._known.wait()
+        found = self._known.of(call.app, name)
+        if found is None:
+            return await attempt(call)
+
+        def needing(number: int) -> Call:
+            number = max(number, call.schema)
+            return replace(call, schema=number, checksum=found.checksum(number))
+
+        if not found.target or (call.app, name) in self._known.failed:
+            return await attempt(needing(0))
+        try:
+            return await attempt(needing(found.target))
+        except ApiError as problem:
+            if problem.type != BEHIND:
+                raise
+        return await attempt(needing((await self._shared(call, name, found.target)).number))
+
+    async def _shared(self, call: Call, name: str, number: int) -> Migrated:
+        """All calls wait for one migration, which may outlast them."""
+        key = (call.app, name, number, call.caller.incarnation)
+        if (task := self._running.get(key)) is None:
+            task = self._running[key] = asyncio.create_task(self._migrate(call, name, number))
+            task.add_done_callback(lambda _: self._running.pop(key).exception())
+        await asyncio.wait((task,), timeout=seconds_until(call.deadline))
+        if not task.done():
+            raise ApiError(BEHIND, f"the database is being migrated to schema {number}: retry")
+        if isinstance(problem := task.exception(), ApiError):
+            raise evolve(problem, may_have_committed=False)  # the client's statement has not run
+        return task.result()
+
+    async def _migrate(self, call: Call, name: str, number: int) -> Migrated:
+        """It needs no more rights of its client than a read: the set's owner has ordered it."""
+        loop = asyncio.get_running_loop()
+        caller = Caller(call.app, incarnation=call.caller.incarnation)
+        body, deadline = msgspec.json.encode(Migrate(name, number)), loop.time() + MIGRATION_S
+        own = Call(caller, call.request_id, ENDPOINT, body, MIGRATION_S, deadline)
+        result = msgspec.json.decode(await self.endpoint(own), type=Migrated)
+        if result.error:
+            failure = orjson.dumps({"app": call.app, "name": name, "error": result.error})
+            report = replace(own, caller=_NODE, deadline=loop.time() + LOADING_S)
+            with suppress(ApiError):  # the next try reports it again
+                await self._queues.operate(OPERATIONS["migrate failed"], report, failure)
+            self._known.failed.add((call.app, name))
+            loop.call_later(RETRY_S, lambda: self._known.failed.discard((call.app, name)))
+        return result
+
+    # The writer.
+
+    async def endpoint(self, call: Call) -> bytes:
+        """Takes a :class:`Migrate`, and gives a :class:`Migrated`. Clients cannot reach it. Raises
+        :class:`ApiError` only for causes that may pass."""
+        wanted = msgspec.json.decode(call.body, type=Migrate)
+        name = checked(call, wanted.database)
+
+        async def work(call: Call, local: Local, permit: Permit) -> bytes:
+            await self._known.wait()
+            # A repeat would change nothing, but an undo would take it for the migration itself.
+            async with self._locks.setdefault(permit.incarnation, asyncio.Lock()):
+                return msgspec.json.encode(await self._apply(call, local, permit, wanted))
+
+        call = replace(call, writes=True, once=True, creates=False)
+        return await self._router.run(call, name, "writer", work)
+
+    async def _apply(self, call: Call, local: Local, permit: Permit, wanted: Migrate) -> Migrated:
+        """The set is looked up for each migration, so that a pause or an undo stops the rest."""
+        call = replace(call, deadline=call.deadline - _MARGIN_S)
+        while (found := self._known.of(call.app, wanted.database)) is not None:
+            last = min(wanted.number, found.allowed)
+            has, checksum = await self._last(call, local, permit, last)
+            if checksum != found.checksum(has):
+                error = f"it has another migration {has} than the set: restore it to before that"
+                return Migrated(0, error)
+            if has == last:
+                return Migrated(has)
+            # A new database gets many in one commit. An undo needs a position after `previous`.
+            through = min(last, max(found.previous, 1)) if not has else has + 1
+            numbers = range(has + 1, through + 1)
+            request = Request([found.migrations[n - 1].statement(n) for n in numbers])
+            try:
+                outcome = await local.writer.submit(call, permit, request, "", alone=True)
+            except ApiError as problem:
+                if problem.type not in _ITS_FAULT or problem.may_have_committed:
+                    raise
+                return Migrated(has, f"migration {found.migrations[has].name}: {problem.detail}")
+            if outcome.error is not None:
+                return Migrated(has, outcome.error.detail)
+        return Migrated(0)
+
+    async def _last(self, call: Call, local: Local, permit: Permit, most: int) -> tuple[int, str]:
+        """The number and checksum of the database's last migration up to ``most``, or (0, "")."""
+        replica = local.replica
+        batches = await replica.confirm(call, permit)
+        request = Request([Statement(_LAST, "select", [most])], Form(rows=True))
+        request.seconds = seconds_until(call.deadline)
+        run, tenant = Run(replica.source.name, [request], None, batches), (call.app, ENDPOINT)
+        try:
+            reply = await replica.caught_up(
+                permit,
+                call.deadline,
+                lambda: self._sandboxes.run(tenant, replica.source, run, call.deadline),
+            )
+        except Crashed as crashed:
+            raise crashed.problem(call) from None
+        (outcome,) = reply.outcomes
+        if outcome.error is not None and "no such table" not in outcome.error.detail:
+            raise ApiError(outcome.error.type, outcome.error.detail)
+        rows = orjson.loads(outcome.results[0].json())["rows"] if outcome.results else []
+        return (rows[0][0], rows[0][1]) if rows else (0, "")

@@ -1,0 +1,64 @@
+"""A migration set: the migrations of all databases that match a pattern, and their rollout.
+
+Nodes store sets (:mod:`runtime.migrations.store`) and send them to their workers, which enforce
+them (:mod:`runtime.gateway.routing.schema_gate`). See decision 0065.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from fnmatch import fnmatchcase
+from typing import Final
+
+import msgspec
+
+from runtime.gateway.sql.messages import Migration
+from runtime.operations import RolloutState, Wave
+
+SYSTEM_APP: Final = "torpor-system"
+"""The application of Torpor's own databases. Only operators reach it."""
+MIGRATION_S: Final = 300.0
+"""How long the migration of one database may take."""
+
+
+class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A migration's number is its index plus one."""
+
+    match: str
+    """The names of its databases. ``*`` stands for any characters."""
+    migrations: tuple[Migration, ...] = ()
+    previous: int = 0
+    """How many of them were released before the last rollout. An undo goes back to this."""
+    state: RolloutState = "done"
+    wave: Wave = ""
+    released: bool = False
+    """The last rollout was done once, so programs may depend on its schema."""
+    eager: bool = False
+    force: bool = False
+    """In a rollout: failures do not pause it. In an undo: later writes do not prevent it."""
+    withdrawn: tuple[str, ...] = ()
+    """The names of the migrations that an undo has removed."""
+    failures: dict[str, str] = {}
+    """Errors, by the name of their database."""
+
+    @property
+    def allowed(self) -> int:
+        """The highest migration that may be applied now."""
+        return self.previous if self.state == "paused" else len(self.migrations)
+
+    @property
+    def target(self) -> int:
+        """The migration that a database has to reach before its next statement."""
+        return self.allowed if self.released or self.wave == "rest" else self.previous
+
+    def checksum(self, number: int) -> str:
+        """Empty if there is no such migration."""
+        return self.migrations[number - 1].checksum if 0 < number <= len(self.migrations) else ""
+
+
+def set_of(sets: Iterable[MigrationSet], name: str) -> MigrationSet | None:
+    """The set of a database, among those of its application. No two of them overlap."""
+    return next((one for one in sets if fnmatchcase(name, one.match)), None)
+
+
+decode: Final = msgspec.json.Decoder(tuple[MigrationSet, ...]).decode

@@ -1,0 +1,217 @@
+"""Executes rollouts and undos, on the live node with the lowest peer id (decision 0065).
+
+All progress is in the stored set and in the databases themselves, so another node continues where a
+dead one has stopped. Two nodes that both do it only waste time: a migration is applied once, and a
+set advances by compare-and-swap.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable
+from fnmatch import fnmatchcase
+from functools import partial
+from typing import Final
+
+import msgspec
+import structlog
+import trio
+
+from protocol import limits
+from protocol.inputs import PutToSleep
+from protocol.report import views
+from protocol.report.advice import Finding
+from protocol.state.node import NodeState
+from protocol.wire.records import Record
+from runtime.gateway.node_side.workers import GatewayHost
+from runtime.gateway.problems import ApiError
+from runtime.gateway.routing.schema_gate import ENDPOINT, Migrate, Migrated
+from runtime.gateway.sql.sets import MIGRATION_S, MigrationSet
+from runtime.history.service import Histories
+from runtime.migrations import changes
+from runtime.migrations.store import Sets, SetStore
+from runtime.node import undo
+from runtime.node.reconfiguration import Operate
+from runtime.node.rehearsals import Rehearsals
+from runtime.operations import Rejected
+
+AT_A_TIME: Final = 4
+"""Databases of one set. Clients' wakes compete with these."""
+UNAVAILABLE_S: Final = 120.0
+"""A database that cannot be reached for this long counts as a failure."""
+_POLL_S: Final = 0.2
+_RETRY_S: Final = 1.0
+_FIRST: Final = {"first": slice(0, 1), "ten": slice(1, 11)}
+
+log = structlog.stdlib.get_logger("migrations")
+
+
+def databases(state: NodeState, app: str, match: str) -> list[Record]:
+    """The databases of a set, by name."""
+    records, _ = views.page(state, f"{app}/{match.partition('*')[0]}", "", limits.BOUNDLESS)
+    return [
+        one
+        for one in records
+        if one.phase != "quarantined" and fnmatchcase(one.creation.name, match)
+    ]
+
+
+def _stage(one: MigrationSet) -> object:
+    """While this is the same, the work that was begun for a set is still wanted."""
+    return one.match, one.state, one.wave, one.force, one.checksum(len(one.migrations))
+
+
+class Rollouts:
+    """``state`` is only read."""
+
+    def __init__(
+        self,
+        state: NodeState,
+        store: SetStore,
+        gateway: GatewayHost,
+        rehearsals: Rehearsals,
+        histories: Histories,
+        operate: Operate,
+        live: Callable[[], set[str]],
+    ) -> None:
+        self._state, self._store, self._gateway = state, store, gateway
+        self._rehearsals, self._histories = rehearsals, histories
+        self._operate, self._live = operate, live
+        self._running: set[tuple[str, str]] = set()
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._store.run)
+            while True:
+                await trio.sleep(_POLL_S)
+                for app, one in self._ours("rolling", "undoing"):
+                    if (app, one.match) not in self._running:
+                        self._running.add((app, one.match))
+                        nursery.start_soon(self._step, app, one)
+
+    def problems(self) -> list[Finding]:
+        return [
+            Finding(
+                "warning",
+                "migration",
+                f"the migration of {app}/{one.match} is paused: see torpor migrate status",
+            )
+            for app, one in self._ours("paused")
+        ]
+
+    def _ours(self, *states: str) -> list[tuple[str, MigrationSet]]:
+        every = self._store.of_app.items()
+        found = [(app, one) for app, sets in every for one in sets if one.state in states]
+        return found if found and self._coordinates() else []
+
+    def _coordinates(self) -> bool:
+        return not self._state.syncing and min(self._live()) == self._state.config.peer
+
+    async def _step(self, app: str, one: MigrationSet) -> None:
+        """One wave, or the restores of an undo. After an error it begins again."""
+
+        def wanted() -> bool:
+            """Once it is not, databases are skipped, so it must not count as done later."""
+            nonlocal given_up
+            stages = map(_stage, self._store.of_app.get(app, ()))
+            given_up = given_up or _stage(one) not in stages or not self._coordinates()
+            return not given_up
+
+        async def change(changed: Callable[[MigrationSet], MigrationSet]) -> None:
+            def of_all(sets: Sets) -> Sets:
+                return tuple(changed(now) if _stage(now) == _stage(one) else now for now in sets)
+
+            await self._store.change(app, of_all)
+
+        async def work(records: Iterable[Record]) -> None:
+            for record in records:
+                if error := await self._until_done(partial(do, one, record), wanted):
+                    errors[record.creation.name] = error
+                    if changes.failed(one, errors).state == "paused":
+                        nursery.cancel_scope.cancel()
+
+        do = self._restore if one.state == "undoing" else self._migrate
+        errors, given_up = dict[str, str](), False
+        try:
+            await self._store.load()
+            records = iter(await self._due(app, one))
+            async with trio.open_nursery() as nursery:
+                for _ in range(AT_A_TIME):
+                    nursery.start_soon(work, records)
+            if wanted():
+                await change(partial(_after, errors=errors))
+                log.info("wave ended", app=app, match=one.match, wave=one.wave, failed=len(errors))
+        except Rejected as rejected:
+            log.warning("wave interrupted", app=app, match=one.match, because=str(rejected))
+            await trio.sleep(_RETRY_S)
+        finally:
+            self._running.remove((app, one.match))
+
+    async def _due(self, app: str, one: MigrationSet) -> list[Record]:
+        """The databases of this stage. Those that are awake come first."""
+        records = databases(self._state, app, one.match)
+        records.sort(key=lambda record: record.phase != "active")
+        if one.wave in _FIRST:
+            return records[_FIRST[one.wave]]
+        if one.wave == "awake":
+            return [record for record in records if record.phase == "active"]
+        last, found = len(one.migrations), await self._rehearsals.run(records, [])
+        reached = range(last + 1) if one.state == "undoing" else (last,)
+        done = {each.database for each in found.databases if each.number in reached}
+        return [record for record in records if record.creation.name not in done]
+
+    async def _until_done(
+        self, do: Callable[[], Awaitable[str]], wanted: Callable[[], bool]
+    ) -> str:
+        """What ``do`` returns. It is repeated after errors that may pass."""
+        until = trio.current_time() + UNAVAILABLE_S
+        while wanted():
+            try:
+                return await do()
+            except Rejected as rejected:
+                if rejected.problem == "no-such-database":
+                    break
+                if trio.current_time() > until:
+                    return str(rejected)
+            await trio.sleep(_RETRY_S)
+        return ""
+
+    async def _migrate(self, one: MigrationSet, record: Record) -> str:
+        """A database that wakes for this hibernates again at once, unless a client comes."""
+        app, name, last = record.creation.app, record.creation.name, len(one.migrations)
+        woken = self._state.records.get(record.incarnation, record).phase == "hibernating"
+        body = msgspec.json.encode(Migrate(name, last))
+        try:
+            response = await self._gateway.submit(app, ENDPOINT, body, MIGRATION_S)
+        except ApiError as problem:
+            raise Rejected(problem.detail, problem.type) from None
+        result = msgspec.json.decode(response, type=Migrated)
+        if woken:
+            await self._operate(lambda number: PutToSleep(0, number, record.incarnation))
+        if result.number < last and not result.error:
+            raise Rejected("its leader's node does not know the migration yet", "unavailable")
+        return result.error
+
+    async def _restore(self, one: MigrationSet, record: Record) -> str:
+        """The schema is read anew: another node may have restored the database meanwhile."""
+        if (record_now := self._state.records.get(record.incarnation)) is None:
+            return ""
+        (found,) = (await self._rehearsals.run([record_now], [])).databases
+        if found.number is None:
+            raise Rejected(found.error, "unavailable")
+        if found.number <= one.previous:
+            return ""
+        return await undo.restore_before(
+            self._state,
+            self._histories,
+            self._operate,
+            record.incarnation,
+            one.previous + 1,
+            one.withdrawn,
+            force=one.force,
+        )
+
+
+def _after(one: MigrationSet, errors: dict[str, str]) -> MigrationSet:
+    one = changes.failed(one, errors)
+    return one if one.state == "paused" else changes.advanced(one)

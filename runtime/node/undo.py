@@ -1,0 +1,74 @@
+"""Restores one database to the position before a migration, which its history has by name."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from protocol.state.node import NodeState
+from protocol.wire.records import Origin, Position
+from runtime.gateway.sql.messages import Migration
+from runtime.history.errors import HistoryError
+from runtime.history.service import Histories
+from runtime.node.reconfiguration import Operate, restore
+from runtime.operations import Rejected
+
+_TRIES: Final = 3
+"""A log also grows without a write, for example by an election."""
+_WRITTEN: Final = "it has writes after the migration, which only `undo --force` discards"
+
+
+async def restore_before(
+    state: NodeState,
+    histories: Histories,
+    operate: Operate,
+    incarnation: str,
+    first: int,
+    names: tuple[str, ...],
+    *,
+    force: bool,
+) -> str:
+    """Take back the migrations with these names, of which the first has the number ``first``.
+
+    Without ``force`` no other write is lost: the engine restores only if the log still ends where
+    it did when the history was searched (F122).
+
+    Returns:
+        Why the database is not restored, or nothing.
+
+    Raises:
+        Rejected: The cause may pass.
+    """
+    texts = [Migration(name, "", ()).statement(n).sql for n, name in enumerate(names, first)]
+    for _ in range(_TRIES):
+        try:
+            end = await histories.resolve(incarnation)
+            found, written = await _search(histories, incarnation, texts)
+            if found is None:
+                return "its history does not have the migration: it has expired, or came by a copy"
+            if written and not force:
+                return _WRITTEN
+            origin = Origin(incarnation, await histories.resolve(incarnation, before=found))
+        except (HistoryError, OSError) as error:
+            raise Rejected(f"its history cannot be used: {error}", "unavailable") from None
+        unless_after = None if force else end
+        receipt = await restore(state, operate, incarnation, origin, unless_after=unless_after)
+        if force or receipt.undo <= end:
+            return ""
+    return _WRITTEN
+
+
+async def _search(
+    histories: Histories, incarnation: str, texts: list[str]
+) -> tuple[Position | None, bool]:
+    """The newest entry with the first text, and whether anything but the others may follow it."""
+    written, cursor = False, None
+    while True:
+        grep = texts[0] if written else ""
+        page = await histories.entries(incarnation, grep=grep, before=cursor)
+        written = written or bool(page.gaps)
+        for entry in page.entries:
+            if entry.statements == (texts[0],):
+                return entry.position, written
+            written = written or not entry.statements or not {*entry.statements} <= {*texts}
+        if (cursor := page.cursor) is None:
+            return None, written

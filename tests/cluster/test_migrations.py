@@ -1,0 +1,355 @@
+"""Fleet migrations on three real nodes, through ``torpor``, HTTP and the Python client (R95).
+
+The tests share one cluster, and each has an application of its own."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+from attrs import frozen
+from click.testing import CliRunner
+
+from runtime.cli.torpor import main
+from runtime.spawned_cluster import node_rpc
+from tests.cluster.cluster_world import SharedCluster, die, shared_cluster, until_heard
+from tests.gateway.gateway_world import NO_TLS, kind_of
+from tests.node.node_world import until_asleep
+from torpor import Admin, Client, Conflict, Database, Forbidden, Refused, Transaction, Unavailable
+from torpor.managed import MigrationStatus
+
+pytestmark = [pytest.mark.real, pytest.mark.slow]
+
+USERS = """
+CREATE TABLE users (id INTEGER PRIMARY KEY, email TEXT);
+CREATE TABLE orders (id INTEGER PRIMARY KEY, user REFERENCES users ON DELETE CASCADE);
+INSERT INTO users VALUES (1, 'ada@example.com');
+INSERT INTO orders VALUES (1, 1);
+"""
+PLANS = """
+CREATE TABLE new_users (id INTEGER PRIMARY KEY, email TEXT, plan TEXT NOT NULL DEFAULT 'free');
+INSERT INTO new_users (id, email) SELECT id, email FROM users;
+DROP TABLE users;
+ALTER TABLE new_users RENAME TO users;
+CREATE UNIQUE INDEX users_email ON users (email);
+"""
+DUPLICATE = "INSERT INTO users (id, email) VALUES (2, 'ada@example.com')"
+PLAN = "SELECT plan FROM users WHERE id = 1"
+SCHEMA = "SELECT name, sql FROM sqlite_schema WHERE tbl_name IN ('users', 'orders') ORDER BY 1"
+
+
+@pytest.fixture(scope="module")
+def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[SharedCluster]:
+    each = [{"gateway": {"rqlite_listen": "127.0.0.1:0"}}] * 3
+    with shared_cluster(tmp_path_factory.mktemp("migrations"), each=each) as running:
+        yield running
+
+
+@frozen
+class Fleet:
+    """An application with the set ``t-*``. Its database ``old`` has schema 1, and is in no set."""
+
+    cluster: SharedCluster
+    app: str
+    key: str
+    folder: Path
+    clients: list[Any]
+
+    def url(self, node: int) -> str:
+        return self.cluster.nodes[node].node.gateway
+
+    def database(self, name: str, node: int = 0, **options: Any) -> Database:
+        self.clients.append(Client(self.app, [self.url(node)], self.key, **options))
+        return self.clients[-1].database(name)
+
+    def admin(self, node: int = 0) -> Admin:
+        self.clients.append(Admin([self.url(node)], self.key))
+        return self.clients[-1]
+
+    def add(self, *names: str) -> None:
+        """Tenants with schema 1 that hibernate. A fork starts no rqlited, so this is quick."""
+        with ThreadPoolExecutor(4) as several:
+            list(several.map(self.database("old").fork, names))
+
+    def write(self, *scripts: str) -> Path:
+        for file in self.folder.glob("*.sql"):
+            file.unlink()
+        for number, script in enumerate(scripts, 1):
+            (self.folder / f"{number}_step.sql").write_text(script)
+        return self.folder
+
+    def torpor(self, command: str, *more: str, code: int = 0, node: int = 0) -> str:
+        folder = [str(self.folder)] * (command in ("push", "check"))
+        arguments = ("migrate", command, *folder, "--match", f"{self.app}/t-*", *more)
+        result = CliRunner().invoke(main, [*self.on(node), *arguments], catch_exceptions=False)
+        assert result.exit_code == code, result.output
+        return result.output
+
+    def on(self, node: int) -> tuple[str, str]:
+        return "--data-dir", str(self.cluster.nodes[node].data)
+
+    def status(self, node: int = 0) -> MigrationStatus:
+        return self.admin(node).list_migrations("t-*")[0]
+
+    def schemas(self) -> dict[int, int]:
+        return {one.number: one.databases for one in self.status().schemas}
+
+    def wakes(self) -> dict[str, int]:
+        node, which = self.cluster.nodes[0].node, {"app": self.app, "prefix": "t-"}
+        found = self.cluster.run(node_rpc, node, "database list", **which)
+        return {one["name"]: one["wakes"] for one in found}
+
+    def post(self, path: str, body: object, **headers: str) -> httpx.Response:
+        headers = {"Authorization": f"Bearer {self.key}"} | headers
+        return httpx.post(self.url(1) + path, json=body, headers=headers, timeout=60, verify=NO_TLS)
+
+
+def new_key(three: SharedCluster, app: str, scope: str = "admin") -> str:
+    key = three.run(node_rpc, three.nodes[0].node, "key create", app=app, scope=scope)["key"]
+    for node in three.nodes:
+        url, headers = f"{node.node.gateway}/v1/admin/whoami", {"X-API-Key": key}
+        until(lambda: httpx.get(url, headers=headers, verify=NO_TLS).status_code != 401)  # noqa: B023
+    return key
+
+
+@pytest.fixture
+def fleet(three: SharedCluster, tmp_path: Path) -> Iterator[Fleet]:
+    app = f"app-{os.urandom(4).hex()}"
+    made = Fleet(three, app, new_key(three, app), tmp_path, [])
+    made.write(USERS)
+    made.torpor("push")
+    made.database("t-first").execute("PRAGMA user_version = 1", idempotency_key=True)
+    made.database("t-first").fork("old")
+    made.admin().drop("t-first")
+    made.write(USERS, PLANS)
+    yield made
+    for client in made.clients:
+        client.disconnect()
+    three.run(node_rpc, three.nodes[0].node, "sleep", all=True)
+
+
+def until(holds: Callable[[], object], seconds: float = 60) -> None:
+    deadline = time.monotonic() + seconds
+    while not holds():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
+def hold(transaction: Transaction, holds: Callable[[], object]) -> None:
+    """:func:`until`, and meanwhile the transaction is not idle."""
+    with ThreadPoolExecutor(1) as thread:
+        waiting = thread.submit(until, holds, 120)
+        while not wait([waiting], 0.2).done:
+            transaction.query("SELECT 1")
+        waiting.result()
+
+
+def plain(sql: str, *scripts: str) -> list[tuple[Any, ...]]:
+    """What SQLite gives after these migrations. Its foreign keys are off by default."""
+    with closing(sqlite3.connect(":memory:")) as database:
+        database.executescript("".join(scripts))
+        return database.execute(sql).fetchall()
+
+
+def test_P72_every_way_to_send_sql_finds_the_newest_schema(fleet: Fleet) -> None:
+    fleet.torpor("push")
+    fleet.add("t-cold", "t-session", "t-hrana")
+    assert fleet.schemas() == {1: 3}
+
+    as_it_is = fleet.database("t-cold", schema="any")
+    assert as_it_is.query("SELECT * FROM users", wake=True).columns == ("id", "email")
+    before = as_it_is.position()
+    fleet.admin().sleep("t-cold")
+    fleet.cluster.run(until_asleep, fleet.cluster.nodes, "t-cold", app=fleet.app, sealed=True)
+    with Client(fleet.app, [fleet.url(1)], new_key(fleet.cluster, fleet.app, "read")) as reader:
+        assert reader.database("t-cold").query(PLAN, max_stale=60).scalar() == "free"
+    for node in range(3):
+        assert fleet.database("t-cold", node).query(PLAN, consistency="none").scalar() == "free"
+    assert [*as_it_is.query(SCHEMA).rows] == plain(SCHEMA, USERS, PLANS)
+    assert as_it_is.query("SELECT count(*) FROM orders").scalar() == 1
+
+    as_it_is.restore(at=before)
+    assert fleet.schemas() == {1: 3}
+    update = "UPDATE users SET plan = 'paid'"
+    assert fleet.database("t-cold", 2).execute(update, idempotency_key=True).rows_affected == 1
+    assert "plan" not in as_it_is.query("SELECT * FROM users", at=before).columns
+
+    begun = {"database": "t-session", "queries": ["BEGIN", PLAN, "COMMIT"]}
+    assert "free" in fleet.post("/v1/database/session", begun).text
+    pipeline = {"requests": [{"type": "execute", "stmt": {"sql": PLAN}}, {"type": "close"}]}
+    assert "free" in fleet.post("/v2/pipeline", pipeline, **{"x-namespace": "t-hrana"}).text
+
+    # These clients read before they write, so the read has to create the database.
+    rqlite = fleet.cluster.run(node_rpc, fleet.cluster.nodes[2].node, "status")["rqlite"]
+    read = httpx.post(
+        f"{rqlite}/db/query", json=[PLAN], auth=("t-new", fleet.key), verify=NO_TLS, timeout=60
+    )
+    assert read.json()["results"][0]["values"] == [["free"]]
+    assert fleet.schemas() == {2: 4}
+
+
+def test_P72_a_client_gets_no_older_schema_than_it_names(fleet: Fleet, tmp_path: Path) -> None:
+    fleet.torpor("push")
+    fleet.database("t-imported").create()
+    export, key = f"{fleet.url(0)}/v1/database/export?database=old", {"X-API-Key": fleet.key}
+    (tmp_path / "old.sqlite").write_bytes(
+        httpx.get(export, headers=key, timeout=60, verify=NO_TLS).raise_for_status().content
+    )
+    fleet.database("t-imported").import_file(tmp_path / "old.sqlite")
+    assert "beyond schema 1" in fleet.torpor("pause")
+    assert "plan" not in fleet.database("t-imported", 1).query("SELECT * FROM users").columns
+    for node in range(3):
+        needs_two = fleet.database("t-imported", node, schema=2)
+        with pytest.raises(Unavailable, match="needs schema 2, and the database has schema 1"):
+            needs_two.execute(DUPLICATE, idempotency_key="unused")
+    step = {"database": "t-imported", "queries": [DUPLICATE]}
+    for schema, problem in (("2", "schema-behind"), ("two", "bad-request")):
+        reply = fleet.post("/v1/transaction/step", step, **{"X-Torpor-Schema": schema})
+        assert kind_of(reply) == problem
+    fleet.torpor("resume")
+    needs_two.execute("UPDATE users SET plan = 'paid'", idempotency_key="unused")
+    assert [*needs_two.query("SELECT id, plan FROM users").rows] == [(1, "paid")]
+    with pytest.raises(Unavailable, match="schema-behind"):
+        fleet.database("t-imported", schema=3).query(PLAN)
+
+    # One tenant that fails after the release does not take the schema from the others.
+    fleet.database("old").execute(DUPLICATE)
+    fleet.add("t-broken")
+    assert fleet.database("t-broken", 2).query("SELECT count(*) FROM users").scalar() == 2
+    with pytest.raises(Unavailable, match="schema-behind"):
+        fleet.database("t-broken", 2, schema=2).query(PLAN)
+    status = fleet.status()
+    assert (status.state, [one.database for one in status.failures]) == ("done", ["t-broken"])
+
+
+def test_R95_a_failure_pauses_the_rollout_and_an_undo_keeps_later_writes(fleet: Fleet) -> None:
+    fleet.add("t-1", "t-2", "t-3")
+    for name in ("t-1", "t-2", "t-3"):
+        fleet.admin().wake(name)
+    # The rehearsal cannot see this row, and the migration has to wait for it.
+    with ThreadPoolExecutor(1) as thread, fleet.database("t-2").begin() as transaction:
+        transaction.execute(DUPLICATE)
+        push = thread.submit(fleet.torpor, "push", code=1)
+        hold(transaction, lambda: fleet.status().wave == "ten")
+    output = push.result()
+    assert "is paused" in output
+    assert "! t-2: migration 2_step: UNIQUE constraint failed: users.email" in output
+    assert "(id = 1) and (id = 2)" in output
+    assert [*fleet.database("t-2").query(SCHEMA).rows] == plain(SCHEMA, USERS)
+    problems = fleet.cluster.run(node_rpc, fleet.cluster.nodes[1].node, "cluster status")
+    assert f"{fleet.app}/t-* is paused" in str(problems)
+    fleet.database("t-2").execute("DELETE FROM users WHERE id = 2")
+    assert "3 of 3 databases have schema 2" in fleet.torpor("resume")
+
+    fleet.database("t-3").execute("UPDATE users SET plan = 'paid'")
+    assert "! t-3: it has writes after the migration" in fleet.torpor("undo", code=1)
+    assert fleet.database("t-3").query(PLAN).scalar() == "paid"
+    assert [*fleet.database("t-1", 2).query(SCHEMA).rows] == plain(SCHEMA, USERS)
+    fleet.write(USERS, "ALTER TABLE users ADD COLUMN plan")
+    assert "t-3: " in fleet.torpor("push", code=1)
+    fleet.torpor("undo", "--force")
+    assert fleet.schemas() == {1: 3}
+
+
+def test_P73_pushes_are_ordered_and_what_was_pushed_cannot_change(fleet: Fleet) -> None:
+    def push(node: int) -> int | None:
+        (folder := fleet.folder / str(node)).mkdir()
+        (folder / "1_step.sql").write_text(USERS)
+        (folder / f"2_by_{node}.sql").write_text(f"CREATE TABLE by_{node} (a)")
+        with suppress(Conflict):
+            fleet.admin(node).push_migrations(folder, "t-*")
+            return node
+        return None
+
+    with ThreadPoolExecutor(3) as threads:
+        (winner,) = (node for node in threads.map(push, range(3)) if node is not None)
+    for node in range(3):
+        assert fleet.status(node).migrations == ["1_step", f"2_by_{winner}"]
+
+    admin, folder = fleet.admin(), fleet.folder / str(winner)
+    with pytest.raises(Conflict, match="overlaps"):
+        admin.push_migrations(folder, "*-1")
+    (folder / "0_early.sql").write_text("SELECT 1")
+    with pytest.raises(Conflict, match="1_step was migration 1, and is now migration 2"):
+        admin.push_migrations(folder, "t-*")
+    (folder / "0_early.sql").rename(folder / "3_wrong.sql").write_text("DROP TABLE none")
+    with pytest.raises(Refused, match="on a new database"):
+        admin.push_migrations(folder, "t-*", force=True)
+    (folder / "1_step.sql").write_text(USERS.replace("email", "mail"))
+    with pytest.raises(Conflict, match="1_step has changed"):
+        admin.check_migrations(folder, "t-*")
+
+    with Admin([fleet.url(0)], fleet.cluster.nodes[0].key) as other_application:
+        assert other_application.list_migrations() == ()
+    key = new_key(fleet.cluster, "torpor-system")
+    with Client(None, [fleet.url(0)], key) as impostor, pytest.raises(Forbidden):
+        impostor.database("migrations").query("SELECT * FROM sets")
+
+
+@pytest.mark.parametrize("tenants", [14, pytest.param(1000, marks=pytest.mark.long)])
+def test_R95_a_fleet_arrives_under_load_although_a_node_is_killed(
+    fleet: Fleet, tenants: int
+) -> None:
+    """The node that dies is the one that executes the rollout. It dies while a transaction keeps
+    the second wave from ending."""
+    nodes, names = fleet.cluster.nodes, [f"t-{number:04}" for number in range(tenants)]
+    victim = min(range(3), key=lambda node: nodes[node].peer)
+    here, there = (node for node in range(3) if node != victim)
+    fleet.add(*names)
+    broken = names[tenants // 2]
+    fleet.database(broken).execute(DUPLICATE)
+    until(lambda: fleet.wakes()[broken])
+    wakes, began = fleet.wakes(), time.monotonic()
+    output = fleet.torpor("push", "--eager", code=1)
+    print(f"rehearsal of {tenants}: {time.monotonic() - began:.1f} s")
+    assert time.monotonic() - began < 60
+    assert f"fails on 1 of {tenants}" in output
+    assert f"{broken}: migration 2_step: UNIQUE constraint failed: users.email" in output
+    assert (fleet.schemas(), fleet.status().migrations) == ({1: tenants}, ["1_step"])
+    assert fleet.wakes() == wakes
+    fleet.database(broken).execute("DELETE FROM users WHERE id = 2")
+
+    busy, stop = [names[0], broken, names[-1]], threading.Event()
+
+    def load(name: str) -> int:
+        client = Client(fleet.app, [fleet.url(here), fleet.url(there)], fleet.key, retry_timeout=40)
+        with client:
+            orders = 1
+            while not stop.wait(0.05):
+                insert = "INSERT INTO orders (user) VALUES (1)"
+                orders += client.database(name).execute(insert, idempotency_key=True).rows_affected
+        return orders
+
+    with ThreadPoolExecutor(len(busy) + 1) as threads:
+        writers = [threads.submit(load, name) for name in busy]
+        try:
+            fleet.admin(here).wake(names[0])
+            blocker = fleet.database(names[1], here).begin()
+            blocker.execute("DELETE FROM orders WHERE 0")
+            push = threads.submit(fleet.torpor, "push", "--eager", "--no-wait", node=here)
+            hold(blocker, lambda: fleet.status(here).wave == "ten")
+            push.result()
+            fleet.cluster.run(die, nodes[victim])
+            blocker.rollback()
+            until(lambda: fleet.status(here).state != "rolling", 60 + 2 * tenants)
+            print(f"rollout of {tenants}: {time.monotonic() - began:.1f} s")
+        finally:
+            stop.set()
+            fleet.cluster.run(nodes[victim].start)
+    fleet.cluster.run(until_heard, nodes)
+    status = fleet.status(victim)
+    assert (status.state, status.current, status.failures) == ("done", tenants, ())
+    checked = fleet.admin().check_migrations(fleet.folder, "t-*")
+    assert (checked.databases, checked.behind, checked.drifted) == (tenants, 0, 0)
+    for name, writer in zip(busy, writers, strict=True):
+        count = fleet.database(name, victim, schema=2).query("SELECT count(*) FROM orders")
+        assert count.scalar() == writer.result()

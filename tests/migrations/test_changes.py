@@ -1,0 +1,88 @@
+"""What commands and failures make of a migration set, and which schema it then requires (R95)."""
+
+from __future__ import annotations
+
+from fnmatch import fnmatchcase
+from itertools import product
+
+import pytest
+
+from runtime.gateway.sql.messages import Migration
+from runtime.gateway.sql.sets import MigrationSet
+from runtime.migrations import changes
+from runtime.operations import Rejected
+
+ALL = tuple(Migration(f"m{number}", str(number), ()) for number in range(1, 5))
+
+
+def after(story: str) -> MigrationSet:
+    """``3``: a push of three migrations, ``3e`` with --eager, ``3f`` with --force. ``wave``: one
+    ends. ``waves``: all do."""
+    one = MigrationSet("t-*")
+    for step in story.split():
+        if step[0].isdigit():
+            how = {"eager": "e" in step, "force": "f" in step}
+            one = changes.pushed((one,), one.match, ALL[: int(step[0])], **how)
+        elif step == "waves":
+            while one.state in ("rolling", "undoing"):
+                one = changes.advanced(one)
+        else:
+            one = {
+                "wave": changes.advanced,
+                "fails": lambda now: changes.failed(now, {"t-1": "an error"}),
+                "pause": changes.paused,
+                "resume": lambda now: changes.resumed(now, force=False),
+                "undo": lambda now: changes.withdrawn(now, force=False),
+            }[step](one)
+    return one
+
+
+@pytest.mark.parametrize(
+    ("story", "state", "target", "allowed"),
+    [
+        ("3 wave wave", "rolling", 1, 3),
+        ("3 wave wave wave", "done", 3, 3),
+        ("3e wave wave wave", "rolling", 3, 3),
+        ("3 wave fails", "paused", 1, 1),
+        ("3e wave wave wave fails", "paused", 1, 1),
+        ("3f wave fails", "rolling", 1, 3),
+        ("3 fails 3", "rolling", 1, 3),
+        ("3 fails 4 undo", "undoing", 1, 1),
+        # Programs depend on a schema that was released.
+        ("3 waves fails", "done", 3, 3),
+        ("3 waves 3e fails", "rolling", 3, 3),
+        ("3 waves 4 fails", "paused", 3, 3),
+        ("3 waves 3", "done", 3, 3),
+        # A push must not release what an operator has paused before it has been through the waves.
+        ("3 waves pause", "paused", 1, 1),
+        ("3 waves pause 4", "rolling", 1, 4),
+        ("3 waves pause resume", "rolling", 3, 3),
+        # An undo that is repeated, as with --force, goes no further back.
+        ("2 waves 3 waves undo waves undo waves", "undone", 2, 2),
+        ("3 waves 3 3e waves undo waves", "undone", 1, 1),
+        ("3 waves undo waves 2", "rolling", 1, 2),
+    ],
+)
+def test_R95_the_schema_that_a_set_requires(
+    story: str, state: str, target: int, allowed: int
+) -> None:
+    one = after(f"1 waves {story}")
+    assert (one.state, one.target, one.allowed) == (state, target, allowed)
+
+
+@pytest.mark.parametrize(
+    ("story", "error"), [("3 2", "m3 is missing"), ("2 undo 2", "undo is under way")]
+)
+def test_P73_a_push_only_appends(story: str, error: str) -> None:
+    with pytest.raises(Rejected, match=error):
+        after(story)
+
+
+def test_R95_patterns_overlap_exactly_if_some_name_matches_both() -> None:
+    def texts(letters: str, longest: int) -> list[str]:
+        return ["".join(one) for n in range(1, longest + 1) for one in product(letters, repeat=n)]
+
+    names = texts("ab", 6)
+    matched = {one: {name for name in names if fnmatchcase(name, one)} for one in texts("ab*", 3)}
+    for left, right in product(matched, repeat=2):
+        assert changes.overlap(left, right) == bool(matched[left] & matched[right]), (left, right)
