@@ -12,7 +12,7 @@ SEED ?= 1
 JOBS ?= 2
 WORKERS ?= 4
 MINUTES ?= 60
-FAMILIES := durability members drops late lives healing operators calm apart replacements histories restores rollbacks upgrades mixed
+FAMILIES := durability members drops late lives healing operators calm apart replacements histories restores rollbacks upgrades unhealthy mixed
 
 # Packages come as wheels; the two pure source distributions are built by tools that are locked as well.
 INSTALL := $(UV) pip install --compile-bytecode --python $(PY) --no-deps --require-hashes --build-constraints $(LOCK)/build.txt

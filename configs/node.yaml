@@ -26,7 +26,7 @@ database:
   hibernation_timeout: 60s      # idle for so long, a database goes to sleep; 0 = never
   create: write                 # write: the first write creates a database; explicit: only `torpor create` and imports
   wake_on: query                # a sleeping database answers reads at once; query: they wake it a second later, write: never
-  replace_after: 10m            # a node that is down for this long is replaced; 0 = only after `torpor node retire`
+  replace_after: 10m            # a node that is down or unhealthy for this long is replaced; 0 = only after `torpor node retire`
   rebalance_after: 10m          # hibernating replicas move to emptier nodes once all were up for this long; 0 = never
   max_databases: 100            # awake on this node at one time; asleep they count for nothing but disk
   max_size: 10GiB               # of one database; then it takes only writes that make room; 0B = no limit

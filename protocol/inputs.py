@@ -201,6 +201,25 @@ class DiskChanged:
 
 
 @frozen
+class RqlitedChecked:
+    """Whether rqlited can be started here has changed (P78). ``error`` is empty if it can. The
+    check involves no database, so no tenant can make a node unhealthy."""
+
+    now: int
+    error: str
+
+
+@frozen
+class RaftChecked:
+    """Whether this node can connect to the Raft ports of ``peer`` has changed (P78). A peer that is
+    down counts as reached."""
+
+    now: int
+    peer: str
+    reached: bool
+
+
+@frozen
 class Stopping:
     """This process is shutting down, and exits once its last requests are answered (R68)."""
 
@@ -637,4 +656,6 @@ Input = (
     | Uploaded
     | VotersRemoved
     | DiskChanged
+    | RqlitedChecked
+    | RaftChecked
 )

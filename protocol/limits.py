@@ -78,6 +78,8 @@ REPAIR_REPEAT: Final = 10 * SECOND
 REPAIR_REPEAT_MAX: Final = 3600 * SECOND
 CANDIDATE_TIMEOUT: Final = 60 * SECOND
 """A candidate that sends no join request for this long loses its place to another node."""
+OFFERED_SPACE: Final = 12 * SECOND
+"""How long a node keeps the disk space that it has offered for a replica, unless it is chosen."""
 STORE_CREATION_WINDOW: Final = 2 * SECOND
 CREATION_DEADLINE: Final = 9 * SECOND
 """From the coordinator's first answer to the first record, without the time to fetch an origin."""
@@ -113,6 +115,11 @@ COORDINATOR_TIMEOUT: Final = 3 * SECOND
 # Heartbeats and directories.
 HEALTH_MISSES: Final = 3
 """After this many missed heartbeats a node is down (R44, R45)."""
+PROBATION: Final = 6
+"""For so many heartbeats after its recovery, no replica moves to a node (F489)."""
+HEADROOM: Final = 10
+"""A node takes a copy only if one in so many of the bytes that it stores stays free for growth, on
+top of the reserve. Otherwise the replicas of one full disk would fill the next (F490)."""
 TRAIL: Final = 16
 """Earlier processes that a store remembers. A peer that missed more compares only the counts."""
 LOST_PROMISES_BATCH: Final = 500
@@ -297,6 +304,7 @@ assert KNOWN_NODES * (PEER_BYTES + 30) < MESSAGE_BYTES / 2, (
     "an answer to a creation names them, with their stores"
 )
 assert OFFER_WINDOW + CREATION_RETRY < CREATION_DEADLINE
+assert OFFER_WINDOW + REBUILD_WINDOW <= OFFERED_SPACE
 assert WAKE_REPEAT < WAKE_DEADLINE
 assert DRAIN_WINDOW < VOTE_WINDOW
 assert SEAL_WINDOW < VOTE_WINDOW

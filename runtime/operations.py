@@ -401,7 +401,9 @@ class AppInfo(Struct, frozen=True):
 class NodeInfo(Struct, frozen=True):
     """A node. `me`: it is the responding one. `databases`: of how many it is a member. `version`:
     its release. `protocols`: the oldest and newest protocol version that it speaks. Both are empty
-    if it has sent no heartbeat since the responding node started."""
+    if it has sent no heartbeat since the responding node started.
+    `unhealthy`: `rqlited`, `disk` or `raft-ports` if it is up but cannot host replicas, else empty.
+    `unhealthy_reason` says the same in words."""
 
     name: str
     peer: str
@@ -412,6 +414,8 @@ class NodeInfo(Struct, frozen=True):
     decommissioning: bool
     version: str
     protocols: list[int]
+    unhealthy: str
+    unhealthy_reason: str
 
 
 class Finding(Struct, frozen=True):

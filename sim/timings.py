@@ -154,3 +154,9 @@ CONNECT: Final[Range] = (20 * MILLISECOND, 200 * MILLISECOND)
 def leader_lease(heartbeat: int) -> int:
     """-raft-leader-lease-timeout for this -raft-timeout, as a real node sets it."""
     return min(heartbeat, max(250 * MILLISECOND, heartbeat * 2 // 5))
+
+
+HEALTH_POLL: Final = 1_000_000
+"""Until a node notices that its rqlited has gone, or is back."""
+RAFT_CHECK: Final[Range] = (500_000, 4_000_000)
+"""Until a node notices that another one's Raft ports have closed, or opened."""

@@ -19,6 +19,14 @@ groups:
           summary: >-
             A node has been down for ten minutes. `torpor nodes` names it. Start it again, or
             retire it if it is gone for good.
+      - alert: TorporNodeUnhealthy
+        expr: max by (job, peer, reason) (torpor_peer_unhealthy) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.peer }} is up, but cannot host replicas ({{ $labels.reason }}). `torpor
+            status` says what to do.
       - alert: TorporNoMajority
         expr: 2 * torpor_peers_live <= torpor_peers_known
         for: 3m

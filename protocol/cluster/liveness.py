@@ -75,6 +75,10 @@ def heartbeat(turn: Turn) -> Heartbeat:
         versions=state.versions,
         zone=state.config.zone,
         stored=state.disk_stored,
+        host=state.config.host,
+        unhealthy=state.unhealthy[turn.me].condition if turn.me in state.unhealthy else None,
+        blocked=tuple([at for at, peer in enumerate(known) if peer in state.blocked]),
+        spare=state.spare(),
     )
 
 
@@ -155,6 +159,9 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
         zone=beat.zone,
         stored=beat.stored,
         full=not beat.room,
+        host=beat.host,
+        blocked=frozenset([peer for at, peer in enumerate(beat.known) if at in beat.blocked]),
+        spare=beat.spare,
     )
     if before is not None and (
         turn.state.retired & (before.reachable - set(beat.reachable))

@@ -8,7 +8,7 @@ Only the node itself declares either, in its heartbeats, so no two nodes can dis
 
 from __future__ import annotations
 
-from protocol.cluster import liveness
+from protocol.cluster import health, liveness
 from protocol.ids import Peer
 from protocol.inputs import Decommission, Stopping
 from protocol.turn import Turn
@@ -30,6 +30,11 @@ def is_decommissioning(turn: Turn, peer: Peer) -> bool:
         return turn.state.decommissioning
     view = turn.state.peers.get(peer)
     return view is not None and view.decommissioning
+
+
+def yields(turn: Turn) -> bool:
+    """Whether this node leaves the lead to other members: it can be replaced only then."""
+    return turn.state.decommissioning or health.condition(turn, turn.me) is not None
 
 
 def on_decommission(turn: Turn, order: Decommission) -> None:

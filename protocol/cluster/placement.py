@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import Final, NamedTuple
 
-from protocol.cluster.known_nodes import majority
 from protocol.ids import Peer
 from protocol.state.node import NodeState
 from protocol.wire.messages import CreateResponse
@@ -23,8 +22,8 @@ BYTES_PER_REPLICA: Final = 64 << 20
 class Rank(NamedTuple):
     """Compared field by field. The lowest rank is the best place for a replica."""
 
-    no_room: bool
-    """The node accepts no writes, so a replica there adds nothing, whatever its zone."""
+    avoided: bool
+    """It is unhealthy or on probation, or has no disk space to spare, whatever its zone (P78)."""
     same_zone: int
     """How many other replicas of the database are in its zone."""
     full: bool
@@ -41,7 +40,15 @@ def rank(state: NodeState, peer: Peer, others: Iterable[Peer], room: int = 1) ->
     own = zone(state, peer)
     same_zone = sum(zone(state, other) == own for other in others if other != peer) if own else 0
     load = _replicas(state, peer) + _stored(state, peer) // BYTES_PER_REPLICA
-    return Rank(room == 0, same_zone, room <= 1, load, -room)
+    avoided = peer in state.unhealthy or not spare(state, peer)
+    return Rank(avoided, same_zone, room <= 1, load, -room)
+
+
+def spare(state: NodeState, peer: Peer) -> int:
+    """The bytes that the node has for further replicas, as of its last heartbeat."""
+    if peer == state.config.peer:
+        return state.spare()
+    return state.peers[peer].spare if peer in state.peers else 1
 
 
 def zone(state: NodeState, peer: Peer) -> str:
@@ -80,17 +87,13 @@ def choose(
     count: int,
     sources: Collection[Peer] = (),
 ) -> tuple[Member, ...]:
-    """The members of a new database: at most ``count``, no node twice (F5). Nodes without room are
-    never more than a minority. ``sources`` have its origin already, so they are preferred unless
-    room or zones speak against them. The lowest peer id breaks ties."""
+    """The members of a new database: at most ``count``, no node twice (F5). ``sources`` have its
+    origin already, so they are preferred unless health or zones speak against them. The lowest peer
+    id breaks ties."""
     offers = {one.offer.peer: (one.offer, one.room) for one in answers if one.offer is not None}
     chosen: dict[Peer, Member] = {}
-    minority = count - majority(count)
     while offers and len(chosen) < count:
         ranks = {one: rank(state, one, chosen, room) for one, (_, room) in offers.items()}
-        _, _, best, peer = min((it[:2], one not in sources, it, one) for one, it in ranks.items())
-        minority -= best.no_room
-        if minority < 0:
-            break
+        *_, peer = min((it[:2], one not in sources, it, one) for one, it in ranks.items())
         chosen[peer], _ = offers.pop(peer)
     return tuple(chosen.values())

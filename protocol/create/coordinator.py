@@ -15,7 +15,7 @@ that has since been lost does not count (P62)."""
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import directory, epochs, known_nodes, maintenance, placement, quotas
+from protocol.cluster import directory, epochs, health, known_nodes, maintenance, placement, quotas
 from protocol.cluster.known_nodes import majority
 from protocol.effects import Problem
 from protocol.ids import DatabaseName, Dot, InvalidName, Peer, derived, incarnation_id
@@ -247,7 +247,8 @@ def _with_absent(
     turn: Turn, work: CreationRound, members: tuple[Member, ...]
 ) -> tuple[Member, ...]:
     """Fill the list with members without data, if a majority has made offers. These are nodes that
-    did not respond or are being decommissioned. They join later, or are replaced (R44)."""
+    did not respond, are unhealthy or are being decommissioned. They join later, or are replaced
+    (R44)."""
     missing = work.replication_factor - len(members)
     if len(members) < max(2, majority(work.replication_factor)):
         return members
@@ -255,8 +256,10 @@ def _with_absent(
     absent = [
         peer
         for peer in turn.state.known
+        if peer not in chosen
         if peer not in work.answers
-        or (maintenance.is_decommissioning(turn, peer) and peer not in chosen)
+        or maintenance.is_decommissioning(turn, peer)
+        or health.condition(turn, peer)
     ]
     return (*members, *(Member(peer, "", 0) for peer in absent[:missing]))
 
@@ -293,17 +296,15 @@ def _close(turn: Turn, work: CreationRound) -> None:
             database=work.internal,
         )
     elif len(members := _with_absent(turn, work, members)) < work.replication_factor:
-        errors = {
-            one.error or "its disk is nearly full": peer
-            for peer, one in sorted(work.answers.items())
-            if one.error or (one.offer is not None and not one.room)
-        }
+        errors = {one.error: peer for peer, one in sorted(work.answers.items()) if one.error}
         kind: Problem = "insufficient-nodes"
         if known >= work.replication_factor:
             short = {one.shortage for one in work.answers.values() if one.error}
             for one in ("no-ports", "max-databases", "busy"):  # the one that ends soonest wins
                 kind = one if one in short else kind
         what = "responded" if kind == "insufficient-nodes" else "have room"
+        if any(one.error and not one.shortage for one in work.answers.values()):
+            what = "are healthy"
         detail = f"insufficient nodes {what}: got {len(members)}, need {work.replication_factor}"
         if errors:
             detail += " (" + "; ".join(f"{peer}: {error}" for error, peer in errors.items()) + ")"

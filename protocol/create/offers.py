@@ -10,7 +10,7 @@ from __future__ import annotations
 from attrs import evolve
 
 from protocol import limits
-from protocol.cluster import directory, known_nodes, promises
+from protocol.cluster import directory, health, known_nodes, promises
 from protocol.create import coordinator, requester
 from protocol.effects import Fetch, HoldPort, ReleasePorts, ReservePorts
 from protocol.ids import DatabaseName, Peer
@@ -82,6 +82,9 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
     if held is None or held.attempt != message.attempt:
         state.names[internal] = NamePromise(internal, message.attempt, creation, stored)
         turn.write(f"name/{internal}", state.names[internal])
+    if condition := health.condition(turn, turn.me, message.replication_factor):
+        turn.send(to, evolve(answer, error=condition.reason))
+        return
     error = admission.placement_error(turn, message.app, remote=True)
     if error and (state.decommissioning or not message.asleep):
         shortage, detail = error
@@ -103,9 +106,8 @@ def next_ticket(turn: Turn) -> int:
 
 def on_ports(turn: Turn, lease: Lease, http: int, raft: int) -> None:
     lease.http, lease.raft = http, raft
-    free = 0 if admission.disk_short(turn) else lease.answer.room
     offer = Member(turn.me, turn.state.config.host, raft, store=turn.state.store)
-    lease.answer = evolve(lease.answer, room=free, offer=offer)
+    lease.answer = evolve(lease.answer, offer=offer)
     turn.send(lease.answer_to, lease.answer)
 
 

@@ -8,7 +8,7 @@
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import directory, epochs, promises, replica_status
+from protocol.cluster import directory, epochs, health, promises, replica_status
 from protocol.create import requester
 from protocol.hibernate import machine
 from protocol.ids import Peer
@@ -126,7 +126,10 @@ def call_sleeper(turn: Turn, replica: Replica, peer: Peer, slept: int) -> None:
 
 def _futile(turn: Turn, replica: Replica, slept: int) -> bool:
     """Whether a start has already failed for lack of a quorum, too few members are live for one,
-    and no client waits. Two members that give up in turn would wake each other for ever (F350)."""
+    and no client waits. Two members that give up in turn would wake each other for ever (F350).
+    So would a member on an unhealthy node, which leaves its clients to the others (P78)."""
+    if replica.membership.lost == "unhealthy":
+        return True
     recorded = replica.record.phase == "hibernating" and replica.record.version.epoch == slept
     return recorded and replica.process.hung > 0 and not replica.waiters and _too_few(turn, replica)
 
@@ -134,7 +137,7 @@ def _futile(turn: Turn, replica: Replica, slept: int) -> bool:
 def _too_few(turn: Turn, replica: Replica) -> bool:
     """Members are woken as soon as enough are back. A start that waits for them keeps its slot, and
     holds up the repair of its database, for up to hours (F352)."""
-    return not enough(epochs.live(turn, replica.record.peers), replica.record)
+    return not enough(health.healthy(turn, replica.record.peers), replica.record)
 
 
 def on_quorum_poll(turn: Turn, replica: Replica) -> None:

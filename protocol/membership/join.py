@@ -26,15 +26,15 @@ wait."""
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import epochs, promises, replica_status, rollback
+from protocol.cluster import epochs, health, promises, replica_status, rollback
 from protocol.create import offers
 from protocol.effects import Trash
 from protocol.hibernate import machine as hibernation
 from protocol.hibernate import wake
 from protocol.ids import Peer
 from protocol.inputs import Probed, ProcessExited
-from protocol.membership import machine, observe
-from protocol.replica import admission, process
+from protocol.membership import machine
+from protocol.replica import process
 from protocol.serve import gates
 from protocol.state.replica import EpochState, Lost, MembershipState, Replica
 from protocol.state.rounds import Backoff
@@ -115,7 +115,7 @@ def _token(turn: Turn, replica: Replica) -> str:
 
 def _request(turn: Turn, replica: Replica) -> None:
     """Send a join request to all others, since any may lead. Hold back while this node is at its
-    limit of copies, or its disk has no room for the size in the last order. Also pause after
+    limit of copies, is unhealthy, or has no room for the size in the last order. Also pause after
     several copies in a row were set aside: what made them diverge is probably still there."""
     pause = min(
         limits.REBUILD_REPEAT << min(replica.membership.requests, 16), limits.REBUILD_REPEAT_MAX
@@ -123,7 +123,7 @@ def _request(turn: Turn, replica: Replica) -> None:
     turn.after("rebuild", replica.incarnation, pause)
     resume = replica.membership.set_aside_at + limits.SET_ASIDE_PAUSE
     pauses = replica.membership.copies_set_aside > 1 and turn.now < resume
-    if too_large(turn, replica):
+    if _unable(turn, replica):
         # Whoever leads next has to know it, so that another node gets the place (F342).
         _send_status(turn, replica)
     elif not pauses and _copies(turn) + _recent_requests(turn, replica) < limits.REBUILDS:
@@ -138,9 +138,14 @@ def _send_status(turn: Turn, replica: Replica) -> None:
 
 def too_large(turn: Turn, replica: Replica) -> bool:
     """Whether this member waits for room on its disk. A copy that was begun goes on (F329)."""
-    return not replica.membership.joining and not admission.fits(
-        turn.state, replica.membership.copy_size
-    )
+    own = replica.membership
+    return not own.joining and own.copy_size > turn.state.spare(replica.incarnation)
+
+
+def _unable(turn: Turn, replica: Replica) -> bool:
+    """A member that joins gets a vote, and sets aside what data it has. On an unhealthy node it
+    would get nothing in return (P78)."""
+    return health.condition(turn, turn.me) is not None or too_large(turn, replica)
 
 
 def _send_request(turn: Turn, replica: Replica) -> None:
@@ -194,7 +199,7 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
     ):
         return
     replica.membership.copy_size = message.size
-    if _copies(turn) >= limits.REBUILDS or too_large(turn, replica):
+    if _copies(turn) >= limits.REBUILDS or _unable(turn, replica):
         return  # the order will be repeated
     incarnation, anew = replica.incarnation, own.join != replica.membership.joining
     turn.cancel("rebuild", incarnation)
@@ -274,7 +279,10 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bo
     process.end_join_requests(turn, replica)
     if replica.membership.lost == "stale":
         return
-    several = len(replica.record.members) > 1
+    # The failure says nothing about its data. It retries, and the others serve its clients.
+    blameless = exited.cause in ("disk", "binary_missing") or (
+        replica.state != "hibernating" and health.dispensable(turn, replica.record)
+    )
     if exited.cause == "data_missing":
         forget_copy(turn, replica)
         set_lost(turn, replica, "missing")
@@ -283,6 +291,7 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bo
     elif (
         starting
         and exited.cause == "crashed"
+        and not health.condition(turn, turn.me)
         and replica.process.failures + 1 >= limits.DAMAGED
         and len(replica.record.joined) > 2
     ):
@@ -292,13 +301,9 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bo
         forget_copy(turn, replica)
         process.reset_backoff(replica)
         set_lost(turn, replica, "damaged")
-    elif observe.unreached(turn, replica):
-        because = "its start got no quorum, and its group knows another address of this machine"
-        turn.decide("replica unusable", replica, because, "F333")
-        set_lost(turn, replica, "damaged")
     elif not replica.membership.joining:
-        # With a full disk it retries its start, and the others serve its clients meanwhile.
-        set_lost(turn, replica, "no room" if exited.cause == "disk" and several else "")
+        several = len(replica.record.members) > 1
+        set_lost(turn, replica, "unhealthy" if blameless and several else "")
 
 
 def set_aside(turn: Turn, replica: Replica) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from protocol import limits
-from protocol.cluster import liveness, maintenance, placement
+from protocol.cluster import liveness, placement
 from protocol.ids import Peer
 from protocol.membership import observe, sleepers
 from protocol.state.catalog import Group
@@ -42,12 +42,11 @@ def poll(turn: Turn) -> bool:
 
 
 def _degraded(turn: Turn) -> bool:
-    """Whether a node is down, syncing or being decommissioned, or a repair is due."""
+    """Whether a node is down, syncing, unhealthy or being decommissioned, or a repair is due."""
     state, asleep = turn.state, turn.state.catalog.groups("hibernating")
     return (
-        observe.available(turn) != state.known
+        observe.hosts(turn) != state.known
         or not liveness.eligible(turn, turn.me)
-        or any(maintenance.is_decommissioning(turn, peer) for peer in state.known)
         or bool(state.unreplicated or state.incomplete)
         or any(sleepers.next_members(turn, group.example) for group in asleep)
     )
@@ -58,7 +57,7 @@ def _next_move(turn: Turn) -> Move | None:
     state, counts = turn.state, turn.state.catalog.per_node
     nodes = sorted(state.known, key=lambda peer: (counts[peer], peer))
     groups = sorted(state.catalog.groups("hibernating"), key=lambda group: group.key)
-    for target in nodes:
+    for target in [peer for peer in nodes if placement.spare(state, peer)]:
         for source in reversed(nodes):
             if not _uneven(turn, source, target):
                 continue

@@ -7,10 +7,12 @@ Those in use come first, and among them those with the fewest live members. Thei
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import epochs, liveness
-from protocol.membership import change, observe, rebalance, sleepers, stale
+from protocol.cluster import epochs, health, liveness
+from protocol.ids import Peer
+from protocol.membership import change, observe, rebalance, sleepers, stale, unhealthy
 from protocol.replica import process
 from protocol.replica.transitions import fire
+from protocol.state.node import PeerView
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import ReplicaStatusRequest
@@ -19,9 +21,13 @@ from protocol.wire.messages import ReplicaStatusRequest
 def poll(turn: Turn) -> None:
     """Begin the next repairs, with each heartbeat and more often while there is work."""
     observe.note_silence(turn)
+    health.review(turn)
+    unhealthy.poll(turn)
     stale.keep_tails(turn)
     moves = rebalance.poll(turn)
     if not liveness.eligible(turn, turn.me):
+        if _any_moved(turn):
+            turn.after("repairs", "", limits.REPAIR_POLL)
         return
     for replica in _awake(turn):
         update_state(turn, replica)
@@ -34,6 +40,20 @@ def poll(turn: Turn) -> None:
     asleep = sleepers.poll(turn)
     if awake or asleep or moves:
         turn.after("repairs", "", limits.REPAIR_POLL)
+
+
+def on_heartbeat(turn: Turn, sender: Peer, before: PeerView | None) -> None:
+    """A node may be back at a new address, which the clients of its databases wait for (P79)."""
+    view = turn.state.peers.get(sender)
+    same = view and before and (view.host, view.syncing) == (before.host, before.syncing)
+    if not same and _any_moved(turn):
+        turn.after("repairs", "", 0)
+
+
+def _any_moved(turn: Turn) -> bool:
+    replicas = turn.state.replicas
+    examples = (replicas[next(iter(alike))].record for alike in turn.state.alike.values())
+    return any(observe.moved(turn, record) for record in examples)
 
 
 def update_state(turn: Turn, replica: Replica) -> None:

@@ -6,7 +6,10 @@ database has with those that it should have. Its coordinator queues the database
 with the fewest live members first, and runs a few reconfigurations at a time. After a failure it
 tries another node, or backs off (F68).
 
-The coordinator cannot see that a live member has lost its replica, so that member reports it."""
+The coordinator cannot see that a live member has lost its replica, so that member reports it.
+
+The next generation also has the members' present addresses (P79). That needs no Raft quorum, so it
+is done for an awake database too if it is *stranded*: its clients wait, as during a restore."""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
 
 from protocol import limits
-from protocol.cluster import epochs, liveness, maintenance, placement, replica_status
+from protocol.cluster import epochs, health, liveness, maintenance, placement, replica_status
 from protocol.ids import Peer, derived
 from protocol.membership import observe
 from protocol.reconfigure import coordinator
@@ -35,18 +38,17 @@ def next_members(
     At most one member leaves, and only for a replacement, unless there are too many."""
     members = _joined(record)
     live = epochs.live(turn, members)
+    # An unhealthy member reports that it does not run. Its data may be intact, and needs no copy.
+    absent = [peer for peer in absent if not health.condition(turn, peer)]
     if not enough([peer for peer in live if peer not in absent], record):
         return ()
-    free = [
-        peer
-        for peer in observe.available(turn)
-        if not (peer in members or peer in refused or maintenance.is_decommissioning(turn, peer))
-    ]
+    free = [peer for peer in observe.hosts(turn) if peer not in members and peer not in refused]
 
     def urgency(peer: Peer) -> tuple[bool, ...]:
         return (
             observe.dead_for_most(turn, record, peer),
             peer in absent and peer in refused,
+            health.replaceable(turn, peer, record),
             maintenance.is_decommissioning(turn, peer),
         )
 
@@ -69,7 +71,7 @@ def next_members(
         free.remove(members[-1])
     rebuilds = any(peer in absent and peer not in refused for peer in live)
     unchanged = members == _joined(record) and len(members) == len(record.members)
-    return () if unchanged and not rebuilds else tuple(members)
+    return () if unchanged and not rebuilds and not observe.moved(turn, record) else tuple(members)
 
 
 # --- as the coordinator ---------------------------------------------------------------------------
@@ -89,6 +91,10 @@ def _candidates(turn: Turn) -> Iterator[str]:
     cost no more than one (F159). Those with a member that is absent are among the troubled."""
     state = turn.state
     sets: list[tuple[int, Iterable[str]]] = []
+    for incarnation in sorted(state.awake):  # their clients wait
+        replica = state.replicas[incarnation]
+        if observe.stranded(turn, replica.record) and _goal(turn, replica):
+            sets.append((0, (incarnation,)))
     for _, alike in sorted(state.alike.items()):
         record = state.replicas[next(iter(alike))].record
         if next_members(turn, record) and epochs.candidates(turn, _joined(record))[0] == turn.me:
@@ -106,11 +112,12 @@ def _joined(record: Record) -> list[Peer]:
 
 
 def due(turn: Turn, replica: Replica) -> bool:
-    """Whether it hibernates with its data here, and neither a change nor a backoff is running."""
+    """Whether it hibernates or is stranded, its data is here, and no change or backoff runs."""
     state = turn.state
     return (
-        _sleeps(replica)
-        and not (replica.membership.lost or replica.incarnation in state.vanished)
+        (_sleeps(replica) or observe.stranded(turn, replica.record))
+        and replica.membership.lost in ("", "unhealthy")
+        and replica.incarnation not in state.vanished
         and replica.incarnation not in state.repairs
         and not observe.backs_off(turn, replica.membership.repair)
     )
@@ -145,7 +152,8 @@ def advance(turn: Turn, _key: str = "") -> None:
 
 def begin(turn: Turn, replica: Replica, members: tuple[Peer, ...], event: str) -> None:
     """Begin the reconfiguration to these ``members``, and log it as ``event``."""
-    if coordinator.begin(turn, replica, Goal(members=members)):
+    interrupts = observe.cannot_run(turn, replica.record)
+    if coordinator.begin(turn, replica, Goal(members=members), interrupts=interrupts):
         turn.state.repairs[replica.incarnation] = turn.state.reconfigurations[replica.incarnation]
         turn.decide(event, replica, f"its members will be {', '.join(members)}", "P69")
 

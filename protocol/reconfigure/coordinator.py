@@ -23,7 +23,7 @@ from attrs import evolve
 
 from protocol import limits
 from protocol.charts.reconfiguration import RECONFIGURATION
-from protocol.cluster import epochs, maintenance, placement, promises
+from protocol.cluster import epochs, health, maintenance, placement, promises
 from protocol.drop import dropping
 from protocol.effects import Problem
 from protocol.ids import Peer
@@ -54,13 +54,21 @@ FINISH: Final = Goal()
 Response = PrefetchResponse | FenceResponse | AcceptResponse
 
 
-def begin(turn: Turn, replica: Replica, goal: Goal, requester: Peer = "", until: int = 0) -> bool:
+def begin(
+    turn: Turn,
+    replica: Replica,
+    goal: Goal,
+    requester: Peer = "",
+    until: int = 0,
+    *,
+    interrupts: bool = False,
+) -> bool:
     """Begin to replace the replica's generation by one that meets ``goal``.
 
     It runs while the incarnation is in ``turn.state.reconfigurations``, and has succeeded when the
     record's generation has risen. A failure is logged, and sent to the ``requester``, if any,
     whose lease ends at ``until`` (µs). A goal without an origin is given up if a member is awake
-    before the fence.
+    before the fence, unless it ``interrupts``, or the members change and one of them has moved.
 
     Returns:
         False if nothing was begun: another one is under way, this node is syncing, too few members
@@ -76,7 +84,9 @@ def begin(turn: Turn, replica: Replica, goal: Goal, requester: Peer = "", until:
         or len(leaving) > max(1, len(joined) - record.quorum)
     ):
         return False
-    _prefetch(turn, _new_round(turn, record, goal, requester, until))
+    work = _new_round(turn, record, goal, requester, until)
+    work.interrupts = interrupts or goal.origin is not None
+    _prefetch(turn, work)
     return True
 
 
@@ -97,7 +107,7 @@ def begin_recovery(turn: Turn, record: Record, goal: Goal, requester: Peer, unti
     state, members = turn.state, [*survivors(turn, record)]
     free = {
         peer
-        for peer in epochs.live(turn, state.known)
+        for peer in health.healthy(turn, state.known)
         if peer not in members and not maintenance.is_decommissioning(turn, peer)
     }
     while free and len(members) < record.wanted:
@@ -301,11 +311,14 @@ def _after_prefetch(turn: Turn, work: ReconfigurationRound, complete: bool) -> N
         peer: one.offer for peer, one in got.items() if one.offer is not None and not one.error
     }
     witnesses = {peer for peer in work.offers if got[peer].has_log}
+    # Raft cannot reach a log at a new address (P79). A member without one can simply join there.
+    old = [one for one in work.record.joined if one.peer in witnesses]
+    work.interrupts |= bool(goal.members) and any(work.offers[m.peer].host != m.host for m in old)
     if _abandoned(turn, work):
         _fail(turn, work, "its requester no longer waits", None)
     elif goal.recovers:
         _force(turn, work, witnesses, complete)
-    elif goal.origin is None and any(one.awake for one in got.values()):
+    elif not work.interrupts and any(one.awake for one in got.values()):
         _fail(turn, work, "it is awake", None)
     elif _can_finish(turn, work, witnesses, not any(one.awake for one in got.values())):
         _fire(turn, work, "propose")
@@ -365,7 +378,7 @@ def on_epoch(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
     if work is None or work.stage != "promising":
         return
     record = replica.record
-    woke = any(one.ready for one in ballot.statuses.values()) and work.goal.origin is None
+    woke = any(one.ready for one in ballot.statuses.values()) and not work.interrupts
     if not record.fenced and (woke or _abandoned(turn, work)):
         _fail(turn, work, "it is awake" if woke else "its requester no longer waits", None)
         return

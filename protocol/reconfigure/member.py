@@ -7,14 +7,14 @@ running task is answered with ``Reconfiguring``, so that a long fetch is not tak
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import promises, replica_status, rollback
+from protocol.cluster import health, promises, replica_status, rollback
 from protocol.create import offers
 from protocol.effects import Fetch, ReleasePorts, ReservePorts
 from protocol.history import archive
 from protocol.ids import Peer
 from protocol.inputs import Fetched, LogEndRead, PortsRefused, PortsReserved
 from protocol.reconfigure import fence
-from protocol.replica import admission, bootstrap
+from protocol.replica import bootstrap
 from protocol.state.replica import Replica
 from protocol.state.rounds import Task
 from protocol.turn import Turn
@@ -81,7 +81,7 @@ def _has_log(turn: Turn, replica: Replica | None) -> bool:
     if replica.incarnation in turn.state.vanished:  # or it would prevent a recovery (F298)
         return False
     joins = replica.membership.lost == "missing" and 0 < replica.membership.joining == own.join
-    return joins or replica.membership.lost in ("", "no room")
+    return joins or replica.membership.lost in ("", "unhealthy")
 
 
 def _fetch(turn: Turn, request: int, task: Task, generation: Generation) -> None:
@@ -101,7 +101,8 @@ def on_prefetch(turn: Turn, sender: Peer, message: PrefetchRequest) -> None:
     request, own = fence.add_task(turn, task), message.record.member(turn.me)
     joined = own is not None and own.raft != 0
     copies = not _has_log(turn, turn.state.replicas.get(task.incarnation))
-    if (copies and admission.disk_short(turn)) or (turn.state.decommissioning and not joined):
+    full = not joined and (turn.state.decommissioning or not turn.state.spare(task.incarnation))
+    if full or (copies and health.condition(turn, turn.me, message.record.wanted)):
         _prefetched(turn, request, "it takes no new replica")
     elif own is not None and joined:
         task.raft = own.raft

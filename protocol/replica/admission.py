@@ -21,7 +21,7 @@ from attrs import evolve
 from protocol import limits
 from protocol.hibernate import machine as hibernation
 from protocol.ids import Peer
-from protocol.inputs import DiskChanged, PutToSleep, SetPreference
+from protocol.inputs import PutToSleep, SetPreference
 from protocol.replica import process
 from protocol.serve import gates, room, sealed
 from protocol.state.node import NodeState
@@ -160,25 +160,6 @@ def placement_error(
     if turn.state.decommissioning:
         return "max-databases", "an operator takes this node out of service"
     return start_error(turn, app, remote=remote)
-
-
-def on_disk(turn: Turn, changed: DiskChanged) -> None:
-    turn.state.disk_short, turn.state.disk_spare = changed.short, changed.spare
-    turn.state.disk_stored = changed.stored
-
-
-def disk_short(turn: Turn) -> bool:
-    """While true, this node replaces no member, and gets new databases as a last resort (F303)."""
-    return turn.state.disk_short
-
-
-def fits(state: NodeState, size: int) -> bool:
-    """Whether the disk has room for ``size`` bytes, beside the copies in progress. A full disk
-    would stop all other databases of this node (F329)."""
-    begun = [
-        state.replicas[one] for one in state.incomplete if state.replicas[one].membership.joining
-    ]
-    return not size or size + sum(one.membership.copy_size for one in begun) <= state.disk_spare
 
 
 def admit(turn: Turn) -> None:

@@ -20,6 +20,7 @@ Raft's own timer starts the election."""
 from __future__ import annotations
 
 from protocol import limits
+from protocol.cluster import maintenance
 from protocol.effects import Campaign, CheckLeader
 from protocol.ids import Peer
 from protocol.inputs import LeaderChanged, LeaderChecked, LeaderSuspected
@@ -90,7 +91,7 @@ def _request_votes(turn: Turn, replica: Replica, election: Election) -> None:
         return
     if not election.leader:
         election.rounds += 1
-    if turn.state.decommissioning and len(replica.record.joined) > 1 and election.rounds < 3:
+    if maintenance.yields(turn) and len(replica.record.joined) > 1 and election.rounds < 3:
         # It should lead only if no other member can (R68).
         if not election.leader:
             _step_aside(turn, replica)

@@ -15,7 +15,7 @@ from attrs import evolve
 
 from protocol import limits
 from protocol.charts.process import PROCESS
-from protocol.cluster import epochs, promises
+from protocol.cluster import epochs, maintenance, promises
 from protocol.effects import Mode, Probe, ReleasePorts, ReservePorts, Start, Terminate, Trash
 from protocol.history import archive
 from protocol.ids import Peer
@@ -299,7 +299,7 @@ def launch(
     first = replica.process.unstarted if mode == "bootstrap" else None
     ports = replica.process.http, replica.process.raft
     who = creation.internal, creation.incarnation, replica.process.run
-    yields = turn.state.decommissioning  # another member must lead before this one can leave
+    yields = maintenance.yields(turn)
     votes, incomplete = own.raft != 0, replica.membership.joining != 0
     start = Start(
         *who,

@@ -97,7 +97,7 @@ def _follow(turn: Turn, replica: Replica, before: Record) -> None:
     elif record.phase == "hibernating" and replica.starting:
         # The sleep that this wake ends is no news. It may not end without this member (F347).
         needed = before.version == record.version and join.may_start(turn, replica)
-        useless = replica.needs_copy and not needed
+        useless = (replica.needs_copy and not needed) or replica.membership.lost == "unhealthy"
         behind = useless or Subject(turn, replica).nothing_newer_promised
         # An only member that moves has written this record itself, in order to wake (F270).
         own = record.only(turn.me)

@@ -14,7 +14,7 @@ from typing import Final, Literal, get_args
 from attrs import frozen
 
 from protocol import limits
-from protocol.cluster import epochs, maintenance, placement, upgrade
+from protocol.cluster import epochs, health, maintenance, placement, upgrade
 from protocol.cluster.known_nodes import quorum_lost
 from protocol.cluster.liveness import is_live, majority
 from protocol.ids import DatabaseName, InvalidName, Peer
@@ -49,7 +49,8 @@ class Finding:
 
 
 _KINDS: Final = (
-    *("replicas-lost", "version-mismatch", "node-down", "under-replicated", "unresponsive"),
+    *("replicas-lost", "version-mismatch", "node-down", "node-unhealthy"),
+    *("under-replicated", "unresponsive"),
     "",  # all others
     "shared-zone",
 )
@@ -90,6 +91,7 @@ def of_node(turn: Turn) -> list[Finding]:
     down = [one for one in state.known if not is_live(turn, one) or maintenance.expected(turn, one)]
     found = [*_lost(state), *_replication(turn, down), *_membership(turn, down), *_zones(turn)]
     found += _versions(turn)
+    found += [*_unhealthy(turn), *_blocked(turn), *_moved(turn)]
     for group in state.catalog.groups("quarantined"):
         found += map(quarantined, group.records.values())
     return worst_first([*found, *local(state, turn.now)])
@@ -171,8 +173,64 @@ def _outlook(turn: Turn, down: list[Peer], records: list[Record], peer: Peer) ->
     return f"Replacement starts in {roughly(max(due, state.away.get(peer, 0)) - turn.now)}."
 
 
+_REMEDIES: Final = {
+    "rqlited": "Repair its rqlited.",
+    "disk": "Make room on its disk.",
+    "raft-ports": "Open database.port_range_raft_start to _end between all nodes.",
+}
+
+
+def _unhealthy(turn: Turn) -> Iterator[Finding]:
+    """Each node that is up but cannot host replicas, and what happens to those it has (P78)."""
+    state = turn.state
+    for peer in state.known:
+        if (condition := health.condition(turn, peer)) is None:
+            continue
+        groups = state.catalog.groups("active", "hibernating")
+        its = [one for one in groups if one.example.counts(peer)]
+        its = [one for one in its if health.condition(turn, peer, one.example.wanted)]
+        age, then = turn.now - state.unhealthy[peer].since, "It gets no new replicas."
+        if its:
+            then = f"{_have(size_of(its))} a replica there. {_replacement(turn, peer, its)}"
+        served = all(enough(health.healthy(turn, one.example.peers), one.example) for one in its)
+        detail = (
+            f"{condition.reason[:1].upper()}{condition.reason[1:]}. {_REMEDIES[condition.kind]}"
+        )
+        yield Finding(
+            "warning" if served else "critical",
+            "node-unhealthy",
+            f"{peer} is unhealthy",
+            f"{detail} {then}",
+            peer,
+            size_of(its),
+            age,
+        )
+
+
+def _replacement(turn: Turn, peer: Peer, groups: list[Group]) -> str:
+    after, age = turn.state.config.replace_after, health.waited(turn, peer)
+    if not health.most_are_healthy(turn):
+        return "Nothing is replaced until a majority of the nodes is healthy."
+    if _staying(turn, []) < min(one.example.wanted for one in groups):
+        return "No node is free for a replacement: add a node."
+    if not after:
+        return "Automatic replacement is off (database.replace_after)."
+    if age < after:
+        return f"Replacement starts in {roughly(after - age)}."
+    return "Replacement is in progress, awake databases first."
+
+
+def _blocked(turn: Turn) -> Iterator[Finding]:
+    """Links that Raft cannot use, although neither of their nodes is to blame alone (F331)."""
+    nodes = health.healthy(turn, turn.state.known)
+    for peer in nodes:
+        if others := ", ".join(one for one in nodes if one in health.blocked(turn, peer)):
+            summary = f"{peer} cannot connect to the Raft ports of {others}"
+            yield Finding("warning", "raft-port-blocked", summary, _REMEDIES["raft-ports"], peer)
+
+
 def _staying(turn: Turn, down: list[Peer]) -> int:
-    live = [one for one in turn.state.known if one not in down]
+    live = [one for one in health.healthy(turn, turn.state.known) if one not in down]
     return sum(not maintenance.is_decommissioning(turn, one) for one in live)
 
 
@@ -303,7 +361,7 @@ def local(state: NodeState, now: int) -> list[Finding]:
     for check in (_outnumbered, _damaged):  # one example shows the way out
         found += [one for replica in replicas if (one := check(turn, replica))][:1]
     found += [_diverged(replica) for replica in replicas if replica.sleep.conflict]
-    return [*found, *_displaced(turn), *_errors(replicas), *_orphaned(state)]
+    return [*found, *_errors(replicas), *_orphaned(state)]
 
 
 def lacking(state: NodeState) -> set[str]:
@@ -312,7 +370,9 @@ def lacking(state: NodeState) -> set[str]:
 
 
 def _incomplete(turn: Turn) -> Iterator[Finding]:
-    state, lacked = turn.state, lacking(turn.state)
+    state = turn.state
+    intact = {key for key in state.incomplete if state.replicas[key].membership.lost == "unhealthy"}
+    lacked = lacking(state) - intact
     groups = [one for one in state.catalog.groups() if len(one.example.members) > 1]
     if sets := [keys for group in groups if (keys := group.records.keys() & lacked)]:
         count = sum(map(len, sets))
@@ -439,19 +499,14 @@ def _diverged(replica: Replica) -> Finding:
     return Finding("warning", "uncompared", f"The replicas of {name} may differ", then)
 
 
-def _displaced(turn: Turn) -> Iterator[Finding]:
-    """Databases whose members know this node by an earlier address (F333)."""
-    state = turn.state
-    groups = [one for one in state.catalog.groups() if observe.displaced(turn, one.example)]
-    if keys := sorted(key for one in groups for key in one.records.keys() & state.replicas.keys()):
-        first = max((state.records[key] for key in keys), key=lambda one: len(one.joined) > 2)
-        old = next(one.host for one in first.members if one.peer == turn.me)
-        then = f"or have the replica rebuilt, unless it leads: torpor wake {_name(first)}"
-        if len(first.joined) == 2:
-            then = f"since the two members of {_name(first)} cannot rebuild a replica."
-        summary = f"{_have(len(keys))} this node on record at {old}, its earlier address"
-        then = f"If that no longer leads here, restore it, {then}"
-        yield Finding("warning", "address-changed", summary, then, databases=len(keys))
+def _moved(turn: Turn) -> Iterator[Finding]:
+    """Databases whose records still have a member's earlier address (P79)."""
+    for peer in turn.state.known:
+        groups = turn.state.catalog.groups("active", "hibernating")
+        if count := size_of(one for one in groups if peer in observe.moved(turn, one.example)):
+            summary = f"{peer} has a new address, and {_have(count)} its earlier one"
+            then = "They are updated, awake ones first, while most of their members are up."
+            yield Finding("warning", "address-changed", summary, then, peer, count)
 
 
 def error_of(replica: Replica) -> str:

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from attrs import frozen
 
 from protocol import limits
-from protocol.cluster import digest, epochs, maintenance, placement, upgrade
+from protocol.cluster import digest, epochs, health, maintenance, placement, upgrade
 from protocol.cluster.liveness import eligible, is_live
 from protocol.ids import DatabaseName, Peer
 from protocol.report import advice
@@ -26,7 +26,8 @@ class PeerStatus:
     """One known node. ``last_seen``: µs since its last heartbeat, or None if this process has had
     none. ``databases``: of how many it is a member. ``maintenance``: µs left of its planned
     stop. ``version`` and ``protocols``: its release, and the oldest and newest protocol version
-    that it speaks; empty if unknown."""
+    that it speaks; empty if unknown. ``unhealthy``: the kind of condition that keeps it from
+    hosting replicas, or empty."""
 
     peer: Peer
     me: bool
@@ -40,6 +41,8 @@ class PeerStatus:
     version: str
     protocols: tuple[int, ...]
     zone: str
+    unhealthy: str
+    unhealthy_reason: str
 
 
 @frozen
@@ -123,8 +126,6 @@ def _key(one: ApiKey) -> KeyView:
 
 def node(state: NodeState, now: int) -> NodeView:
     turn = Turn(state, now)
-    members = state.catalog.per_node
-    peers = tuple(_peer(turn, peer, members[peer]) for peer in state.known)
     return NodeView(
         peer=state.config.peer,
         cluster=state.config.cluster,
@@ -138,14 +139,20 @@ def node(state: NodeState, now: int) -> NodeView:
         max_databases=state.config.max_databases,
         workers=len(state.workers),
         protocol=state.versions.active,
-        peers=peers,
+        peers=peers(state, now),
         advice=tuple(advice.of_node(turn)),
     )
+
+
+def peers(state: NodeState, now: int) -> tuple[PeerStatus, ...]:
+    turn, members = Turn(state, now), state.catalog.per_node
+    return tuple(_peer(turn, peer, members[peer]) for peer in state.known)
 
 
 def _peer(turn: Turn, peer: Peer, databases: int) -> PeerStatus:
     view = turn.state.peers.get(peer)
     me, versions = peer == turn.me, upgrade.announced(turn.state, peer)
+    condition = health.condition(turn, peer)
     return PeerStatus(
         peer=peer,
         me=me,
@@ -159,6 +166,8 @@ def _peer(turn: Turn, peer: Peer, databases: int) -> PeerStatus:
         version=versions.release if versions else "",
         protocols=(versions.oldest, versions.newest) if versions else (),
         zone=placement.zone(turn.state, peer),
+        unhealthy=condition.kind if condition else "",
+        unhealthy_reason=condition.reason if condition else "",
     )
 
 
@@ -172,6 +181,16 @@ def scarce(state: NodeState, now: int) -> frozenset[str]:
         if not enough(epochs.live(turn, group.example.peers), group.example)
     )
     return frozenset[str]().union(*without)
+
+
+def hosted_elsewhere(state: NodeState, now: int, incarnation: str) -> bool:
+    """Whether other nodes have all the replicas that this database should have, and are healthy."""
+    record = state.records.get(incarnation)
+    if record is None or state.config.peer in record.peers or record.phase == "quarantined":
+        return False
+    return (
+        len(health.healthy(Turn(state, now), [one.peer for one in record.joined])) >= record.wanted
+    )
 
 
 def replicas(state: NodeState) -> tuple[DatabaseView, ...]:

@@ -11,7 +11,7 @@ from protocol.create import offers, requester
 from protocol.hibernate import stopping, voting, wake
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import DatabaseRequest, GateAck, Used
-from protocol.membership import join
+from protocol.membership import join, unhealthy
 from protocol.reconfigure import fence
 from protocol.replica import admission, orphans
 from protocol.serve import lookup, room, routing
@@ -51,6 +51,8 @@ def on_request(turn: Turn, query: DatabaseRequest) -> None:
         )
         return
     replica = turn.state.replicas.get(record.incarnation)
+    if replica is not None:
+        unhealthy.stand_back(turn, replica)
     if replica is None or _lost(replica) or (query.elsewhere and routing.serves(turn, record)):
         routing.route(turn, record, query.request)
     elif replica.serving and replica.process.state == "ready":

@@ -91,7 +91,7 @@ class Catalog:
     def put(self, record: Record) -> None:
         """Add a record, or replace its earlier version."""
         creation = record.creation
-        members = tuple([(one.peer, one.host, one.raft != 0) for one in record.members])
+        _, members = record.membership
         key = _Key(record.phase, record.wanted, members)
         before = self._group_of.get(creation.incarnation)
         if before is None and (name := f"{creation.app}/{creation.name}") not in self.names:

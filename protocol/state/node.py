@@ -28,8 +28,8 @@ from protocol.state.rounds import (
     UploadRound,
 )
 from protocol.timers import Timers
-from protocol.wire.messages import SYNC_START, SyncCursor
-from protocol.wire.records import ApiKey, AppLimit, Attempt, Membership, Record
+from protocol.wire.messages import SYNC_START, Condition, SyncCursor
+from protocol.wire.records import ApiKey, AppLimit, Attempt, Membership, Record, Stamp
 from protocol.wire.rows import Identity, Known, NamePromise, ProcessMark
 from protocol.wire.versions import UNKNOWN, Versions
 
@@ -174,6 +174,30 @@ class PeerView:
     full: bool = False
     """It is at ``max_databases``."""
     versions: Versions = UNKNOWN
+    host: str = ""
+    blocked: frozenset[Peer] = frozenset()
+    """The nodes to whose Raft ports it cannot connect."""
+    spare: int = 1
+    """Bytes for further replicas."""
+
+
+@define
+class Unhealthy:
+    """A period in which a node is unhealthy, with the probation that follows it (P78)."""
+
+    since: int
+    condition: Condition | None = None
+    """None during the probation, which ends at ``until``."""
+    until: int = 0
+
+
+@frozen
+class OfferedSpace:
+    """Bytes that this node has offered for a replica, while the members had this ``stamp``."""
+
+    size: int
+    stamp: Stamp
+    until: int
 
 
 @define
@@ -263,8 +287,18 @@ class NodeState:
     """The incarnations whose eviction this node has begun (H7)."""
     vanished: set[str] = Factory(set[str])
     """Databases that sleep here, and whose data the last scan of the disk did not find (F300)."""
+    unhealthy: dict[Peer, Unhealthy] = Factory(dict[Peer, Unhealthy])
+    """The nodes that are unhealthy or on probation, this one included (P78)."""
+    outbreak_at: int = 0
+    """When some nodes were last unhealthy, and the healthy ones were no majority (F487)."""
+    rqlited_error: str = ""
+    """Why rqlited cannot be started here, or empty."""
+    blocked: set[Peer] = Factory(set[Peer])
+    """The nodes to whose Raft ports this one cannot connect."""
+    offered: dict[str, OfferedSpace] = Factory(dict[str, OfferedSpace])
+    """By incarnation (F329)."""
     disk_short: bool = False
-    """There is no room for more data here (F303)."""
+    """The disk is below its reserve (P37)."""
     disk_spare: int = limits.BOUNDLESS
     disk_stored: int = 0
     versions: Versions = UNKNOWN
@@ -395,6 +429,17 @@ class NodeState:
 
     def living(self, internal: str) -> list[Record]:
         return [self.records[incarnation] for incarnation in self.by_name.get(internal, ())]
+
+    def spare(self, without: str = "") -> int:
+        """Bytes for further replicas: what is free after the reserve, the headroom, the offers and
+        the copies in progress (F329). What was promised to the incarnation ``without`` is free."""
+        promised = {key: one.size for key, one in self.offered.items()}
+        for key in self.incomplete:
+            if self.replicas[key].membership.joining:
+                promised[key] = self.replicas[key].membership.copy_size
+        promised.pop(without, None)
+        headroom = self.disk_stored // limits.HEADROOM
+        return max(0, self.disk_spare - headroom - sum(promised.values()))
 
     def load(self) -> int:
         """What counts against ``max_databases``: replicas that run or are about to, and open offers

@@ -23,7 +23,7 @@ from protocol.wire.rows import Accepted, EpochPromise, RolledBack, Unstarted
 STARTING: Final = ("creating", "waking")
 SERVING: Final = ("active", "idle", "replacing")
 
-Lost = Literal["", "missing", "damaged", "stale", "foreign", "no room"]
+Lost = Literal["", "missing", "damaged", "stale", "foreign", "unhealthy"]
 ProbeFor = Literal["idle", "vote", "seal", "reach", "serve", "rebuild", "replace"]
 
 
@@ -206,8 +206,9 @@ class MembershipState:
     # As a member that needs a copy of the data.
     lost: Lost = ""
     """Why it cannot serve. ``missing``: no data, or an incomplete copy. ``damaged``: rqlited
-    crashes on it (P54). ``foreign``: from another major version (F110). ``no room``: full disk.
-    ``stale``: its log may have been rolled back, or hold a second past (P71)."""
+    crashes on it (P54). ``foreign``: from another major version (F110). ``stale``: its log may
+    have been rolled back, or hold a second past (P71). ``unhealthy``: its data is intact, but its
+    node cannot run it (P78)."""
     joining: int = 0
     """The join stamp of an incomplete copy, or 0. Durable."""
     copied: bool = False

@@ -189,6 +189,8 @@ class ReconfigurationRound:
     """The node at which an operator waits, or empty."""
     until: int
     """The operator is known to wait until then."""
+    interrupts: bool = False
+    """It stops the database if that is awake."""
     stage: str = "preparing"
     """A state of :mod:`protocol.charts.reconfiguration`."""
     token: str = ""

@@ -51,6 +51,17 @@ class AwayNode(NamedTuple):
     left: int
 
 
+ConditionKind = Literal["rqlited", "disk", "raft-ports"]
+
+
+@frozen
+class Condition:
+    """Why a live node cannot host replicas (P78). ``reason`` is for people."""
+
+    kind: ConditionKind
+    reason: str
+
+
 @frozen
 class Heartbeat:
     """Broadcast in every health interval, and sent directly to a peer that has just connected. Its
@@ -70,6 +81,9 @@ class Heartbeat:
       heartbeat only grows at its end, and the codec ignores further fields.
     - ``room``: free slots for databases. ``zone``: its ``node.zone``. ``stored``: bytes of
       replicas.
+    - ``host``: that of its Raft ports (P79). ``unhealthy``: its own verdict (P78). ``blocked``: the
+      nodes to whose Raft ports it cannot connect, as indexes into ``known``. ``spare``: the bytes
+      that it has for further replicas, after those that it has promised (F329).
     """
 
     cluster: str
@@ -97,6 +111,10 @@ class Heartbeat:
     versions: Versions = UNKNOWN
     zone: str = ""
     stored: int = 0
+    host: str = ""
+    unhealthy: Condition | None = None
+    blocked: tuple[int, ...] = ()
+    spare: int = 1
 
 
 @frozen

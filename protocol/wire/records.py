@@ -115,8 +115,8 @@ class Attempt(NamedTuple):
     coordinator: Peer
 
 
-Membership = tuple[int, tuple[tuple[Peer, bool], ...]]
-"""The wanted number of members, and each member with whether it has joined."""
+Membership = tuple[int, tuple[tuple[Peer, str, bool], ...]]
+"""The wanted number of members, and each member with its host and whether it has joined."""
 
 
 class Stamp(NamedTuple):
@@ -292,8 +292,8 @@ class Record:
 
     @property
     def membership(self) -> Membership:
-        """The only part of the record that determines whether a member is missing."""
-        return self.wanted, tuple([(one.peer, one.raft != 0) for one in self.members])
+        """The only part of the record that determines whether a member is missing or has moved."""
+        return self.wanted, tuple([(one.peer, one.host, one.raft != 0) for one in self.members])
 
     @property
     def quorum(self) -> int:

@@ -73,7 +73,7 @@ def nodes(admin: Admin) -> None:
         )
         table.add_row(
             peer["name"] + (f" (zone {peer['zone']})" if peer["zone"] else ""),
-            _yes(peer["live"]),
+            f"unhealthy: {peer['unhealthy']}" if peer["unhealthy"] else _yes(peer["live"]),
             peer["version"] or "unknown",
             last_seen,
             _yes(peer["eligible"]),

@@ -235,7 +235,7 @@ class Archiver:
             if files.raft_log_bytes:
                 last_write = await self.thread(_last_write, files, archived)
         run = self._run_of(incarnation)
-        intact = replica.membership.lost in ("", "no room")
+        intact = replica.membership.lost in ("", "unhealthy")
         return Progress(number, archived, last_write if intact else None, run is not None)
 
     async def committed(self, incarnation: str, after: Position) -> tuple[list[Write], Position]:

@@ -10,7 +10,7 @@ import secrets
 import shutil
 import time as clock
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Final
 
@@ -77,6 +77,7 @@ class Histories:
         limit: Callable[[str], int],
     ) -> None:
         self._state, self._directories, self._reserve = state, directories, reserve
+        self._tasks = tasks
         self._live, self._keep_s = live, keep_s
         self.archiver: Final = Archiver(state, directories, reserve, run_of, tasks, keep_s)
         self.retention: Final = Retention(state, directories, self.archiver, reserve, keep_s, limit)
@@ -160,8 +161,12 @@ class Histories:
         await self.cut_off.settled(incarnation)
         async with self.archiver.files_lock(incarnation):
             await self.archiver.thread(history.pin, generation)
-            for origin in origins:
-                await self._obtain(history, origin, sources)
+            newcomer = (
+                incarnation in self._state.records and incarnation not in self._state.replicas
+            )
+            with self._reserve.guard(self._tasks) if newcomer else nullcontext():
+                for origin in origins:
+                    await self._obtain(history, origin, sources)
             await self.archiver.thread(history.sync)
 
     # Transfers.

@@ -160,6 +160,11 @@ class Ports:
         """Whether an rqlited that has reserved this Raft port must leave it to the relay."""
         return raft not in self._exclusive
 
+    def shareable(self) -> Iterator[int]:
+        """The Raft ports that no rqlited of this node has reserved for itself, the last first."""
+        first, last = self._raft_range
+        return (port for port in range(last, first - 1, -1) if port not in self._exclusive)
+
     def _choose_http(self, owner: int, preferred: int) -> int:
         for port in self._candidates(preferred, self._http_range):
             unused = self._exclusive.get(port, owner) == owner and port not in self._users

@@ -10,6 +10,7 @@ a wall-clock time. Elsewhere psutil's start time is used."""
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import math
 import os
 import resource
@@ -92,6 +93,18 @@ def unlinked_bytes(pid: int) -> int:
                 if stat.S_ISREG(found.st_mode) and not found.st_nlink:
                     size += 512 * found.st_blocks
     return size
+
+
+def kill_at_eof(reading: int, pid: int) -> None:
+    """Have the kernel send SIGKILL to ``pid`` when the last write end of a pipe is closed.
+    ``reading`` is the read end, which that process must hold open. If only this process has the
+    write end, the other ends with it, however that dies. ``PR_SET_PDEATHSIG`` would follow the
+    thread that has spawned it, and needs code between fork and exec. Linux only."""
+    if _LINUX:
+        with contextlib.suppress(ProcessLookupError):  # it has ended already
+            fcntl.fcntl(reading, fcntl.F_SETOWN, pid)
+        fcntl.fcntl(reading, fcntl.F_SETSIG, signal.SIGKILL)
+        fcntl.fcntl(reading, fcntl.F_SETFL, os.O_ASYNC)
 
 
 def prefer_oom_kill(pid: int) -> None:

@@ -6,10 +6,17 @@ reserve those are killed. They restart and catch up when there is space again.""
 
 from __future__ import annotations
 
+import errno
 import os
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import Final
 
+import trio
 from attrs import frozen
+
+GUARD_S: Final = 0.1
 
 
 @frozen
@@ -35,6 +42,28 @@ class DiskReserve:
     def critical(self) -> str:
         """Return why replicas of replicated databases must be killed, or an empty string."""
         return self._below(self.wanted // 2)
+
+    @contextmanager
+    def guard(self, tasks: trio.Nursery) -> Generator[None]:
+        """Interrupt a transfer of unknown size before it reaches the reserve: when less than twice
+        that is free (F491). Raises OSError then."""
+        transfer, watching = trio.CancelScope(), trio.CancelScope()
+
+        async def watch() -> None:
+            with watching, suppress(OSError):
+                while True:
+                    await trio.sleep(GUARD_S)
+                    if self.spare() < self.wanted:
+                        transfer.cancel()
+
+        tasks.start_soon(watch)
+        try:
+            with transfer:
+                yield
+        finally:
+            watching.cancel()
+        if transfer.cancelled_caught:
+            raise OSError(errno.ENOSPC, "the replica does not fit on this node's disk")
 
     def _below(self, bound: int) -> str:
         if not bound or (free := self.free()) >= bound:

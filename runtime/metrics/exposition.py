@@ -103,7 +103,13 @@ class _Figures(Collector):
             "Requests that clients sent to this node.",
             labels=["endpoint", "code", "problem"],
         )
+        unhealthy = GaugeMetricFamily(
+            "torpor_peer_unhealthy",
+            "1 for each node that is up but cannot host replicas.",
+            labels=["peer", "reason"],
+        )
         for family, rows in (
+            (unhealthy, self._figures["peers_unhealthy"]),
             (phases, self._figures["databases"].items()),
             (failed, self._figures["wakes_failed"].items()),
             (requests, self._figures["requests"]),

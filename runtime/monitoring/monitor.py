@@ -18,16 +18,15 @@ import trio
 
 from protocol.drop.newest import newest
 from protocol.node import Node
-from protocol.report import advice
+from protocol.report import advice, views
 from protocol.report.advice import Finding
 from protocol.state.catalog import size_of
-from protocol.wire.records import Member, Record
+from protocol.wire.records import Record
 from runtime.machine.directories import Directories
 from runtime.monitoring import health, state_files, status
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.pace import Pace
 from runtime.monitoring.peer_query import PeerQuery
-from runtime.monitoring.raft_ports import RaftPorts
 from runtime.monitoring.usage import HOURS, STEP, STEPS, Usage, Use
 from runtime.node_names import NAME, Names, with_names
 from runtime.rqlited import raft_log
@@ -100,7 +99,6 @@ class Monitor:
         self.names = Names(lambda: state.known, given)
         self.usage = Usage(engine, state_files.read(directory / USAGE, dict[str, Use]), time.time)
         self._name = PeerQuery(network, me, "name", str, lambda _: name)
-        self._host = PeerQuery(network, me, "host", str, lambda _: state.config.host)
         self._report = PeerQuery(network, me, "report", Report, self._own_report)
         self._count = PeerQuery(network, me, "counts", Counts, self._own_counts)
         self._problems = PeerQuery(network, me, "problems", list[Finding], self._own_problems)
@@ -117,7 +115,6 @@ class Monitor:
         self.gauges: dict[str, Callable[[], int]] = {}
         self.findings: list[Callable[[], list[Finding]]] = []
         """Each returns problems of this node that the status of any node shows."""
-        self.raft_ports = RaftPorts(self._other_members, self._is_at)
 
     async def run(self) -> None:
         """Until cancelled. Then the counts are saved once more."""
@@ -125,7 +122,6 @@ class Monitor:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._learn_names)
                 nursery.start_soon(self._sample)
-                nursery.start_soon(self.raft_ports.run)
                 while True:
                     await trio.sleep(SAVE_S)
                     self.usage.forget()
@@ -176,15 +172,6 @@ class Monitor:
                     self.names.given[peer] = name
                     await state_files.write(self._directory / NAMES, self.names.given)
 
-    def _other_members(self) -> list[Member]:
-        state = self._state
-        members = (one for key in state.awake for one in state.replicas[key].record.joined)
-        return [one for one in members if one.peer != state.config.peer]
-
-    async def _is_at(self, member: Member) -> bool:
-        """A node at a new address says so in its own status (F333)."""
-        return member.host in (await self._host.send(self.live() & {member.peer})).values()
-
     def live(self) -> set[str]:
         return health.live(self._state, self._clock())
 
@@ -199,6 +186,11 @@ class Monitor:
             **self.usage.totals(),
             **self._consumption.sample(),
             **{name: read() for name, read in self.gauges.items()},
+            "peers_unhealthy": [
+                (self.names.shown().get(one.peer, one.peer), one.unhealthy, 1)
+                for one in views.peers(self._state, self._clock())
+                if one.unhealthy
+            ],
             "stored_bytes": sum(self.sizes.values()),
         }
 
@@ -231,11 +223,12 @@ class Monitor:
             for record in records:
                 kept.pop(record.incarnation, None)
             kept.update(counts)
-        return [self._row(record, live) for record in records]
+        cut_off = health.cut_off(self._state, self._clock())
+        return [self._row(record, live, cut_off) for record in records]
 
     def problems(self) -> list[Finding]:
         """What the runtime of this node finds, beside the engine's findings."""
-        found = [*status.of_monitors(self._about()), *self.raft_ports.problems()]
+        found = [*status.of_monitors(self._about())]
         found += [one for part in self.findings for one in part()]
         return found + status.unreadable_limits(self._directory)
 
@@ -251,7 +244,7 @@ class Monitor:
             for one in reported.get(peer, unresponsive)
         ]
 
-    def _row(self, record: Record, live: set[str]) -> dict[str, Any]:
+    def _row(self, record: Record, live: set[str], cut_off: set[str]) -> dict[str, Any]:
         """A query is counted by one node, and a wake by each member."""
         creation, nothing = record.creation, (0, 0, 0, 0, False, False)
         counts = {
@@ -262,7 +255,7 @@ class Monitor:
         queries, last_used, wakes, sizes, _, _ = zip(nothing, *counts.values(), strict=True)
         lacking = {peer for peer, (*_, incomplete, _) in counts.items() if incomplete}
         replacing = any(one[-1] for peer, one in counts.items() if peer in live)
-        replicas, verdict = health.replicas(record, live - lacking)
+        replicas, verdict = health.replicas(record, live - lacking, cut_off)
         return {
             "incarnation": creation.incarnation,
             "state": "replacing" if replacing else record.phase,

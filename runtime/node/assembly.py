@@ -14,6 +14,7 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Callable, Mapping
+from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any, Final
 
@@ -23,7 +24,15 @@ from attrs import asdict, evolve, frozen
 
 from protocol.cluster import quotas
 from protocol.effects import Answer
-from protocol.inputs import Archived, Boot, DiskChanged, Input, LeaderChanged
+from protocol.inputs import (
+    Archived,
+    Boot,
+    DiskChanged,
+    Input,
+    LeaderChanged,
+    RaftChecked,
+    RqlitedChecked,
+)
 from protocol.node import Config, Node
 from protocol.replica import admission
 from protocol.report import views
@@ -51,8 +60,10 @@ from runtime.machine.quota import AT_ITS_LIMIT, Quota
 from runtime.machine.reserve import DiskReserve
 from runtime.migrations.store import SetStore
 from runtime.monitoring import status
-from runtime.monitoring.health import Consumption
+from runtime.monitoring.health import Consumption, live
 from runtime.monitoring.monitor import Monitor
+from runtime.monitoring.peer_query import PeerQuery
+from runtime.monitoring.raft_ports import ProbePort, RaftPorts
 from runtime.node import legacy_limits
 from runtime.node.audit import AuditLog
 from runtime.node.control import Control
@@ -82,6 +93,7 @@ from runtime.rqlited.monitors.bounds import BoundsMonitor
 from runtime.rqlited.monitors.cpu_share import CpuShareMonitor
 from runtime.rqlited.monitors.deleted import DeletedFilesMonitor
 from runtime.rqlited.monitors.logs import LogMonitor
+from runtime.rqlited.monitors.program import ProgramMonitor
 from runtime.rqlited.monitors.sizes import SizeMonitor
 from runtime.rqlited.monitors.stall import StallMonitor
 from runtime.rqlited.monitors.stuck import StuckMonitor
@@ -127,7 +139,7 @@ class Prerequisites:
 
 @frozen
 class Monitors:
-    """The monitors of the running rqlited processes."""
+    """The monitors of the running rqlited processes, and of what they need."""
 
     stuck: StuckMonitor
     stalls: StallMonitor
@@ -136,10 +148,14 @@ class Monitors:
     deleted: DeletedFilesMonitor
     sizes: SizeMonitor
     cpu_share: CpuShareMonitor
+    program: ProgramMonitor
+    raft_ports: RaftPorts
+    probe_port: ProbePort
 
     async def run(self) -> None:
         """Until cancelled."""
-        async with trio.open_nursery() as nursery:
+        async with AsyncExitStack() as stack, trio.open_nursery() as nursery:
+            stack.callback(self.probe_port.close)
             for each in (
                 self.stuck,
                 self.stalls,
@@ -148,6 +164,8 @@ class Monitors:
                 self.deleted,
                 self.sizes,
                 self.cpu_share,
+                self.program,
+                self.raft_ports,
             ):
                 nursery.start_soon(each.run)
 
@@ -269,6 +287,8 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     )
     reserve = DiskReserve(data_dir, settings.node.disk_reserve)
     relay = Relay(processes)
+    ports = _ports(settings, config.host, relay)
+    probe_port = ProbePort(config.host, ports, relay)
     supervisor = Supervisor(
         means.binary,
         means.directories,
@@ -346,6 +366,14 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
             lambda key: replicas[key].record.creation.app if key in replicas else "",
             lambda: admission.overloaded(engine.state),
         ),
+        ProgramMonitor(
+            supervisor,
+            means.binary,
+            lambda error: feed(RqlitedChecked(0, error)),
+            confine=means.walls.confine,
+        ),
+        _raft_ports(network, probe_port, engine, feed),
+        probe_port,
     )
 
     def about() -> Mapping[str, Any]:
@@ -481,7 +509,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         feed=feed,
         processes=processes,
         supervisor=supervisor,
-        ports=_ports(settings, config.host, relay),
+        ports=ports,
         gateway=gateway,
         names=partial(views.names, engine.state),
         incarnation=engine.incarnation,
@@ -535,6 +563,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
             dropped,
             settings.history.keep,
             history_limit,
+            reserve,
         ),
         erasures,
         rotation,
@@ -605,6 +634,22 @@ def _ports(settings: Settings, raft_host: str, relay: Relay) -> Ports:
         (database.port_range_raft_start, database.port_range_raft_end),
         raft_host=raft_host,
         relay_ports=relay.ports,
+    )
+
+
+def _raft_ports(
+    network: Network, own: ProbePort, engine: Node, feed: Callable[[Input], None]
+) -> RaftPorts:
+    me = engine.state.config.peer
+    query = PeerQuery(network, me, "probe port", tuple[str, int], lambda _: own.address())
+
+    async def locate(peer: str) -> tuple[str, int] | None:
+        return (await query.send((peer,))).get(peer)
+
+    return RaftPorts(
+        lambda: live(engine.state, monotonic()) - {me},
+        locate,
+        lambda peer, reached: feed(RaftChecked(0, peer, reached)),
     )
 
 

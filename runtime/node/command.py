@@ -27,13 +27,11 @@ from runtime.gateway.node_side.bind import GatewayFailed
 from runtime.history.bucket.encryption import BucketError, Secret
 from runtime.join.client import NotJoined
 from runtime.machine.directories import Directories, DirectoryUnusable
-from runtime.machine.reserve import DiskReserve
 from runtime.node import life, rebuild, version_file
 from runtime.node.assembly import Prerequisites
 from runtime.node.execute import Halted
 from runtime.node.store import FILE, DirectoryLock, Store, StoreUnusable
 from runtime.rqlited import confinement as rqlited_confined
-from runtime.rqlited import orphans
 from runtime.rqlited.binary import Binary, RqlitedMissing, find_binary
 from runtime.rqlited.confinement import CannotConfine
 from runtime.settings.load import Settings, SettingsError, load
@@ -189,10 +187,6 @@ def _run(settings: Settings, *, founds: bool, invites: bool) -> int:
     elif settings.node.advertise_host:
         check_own(settings.node.advertise_host)
     lock = DirectoryLock(directories.data_dir)
-    if DiskReserve(directories.data_dir, settings.node.disk_reserve).critical():
-        # This node may not even start on a full disk. The rqlited of an earlier process would go on
-        # unmonitored, and lack each statement that the disk has no room for (F134).
-        trio.run(orphans.sweep, directories, str(binary.path))
     # Only after the lock: if the node runs already, its message is clearer than that of a taken
     # port.
     listen = check_listen(settings.node.listen_addresses)

@@ -4,7 +4,10 @@ That is the histories of its dropped databases, and its replicas that were set a
 for days (R8), so repeatedly filling and dropping databases could fill the disk (F186). Together
 they get the same limit as the application's live databases; beyond that, the oldest is deleted
 early. So dropping all databases at once can be undone, and neither later writes nor other
-applications evict anything."""
+applications evict anything.
+
+While the disk is short, a replica that has moved to another node goes at once. Otherwise no move
+would make room, and an unhealthy node would give up every replica instead of a few (F490)."""
 
 from __future__ import annotations
 
@@ -26,6 +29,7 @@ from protocol.state.node import NodeState
 from runtime.history.errors import HistoryError
 from runtime.history.service import Histories
 from runtime.machine.directories import Aside, Directories
+from runtime.machine.reserve import DiskReserve
 from runtime.node.driver import monotonic
 from runtime.node.dropped import Dropped
 from runtime.rqlited import wal
@@ -85,6 +89,7 @@ class Leftovers:
     dropped: Dropped
     keep_s: float
     limit: Callable[[str], int]
+    reserve: DiskReserve
     _aside: dict[Path, Kept] = field(factory=dict[Path, Kept], init=False)
     _files: dict[str, int] = field(factory=dict[str, int], init=False)
 
@@ -94,7 +99,8 @@ class Leftovers:
         while True:
             await trio.sleep(_POLL_S)
             changes = self.directories.moves, self.dropped.changes
-            if self.state.syncing or (changes == seen and trio.current_time() < due):
+            relief = bool(self._aside) and self.reserve.spare() < self.reserve.wanted
+            if self.state.syncing or (changes == seen and trio.current_time() < due and not relief):
                 continue
             try:
                 await self._sweep(scan=changes[0] != seen[0])
@@ -123,10 +129,12 @@ class Leftovers:
         ]
         needless, now = list[Kept](), time.time()
         needed = views.scarce(self.state, monotonic())
+        short = self.reserve.spare() < self.reserve.wanted
         for one in kept:
             keep_s = self.keep_s if one.aside is None else max(self.keep_s, _ASIDE_S)
+            moved = short and views.hosted_elsewhere(self.state, monotonic(), one.incarnation)
             if one.incarnation not in needed and (
-                one.since + keep_s <= now or await self._superseded(one)
+                moved or one.since + keep_s <= now or await self._superseded(one)
             ):
                 needless.append(one)
         first = records.keys() | {key for key, one in notes.items() if one.expires}

@@ -67,9 +67,7 @@ def choose(wanted: Wanted, binary: Binary) -> ConfinementStatus:
             f"this kernel has no Landlock (ABI {landlock.LEAST}, Linux 5.19; lsm= can "
             "switch it off)"
         )
-    elif not confined_start.runs(
-        Confinement(((binary.path, RUN), *_SYSTEM)), [str(binary.path), "-version"], TRY_S
-    ):
+    elif not confined_start.runs(bare(binary), [str(binary.path), "-version"], TRY_S):
         cause = f"{binary.path} does not run confined; it may need files outside /lib and /usr/lib"
     else:
         return ConfinementStatus(True, f"confined to its directories (Landlock ABI {version})")
@@ -78,6 +76,11 @@ def choose(wanted: Wanted, binary: Binary) -> ConfinementStatus:
             f"rqlite.confine is require, but {cause}; write auto to run rqlited unconfined then"
         )
     return ConfinementStatus(False, f"not confined: {cause}")
+
+
+def bare(binary: Binary) -> Confinement:
+    """Return what the program needs without a database."""
+    return Confinement(((binary.path, RUN), *_SYSTEM))
 
 
 def confinement(binary: Binary, files: ReplicaFiles, spec: StartSpec) -> Confinement:

@@ -7,8 +7,8 @@
 Starts are event-driven: rqlited logs on stderr when it knows a leader, and that line triggers the
 strong read. Slow polling is the fallback; fast polling would compete with rqlited for the CPU.
 
-The child also holds the read end of its stderr pipe, as stdin. So if the node is killed, the orphan
-does not die of SIGPIPE in the middle of a clean shutdown."""
+An rqlited ends with its node (F492): its stdin is a pipe whose closing makes the kernel kill it.
+Unmonitored, it could miss statements on a full disk, and go on leading."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ async def supervise(
             except OSError as error:
                 taken = f"cannot listen at {spec.raft_address}: {error.strerror}"
                 return Exit(spec.run, None, "port_taken", taken, wal_empty=False)
-        return await _supervise(run, config, on_ready, on_progress)
+        return await _supervise(run, config, stack, on_ready, on_progress)
 
 
 async def write_directory(
@@ -174,13 +174,14 @@ async def _write_directory(
 async def _supervise(
     run: Run,
     config: ProcessConfig,
+    stack: ExitStack,
     on_ready: Callable[[Ready], None],
     on_progress: Callable[[], None],
 ) -> Exit:
     try:
         await _prepare(run, config)
         try:
-            stderr = await _spawn(run, config)
+            stderr = await _spawn(run, config, stack)
         except OSError as error:
             orphans.erase(run.files)
             missing = f"{config.binary.path}: {error.strerror}"
@@ -263,12 +264,18 @@ async def _prepare(run: Run, config: ProcessConfig) -> None:
         raise _NotStarted("disk", _describe(error)) from error
 
 
-async def _spawn(run: Run, config: ProcessConfig) -> trio.lowlevel.FdStream:
-    """Create the process. Returns its stderr."""
+async def _spawn(run: Run, config: ProcessConfig, stack: ExitStack) -> trio.lowlevel.FdStream:
+    """Create the process, which is killed when ``stack`` ends. Returns its stderr."""
     spec, files, binary = run.spec, run.files, config.binary
     timers = config.timers.yielding() if spec.yields else config.timers
     left = JOIN_WITHIN - (trio.current_time() - run.began)
-    reading, writing = os.pipe()
+    stdin, lifeline = os.pipe()
+    stack.callback(os.close, lifeline)
+    try:
+        reading, writing = os.pipe()
+    except OSError:
+        os.close(stdin)
+        raise
     try:
         # Shielded: otherwise a process could be created that this code never learns of.
         with trio.CancelScope(shield=True):
@@ -276,13 +283,14 @@ async def _spawn(run: Run, config: ProcessConfig) -> trio.lowlevel.FdStream:
                 confinement(binary, files, spec) if config.confine else None,
                 arguments(binary, spec, timers, files.rqlite, files, left),
                 timer_slack=TIMER_SLACK,
-                stdin=reading,
+                stdin=stdin,
                 stdout=subprocess.DEVNULL,
                 stderr=writing,
                 env=environment(config.extra_environment, files.temporary),
                 # Ctrl-C reaches only the node, which then stops its children in order.
                 start_new_session=True,
             )
+            processes.kill_at_eof(stdin, process.pid)
             processes.prefer_oom_kill(process.pid)
             priority.lower(process.pid, priority.RQLITED)
     except BaseException:
@@ -290,6 +298,7 @@ async def _spawn(run: Run, config: ProcessConfig) -> trio.lowlevel.FdStream:
         raise
     finally:
         os.close(writing)
+        os.close(stdin)
     return trio.lowlevel.FdStream(reading)
 
 

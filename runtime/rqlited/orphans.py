@@ -1,8 +1,9 @@
 """Finds and ends rqlited processes that an earlier node process left behind.
 
-The node does this before it starts any (F61), since there is one rqlited for a directory, ever
-(F45). A process is stopped only if its pid, start time and program are those in the record (F91),
-or if it runs our program below our own data directory, where nobody else starts one.
+An rqlited is killed when its node ends (F492), unless the node dies during the spawn. It may also
+take long to exit. So the node looks before it starts any (F61): there is one rqlited for a
+directory, ever (F45). A process is stopped only if its pid, start time and program are those in the
+record (F91), or if it runs our program below our own data directory, where nobody else starts one.
 
 ``run.json`` is written twice: the intent before the process is started, and the process right after
 it. If the node is killed between the two, only the intent remains. Then the process is found by its

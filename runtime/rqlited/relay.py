@@ -44,6 +44,7 @@ class _Port:
     listener: trio.socket.SocketType
     routes: dict[str, Address] = Factory(dict[str, Address])
     """TLS server name → where its rqlited listens."""
+    users: int = 0
 
 
 class Relay:
@@ -66,21 +67,33 @@ class Relay:
     def route(self, public: Address, name: str, backend: Address) -> Generator[None]:
         """Within this context, connections to ``public`` that name the TLS server ``name`` lead
         to ``backend``. Raises OSError if ``public`` cannot be bound."""
+        with self.listen(public):
+            routes = self._ports[public[1]].routes
+            routes[name] = backend
+            try:
+                yield
+            finally:
+                del routes[name]
+                if not any(port.routes for port in self._ports.values()):
+                    self._close_pump()
+
+    @contextmanager
+    def listen(self, public: Address) -> Generator[None]:
+        """Within this context the node accepts connections at ``public``, even without a route.
+        Raises OSError if it cannot be bound."""
         port = self._ports.get(public[1])
         if port is None:
             listener = socket.create_server(public, family=_family(public), backlog=1024)
             port = self._ports[public[1]] = _Port(trio.socket.from_stdlib_socket(listener))
             self._nursery.start_soon(self._accept, port)
-        port.routes[name] = backend
+        port.users += 1
         try:
             yield
         finally:
-            del port.routes[name]
-            if not port.routes:
+            port.users -= 1
+            if not port.users:
                 del self._ports[public[1]]
                 port.listener.close()
-            if not self._ports:
-                self._close_pump()
 
     async def _accept(self, port: _Port) -> None:
         while True:
@@ -89,7 +102,7 @@ class Relay:
             except trio.ClosedResourceError:
                 return
             except OSError:  # out of file descriptors, or the client has left
-                if not port.routes:
+                if not port.users:
                     return
                 await trio.sleep(0.05)
                 continue

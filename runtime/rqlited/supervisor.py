@@ -80,6 +80,8 @@ class Supervisor:
         )
         self._runs: dict[str, Run] = {}
         self.archiver: Archiver | None = None
+        self.failed_starts = 0
+        """How many processes could not be spawned, or crashed before they were ready."""
 
     async def sweep_orphans(self) -> tuple[Orphan, ...]:
         """When the node starts, before the first :meth:`run`: end what an earlier process of the
@@ -116,7 +118,9 @@ class Supervisor:
             await after()
             if spec.mode == "bootstrap":
                 return await lifecycle.write_directory(run, self._config, materialize, on_progress)
-            return await lifecycle.supervise(run, self._config, on_ready, on_progress)
+            ended = await lifecycle.supervise(run, self._config, on_ready, on_progress)
+            self.failed_starts += not run.ready and ended.cause in ("binary_missing", "crashed")
+            return ended
         finally:
             del self._runs[spec.incarnation]
             run.http.close()

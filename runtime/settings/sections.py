@@ -129,8 +129,8 @@ class DatabaseSettings:
     replace_after: float = setting(
         duration(1.0, 30 * 86400.0, zero="never"),
         600.0,
-        "The replicas of a node that has been down for this long are replaced on other nodes. "
-        "With 0, that happens only after `torpor node retire`.",
+        "The replicas of a node that has been down or unhealthy for this long are replaced on "
+        "other nodes. With 0, that happens only after `torpor node retire`.",
     )
     rebalance_after: float = setting(
         duration(1.0, 30 * 86400.0, zero="never"),

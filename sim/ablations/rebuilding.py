@@ -10,8 +10,8 @@ from protocol.cluster import epochs, liveness, maintenance, rollback
 from protocol.hibernate import seal, voting, wake
 from protocol.ids import Peer
 from protocol.inputs import VotersRemoved
-from protocol.membership import change, join, observe, plan, schedule, sleepers, stale
-from protocol.replica import admission, orphans, reconcile, startup
+from protocol.membership import change, join, observe, plan, schedule, sleepers, stale, unhealthy
+from protocol.replica import orphans, reconcile, startup
 from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn
@@ -226,12 +226,6 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         ("disk_lost_while_asleep",),
     ),
     Ablation(
-        "F303",
-        "a node with a full disk offers room",
-        replaced(admission, "disk_short", never),
-        ("full_disk_offers_no_room",),
-    ),
-    Ablation(
         "F304",
         "a database falls asleep while a member has no vote",
         replaced(observe, "outvoted", never),
@@ -387,10 +381,9 @@ REBUILDING_BENEATH: Final[tuple[Ablation, ...]] = (
         replaced(limits, "SET_ASIDE_PAUSE", 0),
     ),
     Ablation(
-        "F329", "a node offers room for a replica of any size", replaced(admission, "fits", always)
-    ),
-    Ablation(
-        "F333", "a member at a new address waits for ever", replaced(observe, "displaced", never)
+        "F329",
+        "a node offers room for a replica of any size",
+        replaced(unhealthy, "promise_space", always),
     ),
     Ablation(
         "F329",

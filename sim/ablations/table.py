@@ -56,6 +56,7 @@ from sim.ablations.reconfiguration import RECONFIGURATION
 from sim.ablations.sealing import SEALING
 from sim.ablations.sleepers import SLEEPERS
 from sim.ablations.tokens import TOKENS
+from sim.ablations.unhealthy import UNHEALTHY
 from sim.ablations.upgrades import UPGRADES
 from sim.rqlite.host import Ports
 from sim.world.execute import Executor
@@ -346,6 +347,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     *DROPPING,
     *RECONFIGURATION,
     *SLEEPERS,
+    *UNHEALTHY,
     *TOKENS,
     *UPGRADES,
     *HISTORY,

@@ -271,7 +271,13 @@ class Quorums:
         if commit.index < 0:
             return
         for peer in peers:
-            one = machine.sites[peer].running(replica.internal)
+            # Of two machines with one peer id, the member is the one that the record names (P63).
+            member = replica.record.member(peer)
+            sites = [one for one in machine.sites.values() if one.peer == peer]
+            site = max(
+                sites, key=lambda one: member is not None and one.host.address == member.host
+            )
+            one = site.running(replica.internal)
             behind = (
                 one is not None and one.group is not None and one.group.applied(one) < commit.index
             )

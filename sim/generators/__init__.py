@@ -10,6 +10,7 @@ draw from a random stream of their own.
 - ``durability``: the known ways to lose an acknowledged write.
 - ``rollbacks``: a data directory is put back to a backup.
 - ``upgrades``: rolling upgrades, and nodes that go back to their release.
+- ``unhealthy``: nodes that are up but cannot host replicas, and machines at new addresses.
 - ``apart``, ``late``: one-way partitions, and delayed messages.
 - ``lives``, ``healing``, ``calm``: soak runs, recovery without clients, and no faults at all.
 """

@@ -238,6 +238,8 @@ class Disk:
         self.slowness = 1
         """Every fsync takes this many times as long."""
         self.full = False
+        self.short = False
+        """It is below its reserve. Writes still succeed, but no replicated rqlited starts."""
 
     # The node's store.
 

@@ -59,7 +59,10 @@ class Host:
     failing_statements: int = 0
     """How many more statements will fail in SQLite here, as if memory were short."""
     name: str = ""
-    """The machine's name for the others: the host of its Raft addresses."""
+    address: str = Factory(lambda self: self.name, takes_self=True)
+    """The host of its Raft addresses."""
+    firewall: Literal["", "in", "out", "both"] = ""
+    """The direction in which connections to Raft ports are blocked."""
     cpu: Cpu | None = None
     """None: unlimited cores."""
 

@@ -41,7 +41,7 @@ class Member(ABC):
         self.pid = host.spawn()
         if host.cpu is not None:
             host.cpu.started(self)
-        self.address = f"{host.name}:{start.raft}"
+        self.address = f"{host.address}:{start.raft}"
         self.alive = True
         self.replayed = False
         self.leader = False
@@ -54,8 +54,6 @@ class Member(ABC):
         """The group has more than one voter."""
         self.relayed = False
         """Its Raft port is shared, so its node listens there."""
-        self.unreachable = False
-        """It was relayed, and its node has died. It can still connect to the others."""
         self.paused = False
         self.stop_reason = ""
         """Why it was sent SIGTERM, or empty. Only the checks interpret this."""

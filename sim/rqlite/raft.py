@@ -61,6 +61,11 @@ class Groups:
         return self.ledgers.setdefault((incarnation, generation), {})
 
     def linked(self, one: Host, other: Host) -> bool:
+        """Whether Raft's traffic passes. A real member behind a one-way firewall may still lead or
+        follow for a while; here it cannot."""
+        return one is other or (self.connected(one, other) and not (one.firewall or other.firewall))
+
+    def connected(self, one: Host, other: Host) -> bool:
         """Whether messages pass in both directions. A leader has no use for a follower that cannot
         answer."""
         if not self.cut or one is other:
@@ -139,38 +144,30 @@ class Group:
         listens at the address of the configuration."""
         if not other.alive or other.paused or self._address(other) != other.address:
             return False
-        if other.unreachable and other is not self.leader:  # a leader connects to its followers
-            return one is other
         return one is other or self.groups.linked(one.host, other.host)
 
     def quorum(self, of: Member) -> list[Member]:
         """All members that ``of`` can reach, itself included, if they are a majority of the voters;
         else an empty list."""
-        voters, cut, linked = (
-            self.voters,
-            self.groups.cut,
-            self.groups.linked,
-        )  # as :meth:`is_live`, without a call for each member
+        voters, cut, linked = self.voters, self.groups.cut, self.groups.linked
         reachable = [
             one
             for one in self.running.values()
             if one.alive
             and not one.paused
             and voters.get(one.start.node_id) == one.address
-            and (one is of or not one.unreachable)
-            and (not cut or one is of or linked(of.host, one.host))
+            and (not (cut or one.host.firewall or of.host.firewall) or linked(of.host, one.host))
         ]
         return reachable if 2 * len(reachable) > len(self.voters) else []
 
     def leader_of(self, member: Member) -> Member | None:
         """The leader to which ``member`` can forward requests, or None. A process outside the
-        configuration never learns of a leader."""
+        configuration, or on another host than it says, never learns of a leader."""
         leader = self.leader
         if (
             leader is None
             or not leader.replayed
-            or self._address(member) is None
-            or (leader.unreachable and member is not leader)
+            or not (self._address(member) or "").startswith(f"{member.host.address}:")
             or not self.groups.linked(member.host, leader.host)
         ):
             return None
@@ -299,7 +296,7 @@ class Group:
         leader = self.leader
         if leader is None or self.running.get(member.start.node_id) is not member:
             return False
-        if not self.is_live(member, leader) or (member.unreachable and member is not leader):
+        if not self.is_live(member, leader):
             return False
         self._catch_up(member)
         member.follow()
@@ -313,7 +310,7 @@ class Group:
 
     def _note_quorum(self) -> None:
         if (leader := self.leader) is not None:
-            has = not (leader.paused or leader.unreachable) and bool(self.quorum(leader))
+            has = not leader.paused and bool(self.quorum(leader))
             if not (has and self._had_quorum):
                 self._stable_since = leader.host.schedule.now
             self._had_quorum = has
@@ -584,7 +581,7 @@ def join(groups: Groups, joiner: Member, attempt: int) -> None:
     for address in start.join:
         peer = groups.bound.get((address, start.incarnation))
         group = groups.of(peer.directory) if peer is not None else None
-        if peer is None or group is None or peer.paused or peer.unreachable:
+        if peer is None or group is None or peer.paused:
             continue
         there = groups.linked(joiner.host, peer.host) and group.leader_of(peer) is not None
         if there and group.admit(joiner):

@@ -35,7 +35,7 @@ def bootstrap(groups: Groups, host: Host, start: Start) -> tuple[Cause, str]:
         raise Violation("F45", f"{start.internal} is bootstrapped under pid {found.pid}")
     if found is not None and found.raft and found.marker == start.node_id:
         return "bootstrapped", ""
-    if disk.full:
+    if disk.full or disk.short:
         return "disk", "no space left on device"
     if (rows := disk.origin_rows(start.incarnation, start.generation)) is None:
         return "origin_missing", f"history lacks {start.generation.origin}"
@@ -93,7 +93,7 @@ class Rqlited(Member):
         elif start.mode == "restart" and (found is None or not self._may_restart(found)):
             # It would bootstrap an empty database that acknowledges writes (P54).
             self._later(self.end, None, "data_missing", "marker or Raft state is not there")
-        elif host.disk.full and (start.sources or start.mode != "restart"):
+        elif (host.disk.full or host.disk.short) and (start.sources or start.mode != "restart"):
             self._later(self.end, None, "disk", "no space left on device")
         else:
             if (
@@ -407,14 +407,6 @@ class Rqlited(Member):
         if self.alive:
             self._killed = True
             self.end(-9, cause, "signal 9")
-
-    def lose_relay(self) -> None:
-        """Its node has died."""
-        if self.relayed:
-            self.unreachable = True
-            self.host.end_relay(self.pid)
-            if self.group is not None:
-                self.group.disturbed()
 
     def pause(self) -> None:
         self.paused = True

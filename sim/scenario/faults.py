@@ -36,6 +36,7 @@ from sim.rqlite.rqlited import Rqlited
 from sim.scenario import forks
 from sim.scenario.scenario import ALL, Fault, Moment
 from sim.scenario.writer import duration
+from sim.streams import between
 from sim.world import paths, releases
 from sim.world.machine import Machine
 from sim.world.moments import Trigger
@@ -144,6 +145,7 @@ class Faults:
             }
             machine.host.binary, machine.host.failing_statements = True, 0
             machine.disk.full, machine.disk.slowness = False, 1
+            machine.disk.short, machine.host.firewall = False, ""
             machine.resume_node()
             for worker in list(machine.workers.values()):
                 worker.resume()
@@ -151,6 +153,15 @@ class Faults:
                 rqlited.resume()
             if machine.node is None or not machine.node.alive:
                 machine.start_node()
+        self._world.groups.disturbed()
+        for machine in self._world.machines.values():
+            state = machine.node.engine.state if machine.node is not None else None
+            if state is not None and state.disk_short:
+                machine.check_disk()
+            if state is not None and state.rqlited_error:
+                machine.check_rqlited()
+            if state is not None and state.blocked:
+                machine.check_raft()
 
     # One method for each verb.
 
@@ -316,12 +327,14 @@ class Faults:
         self._until(machine, fault, over)
 
     def fill(self, machine: Machine, fault: Fault) -> None:
-        self._note(machine, fault, f"the disk is full for {duration(fault.lasts)}")
-        machine.disk.full = True
+        state = "full" if fault.target == "disk" else "below its reserve"
+        self._note(machine, fault, f"the disk is {state} for {duration(fault.lasts)}")
+        machine.disk.full |= fault.target == "disk"
+        machine.disk.short |= fault.target == "reserve"
         self._after(int(machine.streams["node"].random() * timings.BOUNDS_POLL), machine.check_disk)
 
         def over() -> None:
-            machine.disk.full = False
+            machine.disk.full = machine.disk.short = False
             machine.check_disk()
             self._start_again(machine)
 
@@ -330,11 +343,32 @@ class Faults:
     def remove(self, machine: Machine, fault: Fault) -> None:
         self._note(machine, fault, f"rqlited cannot be executed for {duration(fault.lasts)}")
         machine.host.binary = False
+        self._after(timings.HEALTH_POLL, machine.check_rqlited)
 
         def over() -> None:
             machine.host.binary = True
+            self._after(timings.HEALTH_POLL, machine.check_rqlited)
 
         self._until(machine, fault, over)
+
+    def firewall(self, machine: Machine, fault: Fault) -> None:
+        where = {"both": "to and from", "in": "to", "out": "from"}[fault.target]
+        event = f"no Raft connection passes {where} {machine.name} for {duration(fault.lasts)}"
+        self._note(machine, fault, event)
+
+        def change(direction: str) -> None:
+            machine.host.firewall = cast("Any", direction)
+            self._world.groups.disturbed()
+            for one in self._world.machines.values():
+                self._after(between(one.streams["health"], timings.RAFT_CHECK), one.check_raft)
+
+        change(fault.target)
+        self._until(machine, fault, lambda: change(""))
+
+    def readdress(self, machine: Machine, fault: Fault) -> None:
+        self._note(machine, fault, "the machine loses power", "it comes back at another address")
+        machine.readdress()
+        self._come_back(machine, fault)
 
     def bucket(self, machine: Machine, fault: Fault) -> None:
         bucket, first = self._world.bucket, next(iter(self._world.machines.values()))
@@ -467,7 +501,7 @@ class Faults:
         for site in world.machines.values():
             directory = site.disk.directory(incarnation)
             if directory is not None and site.responds and not site.disk.full:
-                if world.groups.linked(machine.host, site.host):
+                if world.groups.connected(machine.host, site.host):
                     site.disk.archive(directory, max(directory.index, directory.last))
         key = fault.key or f"restore {self._commands}"
         origin, responded = world.checks.restoring(
@@ -557,6 +591,8 @@ INJECTORS: Final[dict[str, Callable[[Faults, Machine, Fault], None]]] = {
     "slow": Faults.slow,
     "fill": Faults.fill,
     "remove": Faults.remove,
+    "firewall": Faults.firewall,
+    "readdress": Faults.readdress,
     "repeat": Faults.repeat,
     "wipe": Faults.wipe,
     "backup": Faults.backup,

@@ -31,6 +31,7 @@ from sim.generators import (
     replacements,
     restores,
     rollbacks,
+    unhealthy,
     upgrades,
 )
 from sim.scenario import writer
@@ -60,6 +61,7 @@ GENERATORS: Final[dict[str, Callable[[int], Scenario]]] = {
     "restores": restores.scenario,
     "rollbacks": rollbacks.scenario,
     "upgrades": upgrades.scenario,
+    "unhealthy": unhealthy.scenario,
 }
 """The profiles that choose their own number of nodes. ``make seeds`` runs a share of each."""
 SIZED: Final = ("mixed", "cluster", "creations")

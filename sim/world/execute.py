@@ -171,7 +171,7 @@ class Executor:
         leader = groups.bound.get((action.address, action.incarnation))
         reachable = (
             leader is not None
-            and not (leader.paused or leader.unreachable)
+            and not leader.paused
             and groups.linked(self.machine.host, leader.host)
         )
         if reachable or left <= 0:

@@ -223,7 +223,7 @@ class Hops:
             forwarded.end("unknown", "the member's gateway died", NO_ROWS, 0)
 
     def _linked(self, member: Site) -> bool:
-        return self._machine.world.groups.linked(self._machine.host, member.host)
+        return self._machine.world.groups.connected(self._machine.host, member.host)
 
     def _nowhere(self, query: Query, because: str) -> None:
         """Nothing was sent: request the route once more, or fail."""

@@ -48,7 +48,7 @@ class Histories:
         """All that this node and the reachable ``sources`` have of a history."""
         machine, found = self._machine, History()
         for site in (*(machine.sites[peer] for peer in sources if peer in machine.sites), machine):
-            reachable = site.responds and machine.world.groups.linked(machine.host, site.host)
+            reachable = site.responds and machine.world.groups.connected(machine.host, site.host)
             if (site is machine or reachable) and name in site.disk.histories:
                 found.merge(site.disk.histories[name], provisional=True)
         return found
@@ -64,10 +64,23 @@ class Histories:
         if self._disk.full:
             return FULL
         error = self._try(action, self._gather)
+        if error and self._flush(action):
+            error = self._try(action, self._gather)
         if not error or not self._machine.settings.config.bucket:
             return error
         self._bucket.requests += 1
         return f"{error}; {DOWN}" if self._bucket.down else self._try(action, self._with_bucket)
+
+    def _flush(self, action: effects.Fetch) -> bool:
+        """Members of an awake database archive what they have applied when it is requested."""
+        machine, flushed = self._machine, False
+        for site in (machine, *(machine.sites[one] for one in action.sources)):
+            rqlited = site.running(action.internal)
+            connected = machine.world.groups.connected(machine.host, site.host)
+            if rqlited and rqlited.replayed and site.responds and connected and not site.disk.full:
+                site.disk.archive(rqlited.directory, rqlited.applied)
+                flushed = True
+        return flushed
 
     def _try(self, action: effects.Fetch, gather: Gather) -> str:
         try:

@@ -1,15 +1,17 @@
 """A simulated machine: decides which of its processes fail together.
 
-A power loss ends everything. A killed node takes its workers with it, because their channel closes,
-but its rqlited processes survive (F61). A worker or an rqlited fails alone.
+A power loss ends everything. A killed node takes its workers and its rqlited processes with it
+(F61). A worker or an rqlited fails alone.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
+from attrs import evolve
+
 from protocol.cluster import upgrade
-from protocol.inputs import DiskChanged
+from protocol.inputs import DiskChanged, RaftChecked, RqlitedChecked
 from protocol.wire.versions import Versions, directory_refusal
 from sim import timings
 from sim.rqlite.disk import Backup
@@ -84,18 +86,24 @@ class Machine(Site):
         for _ in range(self.settings.workers):
             self.start_worker(node)
         node.boot()
+        if self.disk.short:
+            self.check_disk()
+        if not self.host.binary:
+            self.check_rqlited()
+        if any(site.host.firewall for site in self.sites.values()):
+            self.check_raft()
 
     def kill_node(self) -> None:
         """SIGKILL of the node. Its workers end when they see that their channel is closed, its
-        rqlited processes live on, and a commit of its store that was under way may be lost."""
+        rqlited processes are killed, and a commit of its store that was under way may be lost."""
         node = self.node
         if node is None or not node.alive:
             return
         node.alive = False
         self.host.forget(node)
         self.disk.lose_unsynced()
-        for rqlited in self.processes.values():
-            rqlited.lose_relay()
+        for rqlited in list(self.processes.values()):
+            rqlited.kill("crashed")
         for worker in list(self.workers.values()):
             self.schedule.after(between(self.streams["gateway"], timings.WORKER_EOF), worker.die)
 
@@ -122,7 +130,7 @@ class Machine(Site):
     def crash(self) -> None:
         """Power off: all processes end at once."""
         self.kill_node()
-        for rqlited in list(self.processes.values()):
+        for rqlited in list(self.processes.values()):  # of a node that was stopping
             rqlited.kill("crashed")
         for worker in list(self.workers.values()):
             worker.die()
@@ -211,10 +219,29 @@ class Machine(Site):
         """Report the disk's state. If it is full, kill the members of replicated databases, because
         a statement may have failed on them (P37)."""
         if self.node is not None and self.node.alive:
-            self.node.feed(DiskChanged, self.disk.full)
+            self.node.feed(DiskChanged, self.disk.full or self.disk.short)
             for rqlited in list(self.processes.values()):
                 if self.disk.full and not self.node.paused and rqlited.start.sources:
                     rqlited.kill("disk")
+
+    def check_rqlited(self) -> None:
+        """Report whether rqlited can be started (P78)."""
+        if self.node is not None and self.node.booted:
+            self.node.feed(RqlitedChecked, "" if self.host.binary else "binary_missing")
+
+    def check_raft(self) -> None:
+        """Report to which nodes' Raft ports this one can connect (P78)."""
+        for site in self.sites.values() if self.node is not None and self.node.booted else ():
+            if self.node is not None and site.peer != self.peer:
+                out, into = self.host.firewall, site.host.firewall
+                self.node.feed(RaftChecked, site.peer, out in ("", "in") and into in ("", "out"))
+
+    def readdress(self) -> None:
+        """The machine loses power, and has another address when it is back (P79)."""
+        self.crash()
+        self.host.address += "'"
+        config = evolve(self.settings.config, host=self.host.address)
+        self.settings = evolve(self.settings, config=config)
 
     def state_of_name(self, internal: str) -> str:
         """The state of a database on this node, by its internal name. ``absent``: the node has no

@@ -188,15 +188,12 @@ def members(nodes: list[World], view: dict[str, Any]) -> tuple[list[World], list
 
 
 async def die(*nodes: World) -> None:
-    """SIGKILL to these nodes and to their rqlited, at once: as if their machines had lost power,
+    """SIGKILL to these nodes at once, and so to their rqlited: as if their machines had lost power,
     but for the disks."""
-    its = [process for node in nodes for process in node.rqliteds()]
     for node in nodes:
         node.kill()
-    for process in its:
-        process.kill()
     for node in nodes:
-        await node.node.process.wait()
+        await node.ended()
 
 
 def holdable(directory: Path) -> dict[str, Any]:

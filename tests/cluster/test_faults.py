@@ -151,10 +151,7 @@ async def test_F60_F61_an_rqlited_and_then_a_node_process_die_and_nothing_is_dou
         since = len(leader.lines)
         await leader.killed()
         rows = await served([node for node in nodes if node is not leader], 10, rows)
-        assert left.is_running()
         await leader.start()
-        stopped = await leader.until(event("orphan stopped"), since=since)
-        assert stopped["pid"] == left.pid
         await leader.until(event("instance started"), since=since)
         await served([leader], 20, rows)
         assert [len(node.rqliteds()) for node in nodes] == [1, 1, 1]

@@ -171,24 +171,3 @@ async def test_F329_a_replica_is_not_begun_on_a_disk_without_room(tmp_path: Path
             await small.start()
             await _until_shown(small, "status", "disk. A replica of shop/users needs")
         assert not small.rqliteds("shop_users")
-
-
-@pytest.mark.long
-async def test_F333_a_machine_that_is_back_under_another_address_has_every_row_again(
-    tmp_path: Path,
-) -> None:
-    async with cluster(tmp_path) as (one, other, moved):
-        await one.execute("users", "CREATE TABLE t (n INT)")
-        await until_one(moved, lambda view: view["phase"] == "active")
-        await die(moved)
-        await one.rows("users", "SELECT 1")  # the others have a leader
-        await one.execute("users", "INSERT INTO t VALUES (1)")
-        moved.configure(
-            node={"listen_addresses": ["/ip4/127.0.0.2/tcp/0"]}, gateway={"wake_timeout": "5s"}
-        )
-        at = len(moved.lines)
-        await moved.start()
-        await moved.until(event("copy complete"), since=at, within=90)
-        await die(other)
-        await until_leader([one, moved])
-        await until_rows(moved, [1])

@@ -19,6 +19,7 @@ FAILED = 'torpor_wakes_failed_total, reason="not-started"'
 STORIES: dict[str, tuple[int, dict[str, Any], dict[str, Any]]] = {
     "NodeDown": (10, {"up": 0}, {"up": 1}),
     "NodeUnheard": (10, {KNOWN: 3, HEARD: 2}, {HEARD: 3}),
+    "NodeUnhealthy": (2, {"torpor_peer_unhealthy": 1}, {"torpor_peer_unhealthy": 0}),
     "NoMajority": (3, {KNOWN: 4, HEARD: 2}, {HEARD: 3}),
     "DatabasesWithoutQuorum": (1, {"torpor_databases_without_quorum": 1}, {"torpor_databases_without_quorum": 0}),
     "CopiesMissing": (10, {SHORT: 1, REPAIRS: 0}, {REPAIRS: 1}),

@@ -221,9 +221,15 @@ class World:
         os.kill(self.node.pid, signal.SIGKILL)
 
     async def killed(self) -> None:
-        """SIGKILL to the node, and wait until it has exited."""
+        """SIGKILL to the node, and wait until it and its rqlited processes have exited."""
         self.kill()
+        await self.ended()
+
+    async def ended(self) -> None:
         await self.node.process.wait()
+        with trio.fail_after(20):
+            while self.rqliteds():  # noqa: ASYNC110 (no children of this process)
+                await trio.sleep(LOOK)
 
     def leftovers(self) -> list[str]:
         """Command lines of all processes that name this world's directory."""

@@ -12,11 +12,8 @@ from pathlib import Path
 
 import httpx
 import pytest
-import trio
 
 from runtime.rqlited.binary import VARIABLE, find_binary
-from runtime.transport.identity import DIRECTORY
-from tests.node.command import node
 from tests.node.node_world import World, event, inspected, outcome, until_asleep, world
 
 pytestmark = pytest.mark.real
@@ -79,19 +76,16 @@ async def test_F60_a_dead_rqlited_is_noticed_and_started_again_without_a_request
         assert await w.rows("orders", "SELECT n FROM t") == [{"n": 7}]
 
 
-async def test_F134_a_node_that_cannot_start_leaves_no_rqlited_on_a_full_disk(
-    tmp_path: Path,
-) -> None:
+async def test_F134_F492_an_rqlited_ends_with_its_node(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         await w.execute("orders", "CREATE TABLE t (n INT)")
+        await w.execute("orders", "INSERT INTO t VALUES (1)")
+        (process,) = w.rqliteds()
+        process.suspend()  # it needs no cooperation
         await w.killed()
-        keys = w.data / DIRECTORY
-        keys.rename(tmp_path / "keys")
-        assert (await trio.to_thread.run_sync(node, w.config)).returncode == 2
-        assert len(w.rqliteds()) == 1  # there is room: it may serve others until the node is back
-        w.configure(node={"disk_reserve": "1024GiB"})  # more than this machine has
-        assert (await trio.to_thread.run_sync(node, w.config)).returncode == 2
         assert w.rqliteds() == []
+        await w.start()
+        assert await w.rows("orders", "SELECT n FROM t") == [{"n": 1}]
 
 
 async def test_F9_a_vanished_binary_fails_the_first_write_with_its_cause_until_it_is_back(
@@ -105,9 +99,10 @@ async def test_F9_a_vanished_binary_fails_the_first_write_with_its_cause_until_i
         binary.rename(binary.with_name("away"))
         reply = await w.post("exec", "orders", "CREATE TABLE t (n INT)")
         assert reply.status_code == 503
-        assert "binary_missing" in reply.json()["detail"]
-        assert str(binary) in reply.json()["detail"]
+        assert f"{binary}: No such file or directory" in reply.json()["detail"]
+        await w.until(event("node unhealthy"))
         binary.with_name("away").rename(binary)
+        await w.until(event("node healthy"))
         await w.execute("orders", "CREATE TABLE t (n INT)")
         assert len(w.rqliteds()) == 1
         assert len(list((w.data / "shop_orders").iterdir())) == 1

@@ -100,7 +100,17 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     "R44 a lost replica of a sleeping database is not rebuilt until a client comes": story(
         "disk_lost_while_asleep"
     ),
-    "F303 a node with a full disk offers room": story("full_disk_offers_no_room"),
+    "F303 an unhealthy node is chosen": story("unhealthy_nodes_are_not_chosen"),
+    "F486 an unhealthy node keeps its replicas": story("unhealthy_node_is_replaced"),
+    "F486 a database waits for ever for members that cannot run": story(
+        "most_members_are_unhealthy"
+    ),
+    "F486 clients wait for a start on an unhealthy node": story("firewall_accuses_all"),
+    "F331 a replica behind a firewall keeps its database awake": story("firewall_accuses_all"),
+    "F487 replicas move although most nodes are unhealthy": story("most_nodes_are_unhealthy"),
+    "F488 the word of one node makes another unhealthy": story("firewall_accuses_all"),
+    "F489 a node that flaps is never replaced": story("health_flaps"),
+    "F333 a member at a new address waits for ever": story("all_have_new_addresses"),
     "F304 a database falls asleep while a member has no vote": story("vote_lost_before_a_sleep"),
     "F304 a sleep that is under way goes on when a member loses its vote": story(
         "vote_lost_while_idle"
@@ -489,9 +499,6 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
     ),
     "F329 a member begins to rebuild a replica of any size": (
         test_replacement.test_F329_a_member_whose_new_disk_is_too_small_waits_for_room
-    ),
-    "F333 a member at a new address waits for ever": (
-        test_replacement.test_F333_a_member_that_is_not_reached_at_its_address_gets_a_new_copy
     ),
     "F294 a database falls asleep before its new member has joined": story("order_to_join_is_late"),
     "F80 data goes to the trash that no node knows": (

@@ -80,40 +80,6 @@ def test_F329_another_node_takes_the_place_of_a_member_without_room(timeout: int
     assert record(world).peers == ("p1", "p2", "p4")
 
 
-def readdressed(*, reached: bool) -> Several:
-    world = created(3)
-    world.crash("p3")
-    machine, (group,) = world.machines["p3"], world.groups.values()
-    machine.config = evolve(machine.config, host="elsewhere")
-    if not reached:
-        group.addresses[record(world).members[2].node_id(record(world).incarnation)] = 0
-    world.boot("p3")
-    assert "at hp3, its earlier address" in message_with(world, "p3")
-    world.run(90 * SECOND)
-    assert set(world.states().values()) == {"active"}
-    return world
-
-
-def test_F333_a_member_that_is_not_reached_at_its_address_gets_a_new_copy() -> None:
-    world = readdressed(reached=False)
-    assert record(world).members[2].host == "elsewhere"
-    assert not message_with(world, "p3").splitlines()
-
-
-def test_F333_a_member_that_is_reached_under_another_name_keeps_its_copy() -> None:
-    assert not readdressed(reached=True).events("copy begun")
-
-
-def test_F333_a_member_under_another_name_keeps_its_copy_while_the_others_are_away() -> None:
-    world = readdressed(reached=True)
-    for peer in ("p1", "p2", "p3"):
-        world.crash(peer)
-    world.boot("p3")
-    world.run(90 * SECOND)
-    assert world.events("started again")
-    assert not world.events("replica unusable")
-
-
 def test_R44_nobody_is_replaced_where_that_is_switched_off() -> None:
     world = created(replace_after=0)
     world.crash("p3")

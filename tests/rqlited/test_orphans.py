@@ -1,16 +1,14 @@
-"""A node that was killed leaves rqlited processes behind: they are stopped, they and no others, and
-never doubled."""
+"""A node that was killed during a spawn leaves that rqlited behind: it is stopped, it and no other,
+and never doubled."""
 
 import json
 import os
 import shutil
-import signal
 import subprocess
 import sys
 from pathlib import Path
 
 import attrs
-import psutil
 import pytest
 import trio
 import trio.testing
@@ -27,9 +25,12 @@ NODE = """
 import sys, trio
 from attrs import evolve
 from pathlib import Path
+from runtime.machine import processes
 from runtime.machine.directories import Directories
 from runtime.rqlited.supervisor import StartSpec, Supervisor
 from runtime.rqlited.binary import find_binary
+
+processes.kill_at_eof = lambda *_: None  # the node dies before it gets there
 
 async def main(data, name, incarnation, node_id, http, raft, heartbeat):
     supervisor = Supervisor(find_binary(), Directories(data), secret=lambda: b"s" * 32, heartbeat_timeout=float(heartbeat))
@@ -191,32 +192,3 @@ async def test_F91_the_sweep_stops_neither_other_processes_nor_recycled_pids_nor
             foreign.kill()
             foreign.wait()
             zombie.wait()
-
-
-async def test_F61_an_orphan_that_logs_after_its_node_died_is_not_crashed_by_it(
-    tmp_path: Path,
-) -> None:
-    async with world(tmp_path) as w:
-        pid = await orphaned(w)
-        process = psutil.Process(pid)
-        http, raft = w.ports.held(1)
-        # A snapshot makes rqlited log; without a reader of its pipe that would be a SIGPIPE.
-        spec = attrs.evolve(w.spec("restart"), http_port=http, raft_port=raft)
-        run = w.launch(spec)
-        assert "already runs" in (await run.until_ended()).detail
-        async with run.client() as client:
-            await client.execute("CREATE TABLE t (n)", within=5)
-            await client.snapshot(10, 5)
-            await client.strong_read(5)
-        assert process.is_running()
-        os.kill(pid, signal.SIGSTOP)
-        swept = trio.Event()
-
-        async def sweep() -> None:
-            (orphan,) = await rqlited_orphans.sweep(w.directories)
-            assert orphan.stopped
-            swept.set()
-
-        w.nursery.start_soon(sweep)
-        await swept.wait()
-        assert not alive(pid)

@@ -104,7 +104,9 @@ class AppInfo:
 @frozen
 class NodeInfo:
     """A node. ``me``: it is the one that responded. ``databases``: of how many it is a member.
-    ``version``: its release, or empty if unknown."""
+    ``version``: its release, or empty if unknown. ``unhealthy``: ``rqlited``, ``disk`` or
+    ``raft-ports`` if it is up but cannot host replicas, else empty.
+    ``unhealthy_reason`` says the same in words."""
 
     name: str
     peer: str
@@ -114,6 +116,8 @@ class NodeInfo:
     databases: int
     decommissioning: bool
     version: str
+    unhealthy: str
+    unhealthy_reason: str
 
 
 @frozen

@@ -167,10 +167,10 @@ def test_R61_a_failure_names_the_shortage_that_ends_soonest() -> None:
         return gathered(*steps, why=creation(replication_factor=5)).first(ms.CreateFailed).problem
 
     busy, full = ({"offer": None, "shortage": it, "error": it} for it in ("busy", "max-databases"))
-    short = {"room": 0}
+    short = {"offer": None, "error": "its disk is short"}
     assert problem(full, busy, short, {}) == "busy"
     assert problem(short, full, short, {}) == "max-databases"
-    assert problem(short, short, short, {}) == "insufficient-nodes", "their disks are full"
+    assert problem(short, short, short, {}) == "insufficient-nodes", "they are unhealthy"
     assert problem({"offer": None}, {}, {}, {}) == "insufficient-nodes"
 
 

@@ -103,7 +103,7 @@ def test_F119_a_copy_is_of_no_use_once_five_starts_have_crashed() -> None:
 
 def test_P54_others_serve_for_a_member_whose_disk_is_full() -> None:
     starts = Moment(stories.woken, "p2", on=ip.ProcessReady)
-    assert starts.when(exits("disk"), without("p3")).replica.membership.lost == "no room"
+    assert starts.when(exits("disk"), without("p3")).replica.membership.lost == "unhealthy"
     assert not starts.when(exits("disk"), without("p3"), without("p1")).replica.membership.lost
 
 

@@ -297,7 +297,7 @@ def test_P5_a_write_keeps_the_generation_and_counts_within_its_epoch(
         ),
         ((), database(process__state="snapshotting"), {}),
         ((), database(lost="foreign"), {"state": "absent"}),
-        ((), database(lost="no room"), {"state": "absent"}),
+        ((), database(lost="unhealthy"), {"state": "absent"}),
         ((rows.PreparedDrop(ID, 8),), database(lost="missing"), {"state": "withdrawn", "slept": 8}),
     ],
 )

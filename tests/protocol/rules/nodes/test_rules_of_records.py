@@ -139,18 +139,9 @@ def test_P10_P11_a_drop_frees_a_name_of_its_own_creation_only_and_keeps_the_prom
 
 @pytest.mark.parametrize(
     ("rooms", "wanted", "chosen"),
-    [
-        ("1232", 3, "324"),
-        ("0001", 3, "41"),
-        ("0011", 4, "341"),
-        ("00001", 5, "512"),
-        ("01", 2, "2"),
-        ("0111", 3, "234"),
-    ],
+    [("1232", 3, "324"), ("21", 3, "12")],
 )
-def test_P42_F5_the_roomiest_are_chosen_once_and_those_short_of_ports_stay_a_minority(
-    rooms: str, wanted: int, chosen: str
-) -> None:
+def test_F5_the_roomiest_are_chosen_once(rooms: str, wanted: int, chosen: str) -> None:
     rejection = ms.CreateResponse(Attempt(1, "p1"), "myapp", "users", wanted, "denied")
     pairs = zip(members("12345"), rooms, strict=False)
     answers = [rejection, *(evolve(rejection, offer=one, room=int(room)) for one, room in pairs)]

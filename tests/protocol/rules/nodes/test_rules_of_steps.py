@@ -194,7 +194,7 @@ def test_F129_a_start_keeps_others_waiting_no_longer_than_it_lasts() -> None:
     [
         ("123", {"lost": "damaged"}, True),
         ("123", {"lost": "foreign"}, False),
-        ("123", {"lost": "no room"}, False),
+        ("123", {"lost": "unhealthy"}, False),
         ("12", {"copied": True}, True),
         ("12+3", {}, False),
         ("2+1", {}, True),

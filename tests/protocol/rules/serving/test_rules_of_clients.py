@@ -80,7 +80,7 @@ def test_R38_each_client_gets_one_answer() -> None:
     assert not snapshotting(queries(1)).take(queries(2)).emitted
 
 
-@pytest.mark.parametrize("lost", ["missing", "damaged", "foreign", "no room"])
+@pytest.mark.parametrize("lost", ["missing", "damaged", "foreign", "unhealthy"])
 def test_F54_a_member_without_a_usable_copy_names_the_others_if_there_are_any(lost: str) -> None:
     unusable = both(queries(), AWAKE_BY_RECORD, database(lost=lost))
     assert [hop.peer for hop in starting(unusable, without("p3")).first(fx.Route).hops] == ["p1"]

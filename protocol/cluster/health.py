@@ -1,0 +1,166 @@
+"""Decides whether a live node can host replicas (P78, decision 0070).
+
+A node is *unhealthy* if it cannot start rqlited, its disk is below the reserve, or Raft's traffic
+does not pass between it and most other nodes. It decides that itself, and its heartbeats carry the
+verdict, so no two nodes disagree. It still votes, coordinates and serves clients.
+
+    it is unhealthy                  it gets no replica, and leaves its clients to healthy members
+    for ``replace_after``            it is replaced like a dead node, if most nodes are healthy
+    it has recovered                 it is on probation: no replica moves to it yet
+
+A relapse during the probation continues the earlier period, so a node that flaps is replaced too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Set
+
+from protocol import limits
+from protocol.cluster import liveness
+from protocol.cluster.known_nodes import majority
+from protocol.ids import Peer
+from protocol.inputs import DiskChanged, RaftChecked, RqlitedChecked
+from protocol.state.node import Unhealthy
+from protocol.turn import Turn
+from protocol.wire.messages import Condition, Heartbeat
+from protocol.wire.records import Record, enough
+
+# --- what the others ask --------------------------------------------------------------------------
+
+
+def condition(turn: Turn, peer: Peer, replicas: int = limits.MEMBERS) -> Condition | None:
+    """What keeps this live node from hosting a database of so many ``replicas``, or None. An only
+    replica has no Raft traffic."""
+    period = turn.state.unhealthy.get(peer)
+    if period is None or period.condition is None or not liveness.is_live(turn, peer):
+        return None
+    return None if replicas == 1 and period.condition.kind == "raft-ports" else period.condition
+
+
+def healthy(turn: Turn, peers: Iterable[Peer]) -> list[Peer]:
+    """The live and healthy ones among ``peers``."""
+    return [one for one in peers if liveness.is_live(turn, one) and not condition(turn, one)]
+
+
+def blocked(turn: Turn, peer: Peer) -> Set[Peer]:
+    """The nodes to whose Raft ports ``peer`` cannot connect, if it is live."""
+    if peer == turn.me:
+        return turn.state.blocked
+    return turn.state.peers[peer].blocked if liveness.is_live(turn, peer) else frozenset()
+
+
+def takes_copies(turn: Turn, peer: Peer) -> bool:
+    """Whether an existing database may get a replica there: it is healthy, and off probation."""
+    return peer not in turn.state.unhealthy
+
+
+def dispensable(turn: Turn, record: Record) -> bool:
+    """Whether this node is unhealthy, and the healthy members are a quorum without it."""
+    return bool(condition(turn, turn.me)) and enough(healthy(turn, record.peers), record)
+
+
+def replaceable(turn: Turn, peer: Peer, record: Record) -> bool:
+    """Whether this member has been unhealthy for so long that it counts as dead."""
+    if not condition(turn, peer, record.wanted):
+        return False
+    return 0 < turn.state.config.replace_after <= waited(turn, peer) and most_are_healthy(turn)
+
+
+def waited(turn: Turn, peer: Peer) -> int:
+    """For how long this unhealthy node has waited for its replacement (µs). After an outbreak the
+    nodes recover one by one, so the last ones get their whole time again."""
+    return turn.now - max(turn.state.unhealthy[peer].since, turn.state.outbreak_at)
+
+
+def most_are_healthy(turn: Turn) -> bool:
+    """Otherwise the cause is probably common to all, such as a bad package or a full shared volume.
+    Moving everything to the few that are left would only bring those down too (F487)."""
+    return len(healthy(turn, turn.state.known)) >= majority(len(turn.state.known))
+
+
+# --- this node's own verdict ----------------------------------------------------------------------
+
+
+def on_disk(turn: Turn, changed: DiskChanged) -> None:
+    state = turn.state
+    state.disk_short, state.disk_spare = changed.short, changed.spare
+    state.disk_stored = changed.stored
+    review(turn)
+
+
+def on_rqlited(turn: Turn, checked: RqlitedChecked) -> None:
+    turn.state.rqlited_error = checked.error
+    review(turn)
+
+
+def on_raft(turn: Turn, checked: RaftChecked) -> None:
+    if checked.reached == (checked.peer in turn.state.blocked):
+        turn.state.blocked.symmetric_difference_update((checked.peer,))
+        turn.after("heartbeat", "", 0)
+        review(turn)
+
+
+def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> None:
+    if sender in turn.state.peers and beat.cluster == turn.state.config.cluster:
+        _note(turn, sender, beat.unhealthy)
+        review(turn)
+
+
+def review(turn: Turn) -> None:
+    """Judge this node anew, and announce a change at once. Also ends probations."""
+    state = turn.state
+    if _note(turn, turn.me, _own_condition(turn)):
+        turn.after("heartbeat", "", 0)
+    if state.unhealthy and not most_are_healthy(turn):
+        state.outbreak_at = turn.now
+    for peer, period in tuple(state.unhealthy.items()):
+        if peer not in state.known or (period.condition is None and turn.now >= period.until):
+            del state.unhealthy[peer]
+
+
+def _own_condition(turn: Turn) -> Condition | None:
+    state = turn.state
+    if state.rqlited_error:
+        return Condition("rqlited", f"it cannot start rqlited: {state.rqlited_error}"[:200])
+    if state.disk_short:
+        return Condition("disk", "its disk has less free space than node.disk_reserve")
+    if not state.blocked and not any(view.blocked for view in state.peers.values()):
+        return None
+    if _closed(turn, turn.me):
+        return Condition("raft-ports", "most other nodes cannot connect to its Raft ports")
+    # Its own firewall may keep it from connecting. Nodes that nobody reaches are not its fault.
+    others = [peer for peer in state.known if peer != turn.me and not _closed(turn, peer)]
+    if _most(len(state.blocked.intersection(others)), len(others)):
+        return Condition("raft-ports", "it cannot connect to the Raft ports of most other nodes")
+    return None
+
+
+def _closed(turn: Turn, peer: Peer) -> bool:
+    """Whether most of the other nodes cannot connect to ``peer``. One that is down has no say."""
+    others = [one for one in turn.state.known if one != peer]
+    return _most(sum(peer in blocked(turn, one) for one in others), len(others))
+
+
+def _most(count: int, of: int) -> bool:
+    """One node's word is not enough, or its firewall would make all others unhealthy (F488)."""
+    return 2 * count > of
+
+
+def _note(turn: Turn, peer: Peer, now: Condition | None) -> bool:
+    """Record a node's verdict. Returns whether it has changed."""
+    state = turn.state
+    period = state.unhealthy.get(peer)
+    if now == (period and period.condition):
+        return False
+    if now is None:
+        assert period is not None
+        period.condition, period.until = None, turn.now + _probation(turn)
+        turn.decide("node healthy", None, "it can host replicas again", "P78", peer=peer)
+    else:
+        state.unhealthy.setdefault(peer, Unhealthy(turn.now)).condition = now
+        turn.decide("node unhealthy", None, now.reason, "P78", peer=peer)
+    return True
+
+
+def _probation(turn: Turn) -> int:
+    return limits.PROBATION * turn.state.config.health_interval

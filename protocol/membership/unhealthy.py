@@ -1,0 +1,76 @@
+"""What a node does with its own replicas while it is unhealthy, and so that it does not become so.
+
+It deletes nothing, and keeps trying to start them: the verdict may be wrong, or the others may need
+their votes. Only a list of members that omits it ends a replica (P53)."""
+
+from __future__ import annotations
+
+from protocol import limits
+from protocol.cluster import health
+from protocol.membership import join
+from protocol.replica import process
+from protocol.serve import gates
+from protocol.state.node import OfferedSpace
+from protocol.state.replica import Replica
+from protocol.turn import Turn
+from protocol.wire.records import Record
+
+
+def stand_back(turn: Turn, replica: Replica) -> None:
+    """A client needs this replica. If its start is likely to fail, the others serve the client."""
+    idle = not (replica.serving or replica.membership.lost or replica.waiters)
+    if idle and health.dispensable(turn, replica.record):
+        join.set_lost(turn, replica, "unhealthy")
+
+
+def poll(turn: Turn) -> None:
+    """With each heartbeat, and so right after a change of this node's health."""
+    state, condition = turn.state, health.condition(turn, turn.me)
+    _release_space(turn)
+    for replica in [state.replicas[key] for key in sorted(state.incomplete)]:
+        if replica.membership.lost == "unhealthy":
+            if not replica.awake and not health.dispensable(turn, replica.record):
+                join.set_lost(turn, replica, "")
+        elif state.disk_short and _copies_in_vain(turn, replica):
+            turn.decide("copy paused", replica, "the disk is below its reserve", "F491")
+            process.start_over(turn, replica)
+    if condition is not None and condition.kind == "raft-ports":
+        for incarnation in sorted(state.awake):
+            _restart_if_cut_off(turn, state.replicas[incarnation])
+
+
+def _copies_in_vain(turn: Turn, replica: Replica) -> bool:
+    """If a copy went on, it would fill the disk, and all replicas here would have to stop (P37)."""
+    runs = replica.membership.joining != 0 and replica.process.state in ("starting", "ready")
+    return runs and health.dispensable(turn, replica.record)
+
+
+def _restart_if_cut_off(turn: Turn, replica: Replica) -> None:
+    """A replica that was serving when the Raft ports closed falls behind, and would keep its
+    database from hibernating. After a restart it serves only if a strong read passes."""
+    earlier = replica.process.ready_at < turn.state.unhealthy[turn.me].since
+    if earlier and replica.steady and health.dispensable(turn, replica.record):
+        turn.decide("replica restarted", replica, "it may be cut off from its group", "F331")
+        gates.close(turn, replica)
+        process.stop(turn, replica)
+
+
+def promise_space(turn: Turn, record: Record, size: int) -> bool:
+    """Keep ``size`` bytes for a replica of this database, if they are free. Leaders choose at the
+    same time, and would otherwise all count on the same space (F329)."""
+    _release_space(turn)
+    if max(1, size) > turn.state.spare(record.incarnation):
+        return False
+    until = turn.now + limits.OFFERED_SPACE
+    turn.state.offered[record.incarnation] = OfferedSpace(size, record.stamp, until)
+    return True
+
+
+def _release_space(turn: Turn) -> None:
+    """An offer holds until another node is chosen, or the copy here is complete."""
+    state = turn.state
+    for incarnation, offer in tuple(state.offered.items()):
+        record, replica = state.records.get(incarnation), state.replicas.get(incarnation)
+        undecided = record is not None and record.stamp == offer.stamp and turn.now < offer.until
+        if not undecided and not (replica is not None and replica.needs_copy):
+            del state.offered[incarnation]

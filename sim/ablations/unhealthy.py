@@ -1,0 +1,74 @@
+"""Ablations of the rules for unhealthy nodes, and for new addresses."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from protocol import limits
+from protocol.cluster import health
+from protocol.membership import observe, unhealthy
+from sim.ablations.ablation import Ablation
+from sim.ablations.sleepers import nobody
+from sim.ablations.switches import always, never, nothing, replaced
+
+
+def anyone(count: int, _of: int) -> bool:
+    return count > 0
+
+
+UNHEALTHY: Final[tuple[Ablation, ...]] = (
+    Ablation(
+        "F303",
+        "an unhealthy node is chosen",
+        replaced(health, "_own_condition", nothing),
+        ("unhealthy_nodes_are_not_chosen",),
+    ),
+    Ablation(
+        "F486",
+        "an unhealthy node keeps its replicas",
+        replaced(health, "replaceable", never),
+        ("unhealthy_node_is_replaced",),
+    ),
+    Ablation(
+        "F486",
+        "a database waits for ever for members that cannot run",
+        replaced(observe, "cannot_run", never),
+        ("most_members_are_unhealthy",),
+    ),
+    Ablation(
+        "F486",
+        "clients wait for a start on an unhealthy node",
+        replaced(unhealthy, "stand_back", nothing),
+        ("firewall_accuses_all",),
+    ),
+    Ablation(
+        "F331",
+        "a replica behind a firewall keeps its database awake",
+        replaced(unhealthy, "_restart_if_cut_off", nothing),
+        ("firewall_accuses_all",),
+    ),
+    Ablation(
+        "F487",
+        "replicas move although most nodes are unhealthy",
+        replaced(health, "most_are_healthy", always),
+        ("most_nodes_are_unhealthy",),
+    ),
+    Ablation(
+        "F488",
+        "the word of one node makes another unhealthy",
+        replaced(health, "_most", anyone),
+        ("firewall_accuses_all",),
+    ),
+    Ablation(
+        "F489",
+        "a node that flaps is never replaced",
+        replaced(limits, "PROBATION", 0),
+        ("health_flaps",),
+    ),
+    Ablation(
+        "F333",
+        "a member at a new address waits for ever",
+        replaced(observe, "moved", nobody),
+        ("all_have_new_addresses",),
+    ),
+)

@@ -1,0 +1,48 @@
+"""Cluster scenarios with nodes that are up but cannot host replicas (P78), and with machines that
+come back at other addresses (P79). Either may hit one node, most or all, once or again and again.
+"""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Final
+
+from attrs import evolve
+
+from protocol.limits import MILLISECOND, SECOND
+from sim.generators import cluster
+from sim.scenario.scenario import ALL, DIRECTIONS, Fault, Scenario
+
+OTHERS: Final = 7_000_000
+"""Added to the seed, so that these scenarios differ from those of ``cluster``."""
+CONDITIONS: Final = (
+    *(("remove", "binary"), ("fill", "reserve"), ("readdress", "machine")) * 2,
+    *(("firewall", direction) for direction in DIRECTIONS),
+)
+
+
+def scenario(seed: int) -> Scenario:
+    rng = Random(f"torpor/unhealthy/{seed}")
+    base = cluster.scenario(seed + OTHERS, rng.choice((3, 4, 5, 5, 7)))
+    machines = evolve(
+        base.machines,
+        health_interval=rng.choice((500, 1000, 3000)) * MILLISECOND,
+        replace_after=rng.choice((0, 2, 5, 12)) * SECOND,
+    )
+    faults = [one for _ in range(rng.choice((1, 2, 4))) for one in _episode(rng, machines.names)]
+    kept = rng.choice((0.0, 0.3, 1.0))
+    faults += [one for one in base.faults if one.verb == "start" or rng.random() < kept]
+    return evolve(base, title=f"{base.title}; unhealthy", machines=machines, faults=tuple(faults))
+
+
+def _episode(rng: Random, names: tuple[str, ...]) -> list[Fault]:
+    verb, target = rng.choice(CONDITIONS)
+    nodes = rng.choice(([ALL], rng.sample(names, 2), *[[rng.choice(names)]] * 3))
+    at = cluster.FORMED + rng.randrange(-5_000, 35_000) * MILLISECOND
+    lasts, times = rng.choice(((1, 5), (3, 3), (10, 1), (25, 1), (60, 1)))
+    back = rng.choice((0, 500, 5000)) * MILLISECOND
+    return [
+        Fault(verb, target, at + 2 * turn * lasts * SECOND, node, lasts=lasts * SECOND, back=back)
+        for node in nodes
+        for turn in range(times)
+    ]

@@ -1,0 +1,132 @@
+"""Real nodes that are up but cannot host replicas (P78), or are back at new addresses (P79)."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from runtime.rqlited.binary import find_binary
+from runtime.spawned_cluster import node_rpc
+from tests.cli.command import torpor
+from tests.cluster.cluster_world import RAFT, cluster, die, joining, members, until_rows
+from tests.harness.network import unshare
+from tests.node.node_world import LOOK, World, event, inspected, until_asleep, until_one
+
+pytestmark = [pytest.mark.real, pytest.mark.slow]
+
+
+async def create(node: World, database: str) -> None:
+    await node.execute(database, "CREATE TABLE t (n INT)")
+    await node.execute(database, "INSERT INTO t VALUES (1)")
+
+
+async def until_unhealthy(node: World, expected: dict[str, str]) -> None:
+    """``node`` shows exactly these peers as unhealthy, each with this kind of condition."""
+    with trio.fail_after(60):
+        while True:
+            views: list[dict[str, Any]] = await node_rpc(node.node, "nodes")
+            if {one["peer"]: one["unhealthy"] for one in views if one["unhealthy"]} == expected:
+                return
+            await trio.sleep(LOOK)
+
+
+async def test_F486_a_node_whose_rqlited_breaks_is_named_avoided_and_replaced(
+    tmp_path: Path,
+) -> None:
+    each: list[dict[str, Any]] = []
+    for number in range(4):
+        binary = tmp_path / f"bin{number}" / "rqlited"
+        binary.parent.mkdir()
+        shutil.copy2(find_binary().path, binary)
+        each.append({"rqlite": {"binary": str(binary), "heartbeat_timeout": RAFT}})
+    database = {"replace_after": "3s"}
+    async with cluster(tmp_path, 4, each=each, database=database) as nodes:
+        await create(nodes[0], "users")
+        (broken, *_), (spare,) = members(nodes, await inspected(nodes[0]))
+        binary = Path(each[nodes.index(broken)]["rqlite"]["binary"])
+        binary.rename(binary.with_name("away"))
+        await until_unhealthy(spare, {broken.peer: "rqlited"})
+        assert "unhealthy: rqlited" in (await torpor(spare, "nodes"))[1]
+        assert "It cannot start rqlited" in " ".join((await torpor(spare, "status"))[1].split())
+
+        await create(broken, "orders")
+        assert members(nodes, await inspected(broken, "orders"))[1] == [broken]
+        await broken.until(event("replaced here"), within=60)
+        await spare.until(event("copy complete"), within=60)
+        await until_rows(spare, [1])
+
+        binary.with_name("away").rename(binary)
+        await until_unhealthy(spare, {})
+
+
+async def test_F333_all_machines_are_back_at_new_addresses_and_keep_their_replicas(
+    tmp_path: Path,
+) -> None:
+    async with cluster(tmp_path) as nodes:
+        await create(nodes[0], "asleep")
+        await torpor(nodes[0], "sleep", "shop/asleep")
+        await until_asleep(nodes, "asleep", sealed=True)
+        await create(nodes[0], "users")
+        await die(*nodes)
+        since = [len(node.lines) for node in nodes]
+        for number, node in enumerate(nodes):
+            node.configure(node={"listen_addresses": [f"/ip4/127.0.0.{number + 2}/tcp/0"]})
+            if number:
+                node.configure(discovery=joining(nodes[0])["discovery"])
+            await node.start()
+        hosts = {"127.0.0.2", "127.0.0.3", "127.0.0.4"}
+        for database in ("users", "asleep"):
+            with trio.fail_after(60):
+                while True:
+                    view = await inspected(nodes[0], database)
+                    if {one["host"] for one in view["members"]} == hosts:
+                        break
+                    await trio.sleep(LOOK)
+            await nodes[2].execute(database, "INSERT INTO t VALUES (2)")
+            assert await nodes[1].rows(database, "SELECT n FROM t") == [{"n": 1}, {"n": 2}]
+        for node, at in zip(nodes, since, strict=True):
+            await until_rows(node, [1, 2])
+            assert not node.count(event("copy begun"), since=at)
+
+
+def ip(arguments: str) -> None:
+    subprocess.run(["ip", *arguments.split()], check=True)
+
+
+async def behind_a_firewall(directory: Path) -> None:
+    """This runs in a network of its own, whose routing rules are the firewall."""
+    for command in ("link set lo up", "rule add pref 100 lookup local", "rule del pref 0"):
+        ip(command)
+    each = [{"node": {"listen_addresses": [f"/ip4/127.0.0.{n}/tcp/4001"]}} for n in (2, 3, 4)]
+    database = {"port_range_raft_start": 7001, "port_range_raft_end": 7999}
+    async with cluster(directory, each=each, database=database) as (one, other, closed):
+        await create(one, "users")
+        await until_rows(closed, [1])
+        ip("rule add pref 10 to 127.0.0.4 ipproto tcp dport 7001-7999 prohibit")
+        for node in (one, other, closed):
+            await until_unhealthy(node, {closed.peer: "raft-ports"})
+        await create(closed, "orders")
+        assert sum(bool(it["raft"]) for it in (await inspected(one, "orders"))["members"]) == 2
+        await closed.execute("users", "INSERT INTO t VALUES (2)")
+
+        ip("rule del pref 10")
+        await until_unhealthy(one, {})
+        await closed.until(event("copy complete"), within=60)
+        await until_one(closed, lambda view: view["state"] in ("active", "idle"))
+        await until_rows(closed, [1, 2])
+
+
+@pytest.mark.long
+def test_F331_a_node_behind_a_firewall_is_named_and_gets_no_replica(tmp_path: Path) -> None:
+    private = unshare("--net")
+    assert private, "this machine allows no network namespace"
+    program = "import sys, trio, pathlib, tests.cluster.test_unhealthy as t\n"
+    program += "trio.run(t.behind_a_firewall, pathlib.Path(sys.argv[1]))"
+    root = Path(__file__).parents[2]
+    subprocess.run([*private, sys.executable, "-c", program, tmp_path], cwd=root, check=True)

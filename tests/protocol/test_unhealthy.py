@@ -1,0 +1,124 @@
+"""Nodes that are up but cannot host replicas (P78), and the disk space that a node promises. The
+scenarios that cite F486 to F489 show the rest."""
+
+from __future__ import annotations
+
+from attrs import evolve
+
+from protocol import inputs as ip
+from protocol import limits
+from protocol.limits import SECOND
+from protocol.report import views
+from tests.protocol.replaced import REPLACE_AFTER, created
+from tests.protocol.setups import lose, message_with, record, until
+from tests.protocol.several import COPY_BYTES, Several
+
+
+def unhealthy(world: Several, peer: str = "p1") -> dict[str, str]:
+    peers = views.peers(world.state(peer), world.now)
+    return {one.peer: one.unhealthy for one in peers if one.unhealthy}
+
+
+def block(world: Several, *links: str) -> None:
+    """``12``: p1 cannot connect to the Raft ports of p2."""
+    for source, target in links:
+        world.step(f"p{source}", ip.RaftChecked, peer=f"p{target}", reached=False)
+    world.run(2 * SECOND)
+
+
+def test_P78_the_status_of_another_node_names_the_reason_and_what_follows() -> None:
+    world = created()
+    world.step("p3", ip.RqlitedChecked, error="/bin/rqlited: Permission denied")
+    world.run(SECOND)
+    assert unhealthy(world) == {"p3": "rqlited"}
+    assert (
+        "p3 is unhealthy. It cannot start rqlited: /bin/rqlited: Permission denied. Repair its "
+        "rqlited. 1 database has a replica there. Replacement starts in"
+    ) in message_with(world, "p1")
+    world.step("p3", ip.RqlitedChecked, error="")
+    world.run(2 * REPLACE_AFTER)
+    assert (message_with(world, "p1"), record(world).peers) == ("", ("p1", "p2", "p3"))
+
+
+def test_F488_one_broken_link_is_named_and_makes_nobody_unhealthy() -> None:
+    world = created(3)
+    block(world, "12", "21")
+    assert unhealthy(world) == {}
+    assert "p1 cannot connect to the Raft ports of p2" in message_with(world, "p3")
+
+
+def test_F488_a_node_is_not_blamed_for_those_that_nobody_reaches() -> None:
+    world = created(3)
+    block(world, "12", "13", "23", "32")
+    assert unhealthy(world) == {"p2": "raft-ports", "p3": "raft-ports"}
+    assert "until a majority of the nodes is healthy" in message_with(world, "p1")
+
+
+def test_P78_an_only_replica_needs_no_raft_ports() -> None:
+    world = Several(3, 1, replace_after=REPLACE_AFTER)
+    world.run(2 * SECOND)
+    block(world, "12", "13", "21", "23", "31", "32")
+    world.query("p1")
+    until(world, "new database serves")
+
+
+def test_F329_a_node_promises_its_space_once() -> None:
+    world = Several(4, 3, replace_after=REPLACE_AFTER, hibernation_timeout=0)
+    world.run(2 * SECOND)
+    world.step("p4", ip.DiskChanged, short=False, spare=0)
+    world.run(2 * SECOND)
+    for name in ("a", "b"):
+        world.query("p1", name=name)
+    world.run(2 * SECOND)
+    world.step("p4", ip.DiskChanged, short=False, spare=2 * COPY_BYTES - 1)
+    world.crash("p3")
+    world.run(REPLACE_AFTER + limits.ROOMLESS // 2)
+    assert len(world.events("candidate nominated")) == 1
+    assert world.events("no replacement")
+    assert not world.state("p4").offered, "the copy is complete, so the disk's figure has it"
+
+
+def test_F490_a_copy_leaves_room_for_the_growth_of_what_the_node_has() -> None:
+    world = created()
+    world.step("p4", ip.DiskChanged, short=False, spare=COPY_BYTES, stored=COPY_BYTES)
+    world.crash("p3")
+    world.run(2 * REPLACE_AFTER)
+    assert world.events("no replacement")
+    assert not world.events("candidate nominated")
+
+
+def test_F490_a_replica_that_has_moved_is_spare_only_while_all_members_are_healthy() -> None:
+    world = created()
+    incarnation = record(world).incarnation
+    world.step("p3", ip.DiskChanged, short=True, spare=0)
+    assert not views.hosted_elsewhere(world.state("p3"), world.now, incarnation)
+    world.run(2 * REPLACE_AFTER)
+    assert views.hosted_elsewhere(world.state("p3"), world.now, incarnation)
+    world.step("p2", ip.RqlitedChecked, error="gone")
+    world.run(SECOND)
+    assert not views.hosted_elsewhere(world.state("p3"), world.now, incarnation)
+
+
+def test_P78_a_member_does_not_rebuild_its_replica_while_its_node_is_unhealthy() -> None:
+    world = created(3)
+    world.step("p3", ip.RqlitedChecked, error="gone")
+    lose(world, "p3")
+    world.run(60 * SECOND)
+    assert not world.events("member readmitted")
+    world.step("p3", ip.RqlitedChecked, error="")
+    until(world, "copy complete")
+
+
+def test_F333_the_status_counts_the_databases_that_have_an_earlier_address() -> None:
+    world = created(3)
+    for peer in ("p2", "p3"):
+        world.crash(peer)
+    machine = world.machines["p1"]
+    world.crash("p1")
+    machine.config = evolve(machine.config, host="elsewhere")
+    world.boot("p1")
+    assert "p1 has a new address, and 1 database has its earlier one" in message_with(world, "p1")
+    world.boot("p2")
+    until(world, "reconfigured")
+    assert [one.host for one in record(world).members] == ["elsewhere", "hp2", "hp3"]
+    assert "new address" not in message_with(world, "p1")
