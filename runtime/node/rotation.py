@@ -119,9 +119,9 @@ class Rotation:
         """Ends the node."""
         self._file = state_files.Durable(data_dir / FILE)
         self._saved = state_files.read(self._file.path, _Report)
-        self._trusted = {self._me}
+        self._trusted = {self._me, *keyring.current.members}
         keyring.holders.add(self._me)
-        self._note(self._saved)
+        self._note(self._me, self._saved)
         self._told: dict[str, tuple[tuple[Secret, ...], frozenset[str]]] = {}
         """Peer → the rotations and holders that were last sent to it."""
         self._stale: dict[str, frozenset[str]] = {}
@@ -142,7 +142,7 @@ class Rotation:
         """Make a new secret, and pass it to the live nodes. ``trust``: the peer ids of
         ``given.trust``. Raises :class:`Rejected`, with nothing changed."""
         state = self._state
-        reports = [self._report(), *(await self._exchange(self._live())).values()]
+        reports = [*(await self._exchange(self._live())).values(), self._report()]
         if state.syncing or len(reports) < majority(len(state.known)):
             raise Rejected(
                 f"the secret is not rotated: {len(reports)} of {len(state.known)} nodes respond, "
@@ -153,8 +153,8 @@ class Rotation:
         if doubtful := members - self._trusted - trust:
             raise Rejected(
                 f"the secret is not rotated: {self._names(doubtful)} may have joined with a secret "
-                "that a retired machine has. If it is yours, repeat this with --trust and its "
-                "name; otherwise retire it"
+                "that a retired machine has. Retire each that is not yours, and repeat this with "
+                "--trust NAME for each that is"
             )
         secret = Secret(
             self._keyring.current.number + 1,
@@ -277,7 +277,6 @@ class Rotation:
             keyring.holders &= known
         if not self._exposed():
             self._trusted |= keyring.holders & known
-        self._trusted.update(keyring.current.members)
         # A node that is still syncing may not know yet that this peer was retired.
         shares = keyring.entitled(to) and not state.syncing
         return _Report(
@@ -322,14 +321,15 @@ class Rotation:
         except (msgspec.MsgspecError, OSError) as error:
             log.warning("cluster secret not stored", peer=sender, because=str(error))
             raise PeerRejected("the cluster secret cannot be stored") from None
-        self._note(report)
+        self._note(sender, report)
         self._stale[sender] = report.stale
         return report
 
-    def _note(self, report: _Report) -> None:
+    def _note(self, sender: str, report: _Report) -> None:
         if report.secret == self._keyring.current.id:
             self._keyring.holders |= report.holders
-            self._trusted |= report.trusted
+            if sender in self._trusted:  # every node trusts itself (F484)
+                self._trusted |= report.trusted
 
     async def _merge(self, rotations: tuple[Secret, ...]) -> None:
         """Store them before anything uses them. Raises OSError."""
@@ -341,7 +341,7 @@ class Rotation:
             await trio.to_thread.run_sync(identity.store, self._data_dir, merged)
             keyring.rotations = merged.rotations
             if keyring.current.id != before.id:
-                keyring.holders, self._trusted = {self._me}, {self._me}
+                keyring.holders, self._trusted = {self._me}, {self._me, *keyring.current.members}
                 log.info("cluster secret rotated", number=keyring.current.number)
             self._gateway.use_token_keys(token_keys(keyring))
             self._changed.set()

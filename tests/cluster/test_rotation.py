@@ -29,7 +29,7 @@ from tests.cli.command import torpor
 from tests.cluster.cluster_world import cluster, is_live, merged
 from tests.gateway.gateway_world import kind_of
 from tests.gateway.test_hop import exchange
-from tests.node.node_world import APP, LOOK, World, action, event, inspected, until_asleep
+from tests.node.node_world import APP, LOOK, World, action, event, until_all, until_asleep
 from torpor import AsyncAdmin, AsyncClient
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -49,6 +49,10 @@ async def until(node: World, do: str, seen: Callable[[Any], object]) -> Any:
 
 def settled(status: Any) -> bool:
     return not status["lacking"] and not status["awake"]
+
+
+def serves(view: dict[str, Any]) -> bool:
+    return view["process"] == "ready" and view["open"]
 
 
 def kinds(status: Any) -> set[str]:
@@ -154,7 +158,7 @@ async def test_P77_F479_F481_F482_two_rotations_under_load_lock_a_retired_machin
             await first.execute(name, TABLE)
         await node_rpc(first.node, "sleep", app=APP, name="asleep")
         await until_asleep(nodes, "asleep")
-        old, view = identity.load(gone.data).secret, await inspected(first)
+        old, view = identity.load(gone.data).secret, (await until_all(nodes, serves))[0]
         token = await new_token(first)
         claims = jwt.decode(token, options={"verify_signature": False}) | {"iat": 0}
         forged = jwt.encode(claims, signing_key(old), "HS256")
@@ -191,6 +195,7 @@ async def test_P77_F479_F481_F482_two_rotations_under_load_lock_a_retired_machin
                 both.start_soon(node_rpc, second.node, "secret rotate")
             for node in nodes:
                 await until(node, "secret", settled)
+            await until_all(nodes, serves)
             over.set()
         rows = await first.rows("users", "SELECT n FROM t ORDER BY n")
         assert [row["n"] for row in rows] == written
