@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import time
 
+import pytest
 import trio
 
 from runtime.gateway.frames import GateAck, SealedAck, SealedReplica, WorkerLeft
-from runtime.gateway.node_side.process import KILL_MARGIN_S, REVOKE_S
+from runtime.gateway.node_side import process
 from tests.gateway.gateway_world import gateway
 
 
@@ -27,11 +28,26 @@ async def test_F279_many_frames_take_few_loop_iterations() -> None:
         assert turns < 200
 
 
-async def test_F279_a_worker_is_not_killed_for_an_answer_that_its_node_has_not_read() -> None:
+async def test_F51_a_worker_that_is_seconds_late_to_close_a_sealed_replica_is_not_killed() -> None:
+    async with gateway() as world:
+        (worker,) = world.workers()
+        worker.suspend()
+        world.host.send(None, SealedReplica("one", "users", "incarnation", 1, False))
+        await trio.sleep(2.1)
+        worker.resume()
+        while not world.engine.of(SealedAck) and not world.engine.of(WorkerLeft):
+            await slow_iteration(0.05)
+        assert not world.engine.of(WorkerLeft)
+
+
+async def test_F279_a_worker_is_not_killed_for_an_answer_that_its_node_has_not_read(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(process, "REVOKE_S", 1.0)  # less than the lease, which ends a worker too
     async with gateway() as world:
         world.host.send(None, SealedReplica("one", "users", "incarnation", 1, False))
-        await slow_iteration(REVOKE_S + 0.2)
+        await slow_iteration(process.REVOKE_S + 0.2)
         while not world.engine.of(SealedAck) and not world.engine.of(WorkerLeft):
             await slow_iteration(0.5)
-        await trio.sleep(KILL_MARGIN_S)
+        await trio.sleep(process.KILL_MARGIN_S)
         assert not world.engine.of(WorkerLeft)

@@ -55,6 +55,7 @@ async def _query_on_own_connection(w: World, database: str, sql: str, wake: bool
     async with await trio.open_tcp_stream(host, int(port)) as stream:
         await stream.send_all((head + body).encode())
         answer = b"".join([part async for part in stream])
+    assert answer.endswith(b"}"), answer
     return json.loads(answer.partition(b"\r\n\r\n")[2])
 
 

@@ -25,9 +25,10 @@ STARTUP_S: Final = 30.0
 """A worker that does not serve after this time is killed."""
 UNRESPONSIVE_S: Final = 10.0
 """A serving worker that has not answered a lease for this time is killed."""
-REVOKE_S: Final = 1.0
+REVOKE_S: Final = 5.0
 """A worker that has not closed a sealed replica after this time is killed, because the start of the
-database waits for it."""
+database waits for it. A burst of requests delays a worker for seconds, and the kill would cut off
+all its clients. It still comes before the default ``wake_timeout``."""
 KILL_MARGIN_S: Final = 1.0
 """How long a worker has to end after its own drain."""
 _ITERATIONS: Final = 6
