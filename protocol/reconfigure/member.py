@@ -264,10 +264,12 @@ def on_fetched(turn: Turn, fetched: Fetched) -> None:
         _link(turn, task, fetched.error)
     if isinstance(task.message, PrefetchRequest):
         _prefetched(turn, fetched.request, fetched.error)
-    elif isinstance(task.message, FenceRequest):
-        _read_after_exit(turn, fetched.request, task)
-    else:
+    elif isinstance(task.message, AcceptRequest):
         _accept(turn, fetched.request, fetched.error)
+    elif _current(turn, task.coordinator, task.message) is not None:
+        _read_after_exit(turn, fetched.request, task)
+    else:  # the process may be the next generation's by now, and no fence waits for its exit
+        del turn.state.tasks[fetched.request]
 
 
 def _link(turn: Turn, task: Task, error: str) -> None:
