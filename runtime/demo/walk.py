@@ -127,7 +127,10 @@ class Walk:
             f"a socket is left on one of {ports}",
         )
         nodes = [psutil.Process(node.pid) for node in self.nodes]
-        left = [file.path for node in nodes for file in node.open_files() if DATABASE in file.path]
+        left: list[str] = []
+        with trio.move_on_after(ASLEEP_WITHIN):
+            while left := _open_files(nodes):  # noqa: ASYNC110 (each node still writes a checkpoint)
+                await trio.sleep(_POLL_INTERVAL)
         _held(not left, f"open files are left: {left}")
         took = (time.perf_counter() - began) * 1e3
         files = [
@@ -189,6 +192,11 @@ async def _timed(client: httpx.AsyncClient, url: str, body: Any) -> tuple[float,
         f"{url}: HTTP {reply.status_code} {reply.text[:300]}",
     )
     return took, reply.json()
+
+
+def _open_files(nodes: list[psutil.Process]) -> list[str]:
+    """The files of the demo's database that these processes have open."""
+    return [file.path for node in nodes for file in node.open_files() if DATABASE in file.path]
 
 
 def _held(holds: bool, otherwise: str) -> None:
