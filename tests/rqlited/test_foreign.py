@@ -44,6 +44,9 @@ async def meet(alone: Group, many: Group) -> None:
     await alone.stop()
     await many.stop(2)
     await raise_term(many)
+    for member in (0, 1):  # rqlited rejects a snapshot that is older than its own
+        async with many.runs[member].client() as client:
+            await client.snapshot(0, within=30)
     port = many.specs[2].raft_port
     alone.launch(
         0, raft_port=port, sources=(), peers=((alone.specs[0].node_id, f"127.0.0.1:{port}"),)
