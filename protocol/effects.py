@@ -314,7 +314,7 @@ class Terminate:
 
 
 @frozen
-class Trash:
+class RemoveReplica:
     """Give up a stopped replica's directory. If its database was dropped, the rest of its log goes
     into its history, for an undrop. Otherwise it is set aside (F80)."""
 
@@ -506,7 +506,7 @@ Action = (
     | Snapshot
     | Contents
     | Terminate
-    | Trash
+    | RemoveReplica
     | KeepTail
     | KeepAside
     | Gate

@@ -56,7 +56,7 @@ DROPPED = "it is dropped, and its name is free; torpor undrop brings it back wit
 def on_order(turn: Turn, order: DropDatabase) -> None:
     record = turn.state.records.get(order.incarnation)
     if record is None:
-        orphans.trash(turn, order.incarnation)
+        orphans.remove(turn, order.incarnation)
         turn.answer(order.request, None, DROPPED)
     else:
         dropping = turn.state.dropping.get(order.incarnation)

@@ -28,7 +28,7 @@ from __future__ import annotations
 from protocol import limits
 from protocol.cluster import epochs, promises, replica_status, rollback
 from protocol.create import offers
-from protocol.effects import Trash
+from protocol.effects import RemoveReplica
 from protocol.hibernate import machine as hibernation
 from protocol.hibernate import wake
 from protocol.ids import Peer
@@ -310,7 +310,7 @@ def set_aside(turn: Turn, replica: Replica) -> None:
         "it differs from the others, and its log did not repair it",
         "P38",
     )
-    turn.act(Trash(replica.internal, replica.incarnation))
+    turn.act(RemoveReplica(replica.internal, replica.incarnation))
     forget_copy(turn, replica)
     set_lost(turn, replica, "missing")
     replica.membership.copies_set_aside += 1

@@ -10,7 +10,7 @@ from protocol import limits
 from protocol.cluster import digest, directory_sync, keys, known_nodes, liveness, quotas, rollback
 from protocol.create import offers
 from protocol.drop import dropping, quarantine
-from protocol.effects import HoldPort, Trash
+from protocol.effects import HoldPort, RemoveReplica
 from protocol.hibernate import machine as hibernation
 from protocol.history import archive
 from protocol.ids import derived
@@ -170,7 +170,7 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
         dropping.note_promise(turn, replica)  # what an epoch was promised for is not stored
     for incarnation, stored in ports_of.items():
         counts["dropped"] += 1
-        turn.act(Trash(stored.internal, incarnation))
+        turn.act(RemoveReplica(stored.internal, incarnation))
     by_kind = {
         "promise": promises,
         "instance": ports_of,

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from protocol import limits
 from protocol.cluster import directory, epochs
-from protocol.effects import Trash
+from protocol.effects import RemoveReplica
 from protocol.ids import dot_of
 from protocol.inputs import DataFound
 from protocol.replica import bootstrap
@@ -45,7 +45,7 @@ def on_found(turn: Turn, found: DataFound) -> None:
         if because := _useless(turn, incarnation):
             fields = {"database": orphan.internal, "incarnation": incarnation}
             turn.decide("old data set aside", None, because, "F80", **fields)
-            trash(turn, incarnation)
+            remove(turn, incarnation)
     request_records(turn)
 
 
@@ -80,14 +80,14 @@ def on_dropped(turn: Turn, incarnation: str) -> None:
     """``torpor undrop`` finds the copy only once it is given up."""
     state = turn.state
     if incarnation in state.records and incarnation not in state.replicas and not state.syncing:
-        trash(turn, incarnation)
+        remove(turn, incarnation)
 
 
-def trash(turn: Turn, incarnation: str) -> None:
+def remove(turn: Turn, incarnation: str) -> None:
     """Give it up, if it is there."""
     orphan = turn.state.orphans.pop(incarnation, None)
     if orphan is not None:
-        turn.act(Trash(orphan.internal, incarnation))
+        turn.act(RemoveReplica(orphan.internal, incarnation))
 
 
 def unknown(state: NodeState) -> list[str]:

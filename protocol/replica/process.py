@@ -16,7 +16,15 @@ from attrs import evolve
 from protocol import limits
 from protocol.charts.process import PROCESS
 from protocol.cluster import epochs, promises
-from protocol.effects import Mode, Probe, ReleasePorts, ReservePorts, Start, Terminate, Trash
+from protocol.effects import (
+    Mode,
+    Probe,
+    ReleasePorts,
+    RemoveReplica,
+    ReservePorts,
+    Start,
+    Terminate,
+)
 from protocol.history import archive
 from protocol.ids import Peer
 from protocol.replica import bootstrap, endings
@@ -429,5 +437,5 @@ def remove(turn: Turn, replica: Replica) -> None:
         turn.erase(f"withdrawn/{incarnation}")
     turn.act(ReleasePorts(replica.ticket))
     del turn.state.by_ticket[replica.ticket]
-    turn.act(Trash(replica.internal, incarnation, replica.record, log))
+    turn.act(RemoveReplica(replica.internal, incarnation, replica.record, log))
     turn.state.remove_replica(incarnation)

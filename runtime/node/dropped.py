@@ -21,7 +21,7 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from protocol.effects import Trash
+from protocol.effects import RemoveReplica
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import SetPreference
 from protocol.wire.records import Generation, LogEnd, Origin, Record, Stamp
@@ -130,7 +130,7 @@ class Dropped:
 
     # On each member.
 
-    def take(self, action: Trash) -> None:
+    def take(self, action: RemoveReplica) -> None:
         """Take a stopped replica that the engine has given up. Unless its database was dropped, it
         is only set aside. Raises OSError."""
         key, record = action.incarnation, action.record

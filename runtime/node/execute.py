@@ -86,7 +86,7 @@ class Executor:
         incarnation: Callable[[str, str], str | None],
         directories: Directories,
         histories: Histories,
-        give_up: Callable[[effects.Trash], None],
+        give_up: Callable[[effects.RemoveReplica], None],
         bucket: Bucket | None,
         operator: Callable[[effects.Answer], None],
         decided: Callable[[effects.Decision], None],
@@ -132,7 +132,7 @@ class Executor:
             effects.Snapshot: self._snapshot,
             effects.Contents: self._contents,
             effects.Terminate: self._terminate,
-            effects.Trash: self._trash,
+            effects.RemoveReplica: self._remove_replica,
             effects.Archive: partial(processes.start_soon, self._archive),
             effects.Fetch: partial(processes.start_soon, self._fetch),
             effects.BeginGeneration: self._begin_generation,
@@ -478,7 +478,7 @@ class Executor:
     def _terminate(self, action: effects.Terminate) -> None:
         self._supervisor.terminate(action.incarnation, action.run, action.kill_after / 1e6)
 
-    def _trash(self, action: effects.Trash) -> None:
+    def _remove_replica(self, action: effects.RemoveReplica) -> None:
         self._sealed_files.forget(action.incarnation)
         try:
             self._give_up(action)

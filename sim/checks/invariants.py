@@ -21,11 +21,11 @@ from protocol.effects import (
     Forget,
     Gate,
     Probe,
+    RemoveReplica,
     SealedCopy,
     Snapshot,
     Start,
     Terminate,
-    Trash,
     Write,
 )
 from protocol.state import durable
@@ -43,7 +43,9 @@ from sim.world import wire
 from sim.world.machine import Machine
 from sim.world.site import Site
 
-OF_DATABASE: Final = frozenset((Start, Probe, Snapshot, Terminate, Trash, Gate, Forget, SealedCopy))
+OF_DATABASE: Final = frozenset(
+    (Start, Probe, Snapshot, Terminate, RemoveReplica, Gate, Forget, SealedCopy)
+)
 """Effects that name an incarnation. From them the checks know which databases a step touched."""
 ASLEEP: Final = "hibernating"
 

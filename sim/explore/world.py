@@ -330,7 +330,7 @@ class World:
                 read = ip.LogEndRead(0, request, incarnation, end)
                 step = self.cache.step(node, snapshot, read, lambda now: evolve(read, now=now))
                 return self._more(state, outside, node, step)
-            case fx.Trash(_, incarnation) | fx.KeepAside(_, incarnation):
+            case fx.RemoveReplica(_, incarnation) | fx.KeepAside(_, incarnation):
                 return state, self._grouped(
                     outside, self.group_at(outside, incarnation, node).wipe(node)
                 )

@@ -361,7 +361,7 @@ class Executor:
         if self._node.alive:
             rqlited.kill()
 
-    def trash(self, action: effects.Trash) -> None:
+    def remove_replica(self, action: effects.RemoveReplica) -> None:
         directory = self.machine.disk.directory(action.incarnation)
         if directory is not None and directory.pid:
             raise Violation(
@@ -478,7 +478,7 @@ HANDLERS: Final[dict[type, Callable[[Executor, Any], None]]] = {
     effects.Snapshot: Executor.snapshot,
     effects.Contents: Executor.contents,
     effects.Terminate: Executor.terminate,
-    effects.Trash: Executor.trash,
+    effects.RemoveReplica: Executor.remove_replica,
     effects.KeepTail: Executor.keep_tail,
     effects.KeepAside: Executor.keep_aside,
     effects.Gate: Executor.gate,

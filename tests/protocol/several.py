@@ -300,7 +300,7 @@ class Several:
                     "reservation": action.reservation,
                 }
                 back(MILLISECOND, ip.PortsReserved, **fields)
-            case fx.Trash():
+            case fx.RemoveReplica():
                 self.trash.add((peer, action.incarnation))
             case fx.Fetch(request, _, incarnation):
                 error = "history lacks it" if peer in self.without_origin else ""

@@ -684,7 +684,7 @@ def test_F24_P20_what_a_drop_had_left_when_the_node_died_is_cleared_away() -> No
     solo.log.clear()
     solo.boot()
     assert not any(incarnation in key for key in solo.rows)
-    assert solo.actions(fx.Trash) == [fx.Trash("myapp_users", incarnation)]
+    assert solo.actions(fx.RemoveReplica) == [fx.RemoveReplica("myapp_users", incarnation)]
 
 
 def test_P30_what_a_worker_says_after_it_has_left_keeps_nothing_awake() -> None:

@@ -92,7 +92,7 @@ def test_F11_P15_of_two_databases_one_is_chosen_and_the_other_is_stopped_and_kep
     assert {
         peer for peer, one in acts if isinstance(one, fx.Forget) and one.incarnation == mine
     } >= {"p1", "p2", "p3"}
-    assert not [one for _peer, one in acts if isinstance(one, fx.Trash | fx.Start)]
+    assert not [one for _peer, one in acts if isinstance(one, fx.RemoveReplica | fx.Start)]
     assert not world.groups[mine].running
     assert set(world.events("quarantined")) == {"p1", "p2", "p3"}
     assert set(world.events("conflict")) >= {"p2"}

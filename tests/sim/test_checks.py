@@ -75,7 +75,7 @@ def _blind_probe(self: Executor, action: Any) -> None:
 def test_R8_what_is_left_of_a_dropped_database_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """A drop that most members have not prepared, and data that stays where it was."""
     scenario = story("drop_and_create")
-    monkeypatch.setitem(HANDLERS, effects.Trash, lambda *_: None)
+    monkeypatch.setitem(HANDLERS, effects.RemoveReplica, lambda *_: None)
     assert "still has data of" in broken(scenario)
     monkeypatch.undo()
     monkeypatch.setattr(dropping, "_stopped", lambda *_: True)

@@ -200,7 +200,7 @@ def test_P38_a_spoiled_copy_is_set_aside_once_and_counted() -> None:
     spoiled = database(diverged=True, replayed=True, copies_set_aside=1)
     trial = at(stories.woken, "p2", on=ip.ProcessReady).when(spoiled, exits())
     replica = trial.replica
-    assert "Trash" in trial.emitted
+    assert "RemoveReplica" in trial.emitted
     assert (replica.membership.lost, replica.sleep.diverged, replica.sleep.replayed) == (
         "missing",
         False,
@@ -231,4 +231,4 @@ def test_P53_a_replaced_member_sends_its_clients_on_and_ends_its_work_once() -> 
         None,
     )
     assert trial.take(database(waiters=[8])).emitted == {"Route"}
-    assert "Trash" in trial.take(exits("stopped")).emitted
+    assert "RemoveReplica" in trial.take(exits("stopped")).emitted

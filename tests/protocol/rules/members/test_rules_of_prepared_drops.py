@@ -103,7 +103,7 @@ def test_F165_nothing_is_left_of_a_drop_that_came_to_nothing() -> None:
 
 def test_F10_clients_that_wait_for_a_dropped_database_get_a_new_one() -> None:
     trial = at(stories.dropped, "p2", on=ms.Dropped).when(database(waiters=[7]))
-    assert trial.emitted >= {"CreateRequest", "Trash"}
+    assert trial.emitted >= {"CreateRequest", "RemoveReplica"}
     assert not answers(trial)
 
 
@@ -119,7 +119,10 @@ def test_F80_a_drop_of_what_is_gone_throws_away_what_is_left_of_it() -> None:
     trial = at(stories.dropped, "p4", "DropRequest").when(
         OTHER_DROPPED, left, given(incarnation=OTHER.incarnation, request=7)
     )
-    assert (trial.first(fx.Trash), answers(trial)) == (fx.Trash(NAME, OTHER.incarnation), {7: None})
+    assert (trial.first(fx.RemoveReplica), answers(trial)) == (
+        fx.RemoveReplica(NAME, OTHER.incarnation),
+        {7: None},
+    )
 
 
 def test_F67_the_word_of_an_operator_is_enough_only_if_most_members_are_retired() -> None:

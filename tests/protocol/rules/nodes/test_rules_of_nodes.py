@@ -200,4 +200,4 @@ def test_F80_a_node_that_listens_throws_no_data_away() -> None:
         trial = Moment(stories.dropped, "p4", on=ms.Dropped).when()
         trial.given = ip.DataFound(trial.now, (("myapp_users", trial.given.message.incarnation),))
         trial.take().take(node(syncing=syncing, orphans=each(since=ago(HOUR))))
-        assert ("Trash" in trial.emitted) != syncing
+        assert ("RemoveReplica" in trial.emitted) != syncing

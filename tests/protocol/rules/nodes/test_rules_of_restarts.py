@@ -77,7 +77,7 @@ def test_F24_every_row_of_a_replica_is_taken_up() -> None:
 )
 def test_F24_F80_the_data_and_the_rows_of_what_is_no_replica_go(stored: tuple[Any, ...]) -> None:
     bench = Bench(*stored, *MARKS, *replica_rows("123", "s3-1-00", name="other"))
-    assert bench.first(fx.Trash) == fx.Trash(NAME, ID)
+    assert bench.first(fx.RemoveReplica) == fx.RemoveReplica(NAME, ID)
     assert {key for key in bench.disk if ID in key} <= {f"record/{ID}"}
     assert [*bench.state.replicas] == ["s3-1-00"]
 
@@ -153,16 +153,16 @@ def test_F80_the_copy_of_no_member_goes_while_most_members_are_heard(
     bench = (
         Bench(record(digits)).does(ip.DataFound, FOUND).synced().waits(HOUR).heartbeats(reachable)
     )
-    assert ("Trash" in bench.does(ip.DataFound, FOUND).emitted) == goes
+    assert ("RemoveReplica" in bench.does(ip.DataFound, FOUND).emitted) == goes
     assert (ID in bench.state.orphans) != goes
 
 
 def test_F80_data_goes_only_after_it_was_found_at_every_look_of_its_grace() -> None:
     bench = Bench(rows.Seen("s2", 1), others="").does(ip.DataFound, FOUND).does(ip.DataFound, ())
     for pause in (HOUR, limits.ORPHAN_GRACE - 1):
-        assert "Trash" not in bench.does(ip.DataFound, FOUND, after=pause).emitted
+        assert "RemoveReplica" not in bench.does(ip.DataFound, FOUND, after=pause).emitted
     bench.does(ip.DataFound, ((NAME, "s9-1-00"), *FOUND), after=1)
-    assert bench.effects.actions == (fx.Trash(NAME, ID),)
+    assert bench.effects.actions == (fx.RemoveReplica(NAME, ID),)
 
 
 def test_F80_all_that_are_heard_are_asked_about_all_unknown_data() -> None:

@@ -90,8 +90,8 @@ def test_P53_a_member_leaves_only_for_a_newer_list_and_sends_its_clients_on() ->
     trial = starting(replaced, AWAITED)
     assert trial.first(fx.Route).request == CLIENT
     assert {"Terminate", "Forget"} <= trial.emitted
-    assert not {"Trash", "ReleasePorts"} & trial.emitted
-    assert "Trash" in trial.take(exits("stopped")).emitted
+    assert not {"RemoveReplica", "ReleasePorts"} & trial.emitted
+    assert "RemoveReplica" in trial.take(exits("stopped")).emitted
     assert not starting(replaced, recorded(stamp=Stamp(1, 10, 0))).emitted
 
 

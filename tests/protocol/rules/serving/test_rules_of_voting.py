@@ -261,7 +261,7 @@ def test_P38_a_copy_is_set_aside_only_if_it_is_outvoted_again(
     assert trial.emitted - {"log replayed"} == {"Terminate"}
     assert (fenced(trial), trial.due("drain"), trial.replica.sleep.replayed) == (SLEEP, None, True)
     assert not trial.take(uses()).replica.gate.open
-    assert ("Trash" in trial.take(exits("stopped")).emitted) == set_aside
+    assert ("RemoveReplica" in trial.take(exits("stopped")).emitted) == set_aside
 
 
 def test_P38_F176_only_a_copy_that_differs_keeps_the_others_awake_after_an_abort() -> None:
