@@ -6,9 +6,9 @@ writes off the log of the third member. So:
 
 1. When a peer notices the rollback (:mod:`protocol.cluster.rollback`), the node's replicas are
    *stale*. They count as lost, and are rebuilt (P54). Their files stay until then.
-2. A replica that has followed a leader before that was noticed is not stale: it holds the new
-   writes. Then the members that this node has not heard since its start are *suspects*, which may
-   hold a second past. Each keeps its own past aside for the operator, reports it, and is rebuilt.
+2. A replica that has followed a leader, or voted, before that was noticed is not stale: it holds
+   the new writes. The members that this node has not heard since its start are *suspects*, which
+   may hold a second past. Each keeps its past aside for the operator, reports it, and is rebuilt.
 3. The new leader may reach a suspect first, and cut its log. So a member copies the tail of its log
    into history whenever the others may go on without it: at its node's start, and when cut off.
 
@@ -39,8 +39,7 @@ def on_rollback(turn: Turn, witness: Peer | None = None) -> None:
             continue
         if replica.membership.lost == "missing" and not replica.membership.joining:
             continue  # it has no log, and waits for a copy already
-        election = replica.process.election
-        leader = election.leader if election is not None else ""
+        leader = _leader(turn, replica)
         heard = {peer for peer in (turn.me, leader, *turn.state.peers) if peer != witness}
         followed = (leader or replica.process.ready_at) and leader != witness
         if not followed or replica.membership.lost or not enough(heard, record):
@@ -54,6 +53,17 @@ def on_rollback(turn: Turn, witness: Peer | None = None) -> None:
             )
             turn.decide("writes may be missing", replica, because, "P71")
     notify_suspects(turn)
+
+
+def _leader(turn: Turn, replica: Replica) -> Peer:
+    """The member that this one follows, or that may have its vote by now. Such a candidate can win
+    after this member has stopped, and its term then outranks the log of the third."""
+    election = replica.process.election
+    if election is None or not election.raft_running:
+        return ""
+    if election.leader or election.campaigned:
+        return election.leader or turn.me
+    return "" if election.candidate == turn.me else election.candidate
 
 
 def _distrust(turn: Turn, replica: Replica) -> None:
