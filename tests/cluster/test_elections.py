@@ -5,8 +5,10 @@ is the member that a node has called."""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
+import psutil
 import pytest
 import trio
 
@@ -62,7 +64,8 @@ async def test_F361_F362_every_leader_is_called_and_none_is_deposed(tmp_path: Pa
                 await follower.until(event("election started"), since=since)
                 nursery.cancel_scope.cancel()
         finally:
-            frozen.kill()
+            with suppress(psutil.NoSuchProcess):  # its node kills it after some seconds too
+                frozen.kill()
         rows = await other.rows("users", "SELECT n FROM t WHERE n >= 0 ORDER BY n")
         assert [row["n"] for row in rows] == written
         assert sum(terms()) >= 3

@@ -316,7 +316,7 @@ async def test_F174_members_leave_until_one_is_left_and_only_while_the_others_ar
         assert await leave(second)
         assert await leave(first)
         assert [*await g.configuration(leader)] == [g.specs[leader].node_id]
-        await g.insert(1)
+        await g.insert(1, leader)
         assert await g.rows(leader) == [1]
 
 
