@@ -16,7 +16,7 @@ _HEAD: Final = """\
 # Command line
 
 Commands work on a node, where they need no key, and from any other machine after `torpor login`.
-Only `inspect --html` needs the node's own machine.
+Only `node token` and `inspect --html` need the node's own machine.
 Exit codes: 0 for success, 1 if the request was
 rejected, 2 if no node was reachable or the key was not accepted. `torpor plan --help` lists the
 options of the planner.

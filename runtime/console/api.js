@@ -49,7 +49,7 @@ async function request(path, { key, query, body, app, headers, signal, decode = 
   if (response.ok) return decode(text);
   let problem = { detail: `The response has the status ${response.status}.`, may_have_committed: true };
   if (response.headers.get("content-type")?.includes("problem+json")) problem = JSON.parse(text);
-  if (response.status === 401 && !key) signOut(problem.detail);
+  if (response.status === 401 && !key && signedIn()) signOut(problem.detail);
   throw Object.assign(new Error(problem.detail), { type: problem.type?.match(/[\w-]*$/)[0], unknown: problem.may_have_committed });
 }
 

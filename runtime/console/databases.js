@@ -94,7 +94,7 @@ export function Databases() {
 }
 
 function Dropped({ onChange }) {
-  const dropped = useLoad((signal) => admin.get("database/dropped", {}, signal), []);
+  const dropped = useLoad((signal) => admin.get("database/dropped", {}, signal), [], 10_000);
   const [rows, pager] = usePage(dropped.data?.items.toSorted((a, b) => b.dropped - a.dropped) ?? [], 10);
   const undrop = ({ app, name, incarnation }) => prompt({
     title: `Bring back ${app}/${name}`,
@@ -147,7 +147,7 @@ export function Details({ db, id }) {
         : html`<${Button} icon="Moon" onClick=${() => order("sleep")}>Hibernate<//>`}>
       <${Pending} of=${found} />
       <${Stats} of=${[
-        ["Replicas", `${it.replicas} of ${it.replication_factor}`, html`<${State} of=${it} />`],
+        ["Replicas", `${it.replicas} of ${it.replication_factor}`, it.health !== "healthy" && html`<${State} of=${it} />`],
         ["Size", bytes(it.size)],
         ["Queries", count(it.queries), it.last_used && `last ${since(it.last_used)}`],
         ["Wakes", count(it.wakes)],

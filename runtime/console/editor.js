@@ -116,7 +116,7 @@ function mount(cm, host, draft, run) {
       ]),
       language.of(cm.sql({ dialect: cm.SQLite })),
       cm.lineNumbers(), cm.history(), cm.closeBrackets(), cm.bracketMatching(), cm.highlightSpecialChars(),
-      cm.autocompletion({ icons: false }),
+      cm.autocompletion({ icons: false, interactionDelay: 0 }),
       cm.placeholder("SELECT * FROM …"),
       cm.EditorView.lineWrapping,
       cm.EditorView.contentAttributes.of({ "aria-label": "SQL" }),

@@ -14,7 +14,7 @@ export const go = (address) => void (location.hash = address);
 
 export const count = (n) => Number(n).toLocaleString("en-US");
 export const counted = (n, noun) => `${count(n)} ${noun}${Number(n) === 1 ? "" : "s"}`;
-export const sentence = (text) => text.replace(/^[a-z]+(?= )/, (word) => word[0].toUpperCase() + word.slice(1));
+export const sentence = (text) => text.replace(/^[a-z]+(?= |$)/, (word) => word[0].toUpperCase() + word.slice(1));
 
 export function bytes(n) {
   if (n == null) return "–";

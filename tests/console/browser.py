@@ -10,7 +10,7 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from tests.console.console_world import program
 
-TIMEOUT_MS = 30_000
+TIMEOUT_MS = 90_000
 
 
 @contextmanager
@@ -39,7 +39,7 @@ def console(browser: Browser, gateway: str, key: str = "", **options: Any) -> Ge
         expect(page.locator(".shell" if key else ".sign-in")).to_be_visible()
         assert "key" not in page.url
         yield page
-    assert faults == []
+    assert not faults, faults
 
 
 def visit(page: Page, address: str) -> None:

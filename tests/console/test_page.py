@@ -154,9 +154,9 @@ def test_R67_by_keyboard_a_hibernating_database_is_browsed_and_queried_and_sleep
         expect(page.get_by_role("textbox", name="SQL")).to_be_focused()
         expect(page.locator("summary")).to_have_text(["customers", "orders", "pairs"])
         for typed, offered in (("SELECT id FROM ord", "orders"), (" WHERE cen", "cents")):
-            keys.type(typed)
+            keys.insert_text(typed)  # at once, so that no list of an earlier letter is open
             expect(page.get_by_role("option", selected=True)).to_contain_text(offered)
-            page.get_by_role("option", selected=True).click()
+            keys.press("Tab")
         keys.type(" = 3")
         keys.press("Control+Enter")
         expect_column(page, 1, in_sqlite("SELECT id FROM orders WHERE cents = 3"))
