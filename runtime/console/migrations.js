@@ -1,7 +1,7 @@
 // The progress of each set of migrations over its databases.
 import { admin, useLoad } from "./api.js";
 import { visible } from "./grid.js";
-import { Badge, Button, count, counted, Empty, linkTo, List, Page, Pending, prompt, report, sentence, toast } from "./ui.js";
+import { Badge, Button, count, counted, Empty, linkTo, List, Page, Pending, prompt, report, sentence, toast, usePage } from "./ui.js";
 import { html } from "./vendor/core.js";
 
 const STATES = {
@@ -34,15 +34,15 @@ function Rollout({ set, onChange }) {
     verb: "Undo",
     danger: true,
     type: title,
-    body: html`<p>Each database that it has migrated is restored to just before that.</p>`,
+    body: html`<p>Each database that it has migrated is restored to just before that, unless it has been written to since.</p>`,
     submit: () => admin.post("migration/undo", { app, match }),
   }).then((done) => done && (toast(done.detail), onChange()));
   const parts = [
     ["good", "up to date", current],
     ["bad", "failed", failures.length],
-    ["warn", "unknown", set.unknown],
-    ["plain", "waiting", Math.max(0, databases - current - failures.length - set.unknown)],
+    ["plain", "remaining", databases - current - failures.length],
   ].filter(([, , n]) => n);
+  const [failed, pager] = usePage(failures, 10);
   const having = (number) => set.schemas.reduce((total, one) => total + (one.number >= number ? one.databases : 0), 0);
   const newest = migrations.map((name, at) => [at + 1, name]).reverse().slice(0, 10);
   return html`
@@ -60,13 +60,17 @@ function Rollout({ set, onChange }) {
         <div role="progressbar" aria-label="Databases that are up to date" aria-valuemax=${databases} aria-valuenow=${current}>
           ${parts.map(([tone, , n]) => html`<i class=${tone} style=${{ flexGrow: n }}></i>`)}
         </div>
-        <div class="row">${parts.map(([tone, text, n]) => html`<${Badge} tone=${tone}>${count(n)} ${text}<//>`)}</div>
+        <div class="row">
+          ${parts.map(([tone, text, n]) => html`<${Badge} tone=${tone}>${count(n)} ${text}<//>`)}
+          ${set.unknown > 0 && html`<small>${count(set.unknown)} could not be read just now</small>`}
+        </div>
       </div>
       ${failures.length > 0 && html`
-        <${List} label="Failures" rows=${failures} columns=${[
-          ["Failed", ({ database }) => html`<a href=${linkTo({ app, name: database }, "sql")}>${database}</a>`],
+        <${List} label="Failures" rows=${failed} columns=${[
+          ["Failed", ({ database }) => html`<a href=${linkTo({ app, name: database })}>${database}</a>`],
           ["Error", ({ error }) => html`<pre>${visible(error, true)}</pre>`, "fill"],
         ]} />`}
+      ${failed.length < failures.length && html`<div class="toolbar"><span class="grow"></span>${pager}</div>`}
       <${List} label="Migrations" rows=${newest} columns=${[
         ["#", ([number]) => number, "dim"],
         [migrations.length > newest.length ? `The newest ${newest.length} migrations` : "Migration", ([, name]) => visible(name), "mono fill"],

@@ -99,7 +99,10 @@ def add_filter(page: Page, column: int, operator: str, value: str | None = None)
 
 
 def run(page: Page, sql: str) -> None:
-    page.get_by_role("textbox", name="SQL").fill(sql)
+    # Chromium would give a text that replaces a coloured one an inline style, and then block that.
+    page.get_by_role("textbox", name="SQL").press("Control+a")
+    page.keyboard.press("Backspace")
+    page.keyboard.insert_text(sql)
     page.keyboard.press("Control+Enter")
 
 
@@ -165,6 +168,7 @@ def test_R67_by_keyboard_a_hibernating_database_is_browsed_and_queried_and_sleep
     assert site.state("shop") == before
 
 
+@pytest.mark.long
 def test_R67_every_page_fits_a_phone_in_the_dark_and_wakes_nothing(
     browser: Browser, site: Site
 ) -> None:
@@ -284,6 +288,7 @@ def test_F494_F495_hostile_names_and_values_are_shown_as_they_are(
         expect(page.locator(".pager")).to_have_text(f"1–50 of {120**3:,}")
 
 
+@pytest.mark.long
 def test_R67_a_mistake_is_found_looked_at_forked_restored_and_the_restore_undone(
     browser: Browser, site: Site
 ) -> None:
@@ -385,6 +390,28 @@ def test_F201_a_viewer_can_do_what_their_key_can_and_no_more(browser: Browser, s
             expect(guest.locator(".sign-in")).to_contain_text("was revoked")
 
 
+@pytest.mark.long
+def test_R67_a_rollout_names_the_tenant_that_fails_and_is_undone(browser: Browser, site: Site) -> None:
+    for name, rows in (("t-1", "(1)"), ("t-2", "(2)"), ("t-3", "(3), (3)")):
+        site.execute(name, f"CREATE TABLE t (n); INSERT INTO t VALUES {rows}")
+    site.hibernate("t-3")
+    files = {"0001_unique.sql": "CREATE UNIQUE INDEX one ON t (n);"}
+    site.rpc("migrate push", app=APP, match="t-*", files=files, force=True, eager=True)
+    with console(browser, site.url, site.key("admin"), **PHONE) as page:
+        visit(page, "/migrations")
+        expect(page.get_by_role("progressbar")).to_have_attribute("aria-valuenow", "2")
+        expect(page.get_by_role("table", name="Migrations")).to_contain_text("2 of 3")
+        failures = page.get_by_role("table", name="Failures")
+        expect(failures).to_contain_text("UNIQUE constraint failed: t.n")
+        assert page.locator("main").evaluate("(it) => it.scrollWidth") == 360
+        failures.get_by_role("link", name="t-3").click()
+        expect_column(page, 1, [3, 3])
+        page.go_back()
+        press(page, "Undo")
+        page.keyboard.type(f"{APP}/t-*\n")
+        expect(page.locator(".rollout h2")).to_contain_text("Undone")
+
+
 def test_F201_only_the_consoles_own_files_need_no_key(site: Site) -> None:
     with httpx.Client(base_url=site.url) as client:
         page = client.get("/console", follow_redirects=True)
@@ -396,6 +423,7 @@ def test_F201_only_the_consoles_own_files_need_no_key(site: Site) -> None:
             assert client.get(f"/console/{path}").status_code == 401
 
 
+@pytest.mark.long
 def test_F496_F497_any_node_reads_without_a_wake_and_a_dead_one_comes_first(
     browser: Browser, tmp_path: Path, rqlited_path: Path
 ) -> None:
@@ -452,6 +480,7 @@ def test_R62_R67_five_thousand_databases_are_listed_and_found(
             expect(page.locator(".switcher")).to_contain_text("d999")
 
 
+@pytest.mark.long
 def test_R67_the_bundled_libraries_are_what_their_lock_gives(tmp_path: Path) -> None:
     script = FILES.parents[1] / "configs" / "console" / "build.sh"
     subprocess.run([script, sys.prefix, tmp_path], check=True)
