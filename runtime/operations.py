@@ -732,6 +732,8 @@ OPERATIONS: Final = {one.name: one for one in (
     Operation("import end", Import),
     # A worker could not migrate a database for its client.
     Operation("migrate failed", MigrationFailed),
+    # Creates an empty database, and fails if the name exists.
+    Operation("create new", OneDatabase),
     # Also to an even number, as a resize leaves it for a moment. Tests keep a database there.
     Operation("resize", SetDatabase, True),
 )}

@@ -15,7 +15,7 @@ Value = int | float | str | bytes | None
 
 _QUERY, _EXECUTE, _NOOP, _EXECUTE_QUERY = 1, 2, 3, 6
 _DOUBLE: Final = struct.Struct("<d")
-_VOID_BYTES: Final = 300
+_VOID_BYTES: Final = 400
 """A batch that only declares another one void is shorter."""
 VOID: Final = '["void"]'
 """Stands for the origins in such a batch; see :func:`runtime.gateway.sql.batch.void`."""

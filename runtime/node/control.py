@@ -192,6 +192,7 @@ class Control:
             "import stage": lambda request: imports.stage(request.given),
             "import": lambda request: imports.apply(request.given),
             "import end": lambda request: imports.end(request.given),
+            "create new": lambda request: imports.origins.create(request.given),
             "resize": self._resize,
             "restart-gateway": self._restart_gateway,
             "apps": self._apps,

@@ -4,17 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
+from typing import Final
 
+import trio
 from attrs import frozen
 
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import CreateFrom
 from protocol.reconfigure.successor import overtaken
 from protocol.state.node import NodeState
-from protocol.wire.records import Origin, Position
+from protocol.wire.records import EMPTY, Origin, Position
 from runtime.history.errors import HistoryError
 from runtime.node.reconfiguration import Operate, restore
-from runtime.operations import Rejected
+from runtime.operations import OneDatabase, Rejected
+
+_BUSY_S: Final = 5.0
+"""How long a creation waits for another one of the same name, which may still fail."""
+_POLL_S: Final = 0.05
 
 
 @frozen
@@ -84,6 +90,22 @@ class Origins:
                 answer.detail, "not-empty" if answer.problem == "exists" else answer.problem
             )
         return answer.detail, ""
+
+    async def create(self, given: OneDatabase) -> dict[str, str]:
+        """Create an empty database, and return its ``id``. Of concurrent creations of a name, of
+        whatever kind, only one succeeds. Raises :class:`Rejected`, such as ``exists``."""
+        until = trio.current_time() + _BUSY_S
+        while True:
+            try:
+                contents = Contents(EMPTY, (), size=1)
+                return {"id": (await self.put(given.app, given.name, contents, replace=False))[0]}
+            except Rejected as rejected:
+                if rejected.problem == "not-empty":
+                    detail = f"database with name {given.name} already exists"
+                    raise Rejected(detail, "exists") from None
+                if rejected.problem != "busy" or trio.current_time() > until:
+                    raise
+            await trio.sleep(_POLL_S)
 
 
 def internal_of(app: str, name: str) -> str:

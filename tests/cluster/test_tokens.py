@@ -184,6 +184,13 @@ def test_R91_of_concurrent_creations_of_one_name_exactly_one_succeeds(three: Sha
         assert sorted(threads.map(create, three.nodes * 2)) == [200] + [409] * 5
     assert create(three.nodes[0]) == 409
 
+    def seeded(node: World) -> int:
+        seed = {"seed": {"type": "database", "name": "raced"}} if node is three.nodes[0] else {}
+        return platform(node, "POST", "databases", json={"name": "raced-2"} | seed).status_code
+
+    with ThreadPoolExecutor(3) as threads:
+        assert [*threads.map(seeded, three.nodes)].count(200) == 1
+
 
 def test_R91_the_platform_api_rejects_what_it_cannot_honour(three: SharedCluster) -> None:
     first = three.nodes[0]

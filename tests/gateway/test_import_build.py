@@ -55,6 +55,7 @@ def test_R80_everything_is_copied_exactly(tmp_path: Path) -> None:
         "CREATE TABLE j (a CHECK (json_valid(a)), b AS (a ->> 'b')); INSERT INTO j VALUES ('{}')",
         "CREATE TABLE upload (a CHECK (upload.a > 0)); INSERT INTO upload VALUES (1)",
         "PRAGMA journal_mode = WAL",
+        "CREATE INDEX i ON t (date(a)) WHERE a > -1 AND a < 2.5 AND lower(a) IS NOT NULL",
     ],
 )
 def test_F265_a_healthy_database_is_not_refused(script: str, tmp_path: Path) -> None:
@@ -159,3 +160,18 @@ def test_only_the_uploads_of_a_dead_worker_are_swept(tmp_path: Path) -> None:
         uploads.sweep(tmp_path)
         assert [*tmp_path.iterdir()] == [used]
     assert not [*tmp_path.iterdir()]
+
+
+@pytest.mark.parametrize(
+    "index",
+    [
+        "CREATE INDEX i ON t (a) WHERE date(a) < '2025'",
+        "CREATE INDEX i ON t (a) WHERE a ->> -1 IS NULL",
+        "ALTER TABLE t ADD d AS (date(a)); CREATE INDEX i ON t (a) WHERE d < '2025'",
+    ],
+)
+def test_F463_a_partial_index_that_the_replicas_might_fill_differently_is_not_imported(
+    index: str, tmp_path: Path
+) -> None:
+    with pytest.raises(ApiError, match="create it after the import"):
+        build(made(tmp_path, f"{ONE_ROW}; {index}"), tmp_path / "built")

@@ -13,9 +13,13 @@ from pathlib import Path
 
 import apsw
 import pytest
+import trio
 
+from runtime.machine.directories import Directories
+from runtime.rqlited import raft
+from runtime.rqlited.tls import server_name
 from tests.cluster.cluster_world import SharedCluster, shared_cluster, until_heard, until_leader
-from tests.node.node_world import APP, World, event
+from tests.node.node_world import APP, Line, World, event
 from tests.sql.database import Database, Problem, Session
 from tests.sql.hrana import Stream
 
@@ -70,6 +74,30 @@ def deposed(three: SharedCluster, leader: World, name: str) -> Generator[None]:
         process.resume()
 
 
+async def elect(node: World, name: str) -> None:
+    """Make this member the leader, by Raft's TimeoutNow."""
+    (files,) = [one for one in Directories(node.data).replicas() if one.name == f"{APP}_{name}"]
+    arguments = node.rqliteds(files.name)[0].cmdline()
+    host, _, port = next(a[11:] for a in arguments if a.startswith("-raft-addr=")).rpartition(":")
+    context, server = raft.client_context(files.tls), server_name(files.incarnation)
+    since = len(node.lines)
+
+    def leads(line: Line) -> bool:
+        own = event("rqlited", incarnation=files.incarnation)(line) and node.peer in line["line"]
+        return own and line["line"].endswith("is now Leader")
+
+    with trio.fail_after(40):
+        while not node.count(leads, since=since):
+            plain = await trio.open_tcp_stream(host, int(port))
+            async with trio.SSLStream(
+                plain, context, server_hostname=server, https_compatible=True
+            ) as stream:
+                await stream.send_all(raft.TIMEOUT_NOW)
+                await stream.receive_some()
+            with trio.move_on_after(5):
+                await node.until(leads, since=since)
+
+
 def miss_a_batch(three: SharedCluster, name: str, node: World) -> None:
     """Undo the last increment on one member, as if its disk had been full."""
     with closing(Database(three.nodes, name)) as database:
@@ -107,18 +135,19 @@ def test_rule_6_a_replaced_writer_cannot_commit(
         raise AssertionError("the commit has failed without the fence, too")
 
 
-def test_rule_6_a_member_that_has_missed_a_batch_still_applies_later_ones(
+def test_F464_a_member_that_has_missed_a_batch_applies_later_ones_and_is_not_read(
     three: SharedCluster, counter: Counter
 ) -> None:
     database, _, others = counter("token")
     database.run(INCREMENT)
     miss_a_batch(three, "token", others.nodes[0])
     database.run("INSERT INTO counter VALUES (7)")
-    follower = Database(others.nodes[:1], "token")
-    until = time.monotonic() + 20
-    with closing(follower):
-        while follower.must("database/query", sql=COUNT, consistency="none")["count"] < 2:
+    until, found = time.monotonic() + 20, []
+    with closing(Database(others.nodes[:1], "token")) as follower:
+        while len(found) < 2:
+            found = follower.must("database/query", sql=COUNT, consistency="none")["items"]
             assert time.monotonic() < until
+    assert found == [{"n": 1}, {"n": 7}]
 
 
 @pytest.mark.parametrize("name", ["position", "without-position"])
@@ -167,6 +196,31 @@ def test_rule_9_a_leader_that_has_missed_a_batch_does_not_write(
     assert bool(leader.count(event("replica has missed a write"), since=since)) == (
         name == "comparison"
     )
+
+
+@pytest.mark.parametrize("name", ["read-comparison", "read-without-comparison"])
+def test_F464_a_follower_that_has_missed_the_last_batch_is_not_read_after_its_election(
+    three: SharedCluster, counter: Counter, name: str
+) -> None:
+    database, _, others = counter(name)
+    stale = others.nodes[0]
+    database.run(INCREMENT)
+    miss_a_batch(three, name, stale)
+    with closing(Database([stale], name)) as elected:
+        assert elected.run(COUNT) == [(1,)]
+        three.run(elect, stale, name)
+        assert (elected.run(COUNT) == [(1,)]) == (name == "read-comparison")
+
+
+@pytest.mark.long
+def test_F464_a_new_leader_that_no_member_confirms_does_not_write(
+    three: SharedCluster, counter: Counter
+) -> None:
+    _, _, others = counter("unanswered")
+    others.run(COUNT, COUNT)
+    three.run(elect, others.nodes[0], "unanswered")
+    refused = others.post("database/exec", sql=INCREMENT).json()
+    assert "confirms that the new leader has every write" in refused["detail"]
 
 
 def test_rule_11_a_leader_that_was_frozen_gives_no_old_rows(

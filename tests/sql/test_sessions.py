@@ -108,6 +108,17 @@ def test_a_commit_may_be_repeated_and_cannot_be_rolled_back(
     assert len(db.run(ALL)) == 6
 
 
+def test_the_outcome_of_a_transaction_is_not_guessed_after_its_database_was_dropped(
+    three: SharedCluster, db: Database
+) -> None:
+    one = begin(db, T)
+    db.must("transaction/commit", **one)
+    three.run(node_rpc, three.run(until_leader, three.nodes, db.name).node, "restart-gateway")
+    for change in ("drop", "create"):
+        db.must(f"database/{change}")
+        assert "was dropped" in problem(db.must, "transaction/outcome", **one).detail
+
+
 def test_one_tenant_cannot_take_all_sessions(three: SharedCluster, db: Database) -> None:
     db.run(T)
     held = []
@@ -285,6 +296,25 @@ def test_a_value_that_the_replicas_compute_differently_is_not_stored(
     assert db.run(
         ROWS, "SELECT count(*) FROM t UNION ALL SELECT * FROM pragma_integrity_check"
     ) == [(3,), ("ok",)]
+
+
+def test_F463_an_imported_row_that_the_replicas_index_differently_is_never_answered_wrongly(
+    db: Database, tmp_path: Path
+) -> None:
+    with closing(plain(str(tmp_path / "file"))) as source:
+        source.execute(f"{T}; CREATE INDEX i ON t(date(v)); INSERT INTO t VALUES (1, {END_OF_DAY})")
+        found = source.execute(by_day := "SELECT id FROM t WHERE date(v) = '2024-12-31'").fetchall()
+    node = db.nodes[0]
+    httpx.post(
+        f"{node.node.gateway}/v1/database/import?database={db.name}",
+        headers={"X-API-Key": node.key, "Content-Type": "application/vnd.sqlite3"},
+        content=(tmp_path / "file").read_bytes(),
+        timeout=60,
+    ).raise_for_status()
+    for write in ("UPDATE t SET v = '2020-01-01'", "DELETE FROM t WHERE id = 1"):
+        assert problem(db.run, write).type == "storage-failed"
+    assert db.run(by_day) == found == [(1,)]
+    assert db.run("DROP INDEX i", "DELETE FROM t RETURNING id") == [(1,)]
 
 
 def test_an_export_keeps_the_ids_of_rows(db: Database, tmp_path: Path) -> None:

@@ -137,7 +137,9 @@ class Gateway:
         described = Description((*public, healthz, readyz))
         pages = [healthz, readyz, *described.pages(bounds)]
         self._open = {page.path: _router([page], str) for page in pages} | console.pages()
-        self._platform = platform.Platform(config, callers, {one.path: one for one in public})
+        self._platform = platform.Platform(
+            config, callers, sql.queues, {one.path: one for one in public}
+        )
         self._keyed = _router(public, public_path)
         self._at = {(method, public_path(e.path)): e for e in public for method in e.methods}
         """Endpoints that are found without a search through the routes."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Final, Literal
 
 import msgspec
@@ -399,11 +400,13 @@ class Handlers:
         return _SUCCESS
 
     async def position(self, call: Call) -> bytes:
-        """For the gateway of another member, whose writer takes over."""
+        """For the gateway of another member, which compares its replica with this one."""
         request = bodies.decode(call.body, divergence.PositionRequest)
 
         async def work(call: Call, local: Local, permit: Permit) -> bytes:
-            return await divergence.answer(local.replica, permit, request, call.deadline - 0.1)
+            until = call.deadline - 0.1
+            read = partial(local.replica.position, permit, "none", until)
+            return await divergence.answer(read, request, until)
 
         return await self.router.run(call, checked(call, request.database), "any replica", work)
 

@@ -38,8 +38,8 @@ _FREE_PAGES: Final = 4
 _ROOM: Final = 4
 """A file may have this fraction of the free disk space. History and replica copy it (F146)."""
 _PIECE: Final = 1 << 20
-_NODE: Final = Caller("", key_id=operations.LOCAL, operator=True)
-"""The gateway has authorized and audited the import, so it calls the node's own operations."""
+NODE_ITSELF: Final = Caller("", key_id=operations.LOCAL, operator=True)
+"""The gateway has authorized and audited the request, so it calls the node's own operations."""
 
 
 @frozen
@@ -149,7 +149,7 @@ class Imports:
 
     async def _operate(self, call: Call, operation: str, /, name: str, **given: object) -> bytes:
         """Only ``import`` changes a database."""
-        as_node = msgspec.structs.replace(call, caller=_NODE)
+        as_node = msgspec.structs.replace(call, caller=NODE_ITSELF)
         arguments = orjson.dumps({"app": call.app, "name": name} | given)
         what = operations.OPERATIONS[operation]
         return await self.sql.queues.operate(

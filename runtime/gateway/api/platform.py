@@ -36,11 +36,13 @@ from runtime.gateway.api.endpoint import (
     query_as_json,
     respond,
 )
+from runtime.gateway.api.imports import NODE_ITSELF
 from runtime.gateway.callers.authentication import Callers, presented
 from runtime.gateway.calls import JSON, Call, Caller, checked
 from runtime.gateway.problems import ApiError
+from runtime.gateway.routing.queues import Queues
 from runtime.gateway.worker_config import WorkerConfig
-from runtime.operations import NOW
+from runtime.operations import NOW, OPERATIONS
 
 PREFIX: Final = "/v1/organizations/"
 GROUP: Final = "default"
@@ -112,9 +114,14 @@ class Platform:
     """``endpoints``: our own, by path."""
 
     def __init__(
-        self, config: WorkerConfig, callers: Callers, endpoints: Mapping[str, Endpoint]
+        self,
+        config: WorkerConfig,
+        callers: Callers,
+        queues: Queues,
+        endpoints: Mapping[str, Endpoint],
     ) -> None:
         self._config, self._callers, self._endpoints = config, callers, endpoints
+        self._queues = queues
         table: dict[str, dict[str, _Handler]] = {
             "databases": {"GET": self._list, "POST": self._create},
             "databases/{name}": {"GET": self._get, "DELETE": self._delete},
@@ -143,7 +150,7 @@ class Platform:
 
     # Our own endpoints.
 
-    def _call(self, request: _Request, path: str, body: bytes, **fields: Any) -> Call:
+    def _call(self, request: _Request, path: str, body: bytes) -> Call:
         endpoint = self._endpoints[path]
         timeout_s = endpoint.bounds.timeout_s
         return msgspec.structs.replace(
@@ -154,11 +161,10 @@ class Platform:
             deadline=asyncio.get_running_loop().time() + timeout_s,
             writes=endpoint.writes,
             creates=endpoint.creates,
-            **fields,
         )
 
-    async def _run(self, request: _Request, path: str, key: str = "", **members: object) -> Any:
-        call = self._call(request, path, orjson.dumps(members), idempotency_key=key)
+    async def _run(self, request: _Request, path: str, **members: object) -> Any:
+        call = self._call(request, path, orjson.dumps(members))
         return orjson.loads(cast("bytes", await cast("Run", self._endpoints[path].run)(call)))
 
     # Databases.
@@ -210,28 +216,14 @@ class Platform:
             at = seed.timestamp or NOW
             forked = await self._run(request, "fork", database=seed.name, name=name, at=at)
             return {"database": self._shown(request, name, forked["id"], True)}
-        try:
-            await self._run(request, "info", database=name)
-        except ApiError as problem:
-            if problem.type != "no-such-database":
-                raise
-        else:
-            raise _exists(name)
-        incarnation = await self._create_new(request, name)
-        return {"database": self._shown(request, name, incarnation, False)}
-
-    async def _create_new(self, request: _Request, name: str) -> str:
-        """Create the database and return its id. Of concurrent requests for a name only one may
-        succeed, or two tenants would share a database. So each sends a different write without
-        effect under one idempotency key, which the database accepts only once."""
-        await self._run(request, "create", database=name)
-        incarnation: str = (await self._run(request, "info", database=name))["id"]
-        claim = f"DROP VIEW IF EXISTS claim_{request.call.request_id}"
-        try:
-            await self._run(request, "exec", f"create-{incarnation}", database=name, sql=claim)
-        except ApiError as problem:
-            raise (_exists(name) if problem.type == "idempotency-key-reused" else problem) from None
-        return incarnation
+        # Not our `create`, which also succeeds if the name exists: two tenants would share it.
+        request.call.audit("create", name=name)
+        call = msgspec.structs.replace(self._call(request, "create", b""), caller=NODE_ITSELF)
+        arguments = orjson.dumps({"app": request.call.app, "name": name})
+        created = await self._queues.operate(
+            OPERATIONS["create new"], call, arguments, changes=True
+        )
+        return {"database": self._shown(request, name, orjson.loads(created)["id"], False)}
 
     async def _delete(self, request: _Request) -> object:
         """By its id, so that a delayed request drops nothing newer than what it found (F399)."""
@@ -311,10 +303,6 @@ async def _group(request: _Request) -> object:
 def _check_group(name: str, problem: str = "bad-request") -> None:
     if name != GROUP:
         raise ApiError(problem, f"group {name[:64]!r} not found: the only group is {GROUP!r}")
-
-
-def _exists(name: str) -> ApiError:
-    return ApiError("exists", f"database with name {name} already exists")
 
 
 def _host_of(request: _Request) -> re.Match[bytes]:

@@ -6,6 +6,8 @@ Sessions read the replica's files directly, so these must have every acknowledge
   a *barrier*: a read that goes through the log (F147).
 - rqlited confirms that it still leads, as for a weak read, and that holds for :data:`LEASE_S`.
   After a slow confirmation a barrier follows: the process may have been frozen during an election.
+- A follower does not notice that a batch has failed on it alone. So one that is elected compares
+  itself with another member before its first read (F464).
 - A *stand-in* is a follower that serves because the leader's gateway cannot. It fetches the
   leader's batch count, and waits until it has caught up.
 """
@@ -14,8 +16,10 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import math
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Any, Final
 
 import orjson
@@ -23,6 +27,7 @@ import orjson
 from runtime.gateway.calls import Call
 from runtime.gateway.frames import Gate
 from runtime.gateway.problems import ApiError, Retry
+from runtime.gateway.routing.divergence import DivergenceCheck
 from runtime.gateway.routing.gates import Gates, Permit
 from runtime.gateway.routing.sandboxes import Source
 from runtime.gateway.sql import batch
@@ -36,6 +41,8 @@ LEASE_S: Final = 0.02
 SLOW_S: Final = 0.1
 CATCH_UP_S: Final = 2.0
 """How long a follower may take to apply what its leader has committed."""
+RESTART_S: Final = 60.0
+"""Reads restart a diverged replica at most this often: its log may no longer have what it lacks."""
 _CHECK_S: Final = 15.0
 _POLL_S: Final = 0.002
 _ANSWER_BYTES: Final = 64 << 20
@@ -52,8 +59,14 @@ def not_leading() -> Retry:
 class Replica:
     """``gate``: the newest that the node has sent."""
 
-    def __init__(self, gate: Gate, gates: Gates, upstream: Upstream) -> None:
-        self.gate, self._gates, self._upstream = gate, gates, upstream
+    def __init__(
+        self, gate: Gate, gates: Gates, upstream: Upstream, peers: DivergenceCheck
+    ) -> None:
+        self.gate, self._gates, self._upstream, self._peers = gate, gates, upstream, peers
+        self._suspicions = self._cleared = 0
+        """While the first is greater, it has to be compared before it serves as the leader."""
+        self._comparing = asyncio.Lock()
+        self._restarted = -math.inf
         self.source = Source.running(gate.file, gate.run)
         self.trusted = False
         """It has led, with its log applied, and nothing has suggested a change since."""
@@ -65,6 +78,10 @@ class Replica:
         """There may be another leader, or this rqlited has restarted."""
         self.trusted, self._leads_until = False, 0.0
         self._doubts += 1
+
+    def suspect(self) -> None:
+        """It may have missed a batch: it has been a follower, or a batch has failed on it."""
+        self._suspicions += 1
 
     async def post(
         self, permit: Permit, target: str, body: bytes, deadline: float, attempt: Attempt
@@ -98,7 +115,10 @@ class Replica:
             raise Retry(ApiError("unavailable", str(error) or "rqlited did not answer")) from error
         except ApiError as problem:
             self.doubt()
-            raise not_leading() if "stale read" in problem.detail else Retry(problem) from None
+            if "stale read" not in problem.detail:
+                raise Retry(problem) from None
+            self.suspect()  # the node's notice of its election may come later than the next call
+            raise not_leading() from None
 
     async def check_role(self, permit: Permit, deadline: float) -> None:
         """Raises :class:`Retry` unless rqlited believes that it leads."""
@@ -136,8 +156,7 @@ class Replica:
                 await self.check_role(permit, call.deadline)
             if not await self.barrier(permit, call.deadline):
                 raise not_leading()
-            return 0
-        while arrived >= self._leads_until:
+        while consistency != "strong" and arrived >= self._leads_until:
             if self._check is None:  # all reads that wait share one check
                 self._check = asyncio.create_task(self._checked(self._gates.again(permit)))
             check = self._check
@@ -146,7 +165,56 @@ class Replica:
                 raise ApiError("query-timeout", call.too_late)
             if (retry := check.result()) is not None:
                 raise Retry(retry.problem)
+        if self._cleared < self._suspicions:
+            async with self._comparing:  # the reads that wait share one comparison
+                if self._cleared < self._suspicions:
+                    await self.compare(call, permit)
         return 0
+
+    async def compare(
+        self, call: Call, permit: Permit, writer: int = 0, own: tuple[int, int] | None = None
+    ) -> None:
+        """As the leader, make sure that no other member has more batches.
+
+        ``writer`` names a takeover, and ``own`` is its epoch and the batches before it. Without
+        one, the present positions are compared. Raises :class:`Retry` if this replica lacks a
+        batch, and then has it restarted; or if it is suspect and no other member responds."""
+        suspicions, answered = self._suspicions, False
+        suspected = self._cleared < suspicions
+        hops = await self._peers.others(self.gate, call.deadline)
+        if not hops and (
+            not self.gate.replicated
+            or (suspected and await self._is_only_voter(permit, call.deadline))
+        ):
+            self._cleared = suspicions
+            return
+        async for other in self._peers.positions(self.gate, hops, call, writer):
+            mine = own
+            if mine is None:  # read afterwards, so that an intact leader is never behind
+                epoch, batches, *_ = await self.position(permit, "strong", call.deadline)
+                mine = epoch, batches
+            if other[0] > mine[0] or other[1] > mine[1]:
+                self._peers.restart(self.gate)
+                raise Retry(ApiError("unavailable", "the leader's replica has missed a write"))
+            answered = True
+            if other == mine or own is None:
+                break
+        if answered:
+            self._cleared = max(self._cleared, suspicions)
+        elif suspected:
+            detail = "no other member's gateway confirms that the new leader has every write"
+            raise Retry(ApiError("unavailable", detail))
+
+    async def _is_only_voter(self, permit: Permit, deadline: float) -> bool:
+        """Rqlited takes milliseconds for this, so it is asked only if no other member is live."""
+        with suppress(NotSent, Broken, TimeoutError, ValueError, LookupError, TypeError):
+            async with (
+                asyncio.timeout_at(deadline),
+                self._upstream.stream(permit.url, "/status", None) as response,
+            ):
+                status = orjson.loads(b"".join([chunk async for chunk in response]))
+            return sum(one["suffrage"] == "Voter" for one in status["store"]["nodes"]) == 1
+        return False
 
     async def _checked(self, permit: Permit) -> Retry | None:
         began, deadline = time.monotonic(), asyncio.get_running_loop().time() + _CHECK_S
@@ -176,4 +244,9 @@ class Replica:
                 if clock() > until:
                     raise Retry(ApiError("unavailable", "this replica is behind its leader"))
                 await asyncio.sleep(_POLL_S)
+        if reply.status == "diverged":
+            if time.monotonic() > self._restarted + RESTART_S:
+                self._restarted = time.monotonic()
+                self._peers.restart(self.gate)
+            raise Retry(ApiError("unavailable", "this replica has missed a write"))
         return reply

@@ -96,6 +96,8 @@ class Router:
         self._gates, self._storage = services.gates, services.storage
         self._locals: dict[str, Local] = {}
         """By incarnation."""
+        self._elected: set[str] = set()
+        """The incarnations that have had an election since their wake."""
         self._servers: dict[tuple[str, str], _Server] = {}
         self._leaving = False
         self._forwarded: dict[asyncio.Timeout, str] = {}
@@ -123,7 +125,10 @@ class Router:
                 self.forget(gate.incarnation)
 
     def new_leader(self, incarnation: str) -> None:
+        if self._gates.has_open(incarnation):
+            self._elected.add(incarnation)
         if local := self._locals.get(incarnation):
+            local.replica.suspect()
             for waiting, of in self._forwarded.items():
                 if of == incarnation and not waiting.expired():
                     waiting.reschedule(self._clock())
@@ -136,6 +141,7 @@ class Router:
     def forget(self, incarnation: str) -> None:
         """The database hibernates, or was dropped."""
         self._suspected.pop(incarnation, None)
+        self._elected.discard(incarnation)
         if local := self._locals.pop(incarnation, None):
             self._siblings.release(local.claim)
             self._services.sandboxes.forget(local.replica.source)
@@ -155,7 +161,9 @@ class Router:
             gate = self._gates.of(permit)
             if gate is None:
                 raise Retry(ApiError("unavailable", "the database is not awake here any more"))
-            replica = Replica(gate, self._gates, self._upstream)
+            replica = Replica(gate, self._gates, self._upstream, self._services.peers)
+            if permit.incarnation in self._elected:
+                replica.suspect()
             local = Local(replica, Writer(replica, self._services), self._claim(gate))
             self._locals[permit.incarnation] = local
         return local

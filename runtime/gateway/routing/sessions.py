@@ -15,6 +15,7 @@ import asyncio
 import re
 import secrets
 import time
+import zlib
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from typing import Final
@@ -47,7 +48,7 @@ _ENDED: Final = 10_000
 _ENDED_BYTES: Final = 4096
 _ORIGINS: Final = 32
 _TOKEN: Final = re.compile(
-    r"([0-9A-Za-z]+)\.([0-9a-f]{16})\.([0-9a-f]{8,9}-[0-9a-f]{24})\.([a-z0-9_-]+)"
+    r"([0-9A-Za-z]+)\.([0-9a-f]{16})\.([0-9a-f]{8,9}-[0-9a-f]{32})\.([a-z0-9_-]+)"
 )
 _INTERRUPTED: Final = Failure(
     "may-have-committed", "a part of this step was committed, and its session has ended"
@@ -63,7 +64,8 @@ class Token:
     worker: str
     """The worker of that node."""
     id: str
-    """Begins with the time at which it began, in Unix seconds."""
+    """The time at which it began, in Unix seconds; then :func:`_short` of its incarnation, and a
+    random number."""
     database: str
 
     def __str__(self) -> str:
@@ -88,6 +90,13 @@ class Token:
     @property
     def began(self) -> int:
         return int(self.id.partition("-")[0], 16)
+
+    def is_of(self, incarnation: str) -> bool:
+        return self.id.partition("-")[2].startswith(_short(incarnation))
+
+
+def _short(incarnation: str) -> str:
+    return f"{zlib.crc32(incarnation.encode()):08x}"
 
 
 @define(eq=False)
@@ -148,7 +157,7 @@ class Sessions:
     async def begin(self, call: Call, name: str, local: Local, permit: Permit) -> Session:
         """A new session on this node. Raises :class:`ApiError`."""
         sandbox = await self._services.sandboxes.for_session(call.app, name)
-        id_ = f"{int(time.time()):x}-{secrets.token_hex(12)}"
+        id_ = f"{int(time.time()):x}-{_short(permit.incarnation)}{secrets.token_hex(12)}"
         token = Token(self._config.peer, self._worker_id, id_, name)
         own = self._services.gates.again(permit)
         source, now = local.replica.source, self._clock()
@@ -376,6 +385,8 @@ class Sessions:
             raise ApiError(GONE, "its outcome is no longer stored: check the data", call.writes)
 
         async def work(call: Call, local: Local, permit: Permit) -> bytes:
+            if not token.is_of(permit.incarnation):
+                raise ApiError("no-such-database", "another database has its name now")
             if (session := self._find(call, token)) is not None and not session.steps.locked():
                 self.end(session, "a request for its outcome has rolled it back")
             request = Request([], key=key, rejected=Failure(GONE, because))
@@ -388,7 +399,9 @@ class Sessions:
             return await self._router.run(resolving, token.database, "writer", work)
         except ApiError as problem:
             if problem.type == "no-such-database":
-                return resolved(Outcome(error=Failure(GONE, "its database was dropped")))
+                # It may have committed before, and `undrop` would bring its rows back.
+                detail = "its database was dropped, and its outcome with it"
+                raise ApiError(GONE, detail, call.writes) from None
             # A client that sends a commit may have sent one before.
             doubt = call.writes and (problem.may_have_committed or problem.status >= 500)
             raise evolve(problem, may_have_committed=doubt) from None

@@ -372,17 +372,18 @@ class Writer:
         *,
         vacuums: bool = False,
     ) -> None:
-        assert self._position is not None
-        epoch = self._position.epoch
+        at = self._position
+        assert at is not None
         try:
-            await self._apply(permit, [batch.fence(epoch, origins), *statements], deadline)
+            await self._apply(permit, [batch.fence(at, origins), *statements], deadline)
         except Rejected:
             with suppress(Fenced, Retry, Rejected, ApiError):  # the rejection is certain anyway
-                await self._apply(permit, [batch.void(epoch)], deadline)
+                await self._apply(permit, [batch.void(at)], deadline)
             raise
         if vacuums:
             try:
-                await self._apply(permit, [batch.vacuum(epoch)], deadline, "")
+                vacuum = batch.vacuum(Position(at.epoch, at.batches + 1))
+                await self._apply(permit, [vacuum], deadline, "")
             except (Retry, Rejected):  # the batch before it must not be run again
                 self._position = None
                 detail = "the changes are committed, but VACUUM has failed: try it again"
@@ -417,6 +418,7 @@ class Writer:
         if error == batch.FENCED:
             raise Fenced
         if is_local(error):
+            self._replica.suspect()
             raise ApiError("storage-failed", error, may_have_committed=True)
         self._position = Position(position.epoch, position.batches + (not error))
         if error:
@@ -465,9 +467,7 @@ class Writer:
             await replica.barrier(
                 permit, call.deadline
             )  # lets followers learn that it is committed
-            await self._services.peers.compare(
-                replica.gate, call.request_id, writer, (epoch, batches)
-            )
+            await replica.compare(call, permit, writer, (epoch, batches))
         return Position(epoch, batches)
 
     async def _state(

@@ -16,8 +16,8 @@ from attrs import frozen
 from runtime.gateway.problems import ApiError
 from runtime.gateway.sandbox.sqlite_file import HEADER, MAGIC, Database, page_size
 from runtime.gateway.sql import batch, lexer
-from runtime.gateway.sql.definitions import MODULES, why_not_storable
-from runtime.gateway.sql.messages import MIGRATIONS, MIGRATIONS_SQL, RESERVED
+from runtime.gateway.sql.definitions import MODULES, selects_by_version, why_not_storable
+from runtime.gateway.sql.messages import MIGRATIONS, MIGRATIONS_SQL, RESERVED, STATE
 
 _INTERNAL: Final = frozenset(
     {
@@ -90,10 +90,30 @@ def definitions(database: Database) -> Kinds:
             raise ApiError("invalid-file", f"its table {one.name!r} was renamed by hand")
         if one.name not in batch.TABLES:
             kinds[tables[one.name] if one.kind == "table" else one.kind].append(one)
+    if STATE not in tables:  # the rows of an export were compared when they were written
+        for index in kinds["index"]:
+            _check_condition(database, index)
     for (finding,) in database.execute("PRAGMA quick_check(2147483647)"):
         if finding != "ok" and not finding.startswith(_HARMLESS):
             raise ApiError("invalid-file", f"it is damaged: {' '.join(finding[:200].split())}")
     return kinds
+
+
+def _check_condition(database: Database, index: Definition) -> None:
+    """If rqlited thought that a row is not in a partial index, it would leave the entry there when
+    the row changes, and queries would find it. For any other value that it computes differently,
+    it fails to find the entry, and the write fails. Raises :class:`ApiError`."""
+    virtual = database.execute(
+        "SELECT lower(c.name) FROM sqlite_schema AS s, pragma_table_xinfo(s.tbl_name) AS c "
+        "WHERE s.name = ? AND c.hidden = 2",
+        [index.name],
+    ).fetchall()
+    if selects_by_version(index.sql, {name for (name,) in virtual}):
+        raise ApiError(
+            "invalid-file",
+            f"{index.name!r}: the replicas' SQLite may select other rows for this partial index. "
+            "Drop it from the file, and create it after the import, which compares each row",
+        )
 
 
 def _validated(name: str, sql: str) -> str:

@@ -33,6 +33,7 @@ from runtime.gateway.sql.messages import (
     BEHIND,
     KEYS,
     MIGRATIONS,
+    MISSED,
     RESERVED,
     STATE,
     Failure,
@@ -120,6 +121,8 @@ class Connection:
         self.deadline = math.inf
         """In monotonic seconds. After it, a statement is interrupted."""
         self.position = Position()
+        self.diverged = False
+        """The replica has missed a batch. A sealed file does not count: it was compared since."""
         self.foreign_keys = True
         """The database's default."""
         self.implicit = False
@@ -196,8 +199,11 @@ class Connection:
             found = self._query("SELECT rootpage FROM main.sqlite_schema WHERE name = ?", (STATE,))
             self._root, self._cookie = found[0][0] if found else 0, cookie
         self.snapshot.identify_by(self._root or 1)
-        sql = f"SELECT epoch, batches, foreign_keys FROM main.{STATE}"
-        ((epoch, batches, foreign_keys),) = self._query(sql) if self._root else [(0, 0, True)]
+        sql = f"SELECT epoch, batches, foreign_keys, writer FROM main.{STATE}"
+        ((epoch, batches, foreign_keys, writer),) = (
+            self._query(sql) if self._root else [(0, 0, 1, 0)]
+        )
+        self.diverged = writer == MISSED and self.snapshot.live
         self.position, self.foreign_keys = Position(epoch, batches), bool(foreign_keys)
         self._apply_foreign_keys()
 

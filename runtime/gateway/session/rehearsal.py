@@ -67,6 +67,8 @@ class _Rehearsal:
             connection.deadline = began + self._plan.seconds
             try:
                 connection.refresh()
+                if connection.diverged:
+                    return Finding(error="its replica has missed a write")
                 connection.adopt(None)
                 connection.snapshot.writable = True
                 self._read_number(connection, finding)

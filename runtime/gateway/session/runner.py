@@ -151,6 +151,8 @@ class Runner:
             self._suspend()
         if not snapshot.pinned:
             connection.refresh()
+        if connection.diverged:
+            raise _NotYet("diverged")
         position = connection.position
         if run.lock is not None and position != run.lock:
             raise _NotYet("fenced" if position.epoch > run.lock.epoch else "behind")

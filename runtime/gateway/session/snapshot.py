@@ -51,7 +51,8 @@ class Snapshot:
 
     def __init__(self, files: Sequence[int]) -> None:
         self._files = list(files)
-        self._live = len(files) == 3
+        self.live = len(files) == 3
+        """rqlited has the files open."""
         size = int.from_bytes(os.pread(files[0], 2, 16), "big") if files else 0
         self.page_size = 1 << 16 if size == 1 else size or 4096
         self._salt, self._frames, self._size = b"", 0, 0
@@ -70,14 +71,14 @@ class Snapshot:
 
     def is_newest(self) -> bool:
         """Whether nothing has been committed since this state."""
-        return not self._live or self._header()[:2] == (self._salt, self._frames)
+        return not self.live or self._header()[:2] == (self._salt, self._frames)
 
     def refresh(self) -> bool:
         """Move to the newest committed state, and forget own writes. Returns whether anything has
         changed. Raises :class:`FilesReplaced` and :class:`SnapshotLost`."""
-        if self._live and not all(os.fstat(file).st_nlink for file in self._files[::2]):
+        if self.live and not all(os.fstat(file).st_nlink for file in self._files[::2]):
             raise FilesReplaced
-        salt, frames, pages = self._header() if self._live else (b"-", 0, 0)
+        salt, frames, pages = self._header() if self.live else (b"-", 0, 0)
         if (salt, frames) == (self._salt, self._frames) and self._size and not self._own:
             return False
         self.discard()
@@ -98,7 +99,7 @@ class Snapshot:
     def identify_by(self, page: int) -> None:
         """Name a page that every commit changes. It shows later whether the database file is this
         state. The first page does that for definitions and VACUUM."""
-        if self._live:
+        if self.live:
             self._identity = {number: self._committed(number) for number in {1, page}}
 
     def _header(self) -> tuple[bytes, int, int]:
@@ -136,7 +137,7 @@ class Snapshot:
             else:
                 at = _LOG_HEADER + frame * (_FRAME_HEADER + size) + _FRAME_HEADER
                 page = os.pread(self._files[1], size, at)
-            if not self._live or self._is_intact(self._salt, self._frames):
+            if not self.live or self._is_intact(self._salt, self._frames):
                 return page
             self._follow_checkpoint()
 

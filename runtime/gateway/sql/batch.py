@@ -4,6 +4,7 @@ A *batch* is one transaction, and one entry of the Raft log.
 
 - It begins with the fence: it fails as a whole if a writer with a higher epoch has taken over. It
   does not require the previous batch, or a replica that missed one would reject all later ones.
+  Such a replica marks itself instead, and is not read any more (F464).
 - Constraints and triggers have done their work in the session. So rqlited runs without foreign keys
   and CHECK constraints, and its connection does not see triggers.
 - All SQL is written here, from names and values. Definitions and large changes are the exception,
@@ -26,11 +27,13 @@ from runtime.gateway.sql import lexer
 from runtime.gateway.sql.lexer import literal, quoted
 from runtime.gateway.sql.messages import (
     KEYS,
+    MISSED,
     STATE,
     Change,
     Computed,
     Definition,
     Header,
+    Position,
     Rows,
     Schema,
     Sequences,
@@ -45,7 +48,7 @@ FENCED: Final = f"NOT NULL constraint failed: {STATE}.epoch"
 """The error of a batch whose writer has been replaced."""
 POSITION: Final = f"SELECT epoch, batches, began, writer FROM {STATE}"
 """``began``: how many batches there were when the epoch began. ``writer``: a random number that
-names the takeover."""
+names the takeover, or :data:`MISSED`."""
 FAILS: Final = "SELECT abs(-9223372036854775808) WHERE "
 """Fails with :data:`FAILED` if its condition holds, and so rolls its batch back."""
 FAILED: Final = "integer overflow"
@@ -135,27 +138,28 @@ def end_of(epoch: int) -> list[Sql]:
     return [[f"{_NEXT_EPOCH} WHERE epoch = ?", 0, epoch], [POSITION]]
 
 
-def fence(epoch: int, origin: Sequence[object]) -> Sql:
-    """The first statement of a batch. ``origin`` has no effect: it is there to be found in the log,
-    as JSON."""
-    count = f"UPDATE {STATE} SET batches = batches + 1, epoch = iif(epoch > ?, NULL, ?)"
+def fence(after: Position, origin: Sequence[object]) -> Sql:
+    """The first statement of the batch that follows this position of its writer. ``origin`` has no
+    effect: it is there to be found in the log, as JSON."""
+    mark = f"writer = iif(batches < {after.batches}, {MISSED}, writer)"
+    count = f"UPDATE {STATE} SET batches = batches + 1, epoch = iif(epoch > ?, NULL, ?), {mark}"
     return [
         f"{_CHECKS_OFF}; {count} WHERE ? IS NOT NULL",
-        epoch,
-        epoch,
+        after.epoch,
+        after.epoch,
         orjson.dumps(origin).decode(),
     ]
 
 
-def void(epoch: int) -> Sql:
+def void(after: Position) -> Sql:
     """A batch of its own, which follows one that rqlited has rejected. It changes no row. History
     replays the log with the sessions' SQLite, which might accept that batch (F405)."""
-    return fence(epoch, ["void"])
+    return fence(after, ["void"])
 
 
-def vacuum(epoch: int) -> Sql:
+def vacuum(after: Position) -> Sql:
     """A batch of its own, outside a transaction. VACUUM may renumber rows, so it is fenced too."""
-    sql, *args = fence(epoch, ())
+    sql, *args = fence(after, ())
     return [f"{sql}; VACUUM", *args]
 
 

@@ -101,6 +101,13 @@ def _raises_an_expression(sql: str) -> bool:
     )
 
 
+def selects_by_version(sql: str, virtual: Container[str]) -> bool:
+    """Whether the version of SQLite could decide which rows a partial index has. Arguments as in
+    :func:`computed_by_index`."""
+    plain_numbers = re.sub(r"-(?=\d)|(?<=\d)\.[05]\b", "", sql)
+    return any(one.endswith(" THEN 1 END") for one in computed_by_index(plain_numbers, virtual))
+
+
 def computed_by_index(sql: str, virtual: Container[str]) -> list[str]:
     """The expressions of a CREATE INDEX statement whose values could depend on the version of
     SQLite. ``virtual``: the table's virtual generated columns, in lower case."""

@@ -17,6 +17,8 @@ from runtime.gateway.sql.lexer import MIGRATE
 STATE: Final = "sqlite_torpor"
 """The table with the one row of a database's fencing token and settings. Schema tools skip names
 that begin with ``sqlite_``."""
+MISSED: Final = -1
+"""In the column ``writer`` of that table: this replica missed a batch, and applied later ones."""
 KEYS: Final = "sqlite_torpor_keys"
 """The table of idempotency keys."""
 MIGRATIONS: Final = "_torpor_migrations"
@@ -198,11 +200,12 @@ class Outcome(Struct, array_like=True):
         return self.error is not None and self.error.type == BEHIND
 
 
-Status = Literal["done", "files", "lock", "behind", "fenced", "aborted"]
+Status = Literal["done", "files", "lock", "behind", "diverged", "fenced", "aborted"]
 """``files``: the sandbox waits for the database's open files. ``lock``: the next statement needs
-the write lock. ``behind``: the replica has not reached the position yet. ``fenced``: it shows a
-newer writer. ``aborted``: nothing of this run counts, because of the request that the last outcome
-stands for; without an error, that request has only taken too long to share a batch."""
+the write lock. ``behind``: the replica has not reached the position yet. ``diverged``: it has
+missed a batch. ``fenced``: it shows a newer writer.
+``aborted``: nothing of this run counts, because of the request that the last outcome stands for;
+without an error, that request has only taken too long to share a batch."""
 
 
 class Reply(Struct, array_like=True):

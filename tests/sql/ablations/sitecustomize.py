@@ -10,12 +10,11 @@ import sys
 
 
 def in_worker() -> None:
-    from runtime.gateway.routing.divergence import DivergenceCheck
     from runtime.gateway.routing.replica import Replica
     from runtime.gateway.routing.write_lock import Writer
     from runtime.gateway.upstream.connection import Attempt, Broken
 
-    post, resolve, compare = Replica.post, Writer._resolve, DivergenceCheck.compare
+    post, resolve, compare = Replica.post, Writer._resolve, Replica.compare
     lost, late = set(), set()
 
     async def faulty_post(self, permit, target, body, deadline, attempt):
@@ -43,11 +42,11 @@ def in_worker() -> None:
     async def maybe_resolve(self, *arguments):
         return "without-settling" not in self._replica.gate.name and await resolve(self, *arguments)
 
-    async def maybe_compare(self, gate, *arguments):
-        if "without-comparison" not in gate.name:
-            await compare(self, gate, *arguments)
+    async def maybe_compare(self, *arguments):
+        if "without-comparison" not in self.gate.name:
+            await compare(self, *arguments)
 
-    Replica.post, Writer._resolve, DivergenceCheck.compare = (
+    Replica.post, Writer._resolve, Replica.compare = (
         faulty_post,
         maybe_resolve,
         maybe_compare,
@@ -61,6 +60,8 @@ def between_gateways() -> None:
     send, lost, late = Forwarding.send, set(), set()
 
     async def faulty_send(self, hops, call):
+        if b'"unanswered' in call.body and call.endpoint == "position":
+            raise NotEntered(ApiError("unavailable", "the test has cut the connection"))
         loses, delays = (fault in call.body for fault in (b"lose the response", b"delay the run"))
         if not (loses or delays) or call.request_id in lost:
             return await send(self, hops, call)
