@@ -4,6 +4,7 @@ file as it is, and its change set is then stored as rqlited would. As a program:
 from __future__ import annotations
 
 import os
+import sqlite3
 import sys
 from collections.abc import Sequence
 from contextlib import closing
@@ -47,6 +48,20 @@ def run(file: Path, statements: Sequence[Statement]) -> Outcome:
 def files_of(folder: Path) -> dict[str, str]:
     found = (one for one in folder.rglob("*") if one.is_file())
     return {one.relative_to(folder).as_posix(): one.read_bytes().decode() for one in found}
+
+
+def script(file: Path, *texts: str) -> None:
+    with closing(sqlite3.connect(file)) as db:
+        for text in texts:
+            db.executescript(text)
+
+
+def of(tool: str, baseline: str = "") -> list[Migration]:
+    return folders.parse(files_of(FOLDERS / tool), baseline)
+
+
+def numbered(*texts: str, baseline: str = "") -> list[Migration]:
+    return folders.parse({f"{n}.sql": text for n, text in enumerate(texts, 1)}, baseline)
 
 
 def migrate(file: Path, migrations: Sequence[Migration]) -> Outcome:

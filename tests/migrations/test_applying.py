@@ -14,9 +14,9 @@ import pytest
 
 from runtime.gateway.sandbox import import_build
 from runtime.gateway.sql import lexer
-from runtime.gateway.sql.messages import Migration, Outcome, Statement
+from runtime.gateway.sql.messages import Outcome, Statement
 from runtime.migrations.folders import FolderError, parse
-from tests.migrations.sandbox import FOLDERS, files_of, migrate, run
+from tests.migrations.sandbox import FOLDERS, files_of, migrate, numbered, of, run, script
 
 TOOLS = ("drizzle", "prisma", "dbmate", "alembic")
 ROWS = """INSERT INTO users VALUES (1, 'a@x'), (2, 'b@x');
@@ -31,12 +31,6 @@ def file(tmp_path: Path) -> Path:
     return tmp_path / "db.sqlite"
 
 
-def script(file: Path, *texts: str) -> None:
-    with closing(sqlite3.connect(file)) as db:
-        for text in texts:
-            db.executescript(text)
-
-
 def rows(file: Path, sql: str) -> list[Any]:
     with closing(sqlite3.connect(file)) as db:
         return db.execute(sql).fetchall()
@@ -45,14 +39,6 @@ def rows(file: Path, sql: str) -> list[Any]:
 def dump(file: Path) -> list[str]:
     with closing(sqlite3.connect(file)) as db:
         return [*db.iterdump()]
-
-
-def of(tool: str, baseline: str = "") -> list[Migration]:
-    return parse(files_of(FOLDERS / tool), baseline)
-
-
-def numbered(*texts: str, baseline: str = "") -> list[Migration]:
-    return parse({f"{n}.sql": text for n, text in enumerate(texts, 1)}, baseline)
 
 
 def ran(outcome: Outcome) -> list[bool]:

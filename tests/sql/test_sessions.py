@@ -109,11 +109,13 @@ def test_a_commit_may_be_repeated_and_cannot_be_rolled_back(
 
 
 def test_the_outcome_of_a_transaction_is_not_guessed_after_its_database_was_dropped(
-    three: SharedCluster, db: Database
+    db: Database,
 ) -> None:
     one = begin(db, T)
     db.must("transaction/commit", **one)
-    three.run(node_rpc, three.run(until_leader, three.nodes, db.name).node, "restart-gateway")
+    peer, _worker, rest = one["transaction"].split(".", 2)
+    one = {"transaction": f"{peer}.{'0' * 16}.{rest}"}  # as if the worker that knows it had ended
+    assert db.must("transaction/outcome", **one) == {"committed": True}
     for change in ("drop", "create"):
         db.must(f"database/{change}")
         assert "was dropped" in problem(db.must, "transaction/outcome", **one).detail

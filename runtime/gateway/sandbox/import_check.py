@@ -111,7 +111,7 @@ def _check_condition(database: Database, index: Definition) -> None:
     if selects_by_version(index.sql, {name for (name,) in virtual}):
         raise ApiError(
             "invalid-file",
-            f"{index.name!r}: the replicas' SQLite may select other rows for this partial index. "
+            f"{index.name!r}: the replicas' SQLite may choose other rows for this partial index. "
             "Drop it from the file, and create it after the import, which compares each row",
         )
 

@@ -52,7 +52,9 @@ _Schema = dict[str, _Definition]
 """By kind and name, such as ``table users``."""
 
 
-class _Rehearsal:
+class Rehearsal:
+    """Run it on the empty database first, and then on any number of others."""
+
     def __init__(self, plan: Plan, bounds: Limits) -> None:
         self._plan, self._limits = plan, bounds
         self._expected: list[_Schema] = [{}]
@@ -176,10 +178,10 @@ def main(bounds: Limits) -> None:
     apsw.randomness(1)
     limits.confine(bounds.memory_bytes, given=_FILES)
     send(channel, READY)
-    rehearsal = _Rehearsal(Plan([], math.inf), bounds)
+    rehearsal = Rehearsal(Plan([], math.inf), bounds)
     while (message := receive(channel)) is not None:
         if message:
-            rehearsal = _Rehearsal(msgspec.msgpack.decode(message, type=Plan), bounds)
+            rehearsal = Rehearsal(msgspec.msgpack.decode(message, type=Plan), bounds)
         files = [] if message else socket.recv_fds(channel, 1, _FILES)[1]
         send(channel, encode(rehearsal.run(files)))
     loaded.close()
