@@ -66,6 +66,7 @@ nav:
       - reference/http.md
       - reference/libsql.md
       - reference/sql.md
+      - reference/migration-folders.md
       - reference/python.md
       - Command line: reference/cli.md
       - Settings: reference/settings.md

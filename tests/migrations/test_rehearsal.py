@@ -1,0 +1,70 @@
+"""Rehearsals on three real nodes (F462)."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from runtime.spawned_cluster import node_rpc
+from tests.cluster.cluster_world import die, shared_cluster, until_leader
+from tests.migrations.sandbox import FOLDERS, files_of
+from tests.node.node_world import APP, until_asleep
+from tests.sql.database import Database
+
+pytestmark = [pytest.mark.real, pytest.mark.slow]
+
+ROWS = "INSERT INTO users VALUES (1, 'a@x'); INSERT INTO orders VALUES (10, 1, 5)"
+NO_EMAIL = "INSERT INTO users VALUES (7, NULL)"
+
+
+def test_F462_each_database_is_rehearsed_on_its_current_rows_and_none_wakes(tmp_path: Path) -> None:
+    files = files_of(FOLDERS / "drizzle")
+    files["0002_trigger.sql"] += f";\nSELECT '{'x' * 600_000}'"  # it travels in two pieces
+    with shared_cluster(tmp_path) as three:
+        nodes = three.nodes
+
+        def run(name: str, *texts: str) -> list[Any]:
+            with closing(Database(nodes, name)) as database:
+                return database.run(*texts)
+
+        def check(node: int = 0) -> tuple[int, dict[str, str], dict[str, str]]:
+            asked = {"app": APP, "match": "t-*", "files": files}
+            with closing(Database([nodes[node]], "")) as admin:
+                reply = admin.http.post(
+                    f"{nodes[node].node.gateway}/v1/admin/migration/check",
+                    json=asked,
+                    headers={"X-API-Key": nodes[node].key},
+                )
+            found = reply.raise_for_status().json()
+            failures, drift = (
+                {one["database"]: one["error"] for one in found[part]}
+                for part in ("failures", "drift")
+            )
+            return found["adopted"], failures, drift
+
+        first = (FOLDERS / "drizzle.first.sql").read_text()
+        run("t-sealed", first, ROWS, NO_EMAIL, "CREATE INDEX mine ON orders (cents)")
+        three.run(node_rpc, nodes[0].node, "sleep", app=APP, name="t-sealed")
+        sealed = three.run(until_asleep, nodes, "t-sealed", sealed=True)
+        with closing(Database(nodes, "t-sealed")) as source:
+            source.must("database/fork", name="t-fork")
+        run("t-awake", first, ROWS)
+
+        adopted, failures, drift = check()
+        assert (adopted, [*failures]) == (3, ["t-fork", "t-sealed"])
+        assert all("email, in the row (id = 7)" in error for error in failures.values())
+        assert drift == dict.fromkeys(failures, "has an extra index mine")
+
+        run("t-awake", NO_EMAIL)
+        assert [*check(1)[1]] == ["t-awake", "t-fork", "t-sealed"]
+        leader = three.run(until_leader, nodes, "t-awake")
+        three.run(die, leader)
+        nodes = [node for node in nodes if node is not leader]
+        assert check()[1] == failures | {"t-awake": failures["t-fork"]}
+
+        assert three.run(until_asleep, nodes, "t-sealed")["epoch"] == sealed["epoch"]
+        assert not any(node.rqliteds(f"{APP}_t-fork") for node in nodes)
+        assert run("t-awake", "SELECT name FROM sqlite_schema WHERE name GLOB '_torpor*'") == []
