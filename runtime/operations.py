@@ -196,8 +196,8 @@ class ListMigrations(OfApp, frozen=True, kw_only=True):
 
 class CheckMigrations(OfSet, frozen=True, kw_only=True):
     """`files`: the texts of a folder by their relative paths: every `.sql` file, and drizzle-kit's
-    `meta/_journal.json`. `baseline`: of plain files that were applied by hand, the last one that
-    all databases have."""
+    `meta/_journal.json`. `baseline`: the last migration of the databases that have tables, and no
+    record of any."""
 
     files: dict[str, str]
     baseline: Text = ""

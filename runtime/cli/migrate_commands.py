@@ -48,7 +48,7 @@ _folder: Final = click.argument(
 _baseline: Final = click.option(
     "--baseline",
     metavar="NAME",
-    help="For plain .sql files that were applied by hand: the last one that all databases have.",
+    help="The last migration of the databases that have tables, and no record of any.",
 )
 _no_wait: Final = click.option("--no-wait", is_flag=True, help="Return as soon as it has begun.")
 

@@ -278,7 +278,7 @@ class Admin:
                 file from ``alembic upgrade head --sql``.
             match: The names of the set's databases, as a pattern such as ``"t-*"``.
             app: The application. Defaults to the key's; an operator has to name one.
-            baseline: Of plain files that were applied by hand, the last that all databases have.
+            baseline: The last migration of the databases that have tables and no record of any.
 
         Raises:
             Conflict: A migration that was pushed before has changed, has moved or is missing.
@@ -307,7 +307,7 @@ class Admin:
                 file from ``alembic upgrade head --sql``.
             match: The names of the set's databases, as a pattern such as ``"t-*"``.
             app: The application. Defaults to the key's; an operator has to name one.
-            baseline: Of plain files that were applied by hand, the last that all databases have.
+            baseline: The last migration of the databases that have tables and no record of any.
             eager: Also wake the hibernating databases and migrate them.
             force: Go on without the databases on which it fails.
 
@@ -779,7 +779,7 @@ class AsyncAdmin:
                 file from ``alembic upgrade head --sql``.
             match: The names of the set's databases, as a pattern such as ``"t-*"``.
             app: The application. Defaults to the key's; an operator has to name one.
-            baseline: Of plain files that were applied by hand, the last that all databases have.
+            baseline: The last migration of the databases that have tables and no record of any.
 
         Raises:
             Conflict: A migration that was pushed before has changed, has moved or is missing.
@@ -808,7 +808,7 @@ class AsyncAdmin:
                 file from ``alembic upgrade head --sql``.
             match: The names of the set's databases, as a pattern such as ``"t-*"``.
             app: The application. Defaults to the key's; an operator has to name one.
-            baseline: Of plain files that were applied by hand, the last that all databases have.
+            baseline: The last migration of the databases that have tables and no record of any.
             eager: Also wake the hibernating databases and migrate them.
             force: Go on without the databases on which it fails.
 
