@@ -8,7 +8,7 @@ The row in ``_torpor_migrations`` is part of the same transaction, so a repeat f
 from __future__ import annotations
 
 import re
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
@@ -46,7 +46,7 @@ class Migrator:
         self, db: Any, recorder: Recorder, run: Callable[[str], None], statement: Statement
     ) -> None:
         self._db, self._recorder, self._run = db, recorder, run
-        number, migration = statement.args or ()
+        number, migration = [*(statement.args or ())]
         self._number, self._migration = int(number), msgspec.convert(migration, Migration)
 
     def apply(self) -> bool:
@@ -94,7 +94,7 @@ class Migrator:
 
     def _is_recorded(self) -> bool:
         sql = f"SELECT number, name, checksum FROM main.{MIGRATIONS} WHERE number <= ? ORDER BY 1"
-        found = []
+        found: list[tuple[int, str, str]] = []
         if self._has_table():
             found = self._db.execute(f"{sql} DESC LIMIT 1", (self._number,)).fetchall()
         last, name, checksum = found[0] if found else (0, "", "")
@@ -216,8 +216,8 @@ class Migrator:
         at += 2 * (lowered[at] == "or")
         table = lexer.unquoted(words[at + 2 * (words[at + 1] == ".")])
         key = self._key(table, "new." if verb == "insert" else "old.")
-        last: list[str] = []
-        self._db.create_scalar_function(_NOTE, lambda key: last.__setitem__(slice(None), [key]), 1)
+        last = deque[str](maxlen=1)
+        self._db.create_scalar_function(_NOTE, last.append, 1)
         try:
             self._db.execute(
                 f"CREATE TEMP TRIGGER {_NOTE} BEFORE {verb} ON main.{quoted(table)} "
