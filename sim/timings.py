@@ -160,3 +160,5 @@ HEALTH_POLL: Final = 1_000_000
 """Until a node notices that its rqlited has gone, or is back."""
 RAFT_CHECK: Final[Range] = (500_000, 4_000_000)
 """Until a node notices that another one's Raft ports have closed, or opened."""
+SPAWN: Final = 2_000
+"""Until a new rqlited is tied to the life of its node (F492)."""

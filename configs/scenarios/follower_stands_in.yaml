@@ -1,17 +1,17 @@
-title: The leader's node dies while its rqlited still leads, and a follower stands in (F61, F86)
+title: The leader's node hangs while its rqlited still leads, and a follower stands in (F61, F86)
 story: |
-  The node process of n1 is killed, and its gateway ends with it. Its rqlited keeps leading, so no
+  The node process of n1 is stopped, and its gateway stops serving. Its rqlited keeps leading, so no
   gateway responds as the leader. After half a second n2 runs the queries on its own replica. That
   lags, so n2 waits for it before each read and each batch.
 seed: 1
-lasts: 14s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}
+lasts: 18s
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 10s}
 workload:
   - {database: myapp/users, node: n1, at: 4s, writes: 1}
-  - {database: myapp/users, node: n2, at: 7s, until: 9s, every: 20ms, queries: 2, writes: 0.7}
-  - {database: myapp/users, node: n3, at: 7s, until: 9s, every: 20ms, queries: 2, writes: 0.7}
+  - {database: myapp/users, node: n2, at: 11s, until: 13s, every: 20ms, queries: 2, writes: 0.7}
+  - {database: myapp/users, node: n3, at: 11s, until: 13s, every: 20ms, queries: 2, writes: 0.7}
 faults:
-  - {kill: node, node: n1, at: 6s, back: never}
+  - {pause: node, node: n1, at: 5s, for: 1m}
 expect:
   - {answered: all}
   - {slowest: 1s}

@@ -1,7 +1,7 @@
 title: A node whose disk is nearly full does not replace a dead member (F303)
 story: |
-  n3 dies. n4 has no replicas and would be the first choice, but its disk is full. It reports that
-  in its offer, so n5 replaces n3 at once.
+  n3 dies. n4 has no replicas and would be the first choice, but its disk is full. Its heartbeats
+  say so, and n5 replaces n3 at once.
 seed: 44
 lasts: 50s
 nodes: {count: 5, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 10s}

@@ -11,7 +11,7 @@ workload:
   - {database: myapp/users, at: 3s, until: 12s, every: 50ms, writes: 0.6}
   - {database: myapp/users, at: 25s, until: 28s, every: 50ms, writes: 0.6}
 faults:
-  - {kill: node, at: {event: Start, nth: 1, after: 200ms}, back: 500ms}
+  - {kill: node, at: {event: Start, nth: 2, after: 1ms}, back: 500ms}
   - {kill: node, at: 6s, back: 500ms}
   - {kill: node, at: {event: Terminate, nth: 1, after: 1ms}, back: 500ms}
   - {kill: node, at: 26s, back: 0}

@@ -2,8 +2,7 @@ title: rqlited and then the node die at the worst moment, and return
 story: |
   A busy database loses its rqlited during writes. Its gate closes, it restarts at once, and clients
   wait instead of failing. Then the node is killed between the commit of a sleep and the WAL
-  checkpoint. The next node process stops the orphaned rqlited and serves again. No acknowledged
-  write is lost.
+  checkpoint. The next node process serves again. No acknowledged write is lost.
 seed: 4
 lasts: 30s
 nodes: {hibernation_timeout: 2s, workers: 2}

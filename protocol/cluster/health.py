@@ -157,7 +157,8 @@ def _note(turn: Turn, peer: Peer, now: Condition | None) -> bool:
         period.condition, period.until = None, turn.now + _probation(turn)
         turn.decide("node healthy", None, "it can host replicas again", "P78", peer=peer)
     else:
-        state.unhealthy.setdefault(peer, Unhealthy(turn.now)).condition = now
+        period = state.unhealthy.setdefault(peer, Unhealthy(turn.now))
+        period.condition, period.changed_at = now, turn.now
         turn.decide("node unhealthy", None, now.reason, "P78", peer=peer)
     return True
 

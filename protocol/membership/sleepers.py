@@ -39,7 +39,8 @@ def next_members(
     members = _joined(record)
     live = epochs.live(turn, members)
     # An unhealthy member reports that it does not run. Its data may be intact, and needs no copy.
-    absent = [peer for peer in absent if not health.condition(turn, peer)]
+    unfit = [peer for peer in absent if peer in refused]
+    absent = [peer for peer in absent if peer in unfit or not health.condition(turn, peer)]
     if not enough([peer for peer in live if peer not in absent], record):
         return ()
     free = [peer for peer in observe.hosts(turn) if peer not in members and peer not in refused]
@@ -47,7 +48,7 @@ def next_members(
     def urgency(peer: Peer) -> tuple[bool, ...]:
         return (
             observe.dead_for_most(turn, record, peer),
-            peer in absent and peer in refused,
+            peer in unfit,
             health.replaceable(turn, peer, record),
             maintenance.is_decommissioning(turn, peer),
         )
@@ -117,6 +118,7 @@ def due(turn: Turn, replica: Replica) -> bool:
     return (
         (_sleeps(replica) or observe.stranded(turn, replica.record))
         and replica.membership.lost in ("", "unhealthy")
+        and replica.record.phase != "quarantined"
         and replica.incarnation not in state.vanished
         and replica.incarnation not in state.repairs
         and not observe.backs_off(turn, replica.membership.repair)

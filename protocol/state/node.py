@@ -189,6 +189,8 @@ class Unhealthy:
     condition: Condition | None = None
     """None during the probation, which ends at ``until``."""
     until: int = 0
+    changed_at: int = 0
+    """When the present condition began."""
 
 
 @frozen

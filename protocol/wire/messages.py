@@ -354,8 +354,8 @@ class CreateResponse:
       promises the name to this attempt. *unsure*: it is syncing. *superseded*: it has promised the
       name to attempt number ``higher``.
     - ``creation``: one that is already stored for the name, last under the attempt ``stored``.
-    - ``room``: its free slots; 0 beside an offer means that its disk is nearly full (F303). Without
-      an offer, ``shortage`` and ``error`` give the reason.
+    - ``room``: its free slots. Without an offer, ``shortage`` and ``error`` give the reason; an
+      unhealthy node has only the latter (F303).
     - ``life``: the number of the sender's store. ``known``: the other nodes that it counts. The
       coordinator adds them to its own before it counts the response (P11).
     """

@@ -66,6 +66,7 @@ class Rqlited(Member):
     ) -> None:
         super().__init__(host, start)
         self.groups = groups
+        self.began = host.schedule.now
         self.group: Group | None = None
         self.listening = False
         self.restoring = True

@@ -103,7 +103,8 @@ class Machine(Site):
         self.host.forget(node)
         self.disk.lose_unsynced()
         for rqlited in list(self.processes.values()):
-            rqlited.kill("crashed")
+            if rqlited.began + timings.SPAWN <= self.schedule.now:  # else it is left as an orphan
+                rqlited.kill("crashed")
         for worker in list(self.workers.values()):
             self.schedule.after(between(self.streams["gateway"], timings.WORKER_EOF), worker.die)
 
@@ -130,7 +131,7 @@ class Machine(Site):
     def crash(self) -> None:
         """Power off: all processes end at once."""
         self.kill_node()
-        for rqlited in list(self.processes.values()):  # of a node that was stopping
+        for rqlited in list(self.processes.values()):
             rqlited.kill("crashed")
         for worker in list(self.workers.values()):
             worker.die()

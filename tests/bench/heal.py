@@ -177,10 +177,7 @@ async def _lose(ours: Measured, number: int, busy: str) -> Healed:
                 wakes.append(await _wake(ours))
 
         nursery.start_soon(use)
-        its = node.rqliteds()  # listed first: a dead node has no children any more
         node.process.kill()
-        for process in its:
-            process.kill()
         await _until_missed(ours)
         began = time.perf_counter()
         await node_rpc(ours.nodes[0], "retire", peer=peer)

@@ -146,10 +146,7 @@ def kill_the_first(node: World, dead: list[World]) -> None:
     """Its machine dies, unless another one has."""
     if not dead:
         dead.append(node)
-        its = node.rqliteds()
         node.kill()
-        for process in its:
-            process.kill()
 
 
 async def first_to(nodes: list[World], step: str) -> World:

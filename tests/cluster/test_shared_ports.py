@@ -43,7 +43,8 @@ async def test_R1_F360_databases_that_share_a_port_wake_together_while_a_machine
         for name in names:
             await nodes[0].execute(name, "CREATE TABLE t (name)")
             view = await until_asleep(nodes, name)
-        assert all(can_bind("127.0.0.1", one + more) for one in firsts for more in (0, 1))
+        # On one of the two the node itself listens, for the checks of the others (F331).
+        assert all(any(can_bind("127.0.0.1", one + more) for more in (0, 1)) for one in firsts)
         assert view["members"] == (await until_asleep(nodes, "c"))["members"]
 
         await die(nodes[2])  # so no member could get another address

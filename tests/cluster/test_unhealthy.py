@@ -36,7 +36,7 @@ async def until_unhealthy(node: World, expected: dict[str, str]) -> None:
             await trio.sleep(LOOK)
 
 
-async def test_F486_a_node_whose_rqlited_breaks_is_named_avoided_and_replaced(
+async def test_F486_F490_a_node_whose_rqlited_breaks_is_named_avoided_and_replaced(
     tmp_path: Path,
 ) -> None:
     each: list[dict[str, Any]] = []
@@ -63,6 +63,16 @@ async def test_F486_a_node_whose_rqlited_breaks_is_named_avoided_and_replaced(
 
         binary.with_name("away").rename(binary)
         await until_unhealthy(spare, {})
+
+        # On a disk that is short, the replica that has moved is deleted at once (F490).
+        (aside,) = broken.data.glob(".history/*/aside/*")
+        await die(broken)
+        broken.configure(node={"disk_reserve": "1024GiB"})
+        await broken.start()
+        await until_unhealthy(spare, {broken.peer: "disk"})
+        with trio.fail_after(60):
+            while aside.exists():  # noqa: ASYNC110 (another process)
+                await trio.sleep(LOOK)
 
 
 async def test_F333_all_machines_are_back_at_new_addresses_and_keep_their_replicas(

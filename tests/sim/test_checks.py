@@ -145,7 +145,7 @@ def test_F86_a_write_that_is_there_twice_is_noticed(monkeypatch: pytest.MonkeyPa
 
 def test_F61_an_orphan_that_nobody_stopped_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Machine, "_sweep", lambda self, node: self._boot(node))
-    assert "F45" in broken(story("rqlited_and_node_die"))
+    assert "F45" in broken(story("node_killed"))
 
 
 def test_P3_a_promise_that_goes_back_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:

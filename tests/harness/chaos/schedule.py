@@ -165,8 +165,7 @@ class Injector:
                 others = [one for one in self.machines.values() if one not in affected]
                 await faults.partition(affected, others, seconds)
             case "disk" if machine.node is None:
-                # A disk that fills while no node monitors it is a known fault (F134), and would
-                # hide others. For the same reason it fills in two steps.
+                # Its node could not start then.
                 self.journal.log(f"node {machine.number} is down, so its disk is not filled")
             case "disk":
                 await faults.fill_disk(machine, ALMOST_FULL, (0, seconds))
