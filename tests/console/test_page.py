@@ -394,8 +394,7 @@ def test_F201_a_viewer_can_do_what_their_key_can_and_no_more(browser: Browser, s
 def test_R67_a_rollout_names_the_tenant_that_fails_and_is_undone(browser: Browser, site: Site) -> None:
     for name, rows in (("t-1", "(1)"), ("t-2", "(2)"), ("t-3", "(3), (3)")):
         site.execute(name, f"CREATE TABLE t (n); INSERT INTO t VALUES {rows}")
-    site.hibernate("t-3")
-    files = {"0001_unique.sql": "CREATE UNIQUE INDEX one ON t (n);"}
+    files = {"0001_unique.sql": "CREATE TABLE IF NOT EXISTS t (n); CREATE UNIQUE INDEX u ON t (n);"}
     site.rpc("migrate push", app=APP, match="t-*", files=files, force=True, eager=True)
     with console(browser, site.url, site.key("admin"), **PHONE) as page:
         visit(page, "/migrations")
@@ -404,8 +403,12 @@ def test_R67_a_rollout_names_the_tenant_that_fails_and_is_undone(browser: Browse
         failures = page.get_by_role("table", name="Failures")
         expect(failures).to_contain_text("UNIQUE constraint failed: t.n")
         assert page.locator("main").evaluate("(it) => it.scrollWidth") == 360
+        expect(page.locator(".rollout h2")).to_contain_text("Done")
+        site.hibernate("t-3")
+        before = site.state("t-3")
         failures.get_by_role("link", name="t-3").click()
         expect_column(page, 1, [3, 3])
+        assert site.state("t-3") == before, "although it has a migration to catch up on"
         page.go_back()
         press(page, "Undo")
         page.keyboard.type(f"{APP}/t-*\n")
