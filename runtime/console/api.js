@@ -61,14 +61,15 @@ export const admin = {
 
 /** The endpoints of one database. `at`: a point in its history, which `read` and `run` then see. */
 export function database(app, name, at) {
-  // Numbers keep their digits and their type.
-  const statement = (path, body, options) =>
-    request(`database/${path}`, { app, decode: parse, body: { database: name, at, format: "rows", ...body }, ...options });
+  // Numbers keep their digits and their type. No migration is applied first, so the data that fails one can be fixed.
+  const headers = { "X-Torpor-Schema": "any" };
+  const statement = (path, body, signal) =>
+    request(`database/${path}`, { app, headers, signal, decode: parse, body: { database: name, at, format: "rows", ...body } });
 
-  /** Wakes nothing, not even for a pending migration. An error with `wake` offers to do so. */
+  /** Wakes nothing. An error with `wake` offers to do so. */
   async function read(sql, args, signal, tries = 3) {
     try {
-      return await statement("query", { sql, args, wake: "never" }, { signal, headers: { "X-Torpor-Schema": "any" } });
+      return await statement("query", { sql, args, wake: "never" }, signal);
     } catch (error) {
       if (error.type !== "hibernating") throw error;
       if (tries === 1) throw Object.assign(error, { wake: () => statement("query", { sql: "SELECT 1", wake: true }) });

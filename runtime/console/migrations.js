@@ -4,6 +4,7 @@ import { visible } from "./grid.js";
 import { Badge, Button, count, counted, Empty, linkTo, List, Page, Pending, prompt, report, sentence, toast, usePage } from "./ui.js";
 import { html } from "./vendor/core.js";
 
+const LISTED = 100; // The most failures that a response names.
 const STATES = {
   rolling: ["Rolling out", "calm"],
   paused: ["Paused", "warn"],
@@ -27,6 +28,7 @@ export function Migrations() {
 
 function Rollout({ set, onChange }) {
   const { app, match, state, migrations, databases, current, failures } = set;
+  const [verdict, tone] = state === "done" && failures.length ? ["Done, with failures", "warn"] : STATES[state];
   const title = `${app}/${match}`;
   const order = (verb) => report(admin.post(`migration/${verb}`, { app, match })).then(onChange);
   const undo = () => prompt({
@@ -39,7 +41,7 @@ function Rollout({ set, onChange }) {
   }).then((done) => done && (toast(done.detail), onChange()));
   const parts = [
     ["good", "up to date", current],
-    ["bad", "failed", failures.length],
+    ["bad", failures.length < LISTED ? "failed" : "or more failed", failures.length],
     ["plain", "remaining", databases - current - failures.length],
   ].filter(([, , n]) => n);
   const [failed, pager] = usePage(failures, 10);
@@ -48,7 +50,7 @@ function Rollout({ set, onChange }) {
   return html`
     <section class="card rollout" aria-label=${title}>
       <div class="setting">
-        <div><h2 class="row"><code>${title}</code><${Badge} tone=${STATES[state][1]}>${STATES[state][0]}<//></h2><p>${sentence(set.detail)}</p></div>
+        <div><h2 class="row"><code>${title}</code><${Badge} tone=${tone}>${verdict}<//></h2><p>${sentence(set.detail)}</p></div>
         <div class="row">
           ${!state.startsWith("undo") && html`<${Button} icon="Undo2" onClick=${undo}>Undo<//>`}
           ${state === "rolling" && html`<${Button} icon="Pause" onClick=${() => order("pause")}>Pause<//>`}

@@ -38,10 +38,12 @@ CREATE VIEW pairs AS SELECT a.id FROM orders AS a, orders AS b, orders AS c"""
 @frozen
 class Site:
     cluster: SharedCluster
+    gateway: int = 0
+    """The node whose gateway is used."""
 
     @property
     def url(self) -> str:
-        return self.cluster.nodes[0].node.gateway
+        return self.cluster.nodes[self.gateway].node.gateway
 
     def rpc(self, do: str, **arguments: Any) -> Any:
         return self.cluster.run(node_rpc, self.cluster.nodes[0].node, do, **arguments)
@@ -391,7 +393,9 @@ def test_F201_a_viewer_can_do_what_their_key_can_and_no_more(browser: Browser, s
 
 
 @pytest.mark.long
-def test_R67_a_rollout_names_the_tenant_that_fails_and_is_undone(browser: Browser, site: Site) -> None:
+def test_R67_a_rollout_names_the_tenant_that_fails_and_is_undone(
+    browser: Browser, site: Site
+) -> None:
     for name, rows in (("t-1", "(1)"), ("t-2", "(2)"), ("t-3", "(3), (3)")):
         site.execute(name, f"CREATE TABLE t (n); INSERT INTO t VALUES {rows}")
     files = {"0001_unique.sql": "CREATE TABLE IF NOT EXISTS t (n); CREATE UNIQUE INDEX u ON t (n);"}
@@ -403,13 +407,16 @@ def test_R67_a_rollout_names_the_tenant_that_fails_and_is_undone(browser: Browse
         failures = page.get_by_role("table", name="Failures")
         expect(failures).to_contain_text("UNIQUE constraint failed: t.n")
         assert page.locator("main").evaluate("(it) => it.scrollWidth") == 360
-        expect(page.locator(".rollout h2")).to_contain_text("Done")
+        expect(page.locator(".rollout h2")).to_contain_text("Done, with failures")
         site.hibernate("t-3")
         before = site.state("t-3")
         failures.get_by_role("link", name="t-3").click()
         expect_column(page, 1, [3, 3])
         assert site.state("t-3") == before, "although it has a migration to catch up on"
-        page.go_back()
+        visit(page, f"/db/{APP}/t-3/sql")
+        run(page, "DELETE FROM t WHERE rowid = 2")
+        expect(page.locator("#summary")).to_contain_text("1 row changed")
+        visit(page, "/migrations")
         press(page, "Undo")
         page.keyboard.type(f"{APP}/t-*\n")
         expect(page.locator(".rollout h2")).to_contain_text("Undone")
@@ -422,7 +429,7 @@ def test_F201_only_the_consoles_own_files_need_no_key(site: Site) -> None:
         again = client.get("/console/", headers={"If-None-Match": page.headers["etag"]})
         assert (again.status_code, again.content) == (304, b"")
         assert client.post("/console/").status_code == 405
-        for path in ("%2e%2e/operations.py", "vendor/", "main.js%00"):
+        for path in ("%2e%2e/operations.py", "vendor/", "main.js/"):
             assert client.get(f"/console/{path}").status_code == 401
 
 
@@ -438,8 +445,8 @@ def test_F496_F497_any_node_reads_without_a_wake_and_a_dead_one_comes_first(
         site.hibernate("users")
         shared.run(until_asleep, shared.nodes, "copy")
         before = site.state("users"), site.state("copy")
-        for node in shared.nodes:
-            there = Site(SharedCluster([node], shared._loop))
+        for number, node in enumerate(shared.nodes):
+            there = Site(shared, number)
             assert there.query(node.key, "users", wake="never").json()["asleep"]
             assert (
                 there.query(node.key, "copy", wake="never").json()["type"].endswith("hibernating")
