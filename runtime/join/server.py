@@ -10,7 +10,6 @@ A connection has one request, ``POST /v1/join/<expiry>/<proof>``. The response i
 
 from __future__ import annotations
 
-import contextlib
 import hmac
 import re
 import socket
@@ -96,7 +95,8 @@ class JoinServer:
         host: The address at which other machines reach this one.
         ca: The cluster's CA.
         secret: Returns the cluster's current secret.
-        welcome: Returns what a new node gets. Raises OSError.
+        welcome: Returns what a new node gets; None while this node is syncing, since it may have
+            missed a rotation that has ended the token.
         admitted: Is called with the address of each machine that gets it.
     """
 
@@ -106,7 +106,7 @@ class JoinServer:
         host: str,
         ca: ClusterCa,
         secret: Callable[[], bytes],
-        welcome: Callable[[], Welcome],
+        welcome: Callable[[], Welcome | None],
         admitted: Callable[[str], None],
     ) -> None:
         self._listener = listener
@@ -138,25 +138,27 @@ class JoinServer:
     async def _serve(
         self, connection: trio.socket.SocketType, host: str, done: Callable[[], None]
     ) -> None:
+        try:
+            with connection, trio.move_on_after(_WITHIN_S):
+                await self._exchange(trio.SocketStream(connection), host)
+        except (trio.BrokenResourceError, OSError):
+            pass
+        except Exception:  # no request without a token may end the node
+            log.exception("join failed", machine=host)
+        finally:
+            done()
+
+    async def _exchange(self, plain: trio.SocketStream, host: str) -> None:
         # A certificate for this connection alone, so that a proof cannot be replayed.
         pair = self._ca.issue([self._address.host])
-        with (
-            connection,
-            trio.move_on_after(_WITHIN_S),
-            contextlib.suppress(trio.BrokenResourceError, OSError),
-        ):
-            stream = trio.SSLStream(
-                trio.SocketStream(connection), tls_pair.context(pair), server_side=True
-            )
-            head = b""
-            while b"\r\n\r\n" not in head and len(head) < _HEAD_BYTES:
-                if not (more := await stream.receive_some(_HEAD_BYTES)):
-                    break
-                head += more
-            else:
-                await stream.send_all(self._respond(head, der(pair), host))
-                await stream.aclose()
-        done()
+        stream = trio.SSLStream(plain, tls_pair.context(pair), server_side=True)
+        head = b""
+        while b"\r\n\r\n" not in head and len(head) < _HEAD_BYTES:
+            if not (more := await stream.receive_some(_HEAD_BYTES)):
+                return
+            head += more
+        await stream.send_all(self._respond(head, der(pair), host))
+        await stream.aclose()
 
     def _respond(self, head: bytes, certificate: bytes, host: str) -> bytes:
         if (found := _REQUEST.match(head)) is None:
@@ -166,8 +168,11 @@ class JoinServer:
             reason = "the token is wrong, or older than the last rotation of the cluster's secret"
         elif token.expires <= time.time():
             reason = f"the token expired at {_utc(token.expires)}"
+        elif (welcome := self._welcome()) is None:
+            later = b"it is still syncing with its cluster; try again, or use another node"
+            return _response(HTTPStatus.SERVICE_UNAVAILABLE, later)
         else:
-            body = msgspec.json.encode(self._welcome())
+            body = msgspec.json.encode(welcome)
             self._admitted(host)
             return _response(HTTPStatus.OK, body, token.response_proof(certificate, body))
         log.warning("join rejected", machine=host, because=reason)

@@ -611,7 +611,9 @@ async def _join_server(
     if settings.node.join_listen is None:
         return None
 
-    def welcome() -> Welcome:
+    def welcome() -> Welcome | None:
+        if engine.state.syncing:
+            return None
         return Welcome(
             keyring.text(),
             list(config.addresses),

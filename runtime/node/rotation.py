@@ -359,7 +359,7 @@ class Rotation:
         own = self._data_dir / identity.DIRECTORY / identity.SECRET
         self.halt(
             f"the cluster secret was rotated, and {by} does not admit the one in {own}: "
-            "replace that file by a copy from a node of the cluster, and start again"
+            "run `torpor join` with a new token, or replace that file by a copy from a node"
         )
 
     # Restarting awake databases.

@@ -7,6 +7,7 @@ founding is the last step (P60), so after a crash the same command can be repeat
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
@@ -25,6 +26,7 @@ from runtime.settings.kinds import Address
 from runtime.settings.load import SAVED, Settings, load
 from runtime.transport import identity
 from runtime.transport.addresses import advertised_host, parse
+from runtime.transport.keyring import Keyring
 
 PEER_PORT: Final = 4001
 PORTS: Final = {"gateway.listen": 9443, "gateway.internal_listen": 8443, "node.join_listen": 9345}
@@ -83,8 +85,7 @@ def init(
 
 def join(config: Path | None, changes: Sequence[str], url: str, text: str) -> str:
     """Join the cluster of the node at ``url`` with the token ``text``. If this machine has done so
-    before, nothing is sent or changed, and the token may be empty or expired. Otherwise as
-    :func:`init`."""
+    before, the token may be empty or expired. Otherwise as :func:`init`."""
     settings, token = _settings(config, changes), Token.parse(text)
     data_dir = settings.node.data_dir
     if (token or not text) and _has_cluster(data_dir):
@@ -92,7 +93,9 @@ def join(config: Path | None, changes: Sequence[str], url: str, text: str) -> st
             raise NotJoined(
                 f"{data_dir} belongs to another cluster than the token; use an empty data directory"
             )
-        return f"torpor: {data_dir} has joined its cluster already\n"
+        return f"torpor: {data_dir} has joined its cluster already\n" + _catch_up(
+            data_dir, url, token
+        )
     if token is None:
         raise NotJoined(f"--token is missing, incomplete or no join token; {NEW_TOKEN}")
     command.check_machine(settings)
@@ -121,6 +124,20 @@ def join(config: Path | None, changes: Sequence[str], url: str, text: str) -> st
     return f"torpor: joined the cluster of {url}, in {data_dir}\n" + (
         taken and f"Its settings, unless you gave others:\n{taken}"
     )
+
+
+def _catch_up(data_dir: Path, url: str, token: Token | None) -> str:
+    """Fetch the newest secret for a node that a rotation has left out. A failure must not keep a
+    node from starting: a container repeats its command, with a token that has long been used."""
+    if token is None or token.expires <= time.time():
+        return ""
+    try:
+        theirs = Keyring.parse(client.request(url, token)[0].secret)
+    except NotJoined as error:
+        return f"torpor: it keeps its cluster secret, because {error}\n"
+    with command.locked(data_dir):
+        identity.store(data_dir, identity.load(data_dir).keyring.merged(theirs.rotations))
+    return ""
 
 
 def _has_cluster(data_dir: Path) -> bool:

@@ -35,6 +35,7 @@ from runtime.settings import saved, tls_pair
 from runtime.settings.load import SAVED, load
 from runtime.settings.tls_pair import Pair
 from runtime.transport import identity
+from runtime.transport.keyring import Secret
 from tests.pages.blocks import ROOT
 
 PEER = "12D3KooWBtg3aaRMjxwedh83aGiUkwSxDwUZkzuJcfaqUmo7R3pq"
@@ -51,6 +52,7 @@ class Cluster:
     secret: bytes
     welcome: Welcome
     url: str = ""
+    syncing: bool = False
     admitted: list[str] = field(factory=list[str])
 
     def token(self, lifetime_s: int = 600) -> Token:
@@ -73,7 +75,7 @@ async def cluster(place: Path, *settings: str) -> AsyncGenerator[Cluster]:
             "127.0.0.1",
             made.ca,
             lambda: made.secret,
-            lambda: made.welcome,
+            lambda: None if made.syncing else made.welcome,
             made.admitted.append,
         )
         made.url = server.invitation()["url"]
@@ -136,7 +138,9 @@ async def test_F472_a_wrong_or_expired_token_gets_an_error_and_changes_nothing(
             said = await rejected(tmp_path, its.url, token)
             assert error in said
             assert "torpor node token" in said
-        its.secret = b"rotated"
+        its.syncing = True  # it may have missed the rotation
+        assert "still syncing" in await rejected(tmp_path, its.url, good.text)
+        its.secret, its.syncing = b"rotated", False
         assert "rotation" in await rejected(tmp_path, its.url, good.text)
         assert not its.admitted
         assert "joined the cluster" in await join(tmp_path / "data", its.url, its.token().text)
@@ -245,6 +249,15 @@ async def test_F477_a_node_inherits_the_settings_and_the_bucket_and_needs_its_to
             await join(data, its.url, evolve(its.token(), ca_hash=OTHER.hash).text)
         assert ((data / SAVED).read_bytes(), identity.load(data)) == before
         assert len(its.admitted) == 1
+
+        # A rotation has left this node out. A new token brings it back, and an old one does no harm.
+        old, rotated = its.token(), before[1].keyring.merged([Secret(1, b"n" * 32)])
+        its.secret = rotated.current.key
+        its.welcome = msgspec.structs.replace(its.welcome, secret=rotated.text())
+        assert "keeps its cluster secret" in await join(data, its.url, old.text)
+        assert identity.load(data) == before[1]
+        await join(data, its.url, its.token().text)
+        assert identity.load(data) == evolve(before[1], keyring=rotated)
 
 
 @pytest.mark.parametrize(

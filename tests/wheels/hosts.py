@@ -21,11 +21,16 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+import pytest
 import yaml
 from attrs import define
 
+from runtime.join import client as joining
+from runtime.join.client import NotJoined
+from runtime.join.tokens import Token
 from runtime.node import rpc
 from runtime.rqlited.binary import VARIABLE
+from runtime.transport import identity
 from tests.examples.project import GO, TOOLS
 from tests.harness.network import Cable, cable, switch
 from tests.pages.blocks import MACHINES_PAGE, ROOT, blocks
@@ -153,7 +158,7 @@ def guide(root: Path) -> None:
         assert said.splitlines()[1:3] == ["Ada", "Ada"], said
         assert "grace 70" in said, said
 
-        # A node that has joined restarts, serves, and lets another machine join.
+        # A node that has joined restarts, and serves. After a rotation, only a new token works.
         three.stop()
         three.start(starts)
         three.printed()
@@ -161,9 +166,16 @@ def guide(root: Path) -> None:
         assert "Ada" in laptop.run(
             f"TORPOR_URL=https://10.0.0.3:9443 TORPOR_KEY={key.strip()} {sql}"
         )
+        operate = partial(rpc.request, three.home / "data")
+        operate("secret rotate")
+        old = Token.parse(filled_in(joins, printed).split()[-1])
+        assert old is not None
+        with pytest.raises(NotJoined, match="rotation"):
+            joining.request("https://10.0.0.3:9345", old)
         assert "joined the cluster" in laptop.run(f"{three.run(invites).strip()} --no-start")
-        audited = rpc.request(three.home / "data", "audit")["entries"]
-        assert {"machine": laptop.cable.host} in [one["arguments"] for one in audited]
+        assert identity.load(laptop.home / "data").keyring.current.number == 1
+        audited = [entry["arguments"] for entry in operate("audit")["entries"]]
+        assert {"machine": laptop.cable.host} in audited
 
 
 def compose(root: Path) -> None:
