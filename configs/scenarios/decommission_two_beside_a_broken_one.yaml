@@ -1,6 +1,6 @@
 title: Two of three nodes are decommissioned while the third cannot run its replica (R68, F153)
 story: |
-  rqlited cannot be executed on n2, and n1 and n3 are decommissioned. Each would keep restarting its
+  rqlited fails at each start on n2, and n1 and n3 are decommissioned. Each would keep restarting its
   rqlited to let n2 lead, but without either of them there is no quorum. So the leader does not step
   down. When n2 works again, n4 and n5 replace them.
 lasts: 150s
@@ -12,7 +12,7 @@ nodes:
 workload:
   - {database: shop/orders, node: n1, at: 2s, every: 250ms, until: 140s, writes: 0.7}
 faults:
-  - {remove: binary, node: n2, at: 10s, for: 70s}
+  - {fail: start, node: n2, at: 10s, times: 12, cause: port_taken}
   - {kill: rqlited, node: n2, at: 10500ms}
   - {decommission: node, node: n1, source: n1, at: 15s}
   - {decommission: node, node: n1, source: n3, at: 15s}
