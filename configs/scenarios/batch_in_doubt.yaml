@@ -1,19 +1,19 @@
 title: The response to a stand-in's batch is lost, and the state row shows the outcome (F86)
 story: |
-  n2 stands in for n1, whose node is dead. The link between them breaks while the rqlited of n1
+  n2 stands in for n1, whose node hangs. The link between them breaks while the rqlited of n1
   commits a batch of n2, so n2 gets no response. It does not send the batch again: it ends its epoch,
   sees in the state row that the batch was applied, and acknowledges the write.
 seed: 1
-lasts: 14s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}
+lasts: 18s
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 10s}
 workload:
   - {database: myapp/users, node: n1, at: 4s, writes: 1}
-  - {database: myapp/users, node: n2, at: 7s, writes: 1}
-  - {database: myapp/users, node: n2, at: 8s, writes: 1}
-  - {database: myapp/users, node: n2, at: 10s, writes: 0}
+  - {database: myapp/users, node: n2, at: 11s, writes: 1}
+  - {database: myapp/users, node: n2, at: 12s, writes: 1}
+  - {database: myapp/users, node: n2, at: 14s, writes: 0}
 faults:
-  - {kill: node, node: n1, at: 6s, back: never}
-  - {partition: both, node: n2, source: n1, at: 8002ms, for: 300ms}
+  - {pause: node, node: n1, at: 5s, for: 1m}
+  - {partition: both, node: n2, source: n1, at: 12002ms, for: 300ms}
 expect:
   - {answered: all}
   - {acknowledged: 3, database: myapp/users}
