@@ -2,9 +2,19 @@
 
 from __future__ import annotations
 
+import time
+from typing import Final
+
 import click
 
 from runtime.cli.admin import Admin, json_too, new_table, pass_admin, seconds_of
+from runtime.cli.progress import progress
+
+_NOT_REDUNDANT: Final = (
+    *("node-down", "node-unhealthy", "raft-port-blocked", "unresponsive", "no-majority", "syncing"),
+    *("under-replicated", "rebuilding"),
+)
+"""While there is a finding of these kinds, stopping a node can cost a database its quorum."""
 
 
 @click.command()
@@ -147,6 +157,28 @@ def decommission(admin: Admin, peer: str | None, *, undo: bool) -> None:
     When it has none left, it can be stopped and retired."""
     answer = admin.request("decommission", peer=peer, undo=undo)
     admin.show(answer, answer["detail"])
+
+
+@node.command()
+@click.option("--timeout", default="10m", show_default=True, help="Then it fails, and says why.")
+@json_too
+@pass_admin
+def wait(admin: Admin, timeout: str) -> None:
+    """Wait until all nodes are up and all databases have their replicas.
+
+    Run it before you stop a node for a restart or an upgrade."""
+    deadline = time.monotonic() + seconds_of("--timeout", timeout, 0.001, 86400)
+    with progress("Waiting for nodes and replicas"):
+        while True:
+            problems = admin.request("cluster status")["problems"]
+            left = [one["text"] for one in problems if one["kind"] in _NOT_REDUNDANT]
+            if not left:
+                break
+            if time.monotonic() >= deadline:
+                raise click.ClickException(f"do not stop a node yet: {' '.join(left)}")
+            time.sleep(0.25)
+    detail = "All nodes are up, and all databases have their replicas."
+    admin.show({"detail": detail}, detail)
 
 
 @click.group()

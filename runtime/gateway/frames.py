@@ -14,6 +14,7 @@ import cbor2
 from attrs import field, frozen
 
 from protocol.wire import structure
+from protocol.wire.versions import OLDEST
 from runtime.gateway.worker_config import TokenKey, WorkerConfig
 from runtime.machine.quota import AppLimits, Full
 
@@ -58,6 +59,9 @@ class Key:
 @frozen
 class Lease:
     """The node is alive. The worker answers with :class:`Alive`."""
+
+    protocol: int = OLDEST
+    """The active protocol version (P75)."""
 
 
 @frozen

@@ -376,6 +376,7 @@ class Worker:
         parts.gates.renew()
         match frame:
             case Lease():
+                parts.gates.protocol = frame.protocol
                 self._channel.send(Alive(parts.gates.worker))
             case Gate():
                 if parts.gates.update(frame):

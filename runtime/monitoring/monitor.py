@@ -229,8 +229,7 @@ class Monitor:
     def problems(self) -> list[Finding]:
         """What the runtime of this node finds, beside the engine's findings."""
         found = [*status.of_monitors(self._about())]
-        found += [one for part in self.findings for one in part()]
-        return found + status.unreadable_limits(self._directory)
+        return found + [one for part in self.findings for one in part()]
 
     async def problems_elsewhere(self) -> list[Finding]:
         """What only other nodes know to be wrong. A node stays live for some time after its last

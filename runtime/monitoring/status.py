@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Iterator, Mapping
-from pathlib import Path
 from typing import Any
 
 import attrs
@@ -103,15 +102,3 @@ def of_monitors(about: Mapping[str, Any]) -> Iterator[Finding]:
         yield Finding("warning", "certificate", about["tls"]["problem"])
     for text in about["full"]:
         yield Finding("warning", "quota-reached", text)
-
-
-OLD_LIMITS = "applications.json"
-
-
-def unreadable_limits(data_dir: Path) -> list[Finding]:
-    """While there is one, size limits may be missing, so histories must not be bounded (F308)."""
-    then = "Check torpor app list, set what is missing with torpor app set, and delete the file."
-    unread = Finding(
-        "warning", "limits-unreadable", f"{data_dir / OLD_LIMITS} cannot be read", then
-    )
-    return [unread] if (data_dir / OLD_LIMITS).exists() else []

@@ -59,12 +59,10 @@ from runtime.machine.ports import Ports
 from runtime.machine.quota import AT_ITS_LIMIT, Quota
 from runtime.machine.reserve import DiskReserve
 from runtime.migrations.store import SetStore
-from runtime.monitoring import status
 from runtime.monitoring.health import Consumption, live
 from runtime.monitoring.monitor import Monitor
 from runtime.monitoring.peer_query import PeerQuery
 from runtime.monitoring.raft_ports import ProbePort, RaftPorts
-from runtime.node import legacy_limits
 from runtime.node.audit import AuditLog
 from runtime.node.control import Control
 from runtime.node.driver import Driver, monotonic
@@ -326,8 +324,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
 
     def history_limit(app: str) -> int:
         default = settings.database.max_size_per_app
-        limit = quotas.history_limit(engine.state, monotonic(), app, default)
-        return 0 if status.unreadable_limits(data_dir) else limit
+        return quotas.history_limit(engine.state, monotonic(), app, default)
 
     def stored() -> int:
         return monitors.sizes.total
@@ -389,6 +386,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         Consumption(data_dir, supervisor.resources),
         about,
     )
+    gateway.protocol = lambda: engine.state.versions.written
     gateway.served = monitor.usage.served
     logs.name_nodes(monitor.names.shown)
     metrics = None
@@ -533,11 +531,9 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         )
     record = recorder.record if recorder is not None else None
     driver = Driver(engine, means.store, executor.run_effects, record=record)
-    legacy_limits.migrate(data_dir, means.store)
     rows = means.store.rows()
-    new = all(key.startswith("limit/") for key, _ in rows)
     # The first input, before any other can come.
-    driver.feed(Boot(0, os.urandom(32), rows, found=new and not means.joined))
+    driver.feed(Boot(0, os.urandom(32), rows, found=not rows and not means.joined))
     known = len(
         {
             means.identity.peer,

@@ -64,12 +64,14 @@ async def cluster(
     hibernation_timeout: str = "60s",
     roomy: bool = False,
     founded: bool = False,
+    replayed: bool = True,
     each: Sequence[dict[str, Any]] = (),
     **overrides: dict[str, Any],
 ) -> AsyncGenerator[list[World]]:
     """``size`` nodes that see each other as live, and whose listening is over (P61). ``roomy``: the
     first one has the most room, and so founds every database. ``each``: more settings, node by node.
-    ``founded``: ``torpor init`` has run on ``node0/data``."""
+    ``founded``: ``torpor init`` has run on ``node0/data``. ``replayed``: False if nodes run another
+    release, whose recordings this one cannot replay."""
     replicas = max(one for one in REPLICA_COUNTS if one <= size)
     database = {"replication_factor": replicas} | overrides.pop("database", {})
     async with AsyncExitStack() as stack:
@@ -111,7 +113,7 @@ async def cluster(
         ):  # who joined last may have been seen by all, and not yet have reported so itself
             await _until_nodes(one, lambda views: all(it["eligible"] for it in views))
         yield running
-    for node in running:
+    for node in running if replayed else ():
         replays(node)
 
 

@@ -115,7 +115,7 @@ def changed(frame: frames.Frame, *fields: object) -> bytes:
         cbor2.dumps([99]),
         cbor2.dumps([-1]),
         cbor2.dumps(["Lease"]),
-        changed(frames.Lease(), 1),
+        changed(frames.Lease(), 1, 1),
         changed(frames.Forget("i"), 5),
         changed(ROUTED, *PARTS[:-1], [["p", "g"]]),
         changed(ROUTED, *PARTS[:-1], [["p", "g", "text"]]),

@@ -84,14 +84,14 @@ class World:
             self.settings[section] = self.settings.get(section, {}) | values
         write_settings(self.config, self.settings)
 
-    async def start(self, *arguments: str) -> None:
+    async def start(self, *arguments: str, start: Any = fork) -> None:
         """The node again, after its end."""
         reading, writing = os.pipe()
         # A node that logs faster than a busy test reads would wait for it: not what these stories
         # are about.
         fcntl.fcntl(writing, fcntl.F_SETPIPE_SZ, 1 << 20)
         try:
-            coming = spawned(self.config, *arguments, data=self.data, stderr=writing, start=fork)
+            coming = spawned(self.config, *arguments, data=self.data, stderr=writing, start=start)
             self.nursery.start_soon(self._read, reading)
             self.node = await self._stack.enter_async_context(coming)
             self.peer = self.node.status()["node_id"]

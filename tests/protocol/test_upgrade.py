@@ -9,11 +9,12 @@ import pytest
 from attrs import evolve, frozen
 
 from protocol import inputs as ip
+from protocol import node, turn
 from protocol.cluster import liveness
 from protocol.limits import REFUSAL_SHOWN, SECOND
 from protocol.report import views
 from protocol.turn import Turn
-from protocol.wire import codec, structure
+from protocol.wire import codec, messages, rows, structure
 from protocol.wire.versions import OLDEST, Since
 from sim.world.releases import NEW, RELEASES, installed
 from tests.protocol.several import Several
@@ -114,6 +115,48 @@ def test_P75_the_heartbeat_of_a_later_release_is_read() -> None:
     envelope = cbor2.loads(codec.encode(beat))
     envelope[2] += [{"not": "known yet"}, [1, 2]]
     assert codec.decode(cbor2.dumps(envelope)) == beat
+
+
+# --- a message and a row that the new release has added -------------------------------------------
+
+
+@pytest.fixture
+def upgraded(monkeypatch: pytest.MonkeyPatch) -> Several:
+    """Three nodes of a release in which ``DecommissionOrder`` and ``Retired`` are new."""
+    for module in (node, turn):
+        monkeypatch.setattr(module, "NEWEST", NEW)
+    for kind in (messages.DecommissionOrder, rows.Retired):
+        monkeypatch.setattr(kind, "SINCE", NEW, raising=False)
+    world = cluster()
+    install(world, "new", "p1", "p2", "p3")
+    return world
+
+
+def test_P75_a_new_message_is_sent_only_once_its_version_is_active(upgraded: Several) -> None:
+    upgraded.command("p1", ip.Decommission, peer="p2")
+    upgraded.command("p1", ip.FinalizeUpgrade)
+    upgraded.run(SECOND)
+    assert "DecommissionOrder" not in dict(upgraded.sent)
+    upgraded.command("p1", ip.Decommission, peer="p2")
+    upgraded.run(SECOND)
+    assert upgraded.state("p2").decommissioning
+
+
+def test_P75_a_new_message_counts_only_on_a_node_that_has_prepared_it(upgraded: Several) -> None:
+    order = messages.DecommissionOrder(True)
+    upgraded.partition("p1")
+    upgraded.step("p1", ip.Received, sender="p2", message=order)
+    assert not upgraded.state("p1").decommissioning
+    upgraded.command("p1", ip.FinalizeUpgrade)
+    assert upgraded.state("p1").versions[-2:] == (NEW, OLDEST)
+    upgraded.step("p1", ip.Received, sender="p2", message=order)
+    assert upgraded.state("p1").decommissioning
+    assert upgraded.state("p1").versions.active == NEW
+
+
+def test_P75_a_new_row_is_never_stored_before_its_version_is_active(upgraded: Several) -> None:
+    with pytest.raises(AssertionError, match="retired/p9 is newer than version"):
+        Turn(upgraded.state("p1"), upgraded.now).write("retired/p9", rows.Retired("p9"))
 
 
 # --- a class as three releases have it ------------------------------------------------------------

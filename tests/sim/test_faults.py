@@ -20,7 +20,12 @@ from sim.world.trace import Trace
 
 ROOT = Path(__file__).parent.parent.parent
 EACH = [(verb, target) for verb, targets in VERBS.items() for target in targets]
-FOLLOWS = ("the node is started again", "node stops", "the operator is answered")
+FOLLOWS = (
+    "the node does not start",
+    "the node is started again",
+    "node stops",
+    "the operator is answered",
+)
 """Consequences of a fault, which appear in the story like faults."""
 THREE = Scenario(
     "a database of three replicas sleeps and wakes under its clients",

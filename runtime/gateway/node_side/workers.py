@@ -25,6 +25,7 @@ import structlog
 import trio
 from attrs import define, field
 
+from protocol.wire.versions import OLDEST
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.frames import (
     SNAPSHOT_WAIT_S,
@@ -162,6 +163,8 @@ class GatewayHost:
     """A descriptor to which workers write their log; None means our standard error."""
     served: Callable[[Served], None] = lambda _: None
     """Is called with what each worker has counted."""
+    protocol: Callable[[], int] = lambda: OLDEST
+    """Returns the active protocol version (P75)."""
     managed: Callable[[Operate | Audited], None] = lambda _: None
     """Is called with each management request, and each change for the audit log."""
     url: str = field(default="", init=False)
@@ -434,7 +437,7 @@ class GatewayHost:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(worker.write)
                 nursery.start_soon(worker.read, partial(self._on_frame, worker, slot))
-                nursery.start_soon(worker.lease, self.config.lease_s)
+                nursery.start_soon(worker.lease, self.config.lease_s, self.protocol)
                 if self._stopping.is_set():  # it started while the stop began
                     worker.process.terminate()
                 nursery.start_soon(worker.kill_when_late, self._stopping, self.config.drain_s)

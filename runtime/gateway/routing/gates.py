@@ -24,6 +24,7 @@ from typing import Final
 
 from attrs import define, field
 
+from protocol.wire.versions import OLDEST
 from runtime.gateway.frames import Gate, GateAck, Pause, Used
 
 REPORT_S: Final = 1.0
@@ -66,6 +67,9 @@ class Gates:
     clock: Callable[[], float]
     """Monotonic seconds that go on while the process is stopped. A worker that was paused for a
     minute must find that its lease is over *before* it reads its channel."""
+    protocol: int = field(default=OLDEST, init=False)
+    """The active protocol version. A worker may use no newer format in a batch, or in a request to
+    another gateway (P75)."""
     stalled: set[str] = field(factory=set[str])
     """The URLs of stalled rqlited processes whose databases other members serve (see
     ``stalls``)."""

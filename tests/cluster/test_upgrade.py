@@ -1,0 +1,197 @@
+"""A rolling upgrade of real nodes, to a release that changes a message and a stored row."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+
+import pytest
+import trio
+from attrs import define, field
+
+from protocol.wire import codec
+from runtime import __version__
+from runtime.gateway.callers.key_ring import new_key
+from runtime.node.store import FILE
+from runtime.spawned import Start, command, port_blocks, sections, write_settings
+from runtime.spawned_cluster import node_rpc
+from tests.cluster.cluster_world import cluster, joining
+from tests.formats import next_release
+from tests.formats.next_release import PROTOCOL, RELEASE
+from tests.node.command import node as run_node
+from tests.node.fork_server import fork
+from tests.node.node_world import APP, LOOK, World, event
+from torpor import AsyncClient
+
+pytestmark = [pytest.mark.real, pytest.mark.long]
+
+
+@define
+class Load:
+    """Clients that never expect an error. Each write has a key, and the client retries it."""
+
+    urls: list[str]
+    key: str
+    written: list[int] = field(factory=list[int])
+    created: list[str] = field(factory=list[str])
+    begun: int = 0
+    stopped: bool = False
+
+    def client(self, first: int) -> AsyncClient:
+        urls = self.urls[first:] + self.urls[:first]
+        return AsyncClient(APP, urls, self.key, timeout=90, retry_timeout=60)
+
+    async def write(self, first: int) -> None:
+        async with self.client(first) as client:
+            while not self.stopped:
+                number = self.begun = self.begun + 1
+                sql = "INSERT INTO t VALUES (?)"
+                await client.database("users").execute(sql, [number], idempotency_key=True)
+                self.written.append(number)
+                await trio.sleep(0.03)
+
+    async def create(self) -> None:
+        while not self.stopped:
+            name = f"t{len(self.created)}"
+            async with self.client(len(self.created) % 3) as client:
+                statements = ["CREATE TABLE t (n)", ("INSERT INTO t VALUES (?)", [name])]
+                await client.database(name).transaction(statements, idempotency_key=True)
+            self.created.append(name)
+            await trio.sleep(0.5)
+
+    async def goes_on(self, creations: int) -> None:
+        """Wait for more writes, and creations of which one may have begun already."""
+        written, created = len(self.written) + 10, len(self.created) + creations
+        with trio.fail_after(90):
+            while len(self.written) < written or len(self.created) < created:  # noqa: ASYNC110
+                await trio.sleep(LOOK)
+
+
+def of_tree(tree: Path) -> Start:
+    async def start(
+        arguments: Sequence[str], environment: Mapping[str, str], stderr: int | None
+    ) -> trio.Process:
+        return await command(arguments, {**environment, "PYTHONPATH": str(tree)}, stderr)
+
+    return start
+
+
+async def torpor(node: World, *arguments: str) -> tuple[int, str]:
+    """Run this release's command. Returns its exit code and its output."""
+    done = await trio.run_process(
+        [Path(sys.executable).with_name("torpor"), "--data-dir", node.data, *arguments],
+        capture_stdout=True,
+        capture_stderr=True,
+        check=False,
+        env=os.environ | {"COLUMNS": "200"},
+    )
+    return done.returncode, (done.stdout + done.stderr).decode()
+
+
+async def until_up(nodes: list[World], versions: list[str]) -> None:
+    """Until all nodes are up, with these versions, and none is syncing."""
+    wanted = {node.peer: (True, version) for node, version in zip(nodes, versions, strict=True)}
+    with trio.fail_after(60):
+        for node in nodes:
+            while wanted != {  # noqa: ASYNC110
+                one["peer"]: (one["eligible"], one["version"])
+                for one in await node_rpc(node.node, "nodes")
+            }:
+                await trio.sleep(LOOK)
+
+
+async def test_F465_three_nodes_are_upgraded_under_load_and_one_is_rolled_back(
+    tmp_path: Path,
+) -> None:
+    upgraded = of_tree(next_release.make(tmp_path / "next"))
+    key, digest = new_key()
+    keys = {"api_keys": [{"application": APP, "sha256": digest}]}
+    listen = [f"127.0.0.1:{block.http[0]}" for block in port_blocks(3, 1, 1)]
+    each = [{"gateway": {"listen": address}, "security": keys} for address in listen]
+    rqlite = {"heartbeat_timeout": "1s"}  # the default
+    async with cluster(
+        tmp_path, hibernation_timeout="2s", each=each, replayed=False, rqlite=rqlite
+    ) as nodes:
+        first, second, _ = nodes
+        load, versions = Load([node.node.gateway for node in nodes], key), [__version__] * 3
+
+        async def install(number: int, version: str) -> None:
+            code, text = await torpor(nodes[number], "node", "wait", "--timeout", "2m")
+            assert code == 0, text
+            assert await nodes[number].node.stop() == 0
+            if number == 2:
+                await load.goes_on(2)
+                code, text = await torpor(first, "node", "wait", "--timeout", "1ms")
+                assert code == 1
+                assert "do not stop a node yet: node2 is stopped for maintenance" in text
+            await nodes[number].start(start=upgraded if version == RELEASE else fork)
+            versions[number] = version
+            await until_up(nodes, versions)
+
+        async with load.client(0) as client:
+            await client.database("users").execute("CREATE TABLE t (n)")
+        async with trio.open_nursery() as clients:
+            clients.start_soon(load.create)
+            for number in range(3):
+                clients.start_soon(load.write, number)
+            for number in range(3):
+                await install(number, RELEASE)
+                await load.goes_on(3)
+            await install(1, __version__)
+            await load.goes_on(3)
+            assert (await torpor(second, "nodes"))[1].count(RELEASE) == 2
+            code, text = await torpor(second, "upgrade", "finalize")
+            assert code == 1
+            assert f"install Torpor {RELEASE} on these nodes first: node1 ({__version__})" in text
+            await install(1, RELEASE)
+            assert not any(node.count(event("new message")) for node in nodes)
+            before = len(load.created)
+
+            assert await torpor(first, "upgrade", "finalize") == (
+                0,
+                f"the cluster now uses protocol version {PROTOCOL}\n",
+            )
+            for node in nodes:
+                await node.until(event("new message", because=RELEASE), within=60)
+            load.stopped = True
+
+        code, text = await torpor(second, "start", "--config", str(second.config), "--check")
+        assert (code, text.count("\n")) == (2, 1)
+        assert f"Torpor {__version__} is too old for this data directory" in text
+        late = sections(tmp_path / "late", {}, log=tmp_path / "late.log") | joining(first)
+        config = write_settings(tmp_path / "late.yaml", late)
+        refused = await trio.to_thread.run_sync(run_node, config)
+        assert (refused.returncode, refused.stderr.count("\n")) == (1, 1)
+        assert f"Torpor {__version__} is too old for this cluster" in refused.stderr
+        await until_up(nodes, versions)
+        for number, node in enumerate(nodes):
+            assert "undecodable" not in (await node_rpc(node.node, "status"))["messages"]
+            async with node.client() as http:
+                with trio.fail_after(30):
+                    while (await http.get("/healthz")).json()["protocol"] != PROTOCOL:  # noqa: ASYNC110
+                        await trio.sleep(LOOK)
+            async with load.client(number) as client:
+                found = await client.database("users").query("SELECT n FROM t ORDER BY n")
+                assert [row[0] for row in found] == sorted(load.written)
+                for name in load.created[number::3]:
+                    found = await client.database(name).query("SELECT n FROM t")
+                    assert [row[0] for row in found] == [name]
+    old, new = records_by_format(first.data)
+    assert old >= before + 1
+    assert new >= 1
+
+
+def records_by_format(data: Path) -> tuple[int, int]:
+    """How many records of a store this release can read, and how many it cannot."""
+    with closing(sqlite3.connect(data / FILE)) as store:
+        rows = store.execute("SELECT value FROM rows WHERE key GLOB 'record/*'").fetchall()
+    old = 0
+    for (row,) in rows:
+        with suppress(codec.CodecError):
+            codec.decode_row(row)
+            old += 1
+    return old, len(rows) - old

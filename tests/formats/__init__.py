@@ -1,0 +1,25 @@
+"""What each release has written, and every later one must read (P75).
+
+``python -m tests.formats`` writes a folder that is named after the release:
+
+- ``declarations.json``: the fields of all that is sent or stored (:mod:`.declarations`).
+- ``messages.json``: one message or row of each tag, as bytes and by field (:mod:`.samples`).
+- ``node.tar.gz``: a data directory and its bucket. Their keys were made for it, and open nothing
+  else (:mod:`.directory`).
+- ``*.writes``: a history segment from that directory, and in ``segment.json`` what it says.
+
+:mod:`.next_release` makes a following release, for the test of a rolling upgrade.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+HERE: Final = Path(__file__).parent
+ROOT: Final = HERE.parents[1]
+
+
+def releases() -> list[Path]:
+    """The folder of each release."""
+    return sorted(path.parent for path in HERE.glob("*/declarations.json"))

@@ -1,0 +1,39 @@
+"""Writes the fixtures of this release. See the package's docstring."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import trio
+
+from protocol.wire.versions import NEWEST
+from runtime import __version__
+from tests.formats import HERE, ROOT, declarations, directory, samples
+
+
+def _write(path: Path, entries: dict[str, object]) -> None:
+    """One line for each entry, so that a diff is readable."""
+    lines = (f"{json.dumps(key)}: {json.dumps(value)}" for key, value in entries.items())
+    path.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+
+
+def main() -> None:
+    if f"## [{__version__}] - Unreleased" not in (ROOT / "CHANGELOG.md").read_text("utf-8"):
+        sys.exit(f"{__version__} is released, so its fixtures stay: begin the next version first")
+    with TemporaryDirectory() as scratch:
+        new = Path(scratch) / "fixtures"
+        new.mkdir()
+        _write(new / "declarations.json", {"protocol": NEWEST, **declarations.as_of(NEWEST)})
+        _write(new / "messages.json", samples.of_each_tag())
+        trio.run(directory.make, Path(scratch) / "node", new)
+        shutil.rmtree(HERE / __version__, ignore_errors=True)
+        shutil.copytree(new, HERE / __version__)
+    print(f"wrote tests/formats/{__version__}/")
+
+
+if __name__ == "__main__":
+    main()
