@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +25,7 @@ from runtime.spawned_cluster import node_rpc
 from tests.cluster.cluster_world import SharedCluster, die, shared_cluster, until_heard
 from tests.gateway.gateway_world import NO_TLS, kind_of
 from tests.node.node_world import until_asleep
-from torpor import Admin, Client, Conflict, Database, Forbidden, Refused, Transaction, Unavailable
+from torpor import Admin, Client, Conflict, Database, Forbidden, Refused, TorporError, Transaction, Unavailable
 from torpor.managed import MigrationStatus
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -79,6 +80,15 @@ class Fleet:
         """Tenants with schema 1 that hibernate. A fork starts no rqlited, so this is quick."""
         with ThreadPoolExecutor(4) as several:
             list(several.map(self.database("old").fork, names))
+
+    def wake(self, *names: str) -> None:
+        def is_awake(name: str) -> bool:
+            with suppress(Unavailable):  # a slow start goes on
+                return bool(self.admin().wake(name))
+            return False
+
+        for name in names:
+            until(partial(is_awake, name))
 
     def write(self, *scripts: str) -> Path:
         for file in self.folder.glob("*.sql"):
@@ -233,8 +243,7 @@ def test_P72_a_client_gets_no_older_schema_than_it_names(fleet: Fleet, tmp_path:
 
 def test_R95_a_failure_pauses_the_rollout_and_an_undo_keeps_later_writes(fleet: Fleet) -> None:
     fleet.add("t-1", "t-2", "t-3")
-    for name in ("t-1", "t-2", "t-3"):
-        fleet.admin().wake(name)
+    fleet.wake("t-1", "t-2", "t-3")
     # The rehearsal cannot see this row, and the migration has to wait for it.
     with ThreadPoolExecutor(1) as thread, fleet.database("t-2").begin() as transaction:
         transaction.execute(DUPLICATE)
@@ -291,7 +300,7 @@ def test_P73_pushes_are_ordered_and_what_was_pushed_cannot_change(fleet: Fleet) 
     with Admin([fleet.url(0)], fleet.cluster.nodes[0].key) as other_application:
         assert other_application.list_migrations() == ()
     key = new_key(fleet.cluster, "torpor-system")
-    with Client(None, [fleet.url(0)], key) as impostor, pytest.raises(Forbidden):
+    with pytest.raises(Forbidden, match="reserved"), Client(None, [fleet.url(0)], key) as impostor:
         impostor.database("migrations").query("SELECT * FROM sets")
 
 
@@ -319,6 +328,7 @@ def test_R95_a_fleet_arrives_under_load_although_a_node_is_killed(
     fleet.database(broken).execute("DELETE FROM users WHERE id = 2")
 
     busy, stop = [names[0], broken, names[-1]], threading.Event()
+    fleet.wake(*busy, names[1])
 
     def load(name: str) -> int:
         client = Client(fleet.app, [fleet.url(here), fleet.url(there)], fleet.key, retry_timeout=40)
@@ -332,19 +342,19 @@ def test_R95_a_fleet_arrives_under_load_although_a_node_is_killed(
     with ThreadPoolExecutor(len(busy) + 1) as threads:
         writers = [threads.submit(load, name) for name in busy]
         try:
-            fleet.admin(here).wake(names[0])
             blocker = fleet.database(names[1], here).begin()
             blocker.execute("DELETE FROM orders WHERE 0")
             push = threads.submit(fleet.torpor, "push", "--eager", "--no-wait", node=here)
             hold(blocker, lambda: fleet.status(here).wave == "ten")
             push.result()
             fleet.cluster.run(die, nodes[victim])
-            blocker.rollback()
+            with suppress(TorporError):  # the transaction may have been on that node
+                blocker.rollback()
             until(lambda: fleet.status(here).state != "rolling", 60 + 2 * tenants)
             print(f"rollout of {tenants}: {time.monotonic() - began:.1f} s")
         finally:
             stop.set()
-            fleet.cluster.run(nodes[victim].start)
+    fleet.cluster.run(nodes[victim].start)
     fleet.cluster.run(until_heard, nodes)
     status = fleet.status(victim)
     assert (status.state, status.current, status.failures) == ("done", tenants, ())

@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -224,5 +224,5 @@ class SchemaGate:
         (outcome,) = reply.outcomes
         if outcome.error is not None and "no such table" not in outcome.error.detail:
             raise ApiError(outcome.error.type, outcome.error.detail)
-        rows = orjson.loads(outcome.results[0].json())["rows"] if outcome.results else []
+        rows: list[Any] = orjson.loads(outcome.results[0].json())["rows"] if outcome.results else []
         return (rows[0][0], rows[0][1]) if rows else (0, "")
