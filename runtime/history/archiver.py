@@ -230,7 +230,11 @@ class Archiver:
         if (files := self._files(internal, incarnation, number)) is None:
             await self.link(incarnation)
         else:
-            archived = max(archived, await self._applied(files))
+            # A sleep without a seal takes no snapshot, but archives what was applied.
+            earlier = await self.thread(
+                lambda: self.history(incarnation).timeline().archived(number)
+            )
+            archived = max(archived, earlier, await self._applied(files))
             await self.archive(internal, incarnation, number, archived, False)
             if files.raft_log_bytes:
                 last_write = await self.thread(_last_write, files, archived)

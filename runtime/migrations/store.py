@@ -120,7 +120,7 @@ class SetStore:
                         sql = "SELECT revision, sets FROM sets WHERE app = ?"
                         rows = await self._rows(sql, app) if app in found else []
                         self._adopt(app, *(rows[0] if rows else ("", "[]")))
-            except (ApiError, msgspec.MsgspecError) as error:
+            except (ApiError, msgspec.MsgspecError, TypeError) as error:  # an operator may edit it
                 self._source = None
                 self._error = error.detail if isinstance(error, ApiError) else str(error)
                 detail = f"the migration sets cannot be read: {self._error}"

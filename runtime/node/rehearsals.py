@@ -34,7 +34,7 @@ from msgspec.structs import replace
 from protocol.ids import Peer
 from protocol.replica import bootstrap
 from protocol.state.node import NodeState
-from protocol.wire.records import Record, Version
+from protocol.wire.records import Record, Version, initial_record
 from runtime.gateway.file_stat import is_sealed
 from runtime.gateway.sandbox.child import STARTS_S
 from runtime.gateway.sandbox.framing import LENGTH, framed
@@ -425,7 +425,11 @@ class Rehearsals:
     async def _build(self, record: Record, path: Path) -> None:
         """Write the database with all acknowledged writes."""
         replica = self._state.replicas.get(record.incarnation)
-        never_ran = record.phase == "hibernating" and replica and bootstrap.pending(replica)
+        # The replica alone does not show it: the others may have run while this node was down.
+        is_new = record.version == initial_record(record.creation).version
+        never_ran = (
+            is_new and record.phase == "hibernating" and replica and bootstrap.pending(replica)
+        )
         position = record.generation.start
         if not never_ran:
             position = await self._histories.resolve(record.incarnation)

@@ -144,6 +144,9 @@ class Rollouts:
         except Rejected as rejected:
             log.warning("wave interrupted", app=app, match=one.match, because=str(rejected))
             await trio.sleep(_RETRY_S)
+        except Exception:  # it would end this node, and then each of its successors
+            log.exception("wave failed", app=app, match=one.match)
+            await trio.sleep(UNAVAILABLE_S)
         finally:
             self._running.remove((app, one.match))
 
@@ -194,9 +197,10 @@ class Rollouts:
 
     async def _restore(self, one: MigrationSet, record: Record) -> str:
         """The schema is read anew: another node may have restored the database meanwhile."""
-        if (record_now := self._state.records.get(record.incarnation)) is None:
+        record = self._state.records.get(record.incarnation, record)
+        found = next(iter((await self._rehearsals.run([record], [])).databases), None)
+        if found is None:  # it was dropped
             return ""
-        (found,) = (await self._rehearsals.run([record_now], [])).databases
         if found.number is None:
             raise Rejected(found.error, "unavailable")
         if found.number <= one.previous:

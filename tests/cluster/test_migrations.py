@@ -25,7 +25,18 @@ from runtime.spawned_cluster import node_rpc
 from tests.cluster.cluster_world import SharedCluster, die, shared_cluster, until_heard
 from tests.gateway.gateway_world import NO_TLS, kind_of
 from tests.node.node_world import until_asleep
-from torpor import Admin, Client, Conflict, Database, Forbidden, Refused, TorporError, Transaction, Unavailable
+from tests.sql import hrana
+from torpor import (
+    Admin,
+    Client,
+    Conflict,
+    Database,
+    Forbidden,
+    Refused,
+    TorporError,
+    Transaction,
+    Unavailable,
+)
 from torpor.managed import MigrationStatus
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -113,8 +124,8 @@ class Fleet:
     def schemas(self) -> dict[int, int]:
         return {one.number: one.databases for one in self.status().schemas}
 
-    def wakes(self) -> dict[str, int]:
-        node, which = self.cluster.nodes[0].node, {"app": self.app, "prefix": "t-"}
+    def wakes(self, at: int = 0) -> dict[str, int]:
+        node, which = self.cluster.nodes[at].node, {"app": self.app, "prefix": "t-"}
         found = self.cluster.run(node_rpc, node, "database list", **which)
         return {one["name"]: one["wakes"] for one in found}
 
@@ -178,8 +189,19 @@ def test_P72_every_way_to_send_sql_finds_the_newest_schema(fleet: Fleet) -> None
     as_it_is = fleet.database("t-cold", schema="any")
     assert as_it_is.query("SELECT * FROM users", wake=True).columns == ("id", "email")
     before = as_it_is.position()
-    fleet.admin().sleep("t-cold")
-    fleet.cluster.run(until_asleep, fleet.cluster.nodes, "t-cold", app=fleet.app, sealed=True)
+
+    def is_sealed() -> bool:
+        fleet.wake("t-cold")
+        fleet.admin().sleep("t-cold")
+        with suppress(AssertionError):  # on a busy machine, a member may stop too late for a seal
+            return bool(
+                fleet.cluster.run(
+                    until_asleep, fleet.cluster.nodes, "t-cold", fleet.app, sealed=True
+                )
+            )
+        return False
+
+    until(is_sealed)
     with Client(fleet.app, [fleet.url(1)], new_key(fleet.cluster, fleet.app, "read")) as reader:
         assert reader.database("t-cold").query(PLAN, max_stale=60).scalar() == "free"
     for node in range(3):
@@ -225,6 +247,13 @@ def test_P72_a_client_gets_no_older_schema_than_it_names(fleet: Fleet, tmp_path:
     for schema, problem in (("2", "schema-behind"), ("two", "bad-request")):
         reply = fleet.post("/v1/transaction/step", step, **{"X-Torpor-Schema": schema})
         assert kind_of(reply) == problem
+    with (
+        hrana.Socket(
+            fleet.url(2), "t-imported", fleet.key, headers=[(b"x-torpor-schema", b"2")]
+        ) as socket,
+        pytest.raises(hrana.Failed, match="needs schema 2"),
+    ):
+        socket.run("SELECT * FROM users")
     fleet.torpor("resume")
     needs_two.execute("UPDATE users SET plan = 'paid'", idempotency_key="unused")
     assert [*needs_two.query("SELECT id, plan FROM users").rows] == [(1, "paid")]
@@ -304,7 +333,9 @@ def test_P73_pushes_are_ordered_and_what_was_pushed_cannot_change(fleet: Fleet) 
         impostor.database("migrations").query("SELECT * FROM sets")
 
 
-@pytest.mark.parametrize("tenants", [14, pytest.param(1000, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "tenants", [14, pytest.param(1000, marks=[pytest.mark.long, pytest.mark.timeout(3600)])]
+)
 def test_R95_a_fleet_arrives_under_load_although_a_node_is_killed(
     fleet: Fleet, tenants: int
 ) -> None:
@@ -350,11 +381,16 @@ def test_R95_a_fleet_arrives_under_load_although_a_node_is_killed(
             fleet.cluster.run(die, nodes[victim])
             with suppress(TorporError):  # the transaction may have been on that node
                 blocker.rollback()
+            for name in names[11:13]:  # in the last wave
+                until(lambda: fleet.wakes(here)[name], 120)  # noqa: B023
+                fleet.cluster.run(until_asleep, [nodes[here], nodes[there]], name, fleet.app)
+            assert fleet.status(here).unknown == 0
+            assert [fleet.wakes(here)[name] for name in names[11:13]] == [1, 1], "status woke them"
+            fleet.cluster.run(nodes[victim].start)
             until(lambda: fleet.status(here).state != "rolling", 60 + 2 * tenants)
             print(f"rollout of {tenants}: {time.monotonic() - began:.1f} s")
         finally:
             stop.set()
-    fleet.cluster.run(nodes[victim].start)
     fleet.cluster.run(until_heard, nodes)
     status = fleet.status(victim)
     assert (status.state, status.current, status.failures) == ("done", tenants, ())

@@ -7,6 +7,7 @@ import itertools
 import json
 import socket
 import ssl
+from collections.abc import Sequence
 from typing import Any
 
 import apsw
@@ -100,7 +101,12 @@ class Socket:
     """A WebSocket. With a ``key``, it has said hello and opened stream 1."""
 
     def __init__(
-        self, gateway: str, name: str, key: str = "", tls: ssl.SSLContext | None = None
+        self,
+        gateway: str,
+        name: str,
+        key: str = "",
+        tls: ssl.SSLContext | None = None,
+        headers: Sequence[tuple[bytes, bytes]] = (),
     ) -> None:
         url = httpx.URL(gateway)
         self.raw = socket.create_connection((url.host, url.port or 0), timeout=60)
@@ -108,7 +114,12 @@ class Socket:
             self.raw = tls.wrap_socket(self.raw, server_hostname=url.host)
         self._frames = wsproto.WSConnection(wsproto.ConnectionType.CLIENT)
         self._ids = itertools.count()
-        self.write(events.Request(url.host, f"/db/{name}/", subprotocols=["hrana3", "hrana2"]))
+        versions = ["hrana3", "hrana2"]
+        self.write(
+            events.Request(
+                url.host, f"/db/{name}/", extra_headers=[*headers], subprotocols=versions
+            )
+        )
         accepted = self.event()
         assert isinstance(accepted, events.AcceptConnection), accepted
         assert accepted.subprotocol == "hrana3"

@@ -41,7 +41,7 @@ from runtime.gateway.api.hrana.stream import (
     error_entry,
 )
 from runtime.gateway.callers.authentication import Callers
-from runtime.gateway.calls import Call, Caller, by_name, checked
+from runtime.gateway.calls import SCHEMA, Call, Caller, by_name, checked
 from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.sandboxes import Slots
 
@@ -152,14 +152,18 @@ class Sockets:
             database = http.database_of(name, given, self.runs.config.domain)
         except ApiError as problem:
             database = problem
-        return Socket(self, database, version)
+        return Socket(self, database, version, [one for one in headers if one[0] == SCHEMA])
 
 
 class Socket:
     """The streams of one connection. ``database``: its name, or why the handshake has named none.
-    Clients show that better as the response to their hello."""
+    Clients show that better as the response to their hello. ``headers``: those of the handshake
+    that hold for each request."""
 
-    def __init__(self, shared: Sockets, database: str | ApiError, version: int) -> None:
+    def __init__(
+        self, shared: Sockets, database: str | ApiError, version: int, headers: Headers
+    ) -> None:
+        self._headers = headers
         self.subprotocol = f"hrana{version}"
         self.application = ""
         """Empty until the client is authenticated."""
@@ -378,7 +382,12 @@ class Socket:
             answers.append(error if passing else problem)
             opened.entries = iter([error_entry(error)])  # in case it was to open a cursor
 
-        scope = {"path": http.SOCKET, "method": "SOCKET", "headers": (), "query_string": b""}
+        scope = {
+            "path": http.SOCKET,
+            "method": "SOCKET",
+            "headers": self._headers,
+            "query_string": b"",
+        }
         await shared.serve(scope, identify, send_error)
         if isinstance(answers[0], Exception):
             raise answers[0]
