@@ -72,7 +72,6 @@ async def test_every_endpoint_is_described_with_its_problems() -> None:
             assert {problems.ApiError(kind).status for kind in kinds} == {int(status)}
             documented |= set(kinds)
     assert problems.TYPES - documented == {
-        "not-found",
         "method-not-allowed",
         "not-leading",
     }, "beside these, each is said somewhere"

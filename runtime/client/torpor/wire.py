@@ -71,7 +71,7 @@ def wire(
     key: str,
     tls: ssl.SSLContext | None,
     connections: int,
-    schema: int | Literal["any"] | None,
+    schema: int | Literal["any"] | None = None,
 ) -> Wire:
     """Raises ValueError for a key in the wrong format. Loading the system's certificates takes 50
     ms, so it is only done when TLS is used."""
