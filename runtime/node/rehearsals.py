@@ -50,7 +50,7 @@ from runtime.transport import bounds
 from runtime.transport.network import Network, PeerRejected, PeerUnreachable
 
 SANDBOXES: Final = max(1, (os.cpu_count() or 1) // 2)
-"""How many one job has. The other cores are for clients."""
+"""How many the jobs of one application have together. The other cores are for clients."""
 _PROCESS: Final = "runtime.gateway.session.rehearsal"
 _PIECE: Final = bounds.REQUEST_BYTES // 2
 _FINDING_BYTES: Final = 16 << 10
@@ -199,6 +199,10 @@ class Rehearsals:
         self._network, self._run_of, self._live = network, run_of, live
         self._limits, self._tasks = limits, tasks
         self._jobs: dict[tuple[Peer, str], _Job] = {}
+        self._slots = defaultdict[tuple[str, bool], trio.CapacityLimiter](
+            lambda: trio.CapacityLimiter(SANDBOXES)
+        )
+        """By application, and by whether a job has migrations: a status does not wait for them."""
         self._idle: dict[str, _Sandbox] = {}
         """By application."""
         self._numbers: dict[str, tuple[Version, Finding]] = {}
@@ -334,12 +338,16 @@ class Rehearsals:
                 count = min(SANDBOXES, len(order.databases)) if order.plan.migrations else 1
                 async with trio.open_nursery() as nursery:
                     for _ in range(max(1, count)):
-                        nursery.start_soon(self._work, order, job.progress)
+                        nursery.start_soon(self._work_in_slot, order, job.progress)
             except Exception:  # it must not end the node; the requester tries other members
                 log.exception("rehearsal failed")
             job.done.set()
             await trio.sleep_forever()
         del self._jobs[key]
+
+    async def _work_in_slot(self, order: _Order, progress: _Progress) -> None:
+        async with self._slots[order.app, bool(order.plan.migrations)]:
+            await self._work(order, progress)
 
     async def _work(self, order: _Order, progress: _Progress) -> None:
         """Take databases from the order, until it has none left."""

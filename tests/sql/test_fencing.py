@@ -216,11 +216,16 @@ def test_F464_a_follower_that_has_missed_the_last_batch_is_not_read_after_its_el
 def test_F464_a_new_leader_that_no_member_confirms_does_not_write(
     three: SharedCluster, counter: Counter
 ) -> None:
-    _, _, others = counter("unanswered")
-    others.run(COUNT, COUNT)
-    three.run(elect, others.nodes[0], "unanswered")
-    refused = others.post("database/exec", sql=INCREMENT).json()
-    assert "confirms that the new leader has every write" in refused["detail"]
+    database, _, others = counter("unanswered")
+    stale = others.nodes[0]
+    database.run(INCREMENT)
+    miss_a_batch(three, "unanswered", stale)
+    with closing(Database([stale], "unanswered")) as elected:
+        elected.run(COUNT)
+        three.run(elect, stale, "unanswered")
+        with pytest.raises(Problem, match="unavailable"):
+            elected.run(INCREMENT)
+    assert database.must("database/query", sql=COUNT, consistency="none")["items"] == [{"n": 1}]
 
 
 def test_rule_11_a_leader_that_was_frozen_gives_no_old_rows(
