@@ -18,7 +18,7 @@ import trio
 from runtime.machine.directories import Directories
 from runtime.rqlited import raft
 from runtime.rqlited.tls import server_name
-from tests.cluster.cluster_world import SharedCluster, shared_cluster, until_heard, until_leader
+from tests.cluster.cluster_world import SharedCluster, shared_cluster, until_leader
 from tests.node.node_world import APP, Line, World, event
 from tests.sql.database import Database, Problem, Session
 from tests.sql.hrana import Stream
@@ -154,17 +154,13 @@ def test_F464_a_member_that_has_missed_a_batch_applies_later_ones_and_is_not_rea
 def test_rule_7_a_stand_in_waits_until_its_replica_has_its_own_batches(
     three: SharedCluster, counter: Counter, name: str
 ) -> None:
-    """The leader's node is killed, and its rqlited goes on leading."""
+    """The leader's gateway cannot be reached, and its rqlited goes on leading."""
     _, leader, others = counter(name)
-    three.run(leader.killed)
-    try:
-        others.run(INCREMENT)
-        with ThreadPoolExecutor(4) as threads:
-            list(threads.map(others.run, [INCREMENT] * 39))
-        assert (others.run(COUNT) == [(40,)]) == (name == "position")
-    finally:
-        three.run(leader.start)
-        three.run(until_heard, three.nodes)
+    increment = f"{INCREMENT} /* cannot reach {leader.peer} */"
+    others.run(increment)
+    with ThreadPoolExecutor(4) as threads:
+        list(threads.map(others.run, [increment] * 39))
+    assert (others.run(COUNT) == [(40,)]) == (name == "position")
 
 
 @pytest.mark.parametrize("name", ["settling", "without-settling"])

@@ -60,7 +60,10 @@ def between_gateways() -> None:
     send, lost, late = Forwarding.send, set(), set()
 
     async def faulty_send(self, hops, call):
-        if b'"unanswered' in call.body and call.endpoint == "position":
+        for hop in [hop for hop in hops if f"cannot reach {hop.peer}".encode() in call.body]:
+            self.hops.avoid(hop)
+            hops = tuple(other for other in hops if other != hop)
+        if not hops or (b'"unanswered' in call.body and call.endpoint == "position"):
             raise NotEntered(ApiError("unavailable", "the test has cut the connection"))
         loses, delays = (fault in call.body for fault in (b"lose the response", b"delay the run"))
         if not (loses or delays) or call.request_id in lost:
