@@ -147,7 +147,7 @@ def test_R70_a_cluster_is_managed_from_a_machine_that_is_no_node(
     ca.write_text(AUTHORITY.certificate())
     login = ("login", three.urls[1], "--ca", str(ca))
     assert "torpor login" in torpor("status", code=2).output
-    assert "CERTIFICATE" in torpor(*login[:2], input=three.operator, code=2).output
+    assert "--ca" in torpor(*login[:2], input=three.operator, code=2).output
     assert "not known" in torpor(*login, input=three.operator + "x", code=2).output
     assert "unencrypted" in torpor("login", "http://db.example", input="k", code=2).output
     assert not saved.exists()
