@@ -25,7 +25,7 @@ WHY_REPLICA_COUNTS: Final = (
     "a database has 1, 3 or 5 replicas: an even number survives no more failures than the odd "
     "number below it, and more than 5 slow down every write"
 )
-REFUSAL_SHOWN: Final = 600 * SECOND
+MISMATCH_SHOWN: Final = 600 * SECOND
 """How long the status names a node that could not join because of its version (P75)."""
 KNOWN_NODES: Final = 250
 """Nodes that one cluster counts."""

@@ -21,7 +21,7 @@ from protocol.state.node import NodeState, Refused
 from protocol.turn import Turn
 from protocol.wire import codec
 from protocol.wire.messages import Message
-from protocol.wire.versions import UNKNOWN, ClusterVersion, Versions, refusal
+from protocol.wire.versions import UNKNOWN, ClusterVersion, Versions, mismatch
 
 KEY = "version"
 """Of the row :class:`ClusterVersion`."""
@@ -29,7 +29,7 @@ KEY = "version"
 
 def load(turn: Turn, rows: list[ClusterVersion], founds: bool) -> None:
     """At boot. A new cluster begins at the newest version. The driver has checked the row with
-    :func:`protocol.wire.versions.directory_refusal`."""
+    :func:`protocol.wire.versions.directory_mismatch`."""
     state = turn.state
     state.versions = own = Versions(state.config.release, *state.config.protocols)
     if rows:
@@ -66,11 +66,11 @@ def admits(turn: Turn, sender: Peer, theirs: Versions) -> bool:
     """Whether to accept a heartbeat that announces ``theirs``. If so, adopt its versions. If this
     node is the one that does not fit, it stops."""
     state = turn.state
-    if reason := refusal(state.versions, theirs):
+    if reason := mismatch(state.versions, theirs):
         turn.decide("version refused", None, reason, "P75", peer=sender)
         turn.act(Halt(reason))
         return False
-    if reason := refusal(theirs, state.versions):
+    if reason := mismatch(theirs, state.versions):
         if sender not in state.refused:
             if len(state.refused) >= limits.KNOWN_NODES:
                 del state.refused[next(iter(state.refused))]

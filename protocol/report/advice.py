@@ -25,7 +25,7 @@ from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.records import Record, enough
-from protocol.wire.versions import refusal
+from protocol.wire.versions import mismatch
 
 Severity = Literal["critical", "warning", "info"]
 """Something is unavailable or lost; redundancy or capacity is reduced; nothing is at risk."""
@@ -292,8 +292,8 @@ def _versions(turn: Turn) -> Iterator[Finding]:
     """Nodes whose release does not fit, and what an upgrade waits for (P75)."""
     state, own = turn.state, turn.state.versions
     for peer, one in state.refused.items():
-        recent = turn.now - one.at < limits.REFUSAL_SHOWN
-        if (recent or peer in state.known) and (reason := refusal(one.versions, own)):
+        recent = turn.now - one.at < limits.MISMATCH_SHOWN
+        if (recent or peer in state.known) and (reason := mismatch(one.versions, own)):
             summary = f"{peer} was refused because of its version"
             yield Finding("warning", "version-mismatch", summary, f"{reason}.", peer)
     releases: dict[str, list[Peer]] = {}

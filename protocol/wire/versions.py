@@ -59,7 +59,7 @@ class ClusterVersion:
     """The last one that ran on this store."""
 
 
-def refusal(node: Versions, cluster: Versions) -> str:
+def mismatch(node: Versions, cluster: Versions) -> str:
     """Why ``node`` cannot be in a cluster with a node that announces ``cluster``, in one line, or
     "" if it can. A member may stay while nobody uses what it cannot read. A new node must also read
     what the cluster is about to use."""
@@ -73,7 +73,7 @@ def refusal(node: Versions, cluster: Versions) -> str:
     return ""
 
 
-def directory_refusal(node: Versions, stored: ClusterVersion) -> str:
+def directory_mismatch(node: Versions, stored: ClusterVersion) -> str:
     """The same for a data directory whose store has this row."""
     if node.newest < stored.prepared:
         return _too_old(node, "this data directory", stored.prepared, stored.release)

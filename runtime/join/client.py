@@ -58,8 +58,8 @@ def request(url: str, token: Token) -> tuple[Welcome, str]:
             f"{url} is not reachable ({error.strerror or 'timed out'}); check that its node "
             f"runs, and that port {port} is open to this machine"
         ) from None
-    if refusal := versions.refusal(versions.Versions(__version__), welcome.versions):
-        raise NotJoined(refusal)
+    if mismatch := versions.mismatch(versions.Versions(__version__), welcome.versions):
+        raise NotJoined(mismatch)
     _check_reachable(welcome.peers)
     return welcome, own
 

@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from protocol.wire.versions import ClusterVersion, Versions, directory_refusal
+from protocol.wire.versions import ClusterVersion, Versions, directory_mismatch
 from runtime import __version__
 from runtime.machine.directories import write_atomic
 
@@ -35,7 +35,7 @@ def check(data_dir: Path) -> None:
 
 def check_row(stored: ClusterVersion) -> None:
     """Raise :class:`WrongRelease` if this row rules out this release."""
-    if reason := directory_refusal(Versions(__version__), stored):
+    if reason := directory_mismatch(Versions(__version__), stored):
         raise WrongRelease(reason)
 
 

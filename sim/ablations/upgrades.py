@@ -31,7 +31,7 @@ UPGRADES: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P75",
         "a node of any release may join",
-        replaced(upgrade, "refusal", no_reason),
+        replaced(upgrade, "mismatch", no_reason),
         ("upgrade_refuses_a_joining_node",),
     ),
 )

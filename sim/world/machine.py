@@ -12,7 +12,7 @@ from attrs import evolve
 
 from protocol.cluster import upgrade
 from protocol.inputs import DiskChanged, RaftChecked, RqlitedChecked
-from protocol.wire.versions import Versions, directory_refusal
+from protocol.wire.versions import Versions, directory_mismatch
 from sim import timings
 from sim.rqlite.disk import Backup
 from sim.rqlite.host import FOREIGN
@@ -62,7 +62,7 @@ class Machine(Site):
         if (row := self.disk.rows.get(upgrade.KEY)) is not None:
             config = self.settings.config
             own = Versions(config.release, *config.protocols)
-            if reason := directory_refusal(own, wire.decode_row(row)):
+            if reason := directory_mismatch(own, wire.decode_row(row)):
                 self.world.note(self.name, "", "the node does not start", reason)
                 return
         self.node = NodeProcess(self, self._network, self.workers)

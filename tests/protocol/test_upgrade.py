@@ -11,7 +11,7 @@ from attrs import evolve, frozen
 from protocol import inputs as ip
 from protocol import node, turn
 from protocol.cluster import liveness
-from protocol.limits import REFUSAL_SHOWN, SECOND
+from protocol.limits import MISMATCH_SHOWN, SECOND
 from protocol.report import views
 from protocol.turn import Turn
 from protocol.wire import codec, messages, rows, structure
@@ -90,7 +90,7 @@ def test_F467_the_status_names_a_node_that_does_not_fit(release: str, word: str)
     expected = f"p4 was refused because of its version. Torpor {release} is too {word} for this"
     assert status(world)["version-mismatch"].startswith(expected)
     assert "version-mismatch" not in {
-        one.kind for one in views.node(world.state("p1"), world.now + REFUSAL_SHOWN).advice
+        one.kind for one in views.node(world.state("p1"), world.now + MISMATCH_SHOWN).advice
     }
 
 
