@@ -410,7 +410,7 @@ def test_R70_the_api_answers_as_its_document_says(three: Cluster, tmp_path: Path
     for one in PUBLIC:
         headers = {"Authorization": f"Bearer {key if one.changes else three.operator}"}
         described = schema[f"/v1/admin/{one.path}"][one.method]
-        example = one.example | ({"app": "fuzzed"} if one.name == "inspect" else {})
+        example = one.example | ({"app": "fuzzed"} if one.name in ("inspect", "replicas") else {})
         reply = three.send(key if one.changes else three.operator, one.name, **example)
         rejected = one.name == "key revoke" or (one.changes and one.access == "operator")
         assert reply.is_success != rejected, reply.text

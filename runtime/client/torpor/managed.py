@@ -53,6 +53,7 @@ class DatabaseInfo:
     last_used: int | None
     replicas: int
     replication_factor: int
+    health: str
     sleep_after: Idle
 
 
