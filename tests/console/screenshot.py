@@ -80,7 +80,7 @@ def customers() -> str:
 def photograph(gateway: str, key: str) -> None:
     with sync_playwright() as driver:
         browser = driver.chromium.launch(executable_path=program("chromium"))
-        page = browser.new_page(viewport={"width": 1360, "height": 730}, device_scale_factor=1.5)
+        page = browser.new_page(viewport={"width": 1440, "height": 734}, device_scale_factor=1.5)
         page.goto(f"{gateway}/console/#key={key}")
         page.get_by_role("link", name=f"{APP}/acme").click()
         page.get_by_role("button", name="Filter").click()
