@@ -1,7 +1,7 @@
 title: A node that reaches nobody blames itself (F488, F331)
 story: |
   n3's firewall blocks its outgoing Raft connections, so it reports both other nodes as unreachable.
-  Only n3 becomes unhealthy. Its replica no longer keeps the database awake, and the others serve
+  Only n3 becomes unhealthy. Its replica stops serving, delays no sleep, and the others serve
   its clients without a delay. No node is free, so it keeps its data, and serves again later.
 seed: 1
 lasts: 80s
@@ -15,6 +15,8 @@ faults:
   - {firewall: out, node: n3, at: 12s, for: 45s}
 expect:
   - {seen: node unhealthy, node: n3, times: 1}
+  - {state: waking, node: n3, database: myapp/users, at: 19s}
+  - {seen: hibernated, database: myapp/users, at: 25s}
   - {processes: 0, at: 55s}
   - {answered: all}
   - {slowest: 2s}

@@ -46,8 +46,8 @@ def _copies_in_vain(turn: Turn, replica: Replica) -> bool:
 
 
 def _restart_if_cut_off(turn: Turn, replica: Replica) -> None:
-    """A replica that was serving when the Raft ports closed falls behind, and would keep its
-    database from hibernating. After a restart it serves only if a strong read passes."""
+    """A replica that was serving when the Raft ports closed falls ever further behind, and
+    delays each sleep. After a restart it serves only if a strong read passes."""
     earlier = replica.process.ready_at < turn.state.unhealthy[turn.me].changed_at
     if earlier and replica.steady and health.dispensable(turn, replica.record):
         turn.decide("replica restarted", replica, "it may be cut off from its group", "F331")

@@ -43,7 +43,7 @@ UNHEALTHY: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "F331",
-        "a replica behind a firewall keeps its database awake",
+        "a replica behind a firewall goes on serving",
         replaced(unhealthy, "_restart_if_cut_off", nothing),
         ("firewall_accuses_all",),
     ),

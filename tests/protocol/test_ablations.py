@@ -106,7 +106,7 @@ PROOFS: Final[dict[str, Callable[[], None]]] = {
         "most_members_are_unhealthy"
     ),
     "F486 clients wait for a start on an unhealthy node": story("firewall_accuses_all"),
-    "F331 a replica behind a firewall keeps its database awake": story("firewall_accuses_all"),
+    "F331 a replica behind a firewall goes on serving": story("firewall_accuses_all"),
     "F487 replicas move although most nodes are unhealthy": story("most_nodes_are_unhealthy"),
     "F488 the word of one node makes another unhealthy": story("firewall_accuses_all"),
     "F489 a node that flaps is never replaced": story("health_flaps"),
