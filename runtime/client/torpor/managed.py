@@ -117,6 +117,7 @@ class NodeInfo:
     databases: int
     decommissioning: bool
     version: str
+    protocols: list[int]
     unhealthy: str
     unhealthy_reason: str
 
