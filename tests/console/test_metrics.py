@@ -86,6 +86,7 @@ async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
             "torpor_certificate_expiry_timestamp_seconds",
             "torpor_bucket_lag_seconds",
             "torpor_bucket_faults",
+            "torpor_peer_unhealthy",  # it has a series only for a node that is unhealthy
         }
         (row,) = await answer(outsider, "databases", "--sort", "queries")
         assert (row["queries"], row["wakes"], row["size"] > 0) == (1 + 15 * EACH, 1, True)
