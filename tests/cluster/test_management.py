@@ -344,6 +344,8 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: 
         rest = await call("list_databases", app="python", cursor=first.next_cursor)
         assert ([one.name for one in rest.items], rest.next_cursor) == (["b"], None)
         assert len((await call("inspect", **a))[0].members) == 3
+        assert len((await call("replicas", **a)).members) == 3
+        assert (await call("node_usage")).machines
         assert "is awake" in await call("wake", **a)
         await call("sleep", **a)
         await call("sleep_all")

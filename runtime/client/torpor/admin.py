@@ -465,6 +465,21 @@ class Admin:
         """Return what is wrong in the cluster, and which nodes are up. For operators."""
         return self._client.request(managed.get("status", Status))
 
+    def replicas(self, name: str, *, app: str | None = None) -> managed.Replicas:
+        """Return what each member reports of its replica of a database. For operators.
+
+        Args:
+            name: The database's name.
+            app: Its application.
+        """
+        return self._client.request(
+            managed.get("database/replicas", managed.Replicas, app=app, name=name)
+        )
+
+    def node_usage(self) -> managed.NodeUsage:
+        """Return the resources of each node, and the load of the last minutes. For operators."""
+        return self._client.request(managed.get("node/usage", managed.NodeUsage))
+
     def list_nodes(self) -> tuple[NodeInfo, ...]:
         """List the nodes. For operators."""
         return self._client.request(managed.page("node/list", NodeInfo)).items
@@ -969,6 +984,21 @@ class AsyncAdmin:
     async def status(self) -> Status:
         """Return what is wrong in the cluster, and which nodes are up. For operators."""
         return await self._client.request(managed.get("status", Status))
+
+    async def replicas(self, name: str, *, app: str | None = None) -> managed.Replicas:
+        """Return what each member reports of its replica of a database. For operators.
+
+        Args:
+            name: The database's name.
+            app: Its application.
+        """
+        return await self._client.request(
+            managed.get("database/replicas", managed.Replicas, app=app, name=name)
+        )
+
+    async def node_usage(self) -> managed.NodeUsage:
+        """Return the resources of each node, and the load of the last minutes. For operators."""
+        return await self._client.request(managed.get("node/usage", managed.NodeUsage))
 
     async def list_nodes(self) -> tuple[NodeInfo, ...]:
         """List the nodes. For operators."""

@@ -58,6 +58,26 @@ class DatabaseInfo:
 
 
 @frozen
+class Replicas:
+    """What each member of a database reports of its replica. ``sealed_at``: a log index."""
+
+    phase: str
+    sealed_at: int | None
+    members: list[dict[str, Any]]
+
+
+@frozen
+class NodeUsage:
+    """``machines``: the resources of each node, by peer id. ``requests`` and ``awake`` databases:
+    one number for each ``step_s`` seconds, oldest first."""
+
+    machines: dict[str, dict[str, float]]
+    step_s: int
+    requests: list[int]
+    awake: list[int]
+
+
+@frozen
 class Inspected:
     """A database as one node sees it, with that node's last ``decisions`` about it."""
 
