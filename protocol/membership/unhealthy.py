@@ -31,7 +31,7 @@ def poll(turn: Turn) -> None:
         if replica.membership.lost == "unhealthy":
             if not replica.awake and not health.dispensable(turn, replica.record):
                 join.set_lost(turn, replica, "")
-        elif state.disk_short and _copies_in_vain(turn, replica):
+        elif state.disk_short and _copy_cannot_finish(turn, replica):
             turn.decide("copy paused", replica, "the disk is below its reserve", "F491")
             process.start_over(turn, replica)
     if condition is not None and condition.kind == "raft-ports":
@@ -39,7 +39,7 @@ def poll(turn: Turn) -> None:
             _restart_if_cut_off(turn, state.replicas[incarnation])
 
 
-def _copies_in_vain(turn: Turn, replica: Replica) -> bool:
+def _copy_cannot_finish(turn: Turn, replica: Replica) -> bool:
     """If a copy went on, it would fill the disk, and all replicas here would have to stop (P37)."""
     runs = replica.membership.joining != 0 and replica.process.state in ("starting", "ready")
     return runs and health.dispensable(turn, replica.record)

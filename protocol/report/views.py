@@ -183,7 +183,7 @@ def scarce(state: NodeState, now: int) -> frozenset[str]:
     return frozenset[str]().union(*without)
 
 
-def hosted_elsewhere(state: NodeState, now: int, incarnation: str) -> bool:
+def replicated_elsewhere(state: NodeState, now: int, incarnation: str) -> bool:
     """Whether other nodes have all the replicas that this database should have, and are healthy."""
     record = state.records.get(incarnation)
     if record is None or state.config.peer in record.peers or record.phase == "quarantined":

@@ -161,10 +161,10 @@ class Histories:
         await self.cut_off.settled(incarnation)
         async with self.archiver.files_lock(incarnation):
             await self.archiver.thread(history.pin, generation)
-            newcomer = (
+            new_member = (
                 incarnation in self._state.records and incarnation not in self._state.replicas
             )
-            with self._reserve.guard(self._tasks) if newcomer else nullcontext():
+            with self._reserve.guard(self._tasks) if new_member else nullcontext():
                 for origin in origins:
                     await self._obtain(history, origin, sources)
             await self.archiver.thread(history.sync)

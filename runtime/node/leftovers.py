@@ -132,7 +132,7 @@ class Leftovers:
         short = self.reserve.spare() < self.reserve.wanted
         for one in kept:
             keep_s = self.keep_s if one.aside is None else max(self.keep_s, _ASIDE_S)
-            moved = short and views.hosted_elsewhere(self.state, monotonic(), one.incarnation)
+            moved = short and views.replicated_elsewhere(self.state, monotonic(), one.incarnation)
             if one.incarnation not in needed and (
                 moved or one.since + keep_s <= now or await self._superseded(one)
             ):

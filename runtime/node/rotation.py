@@ -176,7 +176,7 @@ class Rotation:
         keyring, known = self._keyring, set(self._state.known)
         ends = [keyring.tokens_until(one) or 0 for one in keyring.secrets]
         until = max((at for at in ends if at > time.time()), default=None)
-        opens = [str(one) for one in self._findings() if one.kind != "secret-stranger"]
+        opens = [str(one) for one in self._findings() if one.kind != "secret-untrusted"]
         if until:
             opens.append(
                 "tokens that an older secret has signed, real or forged, are valid until "
@@ -219,10 +219,10 @@ class Rotation:
                 "without an open transaction."
             )
             found.append(Finding("warning", "secret-rotating", summary, detail, databases=awake))
-        if strangers := [peer for peer in self._state.known if not self._keyring.admits(peer)]:
-            summary = f"{self._names(strangers)} joined with an older cluster secret"
+        if untrusted := [peer for peer in self._state.known if not self._keyring.admits(peer)]:
+            summary = f"{self._names(untrusted)} joined with an older cluster secret"
             detail = "Retire it, or if it is yours: torpor secret rotate --trust NAME"
-            found.append(Finding("warning", "secret-stranger", summary, detail))
+            found.append(Finding("warning", "secret-untrusted", summary, detail))
         return found
 
     def _exposed(self) -> bool:

@@ -30,7 +30,7 @@ KEPT: Final = 32
 PROOF_BYTES: Final = 16
 
 _HEAD: Final = "/key/swarm/psk/1.0.0/\n/base16/\n"
-_ADMITTED, _STRANGER, _RETIRED = range(3)
+_ADMITTED, _UNKNOWN, _RETIRED = range(3)
 
 
 class Secret(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -121,7 +121,7 @@ class Keyring:
         return not self.rotations or peer in self.holders or self.entitled(peer)
 
     def greeting(self, me: str, peer: str) -> bytes:
-        standing = _RETIRED if peer in self.retired() else _STRANGER
+        standing = _RETIRED if peer in self.retired() else _UNKNOWN
         proofs = [_proof(one, me, peer) for one in self.secrets]
         return bytes((_ADMITTED if self.admits(peer) else standing, len(proofs))) + b"".join(proofs)
 

@@ -262,7 +262,7 @@ async def test_P77_F480_F483_a_node_that_was_down_catches_up_and_its_guest_does_
         assert await rejections(nodes, token) == [None] * 3
         assert await late.rows("users", "SELECT n FROM t") == [{"n": 1}]
         assert [await forwards(gone, node) for node in nodes] == [False] * 3
-        await until(first, "cluster status", lambda status: kinds(status) == {"secret-stranger"})
+        await until(first, "cluster status", lambda status: kinds(status) == {"secret-untrusted"})
         with pytest.raises(Rejected, match="may have joined with a secret that a retired"):
             await node_rpc(first.node, "secret rotate")
 

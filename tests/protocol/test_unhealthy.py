@@ -91,12 +91,12 @@ def test_F490_a_replica_that_has_moved_is_spare_only_while_all_members_are_healt
     world = created()
     incarnation = record(world).incarnation
     world.step("p3", ip.DiskChanged, short=True, spare=0)
-    assert not views.hosted_elsewhere(world.state("p3"), world.now, incarnation)
+    assert not views.replicated_elsewhere(world.state("p3"), world.now, incarnation)
     world.run(2 * REPLACE_AFTER)
-    assert views.hosted_elsewhere(world.state("p3"), world.now, incarnation)
+    assert views.replicated_elsewhere(world.state("p3"), world.now, incarnation)
     world.step("p2", ip.RqlitedChecked, error="gone")
     world.run(SECOND)
-    assert not views.hosted_elsewhere(world.state("p3"), world.now, incarnation)
+    assert not views.replicated_elsewhere(world.state("p3"), world.now, incarnation)
 
 
 def test_P78_a_member_does_not_rebuild_its_replica_while_its_node_is_unhealthy() -> None:
