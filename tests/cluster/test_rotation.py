@@ -28,7 +28,7 @@ from runtime.transport.identity import DIRECTORY, SECRET
 from tests.cli.command import torpor
 from tests.cluster.cluster_world import cluster, is_live, merged
 from tests.gateway.gateway_world import kind_of
-from tests.gateway.test_hop import exchange
+from tests.gateway.pair_world import exchange
 from tests.node.node_world import APP, LOOK, World, action, event, until_all, until_asleep
 from torpor import AsyncAdmin, AsyncClient
 

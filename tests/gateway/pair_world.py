@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -55,3 +57,18 @@ async def pair(
 def nobody(certificates: list[Certificate]) -> Hop:
     """The gateway of a machine that is dead."""
     return Hop("gone", f"127.0.0.1:{free_port('127.0.0.1')}", certificates[2].fingerprint)
+
+
+def exchange(host: str, port: int, request: bytes, context: ssl.SSLContext | None) -> bytes:
+    """What a server says to a request; nothing, when it ends the connection instead."""
+    got = b""
+    with socket.create_connection((host, port), timeout=20) as connection:
+        try:
+            stream = context.wrap_socket(connection) if context else connection
+            with stream:
+                stream.sendall(request)
+                while data := stream.recv(4096):
+                    got += data
+        except (ssl.SSLError, ConnectionError):
+            pass
+    return got

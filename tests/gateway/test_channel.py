@@ -23,7 +23,7 @@ from runtime.gateway.frames import (
     request_of,
     worker_of,
 )
-from runtime.gateway.worker_config import Issuer
+from runtime.gateway.worker_config import Issuer, TokenKey
 
 NUMBERS = st.integers(0, 2**31)
 TEXTS = st.text(max_size=20)
@@ -38,7 +38,9 @@ ANY_FRAME = st.one_of(
         st.lists(
             st.builds(Issuer, TEXTS, st.binary(max_size=9), TEXTS, TEXTS, TEXTS), max_size=2
         ).map(tuple),
-        st.binary(max_size=32),
+        st.lists(st.builds(TokenKey, TEXTS, st.binary(max_size=32), NUMBERS), max_size=2).map(
+            tuple
+        ),
         NUMBERS,
     ),
     st.builds(

@@ -4,7 +4,6 @@ gateways that trust each other, and nothing is sent twice (F93, F86, F14, F51)."
 from __future__ import annotations
 
 import asyncio
-import socket
 import ssl
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -36,7 +35,7 @@ from tests.gateway.gateway_world import (
     post,
     rqliteds,
 )
-from tests.gateway.pair_world import USERS, certificate, nobody, pair
+from tests.gateway.pair_world import USERS, certificate, exchange, nobody, pair
 from tests.gateway.proxy import proxied
 from tests.node import node_world
 
@@ -224,21 +223,6 @@ async def test_F93_a_real_node_takes_queries_of_no_gateway_that_nobody_has_signe
         for each in (context, None):
             assert await trio.to_thread.run_sync(exchange, "127.0.0.1", port, hello, each) == b""
         assert await node.rows("orders", "SELECT count(*) AS n FROM t") == [{"n": 0}]
-
-
-def exchange(host: str, port: int, request: bytes, context: ssl.SSLContext | None) -> bytes:
-    """What a server says to a request; nothing, when it ends the connection instead."""
-    got = b""
-    with socket.create_connection((host, port), timeout=20) as connection:
-        try:
-            stream = context.wrap_socket(connection) if context else connection
-            with stream:
-                stream.sendall(request)
-                while data := stream.recv(4096):
-                    got += data
-        except (ssl.SSLError, ConnectionError):
-            pass
-    return got
 
 
 async def test_F93_clients_cannot_pretend_to_be_a_gateway(
