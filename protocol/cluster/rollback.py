@@ -85,14 +85,18 @@ def silent(turn: Turn) -> set[Peer]:
 
 def count_time(turn: Turn) -> None:
     """Raft's acknowledgements are promises too, which this node does not see. While a peer is
-    silent, its members' databases have writes on two nodes only. So each heartbeat counts as one
-    more promise then, and the other node notices a rollback of this one (F409)."""
-    state = turn.state
-    if (quiet := silent(turn)) and not state.syncing:
-        records = (state.replicas[one].record for one in state.awake)
-        if any(len(one.joined) > 2 and not quiet.isdisjoint(one.peers) for one in records):
-            state.promised += 1
-            turn.write_identity()
+    silent, its members' databases have writes on two nodes only, and an only replica always has
+    them here alone. So each heartbeat counts as one more promise then, and the other nodes notice a
+    rollback of this one (F409)."""
+    state, quiet = turn.state, silent(turn)
+
+    def exposed(record: Record) -> bool:
+        lacks_one = len(record.joined) > 2 and not quiet.isdisjoint(record.peers)
+        return lacks_one or (record.only(turn.me) and len(state.known) > 1)
+
+    if not state.syncing and any(exposed(state.replicas[one].record) for one in state.awake):
+        state.promised += 1
+        turn.write_identity()
 
 
 def on_rollback_notice(turn: Turn, sender: Peer, notice: RollbackNotice) -> bool:

@@ -12,7 +12,8 @@ writes off the log of the third member. So:
 3. The new leader may reach a suspect first, and cut its log. So a member copies the tail of its log
    into history whenever the others may go on without it: at its node's start, and when cut off.
 
-Two members need no rule: each has every acknowledged write. An only member has no remedy."""
+Two members need no rule: each has every acknowledged write. An only member has no remedy,
+and is reported."""
 
 from __future__ import annotations
 
@@ -35,6 +36,10 @@ def on_rollback(turn: Turn, witness: Peer | None = None) -> None:
     """This store was rolled back, so its replicas may be as old. ``witness`` has noticed it."""
     for replica in tuple(turn.state.replicas.values()):
         record = replica.record
+        if record.only(turn.me):
+            turn.state.put_back.add(replica.incarnation)
+            because = "its only replica is in a rolled-back directory"
+            turn.decide("writes may be missing", replica, because, "P71")
         if len(record.joined) < 3 or not record.counts(turn.me):
             continue
         if replica.membership.lost == "missing" and not replica.membership.joining:

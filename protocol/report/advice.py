@@ -361,7 +361,18 @@ def local(state: NodeState, now: int) -> list[Finding]:
     for check in (_outnumbered, _damaged):  # one example shows the way out
         found += [one for replica in replicas if (one := check(turn, replica))][:1]
     found += [_diverged(replica) for replica in replicas if replica.sleep.conflict]
-    return [*found, *_errors(replicas), *_orphaned(state)]
+    return [*found, *_put_back(state), *_errors(replicas), *_orphaned(state)]
+
+
+def _put_back(state: NodeState) -> Iterator[Finding]:
+    if keys := sorted(state.put_back & state.replicas.keys()):
+        more = f" and {len(keys) - 1} more" if len(keys) > 1 else ""
+        summary = f"{_name(state.replicas[keys[0]].record)}{more} may lack acknowledged writes"
+        then = (
+            "The only replica is in a data directory that was put back to an older state. The log "
+            "names each database. Restart this node to end the report."
+        )
+        yield Finding("critical", "writes-cut-off", summary, then, databases=len(keys))
 
 
 def lacking(state: NodeState) -> set[str]:

@@ -360,6 +360,8 @@ class NodeState:
     """The replicas that cannot serve (``membership.lost``)."""
     cut_off: set[str] = Factory(set[str])
     """The awake replicas that have kept their log's tail since they lost their quorum (P71)."""
+    put_back: set[str] = Factory(set[str])
+    """The only replicas that this node had when it noticed its store's rollback (P71)."""
     of_app: Counter[str] = field(init=False, eq=False, repr=False, factory=Counter[str])
     """The number of replicas of each application."""
     alike: dict[Membership, SortedSet] = field(

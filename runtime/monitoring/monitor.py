@@ -44,8 +44,8 @@ PROBLEMS: Final = 10
 """A node reports at most so many of its problems."""
 
 Counts = dict[str, tuple[int, int, int, int, bool, bool]]
-"""Incarnation → queries, last use, wakes, bytes, whether the node's replica is incomplete, and
-whether it is ``replacing``."""
+"""Incarnation → queries, last use, wakes, bytes, whether the node's replica is incomplete or has
+failed to start, and whether it is ``replacing``."""
 
 
 class Report(msgspec.Struct):
@@ -323,6 +323,7 @@ class Monitor:
 
     def _own_counts(self, incarnations: str) -> Counts:
         lacking = advice.lacking(self._state) | health.forgotten(self._state)
+        lacking |= health.failing(self._state)
         counts: Counts = {}
         for key in incarnations.split():
             use, size = self.usage.databases.get(key, Use()), self.sizes.get(key, 0)

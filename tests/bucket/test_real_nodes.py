@@ -195,7 +195,10 @@ async def test_F420_all_three_nodes_are_lost_and_the_guide_brings_the_cluster_ba
 
     prefix = opened(tmp_path, url)
     before = [prefix.objects.list(folder) for folder in ("catalog", "db", "journal")]
-    assert any(one.previous for _, its in prefix.batches(prefix.journal()) for one in its.serials)
+    newest = dict[str, int]()  # how many objects a node has written depends on the bucket's speed
+    for one in sorted({one for _, its in prefix.batches(prefix.journal()) for one in its.serials}):
+        assert one.previous == newest.get(one.node, 0)
+        newest[one.node] = one.number
     (place := new / "node0").mkdir(parents=True)
     write_settings(tmp_path / "node.yaml", sections(place, {}))
     printed = await shell(init.replace("s3://backups/torpor", url), tmp_path, place / "data")

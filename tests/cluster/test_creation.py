@@ -104,7 +104,7 @@ async def test_F16_F34_the_first_node_loses_its_disk_right_after_a_creation_and_
         assert main(["--config", str(first.config)]) == 2
         said = capsys.readouterr().err
         assert "no cluster in" in said
-        assert "discovery.bootstrap_peers" in said
+        assert "`torpor join`" in said
         assert not first.data.exists()
         before, since = first.peer, len(first.lines)
         first.configure(**joining(*others))

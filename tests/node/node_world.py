@@ -345,7 +345,9 @@ async def world(
         hibernation_timeout=hibernation_timeout,
     )
     settings["logging"] = {"level": "debug", "format": "json"}
-    settings["rqlite"] = {"heartbeat_timeout": "60ms"}
+    # rqlited can wait 10 s for a Raft RPC to a member that stops too. Killing it before that leaves
+    # the database unsealed, which is harmless, but many stories wait for the seal.
+    settings["rqlite"] = {"heartbeat_timeout": "60ms", "stop_timeout": "12s"}
     async with trio.open_nursery() as nursery:
         it = World(directory, settings, {app: key for app, (key, _) in made.items()}, nursery, None)  # type: ignore[arg-type]
         it.configure(**overrides)

@@ -29,6 +29,7 @@ from protocol.wire.messages import (
     WakeIntent,
 )
 from protocol.wire.records import Attempt
+from runtime.monitoring import health
 from tests.protocol.solo import CONFIG, Solo
 
 # --- creation -------------------------------------------------------------------------------------
@@ -367,8 +368,10 @@ def test_F46_a_wake_that_cannot_start_is_retried_then_named_and_stays_asleep() -
     assert solo.answers[request].problem == "instance-failed"
     assert "out of memory" in solo.answers[request].detail
     assert (solo.db.state, solo.db.process) == ("hibernating", "none")
+    assert health.failing(solo.node.state) == {solo.db.incarnation}, "lists count it as lacking"
     solo.hold.clear()
     assert solo.answers[solo.query()].problem is None, "the next query tries anew"
+    assert health.failing(solo.node.state) == set()
 
 
 def test_F46_a_missing_binary_is_said_at_once() -> None:

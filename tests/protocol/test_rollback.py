@@ -12,6 +12,7 @@ from protocol import inputs as ip
 from protocol.cluster import rollback, twins
 from protocol.limits import SECOND
 from protocol.node import _MESSAGES
+from protocol.report import advice
 from protocol.turn import Turn
 from protocol.wire import codec
 from protocol.wire.messages import (
@@ -219,6 +220,23 @@ def test_F32_a_database_of_one_replica_goes_on_after_its_store_was_put_back() ->
     assert world.problem(request) is None
     assert set(world.states().values()) == {"hibernating"}
     assert len(world.roots()) == 1
+
+
+def test_P71_F409_an_only_replica_that_is_put_back_is_reported_also_if_it_was_awake_all_along() -> (
+    None
+):
+    world = created(rf=1)
+    (host,) = world.states()
+    copy = dict(world.machines[host].rows)
+    for _ in range(8):
+        world.query(host)
+        world.run(SECOND)
+    assert world.events("hibernated") == []
+    restored(world, host, copy)
+    world.run(8 * SECOND)
+    assert world.events("writes may be missing") == [host]
+    (found,) = advice.local(world.state(host), world.now)
+    assert (found.severity, found.kind, found.databases) == ("critical", "writes-cut-off", 1)
 
 
 def test_P62_P5_an_only_member_that_was_put_back_writes_above_all_that_it_may_have_written() -> (
