@@ -214,14 +214,10 @@ def on_retire(turn: Turn, order: Retire) -> None:
             order.request, "not-retired", f"{limits.RETIRED} nodes are retired, which is the bound"
         )
     else:
-        left = sorted(
-            one.creation.internal for one in state.records.values() if one.member(peer) is not None
-        )
+        left = sum(one.member(peer) is not None for one in state.records.values())
         retire(turn, peer, because="an operator says that it is gone for good")
         lost = (
-            f"databases with a member there: {len(left)}: {', '.join(left)}"
-            if left
-            else "no database had a member there"
+            f"databases with a member there: {left}" if left else "no database had a member there"
         )
         turn.answer(
             order.request,

@@ -319,7 +319,8 @@ def _after_prefetch(turn: Turn, work: ReconfigurationRound, complete: bool) -> N
     elif goal.recovers:
         _force(turn, work, witnesses, complete)
     elif not work.interrupts and any(one.awake for one in got.values()):
-        _fail(turn, work, "it is awake", None)
+        if complete:  # a member that has moved is the last to respond: it has writes to fetch
+            _fail(turn, work, "it is awake", None)
     elif _can_finish(turn, work, witnesses, not any(one.awake for one in got.values())):
         _fire(turn, work, "propose")
         _request_epoch(turn, work)

@@ -189,7 +189,12 @@ def _finish(
 
 
 def _current(admin: Admin, which: dict[str, str]) -> Answered:
-    for one in admin.request("migrate status", **which):
+    try:
+        found = admin.request("migrate status", **which)
+    except click.ClickException:
+        click.echo("The cluster goes on without this command: see torpor migrate status.", err=True)
+        raise
+    for one in found:
         return one
     raise click.ClickException("the set was removed meanwhile")
 

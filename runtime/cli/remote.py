@@ -39,7 +39,10 @@ def request(profile: Profile, do: str, arguments: dict[str, object]) -> Any:
 
     try:
         return all_pages(send, arguments)
-    except (Unreachable, Unauthorized, Forbidden) as error:
+    except Unreachable as error:
+        advice = "If that node is down, use torpor login with another node's URL"
+        raise Unusable(f"{error.detail}. {advice}") from None
+    except (Unauthorized, Forbidden) as error:
         raise Unusable(error.detail) from None
     except TorporError as error:
         unknown = "; it may have happened all the same" * error.may_have_committed

@@ -75,7 +75,9 @@ function Outcome({ running, error, results, ms, asleep }) {
   const [rows, pager, offset] = usePage(result?.rows ?? [], pageSize(columns), chosen);
   if (running) return html`<p class="pending" role="status">Running…</p>`;
   if (error) {
-    return html`<div class="padded"><${Notice} tone="bad">${sentence(error.message)}${error.unknown && " A write may have taken effect."}<//></div>`;
+    const later = +/^statement (\d+): /.exec(error.message)?.[1] > 1; // a script is not atomic
+    const effect = error.unknown ? "A write may have taken effect." : later && "The statements before it have run. Their writes stay, unless a transaction was open.";
+    return html`<div class="padded"><${Notice} tone="bad">${sentence(error.message)}${effect && html`<p>${effect}</p>`}<//></div>`;
   }
   if (!result) return html`<${Empty} icon="SquareTerminal" title="Run a statement">With a selection, only that runs. A read does not wake the database.<//>`;
   const summary = [

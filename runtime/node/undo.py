@@ -14,6 +14,10 @@ from runtime.operations import Rejected
 
 _TRIES: Final = 3
 """A log also grows without a write, for example by an election."""
+_NOT_IN_HISTORY: Final = (
+    "the migration is older than its history, or came with a fork or an import: "
+    "replace it with a copy from before (torpor import --replace), or drop it"
+)
 _WRITTEN: Final = "it has writes after the migration, which only `undo --force` discards"
 
 
@@ -44,7 +48,7 @@ async def restore_before(
             end = await histories.resolve(incarnation)
             found, written = await _search(histories, incarnation, texts)
             if found is None:
-                return "its history does not have the migration: it has expired, or came by a copy"
+                return _NOT_IN_HISTORY
             if written and not force:
                 return _WRITTEN
             origin = Origin(incarnation, await histories.resolve(incarnation, before=found))

@@ -108,10 +108,7 @@ async def cluster(
             await one.until(is_live(*(other for other in running if other is not one)))
         for joiner in running[1:]:
             await joiner.until(merged)
-        for one in (
-            running
-        ):  # who joined last may have been seen by all, and not yet have reported so itself
-            await _until_nodes(one, lambda views: all(it["eligible"] for it in views))
+        await until_eligible(running)
         yield running
     for node in running if replayed else ():
         replays(node)
@@ -324,6 +321,12 @@ async def until_heard(nodes: list[World]) -> None:
     """Each of them has heartbeats of all nodes that it knows."""
     for node in nodes:
         await _until_nodes(node, lambda views: all(one["live"] for one in views))
+
+
+async def until_eligible(nodes: list[World]) -> None:
+    """Each of them knows that all nodes have synced, so they agree on who coordinates."""
+    for node in nodes:
+        await _until_nodes(node, lambda views: all(one["eligible"] for one in views))
 
 
 async def until_named(node: World, *names: str) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.command import answer, torpor
-from tests.cluster.cluster_world import cluster, die, members, merged, until_rows
+from tests.cluster.cluster_world import cluster, die, members, merged, until_eligible, until_rows
 from tests.node.node_world import APP, World, event, until_all, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -38,6 +38,7 @@ async def test_F11_P15_an_operator_gets_the_rows_of_a_quarantined_database_and_c
     async with cluster(tmp_path, 3, database={"replication_factor": 1}) as nodes:
         kept, *others = nodes
         await back_up(*others)
+        await until_eligible(nodes)  # so one store numbers both databases
         await kept.execute("first", "CREATE TABLE t (n)")  # its number will be used again (F32)
         await kept.execute("users", "CREATE TABLE t AS SELECT 1 AS n")
         await answer(kept, "set", NAME, "--replicas", "3")

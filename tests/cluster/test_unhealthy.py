@@ -105,6 +105,32 @@ async def test_F333_all_machines_are_back_at_new_addresses_and_keep_their_replic
             assert not node.count(event("copy begun"), since=at)
 
 
+async def test_P79_busy_databases_take_the_new_address_of_a_member(tmp_path: Path) -> None:
+    async with cluster(tmp_path) as (one, other, moved):
+        written = dict.fromkeys(("a", "b", "c", "d"), 1)
+
+        async def write() -> None:
+            for database in written:
+                await one.execute(database, "INSERT INTO t VALUES (1)")
+                written[database] += 1
+
+        for database in written:
+            await create(one, database)
+        await die(moved)
+        await write()
+        moved.configure(node={"listen_addresses": ["/ip4/127.0.0.2/tcp/0"]})
+        await moved.start()
+        with trio.fail_after(50):  # before they would hibernate, even without these writes
+            for database in written:
+                while "127.0.0.2" not in str((await inspected(one, database))["members"]):
+                    await write()
+        await write()
+        assert (await torpor(one, "node", "wait"))[0] == 0
+        await die(other)
+        for database, count in written.items():
+            assert await moved.rows(database, "SELECT count(*) AS n FROM t") == [{"n": count}]
+
+
 def ip(arguments: str) -> None:
     subprocess.run(["ip", *arguments.split()], check=True)
 

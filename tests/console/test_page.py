@@ -270,6 +270,8 @@ def test_F494_F495_hostile_names_and_values_are_shown_as_they_are(
         expect(page.locator(".grid td")).to_have_text(
             ["-9223372036854775808", "2.0", f"97.7 KiB {'0' * 24}…"]
         )
+        run(page, "SELECT 1; SELECT nope")
+        expect(page.get_by_role("alert")).to_contain_text("The statements before it have run")
         page.get_by_role("link", name="History").click()
         expect(page.get_by_role("table", name="Writes")).to_contain_text("<img src=x")
         assert page.locator("main img, main script").count() == 0

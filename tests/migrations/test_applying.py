@@ -239,6 +239,12 @@ def test_numbered_files_are_ordered_by_their_numbers() -> None:
     assert [one.name for one in parse(files)] == ["V1__a", "V1.2__b", "2_c", "9-d", "10_e"]
 
 
+def test_a_byte_order_mark_does_not_hide_a_file_of_dbmate() -> None:
+    text = "\ufeff-- migrate:up\nCREATE TABLE t (x);\n-- migrate:down\nDROP TABLE t;"
+    (one,) = parse({"1_a.sql": text})
+    assert [sql for sql in one.statements if "TABLE t" in sql] == ["CREATE TABLE t (x)"]
+
+
 @pytest.mark.parametrize("tool", TOOLS)
 def test_a_checkout_with_other_line_endings_has_the_same_checksums(tool: str) -> None:
     files = {name: text.replace("\n", "\r\n") for name, text in files_of(FOLDERS / tool).items()}

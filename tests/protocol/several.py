@@ -166,6 +166,8 @@ class Several:
         """(peer, incarnation) whose data was thrown away or set aside."""
         self.without_origin: set[str] = set()
         """Peers that fail to fetch an origin."""
+        self.fetch_slowly: set[str] = set()
+        """Peers that take a second to fetch an origin."""
         self.foreign: set[str] = set()
         self.damaged: set[str] = set()
         """Peers on whose data an rqlited of another major has worked."""
@@ -304,7 +306,8 @@ class Several:
                 self.trash.add((peer, action.incarnation))
             case fx.Fetch(request, _, incarnation):
                 error = "history lacks it" if peer in self.without_origin else ""
-                back(START, ip.Fetched, request=request, incarnation=incarnation, error=error)
+                delay = START + SECOND * (peer in self.fetch_slowly)
+                back(delay, ip.Fetched, request=request, incarnation=incarnation, error=error)
             case fx.ReadLogEnd(request, _, incarnation, generation):
                 group, end = self.groups.get(incarnation), None
                 if group and group.generation == generation and peer not in self.wiped:

@@ -122,3 +122,16 @@ def test_F333_the_status_counts_the_databases_that_have_an_earlier_address() -> 
     until(world, "reconfigured")
     assert [one.host for one in record(world).members] == ["elsewhere", "hp2", "hp3"]
     assert "new address" not in message_with(world, "p1")
+
+
+def test_P79_a_busy_database_waits_for_its_moved_member_to_fetch_what_it_has_missed() -> None:
+    world = created(3)
+    world.crash("p3")
+    world.machines["p3"].config = evolve(world.machines["p3"].config, host="elsewhere")
+    world.fetch_slowly.add("p3")
+    world.boot("p3")
+    for _ in range(10):
+        world.query("p1")
+        world.run(SECOND)
+    assert not world.events("hibernated")
+    assert [one.host for one in record(world).members] == ["hp1", "hp2", "elsewhere"]

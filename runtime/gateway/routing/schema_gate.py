@@ -188,8 +188,8 @@ class SchemaGate:
             last = min(wanted.number, found.allowed)
             has, checksum = await self._last(call, local, permit, last)
             if checksum != found.checksum(has):
-                error = f"it has another migration {has} than the set: restore it to before that"
-                return Migrated(0, error)
+                then = "restore it to before that, import a copy from before, or drop it"
+                return Migrated(0, f"it has another migration {has} than the set: {then}")
             if has == last:
                 return Migrated(has)
             # A new database gets many in one commit. An undo needs a position after `previous`.
