@@ -97,6 +97,7 @@ async def test_R63_R65_a_node_joins_many_databases_and_the_recordings_replay(
 
 @pytest.mark.real
 @pytest.mark.slow
+@pytest.mark.long
 async def test_F51_F93_R63_queries_beside_the_raw_rqlited_and_a_flood_that_wakes_once(
     tmp_path: Path,
 ) -> None:

@@ -282,6 +282,7 @@ async def test_F418_a_bucket_that_is_down_stops_no_write_and_an_idle_database_co
 
 @pytest.mark.tools
 @pytest.mark.together
+@pytest.mark.long
 async def test_F418_a_bucket_that_hangs_delays_neither_a_write_nor_a_wake_nor_the_nodes_end(
     tmp_path: Path, s3: str, server: Seaweed
 ) -> None:

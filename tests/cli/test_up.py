@@ -56,6 +56,7 @@ def up(directory: Path, *arguments: str) -> Iterator[Client]:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_R66_the_example_with_fifty_tenants(rqlited_path: Path, tmp_path: Path) -> None:
     example = Path(__file__).parents[2] / "specs" / "examples" / "tenants.py"
     place = {"XDG_DATA_HOME": str(tmp_path), "PATH": str(Path(sys.executable).parent)}
@@ -80,6 +81,7 @@ def test_R66_what_was_written_is_there_the_next_time(rqlited_path: Path, tmp_pat
         assert client.database("first").query("SELECT a FROM t").rows == ((1,),)
 
 
+@pytest.mark.long
 def test_R66_three_nodes_go_on_as_three(rqlited_path: Path, tmp_path: Path) -> None:
     place = tmp_path / "home"
     for count, arguments in enumerate((["--nodes", "3"], []), 1):
@@ -98,6 +100,7 @@ def test_R66_three_nodes_go_on_as_three(rqlited_path: Path, tmp_path: Path) -> N
     assert "has 3 nodes, not 1: name another --dir" in other.stderr
 
 
+@pytest.mark.long
 def test_F230_without_its_key_no_node_accepts_an_empty_one(
     rqlited_path: Path, tmp_path: Path
 ) -> None:

@@ -348,7 +348,7 @@ def _cursors_stream(connect: Connections) -> None:
         _a_reader_outlives_its_session,
         _lost_temporary_tables_are_reported,
         _a_commit_without_an_answer_can_be_repeated,
-        _cursors_stream,
+        pytest.param(_cursors_stream, marks=pytest.mark.long),
     ],
 )
 async def test_R20_a_dbapi_connection(

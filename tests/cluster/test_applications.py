@@ -105,6 +105,7 @@ async def test_F317_an_import_and_the_shell_get_through_a_low_rate(tmp_path: Pat
 
 
 @pytest.mark.slow
+@pytest.mark.long
 async def test_R69_limits_reach_a_node_that_was_away_and_one_that_lost_its_disk(
     tmp_path: Path,
 ) -> None:

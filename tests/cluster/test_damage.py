@@ -56,6 +56,7 @@ async def test_F330_one_of_two_replicas_is_damaged(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("files", "content"), [("rsnapshots/*.db", GARBAGE), ("raft.db", b"")], ids=["snapshot", "log"]
 )
+@pytest.mark.long
 async def test_F330_an_only_replica_is_damaged(tmp_path: Path, files: str, content: bytes) -> None:
     async with cluster(tmp_path, 1, hibernation_timeout="2s") as nodes:
         place = await damage(nodes, files, content, "import that db.sqlite")

@@ -107,6 +107,7 @@ async def test_F24_F28_F50_a_dead_member_costs_seconds_and_follows_when_it_retur
         await served([dead, *others], 30, rows)
 
 
+@pytest.mark.long
 async def test_F110_a_member_whose_data_another_major_wrote_leaves_the_others_to_serve(
     tmp_path: Path,
 ) -> None:
@@ -158,6 +159,7 @@ async def test_F60_F61_an_rqlited_and_then_a_node_process_die_and_nothing_is_dou
         assert left.pid not in [process.pid for process in leader.rqliteds()]
 
 
+@pytest.mark.long
 async def test_F46_F47_a_member_whose_raft_port_was_taken_moves_and_all_learn_where(
     tmp_path: Path,
 ) -> None:
@@ -195,6 +197,7 @@ async def test_F46_F47_a_member_whose_raft_port_was_taken_moves_and_all_learn_wh
         assert again["raft_port"] == after["raft_port"]
 
 
+@pytest.mark.long
 async def test_F54_P54_a_sleeper_whose_disk_was_wiped_receives_the_wake_first_and_founds_nothing(
     tmp_path: Path,
 ) -> None:
@@ -253,6 +256,7 @@ async def patiently(nodes: list[World], n: int, before: list[int]) -> list[int]:
     return await numbers(nodes[0])
 
 
+@pytest.mark.long
 async def test_F66_a_paused_node_is_missed_by_nobody_and_follows_afterwards(tmp_path: Path) -> None:
     quick = {"query_timeout": "2s"}
     async with cluster(tmp_path, hibernation_timeout="800ms", gateway=quick) as nodes:

@@ -38,6 +38,7 @@ async def hashed_after(nodes: list[World], sql: str) -> set[bool]:
     return {line["hashed"] for line in lines if event("replica compared")(line)}
 
 
+@pytest.mark.long
 async def test_F391_F392_F393_a_large_database_wakes_slowly_and_no_query_fails(
     tmp_path: Path,
 ) -> None:

@@ -80,6 +80,7 @@ async def test_R1_R2_R3_R40_R41_R42_R43_two_databases_live_their_lives_on_three_
                 assert (await client.get("/v1/database/list")).json() == {"databases": ["users"]}
 
 
+@pytest.mark.long
 async def test_F3_F45_F51_three_clients_create_one_database_and_three_hundred_wake_it_once(
     tmp_path: Path,
 ) -> None:

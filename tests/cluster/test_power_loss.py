@@ -18,6 +18,7 @@ UNNOTICED_S = 10.0
 """It takes two or three seconds, and a busy machine some more. An rqlited waits for a leader that is dead for thirty."""
 
 
+@pytest.mark.long
 async def test_F50_the_leader_s_machine_loses_its_power_and_clients_wait_for_seconds() -> None:
     if not await trio.to_thread.run_sync(unshare, "--net"):
         pytest.skip("this machine gives no process a network of its own")

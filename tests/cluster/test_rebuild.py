@@ -61,7 +61,9 @@ async def _until_shown(node: World, command: str, text: str) -> None:
             await trio.lowlevel.checkpoint()
 
 
-@pytest.mark.parametrize("kills", [True, False], ids=["killed", "running"])
+@pytest.mark.parametrize(
+    "kills", [True, pytest.param(False, marks=pytest.mark.long)], ids=["killed", "running"]
+)
 @pytest.mark.parametrize("leads", [False, True], ids=["follower", "leader"])
 async def test_F70_F120_P54_a_member_whose_directory_was_deleted_has_every_row_again(
     tmp_path: Path, leads: bool, kills: bool
@@ -119,6 +121,7 @@ async def test_F70_P62_a_node_that_lost_its_disk_has_its_databases_again(tmp_pat
         await until_asleep(nodes, sealed=True)
 
 
+@pytest.mark.long
 async def test_F296_other_nodes_do_not_count_a_replica_that_is_not_there_yet(
     tmp_path: Path,
 ) -> None:
@@ -143,6 +146,7 @@ async def test_F296_other_nodes_do_not_count_a_replica_that_is_not_there_yet(
 
 
 @pytest.mark.parametrize("gone", ["shop_users", "shop_users/*/rqlite"])
+@pytest.mark.long
 async def test_F300_a_sleeping_database_whose_directory_was_deleted_gets_a_new_replica(
     tmp_path: Path, gone: str
 ) -> None:
@@ -158,6 +162,7 @@ async def test_F300_a_sleeping_database_whose_directory_was_deleted_gets_a_new_r
         await until_rows(lost, [7])
 
 
+@pytest.mark.long
 async def test_F329_a_replica_is_not_begun_on_a_disk_without_room(tmp_path: Path) -> None:
     async with cluster(tmp_path) as (*others, small):
         await others[0].execute("users", "CREATE TABLE t (n INT)")

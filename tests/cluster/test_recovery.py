@@ -315,6 +315,7 @@ async def test_F311_an_incomplete_replica_that_has_the_last_writes_is_taken(tmp_
         assert await rows_of(new) == [0, 1]
 
 
+@pytest.mark.long
 async def test_F263_a_leader_that_stalled_does_not_take_its_replica_for_the_newest(
     tmp_path: Path,
 ) -> None:

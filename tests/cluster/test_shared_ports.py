@@ -19,6 +19,7 @@ from tests.node.node_world import World, until_asleep
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
+@pytest.mark.long
 async def test_R1_F360_databases_that_share_a_port_wake_together_while_a_machine_is_down(
     tmp_path: Path,
 ) -> None:

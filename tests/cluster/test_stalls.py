@@ -127,6 +127,7 @@ async def test_F160_F161_an_rqlited_that_stands_still_costs_seconds_and_is_start
 
 
 @pytest.mark.skipif(not which("strace"), reason="nothing here can hold up a system call")
+@pytest.mark.long
 async def test_F163_the_leader_s_disk_hangs_and_the_others_elect_another_one(
     tmp_path: Path,
 ) -> None:

@@ -41,6 +41,7 @@ async def transfer(transaction: AsyncTransaction, chance: random.Random) -> None
     await transaction.execute("INSERT INTO transfers (amount) VALUES (?)", [amount])
 
 
+@pytest.mark.long
 async def test_R21_a_transaction_wakes_its_database(tmp_path: Path) -> None:
     """Each gateway is used alone, so none can leave the question to another one."""
     async with cluster(tmp_path, hibernation_timeout="1s") as nodes:
@@ -123,6 +124,7 @@ async def test_R21_every_gateway_takes_each_step_and_the_database_sleeps_afterwa
         await until_asleep(nodes, sealed=True)
 
 
+@pytest.mark.long
 async def test_F314_a_gateway_without_a_replica_reports_the_outcome_of_a_transaction(
     tmp_path: Path,
 ) -> None:

@@ -75,6 +75,7 @@ async def test_F486_F490_a_node_whose_rqlited_breaks_is_named_avoided_and_replac
                 await trio.sleep(LOOK)
 
 
+@pytest.mark.long
 async def test_F333_all_machines_are_back_at_new_addresses_and_keep_their_replicas(
     tmp_path: Path,
 ) -> None:

@@ -45,6 +45,7 @@ async def use(w: World, counted: Counter[object]) -> None:
 @pytest.mark.real
 @pytest.mark.slow
 @pytest.mark.tools
+@pytest.mark.long
 async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
     tmp_path: Path,
 ) -> None:

@@ -157,7 +157,7 @@ async def test_F196_no_outcome_is_forgotten_while_its_transaction_can_commit(ser
         tx = Tx(client)
         await tx.do("SELECT 1")
         old = Token.read(tx.token)
-        tx.token = str(evolve(old, id=f"{old.began - 86_400:x}-{24 * '0'}"))
+        tx.token = str(evolve(old, id=f"{old.began - 86_400:x}-{32 * '0'}"))
         assert (await tx.end("commit")).json()["may_have_committed"] is True
 
 

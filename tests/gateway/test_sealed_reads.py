@@ -132,6 +132,7 @@ async def test_P34_each_member_answers_from_its_own_replica_and_other_nodes_forw
         assert outside.count(action("Start")) == 0
 
 
+@pytest.mark.long
 async def test_F53_it_wakes_again_and_again_under_its_readers(tmp_path: Path) -> None:
     """Eight clients read the sealed replica all the time; a writer changes all rows at once, at another
     moment of each sleep."""

@@ -97,8 +97,8 @@ async def _reads_create_nothing(node: World, client: httpx.AsyncClient, token: s
             await Tx(client, database=name).send("SELECT 1"),
         ):
             assert (refused.status_code, kind_of(refused)) == (404, "no-such-database")
-        assert kind_of(await made_up.end("commit")) == "transaction-gone"
-        assert (await made_up.end("outcome")).json() == {"committed": False}
+        for end in ("commit", "outcome"):  # the outcome may have been dropped with its database
+            assert kind_of(await made_up.end(end)) == "transaction-gone"
         assert await as_rqlite(node, name, node.key, "SELECT 1") == 200, "to rqlite it is empty"
         assert name not in await listed(client)
 

@@ -59,6 +59,7 @@ def test_F133_answers_fit_together_while_machines_fail(rqlited_path: Path, tmp_p
 @pytest.mark.real
 @pytest.mark.slow
 @pytest.mark.timeout(TIMEOUT)
+@pytest.mark.long
 def test_no_row_is_lost_or_doubled_in_a_round_of_endure(rqlited_path: Path, tmp_path: Path) -> None:
     run = harness("endure", "--rounds", 1, "--seed", ENDURE_SEED, "--directory", tmp_path / "run")
     assert run.returncode == 0, run.stdout + run.stderr

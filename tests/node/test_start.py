@@ -184,6 +184,7 @@ def test_R61_an_unwritable_data_directory_is_reported(config: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.real
+@pytest.mark.long
 async def test_P60_F61_of_a_running_node_a_second_one_and_a_second_founding_are_refused(
     tmp_path: Path, taken: int
 ) -> None:

@@ -138,6 +138,7 @@ async def test_F90_a_write_that_ends_after_all_is_reported_no_more(tmp_path: Pat
 
 
 @pytest.mark.slow
+@pytest.mark.long
 async def test_F90_the_status_of_a_node_names_the_database(tmp_path: Path) -> None:
     async with node_world(tmp_path) as w, trio.open_nursery() as nursery:
         for database in ("orders", "stock"):

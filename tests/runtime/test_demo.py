@@ -66,6 +66,7 @@ async def test_R65_once_walks_leaves_nothing_running_and_replays_byte_for_byte(
         assert f"demo_notes  {decided} — " in stories
 
 
+@pytest.mark.long
 async def test_it_stays_up_for_tools_until_ctrl_c(tmp_path: Path) -> None:
     process = await demo(tmp_path / "run", ONCE="")
     text = await printed(process, until="Ctrl-C stops them")
@@ -87,6 +88,7 @@ async def test_it_stays_up_for_tools_until_ctrl_c(tmp_path: Path) -> None:
     assert leftovers(tmp_path) == []
 
 
+@pytest.mark.long
 async def test_ctrl_c_during_the_walk_leaves_nothing(tmp_path: Path) -> None:
     process = await demo(tmp_path / "run")
     await printed(process, until="first access creates")

@@ -20,7 +20,20 @@ pytestmark = pytest.mark.slow
 HARMLESS = Ablation("P1", "nothing is different", nullcontext)
 
 
-@pytest.mark.parametrize("ablation", ABLATIONS, ids=str)
+LONG = (
+    "everything that clients request starts at once",
+    "a candidate that is named again gets no new timeout",
+    "a node requests more joins than it can run",
+    "a candidate that cannot catch up keeps its place",
+)
+"""Rules for progress, not for safety, whose scenarios take about a minute each."""
+
+
+@pytest.mark.parametrize(
+    "ablation",
+    [pytest.param(one, marks=[pytest.mark.long] * (one.off in LONG)) for one in ABLATIONS],
+    ids=str,
+)
 def test_each_ablation_is_detected_without_seeds(ablation: Ablation) -> None:
     caught = ablate.caught(0, ablation, seeds=0)
     assert caught.why, f"no scenario and no story notices that {ablation}"

@@ -25,6 +25,7 @@ def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Itera
         yield running
 
 
+@pytest.mark.long
 def test_a_value_of_16_mib_is_stored_and_read(db: Database) -> None:
     blob = secrets.token_bytes(16 << 20)
     db.run(T)
@@ -37,6 +38,7 @@ def test_a_value_of_16_mib_is_stored_and_read(db: Database) -> None:
     assert db.run("SELECT length(v), octet_length(v) FROM t WHERE id = 2") == [(8 << 20, 16 << 20)]
 
 
+@pytest.mark.long
 def test_a_cursor_gives_a_million_rows_of_one_state(db: Database) -> None:
     db.run(T, f"{COUNT.format(1_000_000)} INSERT INTO t SELECT i, i FROM n")
     assert db.post("database/sql", sql=ALL).json()["type"].endswith("too-many-rows")

@@ -99,6 +99,7 @@ async def test_F92_three_hundred_streams_of_one_peer_are_cut_to_a_few(tmp_path: 
         assert a.network.counters["streams_refused"] >= 1
 
 
+@pytest.mark.long
 async def test_F92_two_hundred_and_fifty_connections_of_one_peer_leave_it_three(
     tmp_path: Path,
 ) -> None:
@@ -109,6 +110,7 @@ async def test_F92_two_hundred_and_fifty_connections_of_one_peer_leave_it_three(
         assert a.network.slots <= bounds.CONNECTIONS_PER_PEER * 3
 
 
+@pytest.mark.long
 async def test_F92_a_crowd_of_unknown_peers_leaves_the_places_of_known_ones(tmp_path: Path) -> None:
     async with a_pair(tmp_path) as (a, b), hostile("crowd", a, b) as says:
         assert await says() == "ready"
@@ -117,6 +119,7 @@ async def test_F92_a_crowd_of_unknown_peers_leaves_the_places_of_known_ones(tmp_
         await served(a, b, "x")
 
 
+@pytest.mark.long
 async def test_F92_a_flood_of_signed_broadcasts_is_cut_and_not_handed_on(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -133,6 +136,7 @@ async def test_F92_a_flood_of_signed_broadcasts_is_cut_and_not_handed_on(
         await served(a, b, "after")
 
 
+@pytest.mark.long
 async def test_F92_a_torrent_of_direct_messages_is_read_at_its_share(tmp_path: Path) -> None:
     async with a_pair(tmp_path) as (a, b), hostile("torrent", a, b) as says:
         assert await says() == "ready"

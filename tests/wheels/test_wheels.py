@@ -195,6 +195,7 @@ def test_R66_the_server_wheel_has_no_client_and_no_tests_and_requires_the_client
     assert "Requires-Dist: uvicorn==" in metadata["METADATA"]
 
 
+@pytest.mark.long
 def test_R66_F231_the_wheels_serve_by_the_commands_of_the_container_and_the_unit(
     root: Path,
 ) -> None:
