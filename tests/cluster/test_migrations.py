@@ -92,6 +92,20 @@ class Fleet:
         with ThreadPoolExecutor(4) as several:
             list(several.map(self.database("old").fork, names))
 
+    def use(self, *names: str) -> None:
+        """Each gets a row of its own, and hibernates again."""
+        with Client(self.app, [self.url(0)], self.key, retry_timeout=40) as client:
+
+            def use(name: str) -> None:
+                insert = "INSERT INTO users VALUES (3, ?)"
+                client.database(name).execute(insert, [name], idempotency_key=True)
+                self.cluster.run(
+                    node_rpc, self.cluster.nodes[0].node, "sleep", app=self.app, name=name
+                )
+
+            with ThreadPoolExecutor(3) as several:
+                list(several.map(use, names))
+
     def wake(self, *names: str) -> None:
         def is_awake(name: str) -> bool:
             with suppress(Unavailable):  # a slow start goes on
@@ -345,9 +359,10 @@ def test_R95_a_fleet_arrives_under_load_although_a_node_is_killed(
     victim = min(range(3), key=lambda node: nodes[node].peer)
     here, there = (node for node in range(3) if node != victim)
     fleet.add(*names)
+    fleet.use(*names[13:])  # the others have never run, so they are rehearsed from their history
     broken = names[tenants // 2]
     fleet.database(broken).execute(DUPLICATE)
-    until(lambda: fleet.wakes()[broken])
+    until(lambda: fleet.wakes()[broken] > (broken in names[13:]))
     wakes, began = fleet.wakes(), time.monotonic()
     output = fleet.torpor("push", "--eager", code=1)
     print(f"rehearsal of {tenants}: {time.monotonic() - began:.1f} s")
