@@ -2,7 +2,7 @@ title: A replica is quarantined while it starts (P15)
 story: |
   As in two_of_one_name, but databases never hibernate, so the loser is starting when its node
   learns of the winner.
-seed: 76
+seed: 4
 lasts: 60s
 nodes: {count: 3, replication_factor: 1, health_interval: 1s, hibernation_timeout: 0}
 workload:
