@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
+import pytest
 from attrs import evolve
 
 from protocol.cluster.placement import BYTES_PER_REPLICA
@@ -73,6 +74,7 @@ class Cluster:
         self.run(90)
 
 
+@pytest.mark.long
 def test_300_databases_created_one_after_another_spread_over_ten_nodes() -> None:
     cluster = Cluster(10)
     cluster.create(300, pause=1)
@@ -80,6 +82,7 @@ def test_300_databases_created_one_after_another_spread_over_ten_nodes() -> None
     assert not cluster.warnings()
 
 
+@pytest.mark.long
 def test_300_databases_created_concurrently_spread_over_ten_nodes() -> None:
     cluster = Cluster(10)
     cluster.create(300, at_once=100, pause=15)

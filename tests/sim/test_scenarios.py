@@ -34,7 +34,11 @@ SEVERAL = (
 visible effect on a correct engine."""
 
 
-@pytest.mark.parametrize("path", STORIES, ids=lambda path: path.stem)
+@pytest.mark.parametrize(
+    "path",
+    [pytest.param(one, marks=[pytest.mark.long] * ("thousands" in one.stem)) for one in STORIES],
+    ids=lambda path: path.stem,
+)
 def test_a_shipped_scenario_has_a_story_and_holds(path: Path) -> None:
     scenario = loader.load(path)
     assert scenario.story
@@ -167,6 +171,7 @@ def test_fuzzing_says_how_it_went(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.long
 def test_R63_the_bench_gives_one_object_with_what_is_accepted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

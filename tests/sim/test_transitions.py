@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections import Counter
 
+import pytest
+
 from protocol.charts import CHARTS
 from sim.scenario import loader
 from sim.scenario.play import play
@@ -11,6 +13,7 @@ from sim.world.paths import transition
 from sim.world.trace import NoTrace
 
 
+@pytest.mark.slow
 def test_every_declared_transition_is_taken_by_a_stored_scenario() -> None:
     declared = {transition(one) for chart in CHARTS for one in chart.transitions}
     taken = Counter[str]()
