@@ -74,6 +74,11 @@ def roughly(span: int) -> str:
     return f"{round(seconds / 60)} min" if seconds < 7200 else f"{round(seconds / 3600)} h"
 
 
+def _names(records: list[Record]) -> str:
+    first, *more = records
+    return _name(first) + (f" and {len(more)} more" if more else "")
+
+
 def _name(record: Record) -> str:
     return f"{record.creation.app}/{record.creation.name}"
 
@@ -366,8 +371,8 @@ def local(state: NodeState, now: int) -> list[Finding]:
 
 def _put_back(state: NodeState) -> Iterator[Finding]:
     if keys := sorted(state.put_back & state.replicas.keys()):
-        more = f" and {len(keys) - 1} more" if len(keys) > 1 else ""
-        summary = f"{_name(state.replicas[keys[0]].record)}{more} may lack acknowledged writes"
+        names = _names([state.replicas[key].record for key in keys])
+        summary = f"{names} may lack acknowledged writes"
         then = (
             "The only replica is in a data directory that was put back to an older state. The log "
             "names each database. Restart this node to end the report."
@@ -533,9 +538,9 @@ def _errors(replicas: list[Replica]) -> Iterator[Finding]:
     for one in replicas:
         if (error := error_of(one)) and one.state != "quarantined":
             by_error.setdefault(error, []).append(one.record)
-    for error, (first, *more) in by_error.items():
-        names = _name(first) + (f" and {len(more)} more" if more else "")
-        yield Finding("warning", "replica-error", f"{names}: {error}", databases=1 + len(more))
+    for error, records in by_error.items():
+        summary = f"{_names(records)}: {error}"
+        yield Finding("warning", "replica-error", summary, databases=len(records))
 
 
 def _orphaned(state: NodeState) -> Iterator[Finding]:

@@ -163,14 +163,15 @@ function mount(cm, host, draft, run) {
     const schema = Object.fromEntries(tables.map((one) => [one.self.label.replaceAll(".", "\\."), one]));
     const support = cm.sql({ dialect: cm.SQLite, schema, upperCaseKeywords: true });
     // CodeMirror offers columns only after "table.". Add those of each table that the text names.
-    const columns = cm.ifNotIn(["QuotedIdentifier", "String", "LineComment", "BlockComment"], (context) => {
+    // It offers tables only if its parser has kept up with the typing, so add them too.
+    const words = cm.ifNotIn(["QuotedIdentifier", "String", "LineComment", "BlockComment"], (context) => {
       const word = context.matchBefore(/[\w.]*/);
       if (word.text.includes(".") || !(word.text || context.explicit)) return null;
       const all = context.state.doc.toString().toLowerCase();
-      const options = tables.filter((one) => all.includes(one.self.label.toLowerCase())).flatMap((one) => one.children);
+      const options = tables.flatMap(({ self, children }) => [self, ...(all.includes(self.label.toLowerCase()) ? children : [])]);
       return { from: word.from, options, validFor: /^\w*$/ };
     });
-    view.dispatch({ effects: language.reconfigure([support, support.language.data.of({ autocomplete: columns })]) });
+    view.dispatch({ effects: language.reconfigure([support, support.language.data.of({ autocomplete: words })]) });
   }
   return { text, complete, destroy: () => view.destroy() };
 }

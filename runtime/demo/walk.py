@@ -19,6 +19,7 @@ from attrs import define, field
 from rich.console import Console
 
 from runtime.demo.baseline import PLAIN, Baseline, baseline_create, baseline_stop, baseline_wake
+from runtime.machine.directories import matching
 from runtime.machine.ports import Ports, can_bind
 from runtime.rqlited.binary import find_binary
 from runtime.spawned import SpawnedNode, port_blocks
@@ -136,7 +137,7 @@ class Walk:
         files = [
             path
             for node in self.nodes
-            for path in node.data.glob(f"{APP}_{DATABASE}/*/rqlite/**/*")
+            for path in matching(node.data, f"{APP}_{DATABASE}/*/rqlite/**/*")
         ]
         size = sum(path.stat().st_size for path in files if path.is_file())
         note = (

@@ -24,7 +24,7 @@ from protocol.wire.records import Origin, Position
 from runtime.history.archiver import Archiver
 from runtime.history.directory import History
 from runtime.history.errors import HistoryError
-from runtime.machine.directories import Directories, ReplicaFiles, sync_directory
+from runtime.machine.directories import Directories, ReplicaFiles, matching, sync_directory
 
 log = structlog.get_logger()
 
@@ -117,7 +117,7 @@ class CutOff:
     def files(self) -> list[Path]:
         """What waits for the operator, without the WAL files of one who has opened it."""
         folder = self._directories.cut_off
-        return sorted([*folder.glob("*/*.sqlite"), *folder.glob("*/files-*")])
+        return sorted(matching(folder, "*/*.sqlite") + matching(folder, "*/files-*"))
 
     def _name(self, incarnation: str) -> str:
         record = self._state.records.get(incarnation)

@@ -10,6 +10,7 @@ Each replica has ``<data_dir>/<internal name>/<incarnation>/`` (R50); see :class
 from __future__ import annotations
 
 import contextlib
+import glob
 import json
 import os
 import re
@@ -276,7 +277,7 @@ class Directories:
         """The replicas that were set aside. By default it lists every history's directory."""
         return [
             Aside(ReplicaFiles(path.name, path.parents[2].name, path), int(since))
-            for path in self.histories.glob(f"{incarnation}/{_ASIDE}/*/*")
+            for path in matching(self.histories, f"{incarnation}/{_ASIDE}/*/*")
             if (since := path.parent.name.partition("-")[0]).isdecimal()
         ]
 
@@ -324,6 +325,13 @@ def _marker(path: Path | str, incarnation: str) -> dict[str, Any] | None:
         return None
     fields = cast("dict[str, Any]", marker)
     return fields if fields.get("incarnation") == incarnation else None
+
+
+def matching(directory: Path, pattern: str) -> list[Path]:
+    """``directory.glob(pattern)`` for a tree that changes meanwhile. Before Python 3.13,
+    ``Path.glob`` raises FileNotFoundError if a directory is deleted during the search."""
+    names = glob.iglob(pattern, root_dir=directory, recursive=True, include_hidden=True)  # noqa: PTH207
+    return [directory / name for name in names]
 
 
 def write_atomic(path: Path, data: bytes, *, durable: bool = False, private: bool = False) -> None:

@@ -15,6 +15,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from runtime.machine.directories import matching
+
 DIRECTORY: Final = ".uploads"
 """In the data directory."""
 UPLOADED: Final = "uploaded"
@@ -38,7 +40,7 @@ def place(uploads: Path) -> Generator[Path]:
 
 def sweep(uploads: Path) -> None:
     """Delete the files that no worker uses. An empty directory may be about to be locked."""
-    for path in {file.parent for file in uploads.glob("*/*")}:
+    for path in {file.parent for file in matching(uploads, "*/*")}:
         with suppress(OSError), _locked(path):
             shutil.rmtree(path)
 

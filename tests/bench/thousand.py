@@ -22,6 +22,7 @@ import trio
 from attrs import define, field, frozen
 from rich.console import Console
 
+from runtime.machine.directories import matching
 from runtime.spawned import SpawnedNode, children, port_blocks, spawned
 from runtime.spawned_cluster import formed, node_rpc
 from tests.bench.cluster import APP, Measured, eventually, measured, name_of
@@ -223,7 +224,7 @@ async def _restart(
 
 def _disk(ours: Measured) -> float:
     """Bytes that the databases occupy, all nodes together."""
-    files = (path for node in ours.nodes for path in node.data.glob(f"{APP}_*/**/*"))
+    files = (path for node in ours.nodes for path in matching(node.data, f"{APP}_*/**/*"))
     return sum(path.lstat().st_blocks * 512 for path in files)
 
 

@@ -22,6 +22,7 @@ from attrs import evolve
 from runtime.cli.target import Target
 from runtime.cli.transfers import export
 from runtime.machine import uploads
+from runtime.machine.directories import matching
 from runtime.node import rpc
 from tests.cluster.cluster_world import cluster
 from tests.gateway.odd_file import contents, the_file
@@ -139,7 +140,10 @@ def what_fails_changes_nothing(where: Target, place: Path) -> None:
     with pytest.raises(TorporError, match="it has the table 't'"):
         bring(where, file)
     assert values(where, "SELECT count(*) FROM t") == [1600]
-    assert not [*place.glob("node*/data/.uploads/*/*"), *place.glob("node*/data/.history/staged*")]
+    assert not [
+        *matching(place, "node*/data/.uploads/*/*"),
+        *place.glob("node*/data/.history/staged*"),
+    ]
 
 
 def an_export_keeps_vectors_settings_and_keys(where: Target, place: Path) -> None:

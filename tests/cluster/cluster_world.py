@@ -249,12 +249,8 @@ async def write_on(node: World, written: list[int]) -> None:
         await trio.lowlevel.checkpoint()  # the only one that ends it
         number = len(written)
         written.append(number)
-        asked = {"database": "users", "sql": "INSERT INTO t VALUES (?)", "args": [number]}
         with trio.CancelScope(shield=True):
-            async with node.client() as client:
-                key = {"Idempotency-Key": f"row-{number}"}
-                reply = await client.post("/v1/database/exec", json=asked, headers=key)
-        assert reply.status_code == 200, reply.text
+            await node.execute("users", "INSERT INTO t VALUES (?)", [number], key=f"row-{number}")
 
 
 async def answer(node: World, sql: str, **members: object) -> dict[str, object]:

@@ -11,6 +11,7 @@ import pytest
 import trio
 import zstandard
 
+from runtime.machine.directories import matching
 from tests.cli.command import answer, torpor
 from tests.cluster.cluster_world import cluster, die, merged, until_down
 from tests.node.node_world import APP, World
@@ -36,7 +37,7 @@ def holders(nodes: list[World], secret: str) -> list[World]:
         except FileNotFoundError:
             return False
 
-    return [node for node in nodes if any(map(has, node.data.rglob("*")))]
+    return [node for node in nodes if any(map(has, matching(node.data, "**/*")))]
 
 
 async def until(holds: Callable[[], bool]) -> None:

@@ -6,12 +6,14 @@ from __future__ import annotations
 
 import os
 import signal
+from contextlib import suppress
 from pathlib import Path
 
 import httpx
 import pytest
 import trio
 
+from runtime.machine.directories import matching
 from tests.cli.command import answer, torpor
 from tests.cluster.cluster_world import cluster
 from tests.gateway.gateway_world import kind_of
@@ -109,11 +111,9 @@ async def test_R36_F87_F128_a_key_is_shown_once_known_everywhere_and_revoked_eve
         secret = key.split("_", 2)[2]
         for node in (first, second, third):
             assert not [line for line in node.lines if secret in str(line)]
-            assert not [
-                path
-                for path in node.data.rglob("*")
-                if path.is_file() and secret.encode() in path.read_bytes()
-            ]
+            for path in matching(node.data, "**/*"):
+                with suppress(FileNotFoundError):
+                    assert not path.is_file() or secret.encode() not in path.read_bytes(), path
 
 
 async def test_R36_R61_what_an_operator_gets_wrong_is_one_line(tmp_path: Path) -> None:

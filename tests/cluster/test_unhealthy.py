@@ -111,8 +111,10 @@ async def test_P79_busy_databases_take_the_new_address_of_a_member(tmp_path: Pat
         written = dict.fromkeys(("a", "b", "c", "d"), 1)
 
         async def write() -> None:
+            """With a key, since the members may stop while it is being committed."""
             for database in written:
-                await one.execute(database, "INSERT INTO t VALUES (1)")
+                key = f"row-{written[database]}"
+                await one.execute(database, "INSERT INTO t VALUES (1)", key=key)
                 written[database] += 1
 
         for database in written:

@@ -158,6 +158,8 @@ def test_R67_by_keyboard_a_hibernating_database_is_browsed_and_queried_and_sleep
         keys.press("Enter")
         expect(page.get_by_role("textbox", name="SQL")).to_be_focused()
         expect(page.locator("summary")).to_have_text(["customers", "orders", "pairs"])
+        # CodeMirror parses for 20 ms at a time. By this clock it is always late, as on a busy machine.
+        page.evaluate("() => { let now = Date.now(); Date.now = () => (now += 1000) }")
         for typed, offered in (("SELECT id FROM ord", "orders"), (" WHERE cen", "cents")):
             keys.insert_text(typed)  # at once, so that no list of an earlier letter is open
             expect(page.get_by_role("option", selected=True)).to_contain_text(offered)

@@ -22,6 +22,7 @@ import pytest
 import trio
 
 from runtime.gateway.problems import TYPES
+from runtime.machine.directories import matching
 from tests.gateway.gateway_world import (
     NO_TLS,
     Rqlited,
@@ -120,7 +121,7 @@ def footprints(data: Path) -> set[str]:
     runs, and where temporary files are."""
     strange = {path.name for path in data.iterdir()} - {"one", "one.log", "two", "two.log"}
     for top in (
-        data.glob("**/*"),
+        matching(data, "**/*"),
         Path.cwd().iterdir(),
         data.parent.iterdir(),
         Path(tempfile.gettempdir()).iterdir(),

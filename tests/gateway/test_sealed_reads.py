@@ -14,6 +14,7 @@ import httpx
 import pytest
 import trio
 
+from runtime.machine.directories import matching
 from tests.cluster.cluster_world import cluster, members
 from tests.node.node_world import World, action, event, outcome, until_asleep, world
 
@@ -95,7 +96,7 @@ async def test_F53_an_age_that_is_not_known_is_refused(tmp_path: Path) -> None:
             assert "age_s" not in await query(client, STATE, max_stale="1h")
             await until_asleep([w], sealed=True)
             assert "age_s" in await query(client, STATE, max_stale="1h")
-            (path,) = w.data.rglob("db.sqlite")
+            (path,) = matching(w.data, "**/db.sqlite")
             path.touch()
             at = len(w.lines)
             assert "age_s" not in await query(client, STATE, max_stale="1h")

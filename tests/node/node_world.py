@@ -176,19 +176,33 @@ class World:
         )
 
     async def post(
-        self, what: str, database: str, sql: str, args: list[Any] | None = None, app: str = APP
+        self,
+        what: str,
+        database: str,
+        sql: str,
+        args: list[Any] | None = None,
+        app: str = APP,
+        key: str = "",
     ) -> httpx.Response:
-        """One request on a connection of its own. A read waits until its database is awake."""
+        """One request on a connection of its own. A read waits until its database is awake.
+        ``key``: an idempotency key."""
         body = {"database": database, "sql": sql, "args": args or []}
         if what == "query":
             body["wake"] = True
         async with self.client(app=app) as client:
-            return await client.post(f"/v1/database/{what}", json=body)
+            headers = {"Idempotency-Key": key} if key else {}
+            return await client.post(f"/v1/database/{what}", json=body, headers=headers)
 
     async def execute(
-        self, database: str, sql: str, args: list[Any] | None = None, app: str = APP
+        self,
+        database: str,
+        sql: str,
+        args: list[Any] | None = None,
+        app: str = APP,
+        *,
+        key: str = "",
     ) -> dict[str, Any]:
-        reply = await self.post("exec", database, sql, args, app)
+        reply = await self.post("exec", database, sql, args, app, key)
         assert reply.status_code == 200, reply.text
         return reply.json()
 

@@ -53,9 +53,13 @@ async def test_P12_two_of_three_serve_the_origin_and_the_group_is_an_ordinary_on
         await g.start(0, 1)
         ready = await g.runs[0].until_ready()
         assert ready.voters == g.voters
-        assert ready.applied_index > 500
+        assert ready.applied_index >= 500  # a follower may have applied nothing yet
         await g.insert(3)
-        assert (await g.worlds[0].supervisor.snapshot(g.incarnation, 10)).ok
+        while await g.rows(0, "none") != [1, 2, 3]:  # noqa: ASYNC110 (it may be the follower)
+            await trio.sleep(0.02)
+        snapshot = await g.worlds[0].supervisor.snapshot(g.incarnation, 10)
+        assert snapshot.ok
+        assert snapshot.applied_index > 500
         await g.start(2)
         await g.stop()
         await g.start()
