@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import os
 import shutil
-import socket
 import subprocess
 import sys
 import time
 from collections.abc import Generator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 
 import httpx
 from attrs import frozen
+
+from tests.ports import free_port
 
 KEY, SECRET = "torpor-test", "torpor-test-secret"
 BUCKET = "backups"
@@ -25,12 +26,6 @@ class Seaweed:
     environment: dict[str, str]
     """What a client needs in its environment."""
     url: str = f"s3://{BUCKET}"
-
-
-def _free_ports(count: int) -> list[int]:
-    with ExitStack() as stack:
-        bound = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [one.getsockname()[1] for one in bound]
 
 
 @contextmanager
@@ -47,7 +42,7 @@ def seaweed(directory: Path) -> Generator[Seaweed]:
         for part in ("master", "volume", "filer", "s3")
         for kind in ("", ".grpc")
     ]
-    ports = dict(zip(flags, _free_ports(len(flags)), strict=True))
+    ports = {flag: free_port() for flag in flags}
     ports["s3.port.iceberg"] = 0
     environment = {
         "AWS_ACCESS_KEY_ID": KEY,

@@ -13,9 +13,9 @@ import pytest
 import trio
 
 from runtime.gateway.frames import WorkerJoined
-from runtime.machine.ports import free_port
 from tests.client.users import users
 from tests.gateway.gateway_world import World
+from tests.ports import free_port
 from torpor import (
     AsyncClient,
     Client,
@@ -246,7 +246,7 @@ async def test_the_next_gateway_is_tried_when_one_is_down(
     tmp_path: Path, rqlited_path: Path
 ) -> None:
     async with users(tmp_path) as world:
-        down = f"http://127.0.0.1:{free_port('127.0.0.1')}"
+        down = f"http://127.0.0.1:{free_port()}"
         async with AsyncClient("one", [down, world.address], world.keys["one"]) as client:
             assert (await client.database("users").query("SELECT 1")).scalar() == 1
         with pytest.raises(Unreachable) as caught:

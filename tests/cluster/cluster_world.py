@@ -22,10 +22,10 @@ from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.rqlited.binary import find_binary
 from runtime.spawned_cluster import node_rpc
 from runtime.transport import identity
-from runtime.transport.addresses import check_listen
 from runtime.transport.identity import DIRECTORY, SECRET
 from sim.replay import Replay, files
 from tests.node.node_world import APP, LOOK, Line, World, inspected, until_one, world
+from tests.ports import free_port
 
 T = TypeVar("T")
 
@@ -81,11 +81,7 @@ async def cluster(
             place = directory / f"node{number}"
             place.mkdir(exist_ok=founded)
             # The same port at every start, as in a real configuration.
-            settings["node"] = {
-                "listen_addresses": [
-                    str(address) for address in check_listen(["/ip4/127.0.0.1/tcp/0"])
-                ]
-            }
+            settings["node"] = {"listen_addresses": [f"/ip4/127.0.0.1/tcp/{free_port()}"]}
             settings["rqlite"] = {"heartbeat_timeout": RAFT}
             room = {"max_databases": 48} if roomy and not number else {}
             settings = settings | overrides | {"database": database | room}

@@ -11,10 +11,10 @@ import pytest
 import trio
 
 from runtime.gateway.callers.key_ring import new_key
-from runtime.machine.ports import free_port
 from runtime.spawned_cluster import node_rpc
 from tests.cluster.cluster_world import cluster, merged, until_leader, write_on
 from tests.node.node_world import APP, event, until_asleep, until_one
+from tests.ports import free_port
 from torpor import AsyncClient
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -59,8 +59,7 @@ async def test_R68_all_nodes_are_restarted_in_turn_and_no_query_fails(tmp_path: 
     key, digest = new_key()
     security = {"api_keys": [{"application": APP, "sha256": digest}]}
     each = [
-        {"gateway": {"listen": f"127.0.0.1:{free_port('127.0.0.1')}"}, "security": security}
-        for _ in range(3)
+        {"gateway": {"listen": f"127.0.0.1:{free_port()}"}, "security": security} for _ in range(3)
     ]
     async with cluster(tmp_path, each=each) as nodes:
         for node in nodes:

@@ -11,10 +11,11 @@ import trio
 
 from runtime.machine.ports import can_bind
 from runtime.settings.load import load
-from runtime.spawned import PortBlock, children, port_blocks
+from runtime.spawned import PortBlock, children
 from tests.bench.cluster import Measured, measured, name_of
 from tests.cluster.cluster_world import cluster, die
 from tests.node.node_world import World, until_asleep
+from tests.ports import port_block
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -23,7 +24,7 @@ pytestmark = [pytest.mark.real, pytest.mark.slow]
 async def test_R1_F360_databases_that_share_a_port_wake_together_while_a_machine_is_down(
     tmp_path: Path,
 ) -> None:
-    blocks = port_blocks(3)
+    blocks = [port_block() for _ in range(3)]
     firsts = [block.raft[0] for block in blocks]
     each = [
         {"database": {"port_range_raft_start": first, "port_range_raft_end": first + 1}}
@@ -105,7 +106,7 @@ async def test_F49_writers_to_more_databases_than_slots_wait_and_get_no_error(
 
 @pytest.mark.long
 async def test_R1_F360_two_hundred_databases_on_twenty_Raft_ports(tmp_path: Path) -> None:
-    blocks = port_blocks(3, raft=20)
+    blocks = [port_block(raft=20) for _ in range(3)]
     settings = {"hibernation_timeout": "2s", "database": {"max_databases": 5}, "blocks": blocks}
     async with measured(tmp_path, 3, replicas=3, **settings) as ours:
         await _create_and_wake(ours, 200, random.sample(range(200), 200))

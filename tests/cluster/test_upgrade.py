@@ -17,7 +17,7 @@ from protocol.wire import codec
 from runtime import __version__
 from runtime.gateway.callers.key_ring import new_key
 from runtime.node.store import FILE
-from runtime.spawned import Start, command, port_blocks, sections, write_settings
+from runtime.spawned import Start, command, sections, write_settings
 from runtime.spawned_cluster import node_rpc
 from tests.cluster.cluster_world import cluster, joining
 from tests.formats import next_release
@@ -25,6 +25,7 @@ from tests.formats.next_release import PROTOCOL, RELEASE
 from tests.node.command import node as run_node
 from tests.node.fork_server import fork
 from tests.node.node_world import APP, LOOK, World, event
+from tests.ports import free_port
 from torpor import AsyncClient
 
 pytestmark = [pytest.mark.real, pytest.mark.long]
@@ -110,7 +111,7 @@ async def test_F465_three_nodes_are_upgraded_under_load_and_one_is_rolled_back(
     upgraded = of_tree(next_release.make(tmp_path / "next"))
     key, digest = new_key()
     keys = {"api_keys": [{"application": APP, "sha256": digest}]}
-    listen = [f"127.0.0.1:{block.http[0]}" for block in port_blocks(3, 1, 1)]
+    listen = [f"127.0.0.1:{free_port()}" for _ in range(3)]
     each = [{"gateway": {"listen": address}, "security": keys} for address in listen]
     rqlite = {"heartbeat_timeout": "1s"}  # the default
     async with cluster(

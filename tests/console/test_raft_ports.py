@@ -10,10 +10,11 @@ from contextlib import contextmanager
 import pytest
 import trio
 
-from runtime.machine.ports import Ports, free_port
+from runtime.machine.ports import Ports
 from runtime.monitoring import raft_ports
 from runtime.monitoring.raft_ports import ProbePort, RaftPorts
 from runtime.rqlited.relay import Address, Relay
+from tests.ports import free_port
 
 HOST = "127.0.0.1"
 

@@ -59,9 +59,9 @@ from runtime.gateway.node_side.certificates import Certificate
 from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.worker_config import TokenKey, WorkerConfig
-from runtime.machine.ports import free_port
 from runtime.rqlited.binary import find_binary
 from runtime.spawned import children
+from tests.ports import free_port
 
 SLOW = (
     "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT {rows}) SELECT "
@@ -108,8 +108,8 @@ class Rqlited:
 
     directory: Path
     options: tuple[str, ...] = ()
-    http: int = field(factory=lambda: free_port("127.0.0.1"))
-    raft: int = field(factory=lambda: free_port("127.0.0.1"))
+    http: int = field(factory=free_port)
+    raft: int = field(factory=free_port)
     process: subprocess.Popen[bytes] | None = None
 
     @property

@@ -12,8 +12,8 @@ from attrs import frozen
 
 from runtime.gateway.frames import Hop, Trusted
 from runtime.gateway.node_side.certificates import Certificate, provide
-from runtime.machine.ports import free_port
 from tests.gateway.gateway_world import World, gateway
+from tests.ports import free_port
 
 SECRET = bytes(range(32))
 
@@ -56,7 +56,7 @@ async def pair(
 
 def nobody(certificates: list[Certificate]) -> Hop:
     """The gateway of a machine that is dead."""
-    return Hop("gone", f"127.0.0.1:{free_port('127.0.0.1')}", certificates[2].fingerprint)
+    return Hop("gone", f"127.0.0.1:{free_port()}", certificates[2].fingerprint)
 
 
 def exchange(host: str, port: int, request: bytes, context: ssl.SSLContext | None) -> bytes:

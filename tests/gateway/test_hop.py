@@ -22,7 +22,6 @@ from runtime.gateway.edge.member_port import MemberConnection, MemberPort
 from runtime.gateway.edge.parse_budget import ParseBudget
 from runtime.gateway.frames import DatabaseRequest, Trusted, Used, WorkerLeft
 from runtime.gateway.node_side.certificates import Certificate
-from runtime.machine.ports import free_port
 from runtime.transport import identity
 from tests.gateway.gateway_world import (
     SLOW,
@@ -38,6 +37,7 @@ from tests.gateway.gateway_world import (
 from tests.gateway.pair_world import USERS, certificate, exchange, nobody, pair
 from tests.gateway.proxy import proxied
 from tests.node import node_world
+from tests.ports import free_port
 
 pytestmark = pytest.mark.real
 
@@ -213,7 +213,7 @@ async def test_F93_a_real_node_takes_queries_of_no_gateway_that_nobody_has_signe
 ) -> None:
     """Not even with a certificate that the cluster's secret vouches for: no heartbeat has named
     it."""
-    port = free_port("127.0.0.1")
+    port = free_port()
     async with node_world.world(tmp_path, gateway={"internal_listen": f"127.0.0.1:{port}"}) as node:
         await node.execute("orders", "CREATE TABLE t (n)")
         secret = identity.load(node.data).secret

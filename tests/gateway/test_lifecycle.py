@@ -30,7 +30,6 @@ from runtime.gateway.node_side import process
 from runtime.gateway.node_side.bind import GatewayFailed
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.worker_config import WorkerConfig
-from runtime.machine.ports import free_port
 from tests.gateway.gateway_world import (
     ENDLESS,
     SLOW,
@@ -43,6 +42,7 @@ from tests.gateway.gateway_world import (
     rqliteds,
 )
 from tests.gateway.proxy import behind_proxy
+from tests.ports import free_port
 
 pytestmark = pytest.mark.real
 
@@ -333,7 +333,7 @@ async def test_P30_a_worker_does_not_outlive_its_killed_node_and_the_next_node_g
     rqlited: Rqlited,
 ) -> None:
     key, digest = new_key()
-    listen = f"127.0.0.1:{free_port('127.0.0.1')}"
+    listen = f"127.0.0.1:{free_port()}"
     with parent(listen, 60, rqlited.url, digest) as (process, address, worker):
         async with httpx.AsyncClient(base_url=address, headers={"X-API-Key": key}) as client:
             assert (await post(client, "query", sql="SELECT 1 AS x")).json()["count"] == 1

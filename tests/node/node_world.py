@@ -25,6 +25,7 @@ from runtime.node.rpc import Rejected
 from runtime.spawned import SpawnedNode, children, sections, spawned, write_settings
 from runtime.spawned_cluster import node_rpc
 from tests.node.fork_server import fork
+from tests.ports import port_block
 
 APP = "shop"
 ELSE = "bakery"
@@ -357,6 +358,7 @@ async def world(
         directory,
         {digest: app for app, (_, digest) in made.items()},
         hibernation_timeout=hibernation_timeout,
+        block=port_block(),
     )
     settings["logging"] = {"level": "debug", "format": "json"}
     # rqlited can wait 10 s for a Raft RPC to a member that stops too. Killing it before that leaves
@@ -366,8 +368,8 @@ async def world(
         it = World(directory, settings, {app: key for app, (key, _) in made.items()}, nursery, None)  # type: ignore[arg-type]
         it.configure(**overrides)
         async with it._stack:
-            await it.start(*(["--found"] if found else []))
             try:
+                await it.start(*(["--found"] if found else []))
                 yield it
             except BaseException:
                 it.tell()

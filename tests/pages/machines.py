@@ -17,10 +17,10 @@ from typing import Final
 import trio
 from attrs import define, field
 
-from runtime.machine.ports import free_port
 from runtime.spawned import SpawnedNode
 from tests.node.node_world import LOOK
 from tests.pages.blocks import ROOT, Block
+from tests.ports import free_port
 
 START_WITHIN: Final = 60.0
 COMMANDS: Final = """
@@ -125,7 +125,7 @@ class Machines:
 @asynccontextmanager
 async def machines(directory: Path) -> AsyncGenerator[Machines]:
     """No machine yet."""
-    ports = {name: str(free_port("127.0.0.1")) for name in ("4001", "8443", "9345", "4002", "8081")}
+    ports = {name: str(free_port()) for name in ("4001", "8443", "9345", "4002", "8081")}
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
     await trio.run_process(["bash", "-ec", CERTIFICATE], cwd=directory, capture_stderr=True)
     for name in ("SSL_CERT_FILE", "CURL_CA_BUNDLE"):

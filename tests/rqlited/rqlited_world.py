@@ -3,7 +3,6 @@ start, question and end."""
 
 from __future__ import annotations
 
-import random
 import signal
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -22,6 +21,7 @@ from runtime.rqlited.binary import Binary, find_binary
 from runtime.rqlited.confinement import ConfinementStatus, choose
 from runtime.rqlited.http import RqliteHttp
 from runtime.rqlited.supervisor import LONG_LOG, Exit, Ready, StartSpec, Supervisor
+from tests.ports import port_block
 
 NAME, INCARNATION, NODE_ID = "app_users", "s1-1-abcd", "QmPeer.s1-1-abcd.1"
 SECRET = b"s" * 32
@@ -40,8 +40,8 @@ def confinement_status() -> ConfinementStatus:
 
 
 def free_ports() -> Ports:
-    """Below the ephemeral range, random, so that parallel runs of the tests hardly ever meet."""
-    return Ports((20000, 24999), (25000, 29999), rng=random.Random())
+    block = port_block(128, 128)
+    return Ports(block.http, block.raft)
 
 
 @define(eq=False)

@@ -12,10 +12,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.machine.ports import can_bind, free_port
+from runtime.machine.ports import can_bind
 from runtime.rqlited import tls
 from runtime.rqlited.relay import PENDING, Relay
 from runtime.spawned import children
+from tests.ports import free_port
 
 HOST = "127.0.0.1"
 FIRST, SECOND = "s1-1-aaaa", "s1-2-bbbb"

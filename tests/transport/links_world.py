@@ -14,8 +14,8 @@ import httpx
 import trio
 from attrs import define, field
 
-from runtime.machine.ports import free_port
 from tests.gateway.gateway_world import Rqlited
+from tests.ports import free_port
 
 _FORWARDS: Final = b"\x02"
 """First byte of a connection on which requests are passed on; on the others Raft speaks."""
@@ -39,7 +39,7 @@ class Link:
     before the member has it or after. ``batches``: how many were passed on."""
 
     member: Rqlited
-    port: int = field(factory=lambda: free_port("127.0.0.1"))
+    port: int = field(factory=free_port)
     lost: Lost = ""
     batches: int = 0
 

@@ -21,6 +21,7 @@ from runtime.transport.book import FILE, AddressBook
 from runtime.transport.identity import Identity
 from runtime.transport.keyring import Keyring
 from runtime.transport.network import Network
+from tests.ports import free_port
 
 SECRET = bytes(range(32))
 WITHIN = 60.0
@@ -139,7 +140,7 @@ def station(directory: Path, name: str, *bootstrap: Station, secret: bytes = SEC
     identity.mint(place)
     who = evolve(identity.load(place), keyring=Keyring(secret))
     addresses = tuple(address for one in bootstrap for address in one.addresses)
-    return Station(who, check_listen(["/ip4/127.0.0.1/tcp/0"]), place, addresses)
+    return Station(who, check_listen([f"/ip4/127.0.0.1/tcp/{free_port()}"]), place, addresses)
 
 
 @asynccontextmanager
