@@ -31,9 +31,10 @@ T = TypeVar("T")
 
 HEALTH = "1s"
 """Between two heartbeats of a node."""
-RAFT = "200ms"
-"""The timeout of rqlite's heartbeats. Three replicas that send them every few milliseconds would use
-more CPU time than most of these stories."""
+RAFT = "3s"
+"""The timeout of rqlite's heartbeats. Its lease is 1.2 s, so a busy machine does not depose a healthy
+leader, which would roll back open transactions and leave a sleep without its seal. Nothing waits
+for the timeout after a start or a kill, because the nodes call those elections (F361)."""
 
 
 def merged(line: Line) -> bool:

@@ -1,5 +1,6 @@
 // The life of a database through Turso's own clients, with Torpor's URL and key.
 import assert from "node:assert/strict";
+import { setTimeout } from "node:timers/promises";
 import { createClient as connect } from "@libsql/client";
 import { createClient } from "@tursodatabase/api";
 
@@ -35,7 +36,12 @@ await assert.rejects(reader.execute("DELETE FROM users"), { code: "BLOCKED" });
 assert.deepEqual(await names(reader), ["Ada", "Grace"]);
 assert.deepEqual(await names(original), ["Ada"]);
 
-const found = await databases.get(tenant.name);
+// A node may serve a database a moment before it has the record of the wake.
+let found = await databases.get(tenant.name);
+for (let tries = 0; found.sleeping && tries < 300; tries++) {
+  await setTimeout(100);
+  found = await databases.get(tenant.name);
+}
 assert.deepEqual([found.id, found.hostname, found.sleeping], [tenant.id, tenant.hostname, false]);
 assert.deepEqual((await databases.list()).find(({ id }) => id === tenant.id), found);
 assert.equal((await databases.usage(template.name)).uuid, template.id);

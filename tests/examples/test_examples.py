@@ -37,10 +37,7 @@ pytestmark = [pytest.mark.real, pytest.mark.tools, pytest.mark.together]
 
 @pytest.fixture(scope="module")
 def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[SharedCluster]:
-    # The default. With the shorter one of other tests, a busy machine replaces a healthy leader,
-    # which rolls back its open transaction.
-    rqlite = {"heartbeat_timeout": "1s"}
-    with shared_cluster(tmp_path_factory.mktemp("examples"), rqlite=rqlite) as running:
+    with shared_cluster(tmp_path_factory.mktemp("examples")) as running:
         yield running
 
 

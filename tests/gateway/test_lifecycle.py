@@ -120,7 +120,7 @@ async def test_R37_waiting_for_a_gate_ends_too(rqlited: Rqlited) -> None:
 async def test_F391_progress_of_a_start_keeps_a_query_waiting_until_its_own_timeout(
     rqlited: Rqlited,
 ) -> None:
-    timeouts = {"wait_timeout_s": 0.5, "query_timeout_s": 1.5}
+    timeouts = {"wait_timeout_s": 2.0, "query_timeout_s": 4.0}
     async with gateway({("one", "users"): rqlited.url}, **timeouts) as world:
         world.engine.silent = True
 
@@ -135,7 +135,7 @@ async def test_F391_progress_of_a_start_keeps_a_query_waiting_until_its_own_time
             late = await post(client, "query", sql="SELECT 1")
             nursery.cancel_scope.cancel()
         assert late.status_code == 504
-        assert trio.current_time() - began > 1
+        assert trio.current_time() - began > 3.5
 
 
 async def test_F49_a_query_waits_for_a_slot_until_its_own_timeout(rqlited: Rqlited) -> None:
