@@ -31,10 +31,13 @@ T = TypeVar("T")
 
 HEALTH = "1s"
 """Between two heartbeats of a node."""
-RAFT = "3s"
-"""The timeout of rqlite's heartbeats. Its lease is 1.2 s, so a busy machine does not depose a healthy
+RAFT = "2s"
+"""The timeout of rqlite's heartbeats. Its lease is 0.8 s, so a busy machine does not depose a healthy
 leader, which would roll back open transactions and leave a sleep without its seal. Nothing waits
 for the timeout after a start or a kill, because the nodes call those elections (F361)."""
+WAKE = "20s"
+"""How long a query waits for a leader. On a busy machine a node's call may come too late, and then
+Raft's own timer starts the election."""
 
 
 def merged(line: Line) -> bool:
@@ -86,6 +89,7 @@ async def cluster(
             settings["rqlite"] = {"heartbeat_timeout": RAFT}
             room = {"max_databases": 48} if roomy and not number else {}
             settings = settings | overrides | {"database": database | room}
+            settings["gateway"] = {"wake_timeout": WAKE} | settings.get("gateway", {})
             for section, values in (each[number] if each else {}).items():
                 settings[section] = settings.get(section, {}) | values
             one = world(

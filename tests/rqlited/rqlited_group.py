@@ -14,7 +14,7 @@ from attrs import define, evolve, field
 
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.supervisor import Exit, Ready, StartSpec
-from tests.rqlited.rqlited_world import INCARNATION, NAME, SPEED, Run, World, free_ports, world
+from tests.rqlited.rqlited_world import INCARNATION, NAME, Run, World, free_ports, world
 
 WITHIN = 30.0
 PORTS = free_ports()
@@ -138,8 +138,9 @@ class Group:
 
 @asynccontextmanager
 async def group(
-    data: Path, n: int = 3, *, incarnation: str = INCARNATION, heartbeat: float = SPEED
+    data: Path, n: int = 3, *, incarnation: str = INCARNATION, heartbeat: float = 1.0
 ) -> AsyncIterator[Group]:
+    """``heartbeat``: Raft's timeout. With a shorter one, a busy machine deposes leaders."""
     async with AsyncExitStack() as stack:
         lines: list[list[str]] = [[] for _ in range(n)]
         worlds: list[World] = []

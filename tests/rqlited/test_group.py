@@ -301,7 +301,7 @@ async def test_F55_without_the_removal_an_acknowledged_write_is_lost(
 async def test_F174_members_leave_until_one_is_left_and_only_while_the_others_are_a_quorum(
     tmp_path: Path,
 ) -> None:
-    async with group(tmp_path, heartbeat=2) as g:  # so that a stall does not depose the leader
+    async with group(tmp_path) as g:
         await g.create()
         leader = await g.leader()
         first, second = [n for n in range(3) if n != leader]
