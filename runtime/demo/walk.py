@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -29,6 +30,7 @@ APP: Final = "demo"
 DATABASE: Final = "notes"
 HIBERNATION: Final = "2s"
 ASLEEP_WITHIN: Final = 20.0
+_ELECTED_WITHIN: Final = 10.0
 _POLL_INTERVAL: Final = 0.02
 
 CREATE: Final = "CREATE TABLE IF NOT EXISTS notes (id INTEGER PRIMARY KEY, text TEXT)"
@@ -77,7 +79,9 @@ class Walk:
         for text in _TEXTS:
             ours, reply = await self._ours(0, "inserting", "exec", INSERT, [text])
             _held(reply.get("rows_affected") == 1, f"insert: {reply}")
-        await self._raw("execute", ["CREATE TABLE notes (id INTEGER PRIMARY KEY, text TEXT)"])
+        await self._raw(
+            "execute", ["CREATE TABLE IF NOT EXISTS notes (id INTEGER PRIMARY KEY, text TEXT)"]
+        )
         raw = await self._raw("execute", [INSERT, _TEXTS[0]])
         self._add(Step("insert", ours, raw, "node 1; the last of three"))
         ours, reply = await self._ours(1, "querying", "query", SELECT)
@@ -172,9 +176,16 @@ class Walk:
         return seconds * 1e3
 
     async def _raw(self, what: str, statement: list[Any], member: int = 0) -> float:
+        """With its short timers, plain rqlited loses its leader on a busy machine. So this is
+        repeated if it fails."""
         assert self.baseline is not None
         url = f"http://127.0.0.1:{self.baseline.addresses[member][0]}/db/{what}"
-        return (await _timed(self.client, url, [statement]))[0]
+        with trio.move_on_after(_ELECTED_WITHIN):
+            while True:
+                with suppress(DidNotHold):
+                    return (await _timed(self.client, url, [statement]))[0]
+                await trio.sleep(_POLL_INTERVAL)
+        raise DidNotHold(f"{url} has not answered in {_ELECTED_WITHIN:g} s")
 
     def _add(self, step: Step) -> None:
         self.steps.append(step)

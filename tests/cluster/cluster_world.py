@@ -268,6 +268,8 @@ async def own_rows(node: World) -> list[int]:
     async with node.client() as client:
         asked = {"database": "users", "sql": "SELECT n FROM t ORDER BY n", "consistency": "none"}
         reply = await client.post("/v1/database/query", json=asked)
+        if "no such table" in reply.text:  # a follower that has not applied its creation yet
+            return []
         assert reply.status_code == 200, reply.text
         return [row["n"] for row in reply.json()["items"]]
 
