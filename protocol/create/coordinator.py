@@ -214,14 +214,21 @@ def living_other(turn: Turn, creation: Creation) -> Record | None:
 
 def _superseded(turn: Turn, work: CreationRound, to: Peer, higher: int) -> None:
     """A higher attempt holds the name, but its coordinator may be down. The requesters get its
-    number, so that they can outbid it."""
+    number, so that they can outbid it.
+
+    An operator's creation outbids it a few times, and then gives up. But if it has proposed an
+    incarnation, the other coordinator may finish that, so it waits for the record."""
     because = f"{to} promised the name to attempt {higher}"
     turn.decide("creation superseded", None, because, "P10", database=work.internal)
     if work.order is not None and work.tries < limits.CREATION_ATTEMPTS:
         work.tries += 1
         _next_attempt(turn, work, higher)
         return
-    endings.end_creation(turn, work)
+    if work.order is not None and work.minted:
+        work.phase = "outbid"
+        turn.cancel("offers", work.internal)
+    else:
+        endings.end_creation(turn, work)
     for requester in sorted(work.requesters):
         turn.send(requester, CreateSuperseded(work.attempt, work.app, work.name, higher))
 
@@ -466,11 +473,11 @@ def on_stored(turn: Turn, sender: Peer, message: CreationStored) -> None:
 
 def on_creation_deadline(turn: Turn, internal: str) -> None:
     work = turn.state.creations[internal]
-    if work.short is not None and work.creation is None:
-        _fail(turn, work, *work.short)
-    elif work.phase == "storing":
+    if work.phase in ("storing", "outbid"):
         detail = "too few nodes have stored the creation in time; it may still take effect"
         _fail(turn, work, "create-timeout", detail)
+    elif work.short is not None and work.creation is None:
+        _fail(turn, work, *work.short)
     else:
         _fail(turn, work, "create-timeout", f"{work.phase} was not finished in time")
 

@@ -247,7 +247,7 @@ class CreationRound:
     replication_factor: int
     begun: int
     tries: int = 1
-    phase: Literal["gathering", "waiting", "fetching", "storing"] = "gathering"
+    phase: Literal["gathering", "waiting", "fetching", "storing", "outbid"] = "gathering"
     requesters: set[Peer] = Factory(set[Peer])
     answers: dict[Peer, messages.CreateResponse] = Factory(dict[Peer, messages.CreateResponse])
     creation: Creation | None = None

@@ -79,9 +79,7 @@ class Walk:
         for text in _TEXTS:
             ours, reply = await self._ours(0, "inserting", "exec", INSERT, [text])
             _held(reply.get("rows_affected") == 1, f"insert: {reply}")
-        await self._raw(
-            "execute", ["CREATE TABLE IF NOT EXISTS notes (id INTEGER PRIMARY KEY, text TEXT)"]
-        )
+        await self._raw("execute", [CREATE])
         raw = await self._raw("execute", [INSERT, _TEXTS[0]])
         self._add(Step("insert", ours, raw, "node 1; the last of three"))
         ours, reply = await self._ours(1, "querying", "query", SELECT)

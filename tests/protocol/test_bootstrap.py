@@ -3,6 +3,7 @@ only when a majority holds them (H6)."""
 
 from __future__ import annotations
 
+from random import Random
 from typing import Any
 
 import pytest
@@ -10,10 +11,10 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.limits import SECOND
+from protocol.limits import MILLISECOND, SECOND
 from protocol.replica import bootstrap
 from protocol.wire.messages import CreationStored, FetchOrigin
-from protocol.wire.records import Origin, Position
+from protocol.wire.records import EMPTY, Origin, Position
 from tests.protocol.setups import drop, formed, nothing, record, restored, until
 from tests.protocol.several import Machine, Several, only
 from tests.protocol.solo import Solo
@@ -238,6 +239,20 @@ def test_P10_of_two_forks_to_one_name_one_succeeds() -> None:
     world.run(5 * SECOND)
     (winner,) = [peer for peer, request in requests.items() if world.problem(request) is None]
     assert record(world).creation.expires == int(winner[1])
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_P10_of_competing_creations_the_one_that_takes_effect_is_acknowledged(seed: int) -> None:
+    """Also if it was outbid at its last attempt, and another coordinator has finished it."""
+    world, chance = formed(), Random(seed)
+    world.delays = lambda: (chance.choice((1, 5, 30, 150)) * MILLISECOND,)
+    requests = {peer: order(world, peer, origin=EMPTY) for peer in ALL}
+    for _ in range(200):
+        world.run(50 * MILLISECOND)
+        for peer, request in requests.items():
+            if request in world.answers and world.problem(request) == "busy":
+                requests[peer] = order(world, peer, origin=EMPTY)  # as the node does
+    assert sorted(world.problem(one) or "" for one in requests.values()) == ["", "exists", "exists"]
 
 
 @pytest.mark.parametrize(

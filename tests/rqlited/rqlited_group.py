@@ -102,10 +102,17 @@ class Group:
                         return member
 
     async def insert(self, n: int, member: int = 0) -> None:
-        async with self.runs[member].client() as client:
-            await client.execute(
-                "CREATE TABLE IF NOT EXISTS t (n)", f"INSERT INTO t VALUES ({n})", within=5
-            )
+        """It waits while the member knows no leader: rqlited has then not taken the write."""
+        statements = "CREATE TABLE IF NOT EXISTS t (n)", f"INSERT INTO t VALUES ({n})"
+        with trio.fail_after(WITHIN):
+            async with self.runs[member].client() as client:
+                while True:
+                    try:
+                        return await client.execute(*statements, within=5)
+                    except RqliteError as error:
+                        if "leader not found" not in str(error):
+                            raise
+                    await trio.sleep(0.02)
 
     async def rows(self, member: int = 0, level: str = "strong") -> list[int]:
         """Asked until there is an answer: a leader may just be gone."""
