@@ -74,7 +74,11 @@ async def test_F67_F297_F299_all_databases_come_back_from_one_replica_while_clie
         (one, *lost), others = members(nodes, view)
         await until_rows(one, [7, 8])
         await answer(one, "set", NAME, "--sleep-after", "never")
-        await answer(one, "fork", NAME, f"{APP}/asleep")  # on the same members
+        while True:  # a fork prefers the same members, unless their offers come late
+            await answer(one, "fork", NAME, f"{APP}/asleep")
+            if members(nodes, await inspected(one, "asleep"))[1] == others:
+                break
+            await answer(one, "drop", f"{APP}/asleep", "--yes")
         code, text = await recover(one)
         assert (code, "needs no recovery" in text) == (1, True), text
         code, text = await torpor(one, "node", "retire", lost[0].peer, "--yes")
