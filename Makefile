@@ -10,7 +10,6 @@ SEEDS ?= 2000
 FIRST ?= 1
 SEED ?= 1
 JOBS ?= 2
-WORKERS ?= 4
 MINUTES ?= 60
 FAMILIES := durability members drops late lives healing operators calm apart replacements histories restores rollbacks upgrades unhealthy mixed
 
@@ -21,8 +20,10 @@ INSTALL := $(UV) pip install --compile-bytecode --python $(PY) --no-deps --requi
 PROJECTS := pyproject.toml runtime/client/pyproject.toml
 TORPOR := $(UV) pip install --quiet --python $(PY) --no-deps --build-constraints $(LOCK)/build.txt --editable . --editable runtime/client
 
-# More processes than cores, because many tests wait for other processes.
-PYTEST := TORPOR_REQUIRE_RQLITED=1 $(PY) -m pytest --numprocesses $(WORKERS) --dist worksteal --durations 10
+# Tests that only compute share the cores. Real nodes run with nothing beside them but one other test,
+# because Raft loses its leaders on a starved machine. A process takes whole files, with their fixtures.
+COMPUTE := $(PY) -m pytest --numprocesses $(JOBS) --dist worksteal --durations 10
+REAL := $(PY) -m pytest --numprocesses $(JOBS) --dist loadfile --no-loadscope-reorder --durations 10
 
 # Text ends where code does. Whatever is generated has its own form.
 MDFORMAT := $(PY) -m mdformat --wrap 100 --compact-tables
@@ -38,27 +39,32 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited test-tools django-tests run test test-ci long lint types format pages docs console-libraries screenshot fuzz seeds mutants stalls endure chaos storm bench lock dist clean distclean
+.PHONY: help install dev rqlited test-tools django-tests run test test-slow test-real long lint types format pages docs console-libraries screenshot fuzz seeds mutants stalls endure chaos storm bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
-	@echo "  ONCE=1 with run: leave after the walk.  ARGS='-k wake' with test, test-ci, fuzz, bench: passed on."
+	@echo "  ONCE=1 with run: leave after the walk.  ARGS='-k wake' with test, test-slow, test-real, fuzz, bench: passed on."
 
 # ------------------------------------------------------------------------------------------------------- what users do
 
 run: install ## Start three nodes on fresh ports and data and walk through a database's life (ONCE=1: leave after the walk)
 	@$(PY) -m runtime.demo
 
-test: dev lint ## Lint, the quick tests, and smoke tests on three real nodes (a few minutes)
-	$(PYTEST) --tier quick $(ARGS)
+test: dev lint ## Lint, the quick tests, and smoke tests on three real nodes (under three minutes)
+	$(COMPUTE) --tier quick $(ARGS)
+	$(PY) -m pytest tests/test_smoke.py
 
 # -------------------------------------------------------------------------------------------------- what developers do
 
-test-ci: dev test-tools ## The tests that CI runs after `make test`: real processes, the browser, ablations (WORKERS=4)
-	$(PYTEST) --tier ci $(ARGS)
+test-slow: dev ## The other tests that only compute: scenarios, ablations, the explorer
+	$(COMPUTE) --tier slow $(ARGS)
+
+test-real: dev test-tools ## The other tests with real processes: clusters, other projects' clients, the browser
+	$(REAL) --tier real $(ARGS)
 
 long: dev test-tools django-tests ## What is too long for CI: crash sweeps, Django's and SQLAlchemy's suites, seeds, endurance, chaos (hours)
-	$(PYTEST) --numprocesses $(JOBS) --tier long --timeout 3600
+	$(COMPUTE) --tier long-slow --timeout 3600
+	$(REAL) --tier long-real --timeout 3600
 	$(MAKE) seeds
 	$(MAKE) endure
 	$(MAKE) chaos
@@ -97,7 +103,7 @@ screenshot: dev test-tools ## Take the picture of the console that the README an
 	$(PY) -m tests.console.screenshot
 
 fuzz: dev ## The property tests with the long profile (many minutes; a failure prints the command that replays it)
-	HYPOTHESIS_PROFILE=long TORPOR_REQUIRE_RQLITED=1 $(PY) -m pytest --timeout=0 -m hypothesis $(ARGS)
+	HYPOTHESIS_PROFILE=long $(PY) -m pytest --timeout=0 -m hypothesis $(ARGS)
 
 seeds: $(VENV)/.run ## Generated scenarios, as CI runs them (SEEDS=2000 FIRST=1 JOBS=2; failures/ gets what breaks)
 	$(PY) -m sim fuzz --profile creations --seeds $$(( ($(SEEDS) + 3) / 4 )) --first $(FIRST) --jobs $(JOBS)
@@ -109,7 +115,7 @@ mutants: dev ## Mutation testing of the engine: list the mutants that no test ki
 	$(PY) -m tests.mutants --count $(if $(filter 2000,$(SEEDS)),20,$(SEEDS)) --first $(FIRST) --jobs $(JOBS) $(ARGS)
 
 stalls: dev test-tools ## The real-process tests, with repeated short pauses of their processes (SEED=1; half an hour)
-	TORPOR_REQUIRE_RQLITED=1 $(PY) -m tests.stalls --seed $(SEED) tests --ignore=tests/protocol --ignore=tests/sim --numprocesses $(JOBS) --dist worksteal $(ARGS)
+	$(PY) -m tests.stalls --seed $(SEED) tests --ignore=tests/protocol --ignore=tests/sim --numprocesses $(JOBS) --dist worksteal $(ARGS)
 
 storm: dev ## More databases than the machine can keep awake, then no load (SEED=1; seven minutes)
 	$(PY) -m tests.harness storm --seed $(SEED) $(ARGS)

@@ -178,6 +178,14 @@ class SpawnedNode:
         self.process.kill()
         return await self.process.wait()
 
+    async def close(self) -> None:
+        """Stop the node if it runs, and close its pipe, even if the caller has been cancelled."""
+        with trio.CancelScope(shield=True):
+            if self.process.returncode is None:
+                await self.stop()
+            assert self.process.stdout is not None
+            await self.process.stdout.aclose()
+
 
 async def first_ended(nodes: Sequence[SpawnedNode]) -> int:
     """Wait until one of the nodes exits, and return its index."""
@@ -228,15 +236,10 @@ async def command(
     )
 
 
-@asynccontextmanager
-async def spawned(
-    config: Path,
-    *arguments: str,
-    data: Path,
-    stderr: int | None = subprocess.DEVNULL,
-    start: Start = command,
-) -> AsyncGenerator[SpawnedNode]:
-    """Start a node, yield it once it serves, and stop it when the block ends.
+async def spawn(
+    config: Path, *arguments: str, data: Path, stderr: int | None, start: Start = command
+) -> SpawnedNode:
+    """Start a node, and return it once it serves. The caller has to :meth:`~SpawnedNode.close` it.
 
     Args:
         config: Its configuration file.
@@ -252,13 +255,26 @@ async def spawned(
     node = SpawnedNode(process, "", data)
     try:
         node.gateway = await _serving(process)
+    except BaseException:
+        await node.close()
+        raise
+    return node
+
+
+@asynccontextmanager
+async def spawned(
+    config: Path,
+    *arguments: str,
+    data: Path,
+    stderr: int | None = subprocess.DEVNULL,
+    start: Start = command,
+) -> AsyncGenerator[SpawnedNode]:
+    """:func:`spawn` a node, and stop it when the block ends."""
+    node = await spawn(config, *arguments, data=data, stderr=stderr, start=start)
+    try:
         yield node
     finally:
-        with trio.CancelScope(shield=True):
-            if process.returncode is None:
-                await node.stop()
-            assert process.stdout is not None
-            await process.stdout.aclose()
+        await node.close()
 
 
 async def _serving(process: trio.Process) -> str:

@@ -1,15 +1,16 @@
-"""What every test may rely on: a real rqlited or a plain word that there is none, hypothesis
-profiles that give the same examples everywhere, and the check that a test run leaves no process
-behind (F61).
+"""What every test may rely on: its tier, the shared cluster, hypothesis profiles that give the same
+examples everywhere, and the check that a test run leaves no process behind (F61).
 """
 
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
 from collections.abc import Iterator
-from contextlib import suppress
-from itertools import groupby
-from pathlib import Path
+from contextlib import ExitStack, closing, suppress
+from itertools import count
+from typing import TYPE_CHECKING
 
 import psutil
 import pytest
@@ -18,6 +19,9 @@ from hypothesis import HealthCheck, settings
 
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.spawned import children
+
+if TYPE_CHECKING:  # The launcher loads most of the node, which the engine's tests do not need.
+    from tests.launcher import Node
 
 # ci: the same examples on every machine, a failing one printed so that it can be replayed. No
 # deadline and no complaint about slowness: how fast a machine is says nothing about what is true.
@@ -36,34 +40,43 @@ MARK = "TORPOR_TEST_SESSION"
 """In the environment of this process, and so of the programs that tests start, their children
 included."""
 
+PRIVATE_NETWORK = "TORPOR_TEST_PRIVATE_NETWORK"
+"""In the environment of a pytest that runs in a network namespace of its own."""
+
 TIMEOUT_S = 5.0
 """Seconds in which a process that was signalled may still do so after the last test."""
 
 
 TIERS = {
-    "quick": "make test",
-    "ci": "make test-ci",
-    "long": "make long",
+    "quick": "quick tests that only compute (make test)",
+    "smoke": "a few tests on real nodes (make test)",
+    "slow": "other tests that only compute (CI)",
+    "real": "other tests with real processes (CI)",
+    "long-slow": "long tests that only compute (make long)",
+    "long-real": "long tests with real processes (make long)",
 }
+"""Tests that only compute never run beside real processes, because Raft on a starved machine loses
+its leaders. So each tier has only one kind, and the Makefile runs one kind at a time."""
 
 
 def tier(item: pytest.Item) -> str:
     """Each test belongs to exactly one tier, which its markers decide."""
     marks = {mark.name for mark in item.iter_markers()}
+    real = bool(marks & {"real", "tools"})
     if "long" in marks:
-        return "long"
-    if "smoke" not in marks and marks & {"real", "slow", "tools"}:
-        return "ci"
-    return "quick"
+        return "long-real" if real else "long-slow"
+    if real:
+        return "smoke" if "smoke" in marks else "real"
+    return "slow" if "slow" in marks else "quick"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    tiers = ", ".join(f"{name} ({command})" for name, command in TIERS.items())
+    tiers = "; ".join(f"{name}: {text}" for name, text in TIERS.items())
     parser.addoption(
         "--tier",
         action="append",
         choices=TIERS,
-        help=f"run only this tier, may be repeated: {tiers}. Default: quick and ci",
+        help=f"run only this tier, may be repeated. {tiers}. Default: all but the long ones",
     )
 
 
@@ -95,57 +108,90 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(Failures(terminal))
 
 
-def _group(item: pytest.Item) -> object:
-    """Tests with the same value begin in the same process."""
-    return item.path if item.get_closest_marker("together") else item
-
-
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Selects the tiers, and orders their tests. The smoke tests come first and stay together,
-    since they share a cluster. Then come the slow tests with real processes, then the other real
-    ones, so that at the end nobody waits for one long test.
-
-    Each of several processes begins with a block of this order, and takes over from the others what
-    they have not come to. The last one begins with tests that only compute: they use the cores
-    while the others wait."""
-    tiers = config.getoption("tier") or ("quick", "ci")
+    """Selects the tiers. Files that use the shared cluster come last, so that it does not run beside
+    the clusters of other files, and because they are short: no process waits long for the other."""
+    tiers = config.getoption("tier") or ("quick", "smoke", "slow", "real")
     config.hook.pytest_deselected(items=[item for item in items if tier(item) not in tiers])
-    chosen = [item for item in items if tier(item) in tiers]
-    smoke = [item for item in chosen if item.get_closest_marker("smoke")]
-    items[:] = [item for item in chosen if not item.get_closest_marker("smoke")]
+    items[:] = [item for item in items if tier(item) in tiers]
+    sharing = {item.path for item in items if "shared" in getattr(item, "fixturenames", ())}
+    items.sort(key=lambda item: item.path in sharing)
 
-    def turn(item: pytest.Item) -> int:
-        if not item.get_closest_marker("real"):
-            return 2
-        return 0 if item.get_closest_marker("slow") else 1
 
-    items.sort(key=turn)
-    others = getattr(config, "workerinput", {}).get("workercount", 1) - 1
-    if others:
-        share = len(items) // (others + 1)
-        waiting = [item for item in items if turn(item) < 2]
-        computing = items[len(waiting) :]
-        groups = [list(group) for _, group in groupby(waiting, _group)]
-        items.clear()
-        for number in range(others):
-            block = [item for group in groups[number::others] for item in group]
-            room = max(0, share - len(block))
-            items += block + computing[:room]
-            del computing[:room]
-        items += computing
-    items[:0] = smoke
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
+    """Runs a test that is marked ``private_network`` in another pytest, in a network namespace in
+    which it may add links and routes."""
+    if not pyfuncitem.get_closest_marker("private_network") or PRIVATE_NETWORK in os.environ:
+        return None
+    from tests.harness.network import unshare
+
+    private = unshare("--net")
+    assert private, "this machine allows no network namespace"
+    command = [
+        *private,
+        sys.executable,
+        "-m",
+        "pytest",
+        "--tier",
+        tier(pyfuncitem),
+        pyfuncitem.nodeid,
+    ]
+    environment = os.environ | {PRIVATE_NETWORK: "1"}
+    done = subprocess.run(command, cwd=pyfuncitem.config.rootpath, env=environment, check=False)
+    assert done.returncode == 0, "the test failed in its network namespace; see its output"
+    return True
+
+
+class Shared:
+    """The cluster that the tests of this process share. It starts when a test first needs it."""
+
+    def __init__(self, directories: pytest.TempPathFactory) -> None:
+        self.applications = (f"app{number}" for number in count(1))
+        self._directories = directories
+        self._nodes: list[Node] = []
+        self._stack = ExitStack()
+
+    def nodes(self) -> list[Node]:
+        from tests.launcher import blocking_cluster
+
+        if not self._nodes:
+            directory = self._directories.mktemp("shared")
+            # At the level "debug", logging would take much of the nodes' CPU time.
+            started = blocking_cluster(directory, logging={"level": "info"})
+            self._nodes = self._stack.enter_context(started)
+        return self._nodes
+
+    def close(self) -> None:
+        self._nodes = []
+        self._stack.close()
 
 
 @pytest.fixture(scope="session")
-def rqlited_path() -> Path:
-    """The rqlited that the node itself would run. Without one, an error where it is required (`make
-    test`), else a skip."""
-    try:
-        return find_binary().path
-    except RqlitedMissing as missing:
-        if os.environ.get("TORPOR_REQUIRE_RQLITED") == "1":
-            raise
-        pytest.skip(str(missing))
+def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shared]:
+    with closing(Shared(tmp_path_factory)) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def three(shared: Shared, request: pytest.FixtureRequest) -> Iterator[list[Node]]:
+    """Three nodes with default settings, and an application (``node.app``) that is this test's own.
+
+    The test may kill nodes, which are started again after it. It must not change their settings or
+    the cluster's. If it fails, the next test gets a new cluster."""
+    from tests.launcher import begin_application, blocking, end_application
+
+    nodes, failures = shared.nodes(), request.session.testsfailed
+    with ExitStack() as discard:
+        discard.callback(shared.close)
+        blocking(begin_application, nodes, next(shared.applications))
+        yield [*nodes]
+        if request.session.testsfailed > failures:
+            for node in nodes:
+                node.print_log()
+        else:
+            blocking(end_application, nodes)
+            discard.pop_all()
 
 
 @pytest.fixture(autouse=True)

@@ -8,7 +8,7 @@ import pytest
 
 from tests.bucket.seaweed import Seaweed, seaweed
 
-S3 = [pytest.mark.tools, pytest.mark.together]
+S3 = [pytest.mark.tools]
 """The marks of a test that uses the server."""
 
 

@@ -96,7 +96,6 @@ def test_a_bucket_needs_a_secret() -> None:
 
 
 @pytest.mark.tools
-@pytest.mark.together
 def test_a_server_that_hangs_or_rejects_the_key_is_a_clear_error(
     s3: str, server: Seaweed, monkeypatch: pytest.MonkeyPatch
 ) -> None:

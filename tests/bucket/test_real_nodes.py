@@ -29,17 +29,10 @@ from runtime.spawned_cluster import node_rpc
 from tests.bucket.conftest import S3
 from tests.bucket.seaweed import Seaweed
 from tests.cli.command import torpor
-from tests.cluster.cluster_world import (
-    cluster,
-    die,
-    is_live,
-    joining,
-    merged,
-    until_leader,
-    until_rows,
-)
-from tests.node.node_world import APP, World, event, inspected, until_asleep, world
+from tests.cluster.actions import die
+from tests.launcher import APP, Node, cluster, event, is_live, joining, merged, single_node
 from tests.pages.blocks import BUCKET_PAGE, ROOT, blocks
+from tests.waits import inspected, until_asleep, until_leader, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -52,27 +45,27 @@ async def eventually(holds: Callable[[], Awaitable[object]], within: float = 40.
             await trio.sleep(0.1)
 
 
-async def problems(node: World, kind: str) -> list[str]:
-    found = (await node_rpc(node.node, "status"))["problems"]
+async def problems(node: Node, kind: str) -> list[str]:
+    found = (await node_rpc(node, "status"))["problems"]
     return [one["text"] for one in found if one["kind"] == kind]
 
 
-async def about(node: World) -> dict[str, Any]:
-    return (await node_rpc(node.node, "status"))["bucket"]
+async def about(node: Node) -> dict[str, Any]:
+    return (await node_rpc(node, "status"))["bucket"]
 
 
-async def numbers(node: World, database: str) -> list[int]:
+async def numbers(node: Node, database: str) -> list[int]:
     return [row["n"] for row in await node.rows(database, ROWS)]
 
 
-async def fill(node: World, database: str, *values: object) -> None:
+async def fill(node: Node, database: str, *values: object) -> None:
     await node.execute(database, "CREATE TABLE IF NOT EXISTS t (n)")
     for value in values:
         await node.execute(database, "INSERT INTO t VALUES (?)", [value])
 
 
-async def sleep(nodes: list[World], database: str) -> None:
-    await node_rpc(nodes[0].node, "sleep", app=APP, name=database)
+async def sleep(nodes: list[Node], database: str) -> None:
+    await node_rpc(nodes[0], "sleep", app=APP, name=database)
     await until_asleep(nodes, database)
 
 
@@ -94,7 +87,7 @@ def rows_of(file: Path) -> list[Any]:
         return [n for (n,) in connection.execute(ROWS)] if has_table else []
 
 
-def bytes_of(node: World, incarnation: str) -> int:
+def bytes_of(node: Node, incarnation: str) -> int:
     """What a node has of a database's contents, wherever in its data directory."""
     return sum(
         size
@@ -148,8 +141,8 @@ async def shell(text: str, directory: Path, data: Path) -> str:
     return done.stdout.decode()
 
 
-async def request(node: World, key: str, database: str) -> httpx.Response:
-    async with httpx.AsyncClient(base_url=node.node.gateway, timeout=35, verify=False) as client:
+async def request(node: Node, key: str, database: str) -> httpx.Response:
+    async with httpx.AsyncClient(base_url=node.gateway, timeout=35, verify=False) as client:
         body = {"database": database, "sql": ROWS}
         headers = {"Authorization": f"Bearer {key}"}
         return await client.post("/v1/database/query", json=body, headers=headers)
@@ -173,14 +166,14 @@ async def test_F420_all_three_nodes_are_lost_and_the_guide_brings_the_cluster_ba
         for name in ("asleep", "dropped"):
             await fill(first, name, 1, 2)
         await sleep(nodes, "asleep")
-        await node_rpc(first.node, "drop", app=APP, name="dropped")
-        await node_rpc(first.node, "set", app=APP, name="asleep", sleep_after=77.0)
-        await node_rpc(first.node, "app set", app=APP, databases=9)
+        await node_rpc(first, "drop", app=APP, name="dropped")
+        await node_rpc(first, "set", app=APP, name="asleep", sleep_after=77.0)
+        await node_rpc(first, "app set", app=APP, databases=9)
         key, revoked, narrow = [
-            await node_rpc(first.node, "key create", app=APP, scope="read", databases=pattern)
+            await node_rpc(first, "key create", app=APP, scope="read", databases=pattern)
             for pattern in ("*", "*", "asleep")
         ]
-        await node_rpc(first.node, "key revoke", id=revoked["id"])
+        await node_rpc(first, "key revoke", id=revoked["id"])
         await fill(first, "awake", 3)
         await sleep(nodes, "awake")
         await fill(nodes[1], "awake", 4, 5)  # only the journal has these
@@ -225,7 +218,7 @@ async def test_F420_all_three_nodes_are_lost_and_the_guide_brings_the_cluster_ba
         assert await numbers(last, "asleep") == [1, 2]
         assert (await inspected(last, "asleep"))["sleep_after"] == 77.0
         assert await inspected(last, "dropped") == {}
-        assert [one["max_databases"] for one in await node_rpc(last.node, "apps")] == [9]
+        assert [one["max_databases"] for one in await node_rpc(last, "apps")] == [9]
         await fill(last, "awake", 6)
         own = (await about(last))["url"]
         await until_backed_up(tmp_path, own, asleep=[1, 2], awake=[3, 4, 5, 6])
@@ -235,7 +228,7 @@ async def test_F420_all_three_nodes_are_lost_and_the_guide_brings_the_cluster_ba
 async def test_F418_a_bucket_that_is_down_stops_no_write_and_an_idle_database_costs_no_request(
     tmp_path: Path, directory: str
 ) -> None:
-    async with world(tmp_path, history=settings(tmp_path, directory)) as node:
+    async with single_node(tmp_path, history=settings(tmp_path, directory)) as node:
         await fill(node, "users", 1)
         await until_backed_up(tmp_path, directory, users=[1])
         away = await trio.Path(directory).rename(tmp_path / "away")
@@ -245,7 +238,7 @@ async def test_F418_a_bucket_that_is_down_stops_no_write_and_an_idle_database_co
         await eventually(lambda: problems(node, "bucket-behind"))
         assert "create or mount it" in (await problems(node, "bucket-behind"))[0]
         await trio.sleep(0.5)
-        assert (await node_rpc(node.node, "figures"))["bucket_lag_seconds"] >= 0.5
+        assert (await node_rpc(node, "figures"))["bucket_lag_seconds"] >= 0.5
         await away.rename(directory)
         await until_backed_up(tmp_path, directory, users=[1, 2, 3])
         await sleep([node], "users")
@@ -265,10 +258,10 @@ async def test_F418_a_bucket_that_is_down_stops_no_write_and_an_idle_database_co
         assert await about(node) == before
 
         node.configure(history={"lag": "1h"})
-        await node.node.stop()
+        await node.stop()
         await node.start()
         await fill(node, "users", 4)
-        await node.node.stop()  # it sends what it has
+        await node.stop()  # it sends what it has
         assert restorable(tmp_path, directory) == {"users": [1, 2, 3, 4]}
 
         files = sorted(Path(directory).rglob("*"))  # noqa: ASYNC240
@@ -281,12 +274,11 @@ async def test_F418_a_bucket_that_is_down_stops_no_write_and_an_idle_database_co
 
 
 @pytest.mark.tools
-@pytest.mark.together
 @pytest.mark.long
 async def test_F418_a_bucket_that_hangs_delays_neither_a_write_nor_a_wake_nor_the_nodes_end(
     tmp_path: Path, s3: str, server: Seaweed
 ) -> None:
-    async with world(tmp_path, history=settings(tmp_path, s3)) as node:
+    async with single_node(tmp_path, history=settings(tmp_path, s3)) as node:
         await fill(node, "users", 1)
         await until_backed_up(tmp_path, s3, users=[1])
         server.process.send_signal(signal.SIGSTOP)
@@ -300,7 +292,7 @@ async def test_F418_a_bucket_that_hangs_delays_neither_a_write_nor_a_wake_nor_th
                     return (await about(node))["lag_seconds"] > 0.5
 
                 await eventually(behind)
-                await node.node.stop()
+                await node.stop()
                 await node.start()
                 assert await numbers(node, "users") == [1, 2, 3]
         finally:
@@ -318,10 +310,10 @@ def contents(prefix: Prefix) -> bytes:
 async def test_F421_a_node_finds_and_repairs_damage_and_F425_erases_a_tenant(
     tmp_path: Path, directory: str
 ) -> None:
-    async with world(tmp_path) as node:
+    async with single_node(tmp_path) as node:
         await fill(node, "users", 1)
         await sleep([node], "users")
-        await node.node.stop()
+        await node.stop()
         node.configure(history=settings(tmp_path, directory, test_every="1s"))
         await node.start()
         await node.until(event("restore tested"))  # it was uploaded without a wake
@@ -357,7 +349,7 @@ async def test_F421_a_node_finds_and_repairs_damage_and_F425_erases_a_tenant(
         tenant = (await inspected(node, "tenant"))["incarnation"]
         traces = (b"tenant", f"db/{tenant}".encode())
         assert all(one in contents(prefix) for one in traces)
-        assert (await node_rpc(node.node, "erase", app=APP, name="tenant", drop=True))["done"]
+        assert (await node_rpc(node, "erase", app=APP, name="tenant", drop=True))["done"]
         assert not any(one in contents(prefix) for one in traces)
         journal = [one for _, entry in prefix.batches(prefix.journal()) for one in entry.ranges]
         assert {one.history for one in journal} <= {users}
@@ -368,11 +360,11 @@ async def test_H7_H8_the_bucket_keeps_only_the_window_and_an_evicted_database_co
     tmp_path: Path, directory: str
 ) -> None:
     history = settings(tmp_path, directory, keep="1s", evict_after="1s")
-    async with world(tmp_path, history=history) as node:
+    async with single_node(tmp_path, history=history) as node:
         for name in ("users", "dropped"):
             await fill(node, name, 1, 2)
         await until_backed_up(tmp_path, directory, users=[1, 2], dropped=[1, 2])
-        await node_rpc(node.node, "drop", app=APP, name="dropped")
+        await node_rpc(node, "drop", app=APP, name="dropped")
         prefix, users = opened(tmp_path, directory), (await inspected(node))["incarnation"]
         await sleep([node], "users")
         await node.until(event("files evicted"))
@@ -422,7 +414,7 @@ async def test_H7_an_evicted_database_is_used_like_any_other_and_outlasts_its_cl
             await eventually(gone, 60)
 
         await fill(first, "users", 1)
-        await node_rpc(first.node, "bookmark", app=APP, name="users", bookmark="one")
+        await node_rpc(first, "bookmark", app=APP, name="users", bookmark="one")
         for name, value in (("users", 2), ("dropped", 7)):
             await fill(first, name, value)
             await sleep(nodes, name)
@@ -433,7 +425,7 @@ async def test_H7_an_evicted_database_is_used_like_any_other_and_outlasts_its_cl
         assert rows_of(tmp_path / "users.sqlite") == [1, 2]
         await torpor(f"fork {APP}/users {APP}/fork")
         assert await numbers(first, "fork") == [1, 2]
-        await node_rpc(first.node, "drop", app=APP, name="dropped")
+        await node_rpc(first, "drop", app=APP, name="dropped")
         await torpor(f"undrop {APP}/dropped")
         assert await numbers(first, "dropped") == [7]
         await sleep(nodes, "users")
@@ -483,12 +475,12 @@ async def test_F424_a_recovery_takes_from_the_bucket_what_its_survivor_has_misse
         await die(*lost)
         await behind.start()
         for node in lost:
-            await node_rpc(behind.node, "retire", peer=node.peer)
+            await node_rpc(behind, "retire", peer=node.peer)
         away = await trio.Path(directory).rename(tmp_path / "away")
         code, said = await torpor(behind, "recover", "--all", "--yes")
         assert (code, "may have newer writes" in said) == (1, True), said
         await away.rename(directory)
-        (result,) = await node_rpc(behind.node, "recover", all=True)
+        (result,) = await node_rpc(behind, "recover", all=True)
         assert result["recovered"], result
         assert await numbers(behind, "users") == [1, 2]
 
@@ -506,16 +498,16 @@ async def test_F422_a_recovery_finds_in_the_bucket_what_was_created_and_dropped_
         await until_leader(lost)
         await fill(lost[0], "late", 2)
         await fill(lost[0], "taken", 3)
-        await node_rpc(lost[0].node, "drop", app=APP, name="users")
+        await node_rpc(lost[0], "drop", app=APP, name="users")
         await until_backed_up(tmp_path, directory, late=[2], taken=[3])
         await die(*lost)
         await behind.start()
         for node in lost:
-            await node_rpc(behind.node, "retire", peer=node.peer)
+            await node_rpc(behind, "retire", peer=node.peer)
         for place in (tmp_path / "new1", tmp_path / "new2"):
             place.mkdir()
             new = await stack.enter_async_context(
-                world(place, found=False, history=history, **joining(behind))
+                single_node(place, found=False, history=history, **joining(behind))
             )
             await behind.until(is_live(new))
             await new.until(merged)
@@ -541,4 +533,4 @@ async def test_F422_a_recovery_finds_in_the_bucket_what_was_created_and_dropped_
             assert code == 0, said
         await fill(behind, "late", 6)
         await until_backed_up(tmp_path, directory, late=[2, 6], taken=[3], newer=[5])
-        assert await node_rpc(behind.node, "recover", all=True) == []
+        assert await node_rpc(behind, "recover", all=True) == []

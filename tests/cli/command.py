@@ -3,26 +3,31 @@
 from __future__ import annotations
 
 import json
-import sys
+import os
+import tempfile
 from typing import Any
 
-import trio
-
-from tests.node.node_world import World
-
-
-async def torpor(w: World, *arguments: str) -> tuple[int, str]:
-    """The command as a user runs it, in a process of its own."""
-    done = await trio.run_process(
-        [sys.executable, "-m", "runtime.cli.torpor", "--data-dir", str(w.data), *arguments],
-        capture_stdout=True,
-        capture_stderr=True,
-        check=False,
-    )
-    return done.returncode, (done.stdout + done.stderr).decode()
+from tests.fork_server import COMMAND, fork
+from tests.launcher import Node
 
 
-async def answer(w: World, *arguments: str) -> Any:
-    code, text = await torpor(w, "--json", *arguments)
+async def torpor(node: Node, *arguments: str) -> tuple[int, str]:
+    """Run the command on a node, in a process of its own. Returns its exit code, and its standard
+    output followed by its standard error."""
+    with tempfile.TemporaryFile() as errors:
+        given = ["--data-dir", str(node.data), *arguments]
+        process = await fork(given, os.environ, errors.fileno(), COMMAND)
+        try:
+            async with process.stdout:
+                output = b"".join([chunk async for chunk in process.stdout])
+            code = await process.wait()
+        finally:
+            process.kill()
+        errors.seek(0)
+        return code, (output + errors.read()).decode()
+
+
+async def answer(node: Node, *arguments: str) -> Any:
+    code, text = await torpor(node, "--json", *arguments)
     assert code == 0, text
     return json.loads(text)

@@ -12,8 +12,9 @@ import trio
 from protocol import limits
 from runtime.node import rpc
 from tests.cli.command import answer, torpor
+from tests.launcher import APP, event, single_node
 from tests.node import features
-from tests.node.node_world import APP, event, until_asleep, world
+from tests.waits import until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -21,7 +22,7 @@ pytestmark = [pytest.mark.real, pytest.mark.slow]
 async def test_R8_F10_F263_a_dropped_database_is_gone_and_can_be_brought_back(
     tmp_path: Path,
 ) -> None:
-    async with world(tmp_path, hibernation_timeout="1h") as w:
+    async with single_node(tmp_path, hibernation_timeout="1h") as w:
         await w.execute("orders", "CREATE TABLE t (n INTEGER, at DEFAULT CURRENT_TIMESTAMP)")
         await w.execute("orders", "INSERT INTO t(n) VALUES (1), (2)")
         name = f"{APP}/orders"
@@ -40,7 +41,7 @@ async def test_R8_F10_F263_a_dropped_database_is_gone_and_can_be_brought_back(
         assert [row["n"] for row in rows] == [1, 2, 4]
 
         await answer(w, "drop", name, "--yes")
-        await w.node.stop()
+        await w.stop()
         await w.start()
         await answer(w, "undrop", name, "--into", "second")  # the first one was brought back before
         assert len(await w.rows("second", "SELECT n FROM t")) == 3
@@ -61,12 +62,12 @@ async def test_R8_R80_export_import_and_undrop_keep_the_setting_and_virtual_tabl
     tmp_path: Path,
 ) -> None:
     async with (
-        world(tmp_path, hibernation_timeout="1h", database={"wake_on": "write"}) as w,
+        single_node(tmp_path, hibernation_timeout="1h", database={"wake_on": "write"}) as w,
         w.client() as client,
     ):
 
         async def run(*command: str) -> None:
-            code, text = await torpor(w, *command, "--key", w.key, "--url", w.node.gateway)
+            code, text = await torpor(w, *command, "--key", w.key, "--url", w.gateway)
             assert code == 0, text
 
         name, awake, asleep = f"{APP}/orders", tmp_path / "awake.db", tmp_path / "asleep.db"
@@ -95,7 +96,10 @@ async def test_F332_a_blob_of_more_than_half_the_limit_of_its_database_comes_bac
     tmp_path: Path,
 ) -> None:
     settings = {"database": {"max_size": "2MiB"}}
-    async with world(tmp_path, hibernation_timeout="1h", **settings) as w, w.client() as client:
+    async with (
+        single_node(tmp_path, hibernation_timeout="1h", **settings) as w,
+        w.client() as client,
+    ):
         await w.execute("orders", "CREATE TABLE t AS SELECT zeroblob(1200000) AS b")
         file = (await client.get("/v1/database/export?database=orders")).content
         reply = await client.post("/v1/database/import?database=copy", content=file)
@@ -107,7 +111,7 @@ async def test_F332_a_blob_of_more_than_half_the_limit_of_its_database_comes_bac
 
 
 async def test_R8_R36_a_client_drops_a_database_of_its_application(tmp_path: Path) -> None:
-    async with world(tmp_path, hibernation_timeout="1h") as w:
+    async with single_node(tmp_path, hibernation_timeout="1h") as w:
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")
         async with w.client() as client:
             asked = {"database": "orders"}
@@ -119,7 +123,7 @@ async def test_R8_R36_a_client_drops_a_database_of_its_application(tmp_path: Pat
 
 
 async def test_F264_a_node_that_has_stood_still_begins_no_old_drop(tmp_path: Path) -> None:
-    async with world(tmp_path, hibernation_timeout="1h") as w, w.client() as client:
+    async with single_node(tmp_path, hibernation_timeout="1h") as w, w.client() as client:
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")
 
         def by_command() -> None:
@@ -127,13 +131,13 @@ async def test_F264_a_node_that_has_stood_still_begins_no_old_drop(tmp_path: Pat
                 rpc.request(w.data, "drop", app=APP, name="orders")
 
         async with trio.open_nursery() as nursery:
-            os.kill(w.node.pid, signal.SIGSTOP)
+            os.kill(w.pid, signal.SIGSTOP)
             try:
                 nursery.start_soon(trio.to_thread.run_sync, by_command)
                 answer = await client.post("/v1/database/drop", json={"database": "orders"})
                 await trio.sleep(limits.DROP_STALE / limits.SECOND)
             finally:
-                os.kill(w.node.pid, signal.SIGCONT)
+                os.kill(w.pid, signal.SIGCONT)
         assert answer.json()["may_have_committed"]
         await torpor(w, "sleep", f"{APP}/orders")
         await until_asleep([w], "orders")

@@ -24,9 +24,8 @@ from runtime.cli.transfers import export
 from runtime.machine import uploads
 from runtime.machine.directories import matching
 from runtime.node import rpc
-from tests.cluster.cluster_world import cluster
 from tests.gateway.odd_file import contents, the_file
-from tests.node.node_world import APP
+from tests.launcher import APP, cluster
 from torpor import TorporError
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -221,5 +220,5 @@ async def test_R80_F122_F232_F85_an_import_happens_whole_or_not_at_all(tmp_path:
             a_write_during_the_last_step_stays,
         )
         for story, node in zip(stories, cycle(nodes)):
-            where = Target(APP, "users", node.node.gateway, node.key)
+            where = Target(APP, "users", node.gateway, node.key)
             await trio.to_thread.run_sync(story, where, tmp_path)

@@ -27,7 +27,7 @@ from runtime.cli import results, terminal
 from runtime.cli.session import Session
 from runtime.cli.statements import joined, statements
 from runtime.cli.target import Target
-from tests.node.node_world import APP, ELSE, World, world
+from tests.launcher import APP, ELSE, Node, single_node
 from torpor import Client, dbapi
 
 TRIGGER = "CREATE TRIGGER t AFTER INSERT ON a BEGIN DELETE FROM b; DELETE FROM c; END;"
@@ -111,10 +111,10 @@ def test_words_are_completed() -> None:
 
 
 @contextmanager
-def at_a_terminal(node: World, typed: str, tmp_path: Path) -> Iterator[str]:
+def at_a_terminal(node: Node, typed: str, tmp_path: Path) -> Iterator[str]:
     """What is shown to somebody who types this."""
     out = io.StringIO()
-    where = Target(APP, "notes", node.node.gateway, node.key)
+    where = Target(APP, "notes", node.gateway, node.key)
     connection = dbapi.connect(
         app=APP, database="notes", key=node.key, peers=[where.url], autocommit=True
     )
@@ -134,7 +134,7 @@ def session_names(client: Client) -> tuple[str, ...]:
     return tuple(table.name for table in client.database("notes").schema().tables)
 
 
-def _typed(node: World, tmp_path: Path) -> None:
+def _typed(node: Node, tmp_path: Path) -> None:
     typed = (
         "CREATE TABLE people (id INTEGER PRIMARY KEY,\rname TEXT);\r"
         "INSERT INTO people (name) VALUES ('Ada'), ('Grace');\r"
@@ -154,7 +154,7 @@ def _typed(node: World, tmp_path: Path) -> None:
 
 
 def torpor(
-    node: World, *arguments: str, stdin: str = "", key: str | None = None
+    node: Node, *arguments: str, stdin: str = "", key: str | None = None
 ) -> tuple[int, str, str]:
     environment = {
         name: value for name, value in os.environ.items() if not name.startswith("TORPOR_K")
@@ -171,7 +171,7 @@ def torpor(
     return done.returncode, done.stdout, done.stderr
 
 
-def _scripts(node: World, tmp_path: Path) -> None:
+def _scripts(node: Node, tmp_path: Path) -> None:
     script = (
         "CREATE TABLE t (a INTEGER, b BLOB);\nINSERT INTO t VALUES (1, x'00ff');\nSELECT * "
         "FROM t;\n"
@@ -186,7 +186,7 @@ def _scripts(node: World, tmp_path: Path) -> None:
     two = ("-c", "SELECT a FROM t", "-c", ".tables", "--mode", "json")
     assert torpor(node, "sql", f"{APP}/scripts", *two) == (0, '[{"a": 1}]\nt\n', "")
     for wrong, text in {"": "no key", "torpor_nonsense": "unauthorized"}.items():
-        select = ("--url", node.node.gateway, "-c", "SELECT 1")
+        select = ("--url", node.gateway, "-c", "SELECT 1")
         code, out, err = torpor(node, "sql", f"{APP}/scripts", *select, key=wrong)
         assert (code, out) == (2, "")
         assert text in err
@@ -202,7 +202,7 @@ def _scripts(node: World, tmp_path: Path) -> None:
     assert torpor(node, *found, key="") == (0, "x\n1\n", "")
 
 
-def _a_session(node: World, tmp_path: Path) -> None:
+def _a_session(node: Node, tmp_path: Path) -> None:
     script = """
         PRAGMA foreign_keys = OFF;
         CREATE TABLE p (id INTEGER PRIMARY KEY);
@@ -230,7 +230,7 @@ def _a_session(node: World, tmp_path: Path) -> None:
     ]
 
 
-def _a_large_dump(node: World, tmp_path: Path) -> None:
+def _a_large_dump(node: Node, tmp_path: Path) -> None:
     """One by one, these rows would be more statements than a transaction may have."""
     file = tmp_path / "out.sqlite"
     with closing(sqlite3.connect(":memory:")) as source:
@@ -246,7 +246,7 @@ def _a_large_dump(node: World, tmp_path: Path) -> None:
         assert [a for (a,) in copy.execute("SELECT a FROM t ORDER BY id")] == odd * 10_000
 
 
-def _out_and_in(node: World, tmp_path: Path) -> None:
+def _out_and_in(node: Node, tmp_path: Path) -> None:
     file = tmp_path / "out.sqlite"
     filled = "CREATE TABLE t (a); INSERT INTO t VALUES (1), (2);"
     assert torpor(node, "sql", f"{APP}/source", stdin=filled)[0] == 0
@@ -275,7 +275,7 @@ def _out_and_in(node: World, tmp_path: Path) -> None:
     assert not list(tmp_path.glob(".*.part"))
 
 
-def _another_application(node: World, tmp_path: Path) -> None:
+def _another_application(node: Node, tmp_path: Path) -> None:
     """F142: a key of one application and a name of another one."""
     file = tmp_path / "out.sqlite"
     assert torpor(node, "sql", f"{APP}/users", "-c", "CREATE TABLE t (a)")[0] == 0
@@ -301,6 +301,6 @@ def _another_application(node: World, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "story", [_typed, _scripts, _a_session, _a_large_dump, _out_and_in, _another_application]
 )
-async def test_R61_the_shell_on_a_real_node(story: Any, tmp_path: Path, rqlited_path: Path) -> None:
-    async with world(tmp_path) as node:
+async def test_R61_the_shell_on_a_real_node(story: Any, tmp_path: Path) -> None:
+    async with single_node(tmp_path) as node:
         await trio.to_thread.run_sync(story, node, tmp_path)

@@ -17,20 +17,20 @@ from runtime.cli.torpor import main
 from runtime.node.control import LINE
 from runtime.node.rpc import SOCKET, short
 from tests.cli.command import answer, torpor
-from tests.cluster.cluster_world import cluster, until_named
-from tests.node.node_world import APP, World, event, world
+from tests.launcher import APP, Node, cluster, event, single_node
+from tests.waits import until_named
 
 
 @pytest.mark.real
 async def test_R60_R61_status_nodes_databases_and_inspect_show_what_is_and_why(
     tmp_path: Path,
 ) -> None:
-    async with world(tmp_path, hibernation_timeout="300ms") as w:
+    async with single_node(tmp_path, hibernation_timeout="300ms") as w:
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")
         status = await answer(w, "status")
         assert (status["databases"], status["replicas"], status["syncing"]) == (1, 1, False)
-        assert status["pid"] == w.node.pid
-        assert status["gateway"] == w.node.gateway
+        assert status["pid"] == w.pid
+        assert status["gateway"] == w.gateway
         assert status["problems"] == []
         assert status["sent"]["direct"] == {}
         assert status["sent"]["broadcast"].keys() == {"Heartbeat"}, "it is alone"
@@ -80,7 +80,7 @@ async def test_R60_R61_status_nodes_databases_and_inspect_show_what_is_and_why(
 
 @pytest.mark.real
 async def test_F129_an_operator_lets_a_database_fall_asleep(tmp_path: Path) -> None:
-    async with world(tmp_path, hibernation_timeout="1h") as w:
+    async with single_node(tmp_path, hibernation_timeout="1h") as w:
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")
         code, text = await torpor(w, "sleep", f"{APP}/orders")
         assert (code, "1 database is awake" in text) == (0, True), text
@@ -108,7 +108,7 @@ async def test_F129_an_operator_lets_a_database_fall_asleep(tmp_path: Path) -> N
 async def test_R61_a_lone_node_reports_that_it_can_create_nothing_of_three_replicas(
     tmp_path: Path,
 ) -> None:
-    async with world(tmp_path, database={"replication_factor": 3}) as w:
+    async with single_node(tmp_path, database={"replication_factor": 3}) as w:
         (problem,) = (await answer(w, "status"))["problems"]
         assert problem["text"].startswith("database.replication_factor is 3 and 1 node is known")
 
@@ -119,7 +119,7 @@ async def test_R61_the_control_socket_is_its_users_own_survives_nonsense_and_end
 ) -> None:
     deep = tmp_path / ("long" * 30)  # longer than the address of a Unix socket may be
     deep.mkdir()
-    async with world(deep) as w:
+    async with single_node(deep) as w:
         path = w.data / SOCKET
         assert stat.S_IMODE(path.stat().st_mode) == 0o600
         for nonsense in (
@@ -136,8 +136,8 @@ async def test_R61_the_control_socket_is_its_users_own_survives_nonsense_and_end
                 connection.sendall(nonsense)
                 reply = await trio.to_thread.run_sync(_all_of, connection)
                 assert "error" in json.loads(reply), nonsense
-        assert (await answer(w, "status"))["pid"] == w.node.pid
-        await w.node.stop()
+        assert (await answer(w, "status"))["pid"] == w.pid
+        await w.stop()
         assert not path.exists()
         code, text = await torpor(w, "status")
         assert (code, "no node serves" in text) == (2, True)
@@ -176,7 +176,7 @@ async def test_P64_F33_a_node_that_is_gone_for_good_is_retired_and_ends_should_i
         assert [one["kind"] for one in problems] == ["secret-exposed"]
 
         await second.start()
-        assert await second.node.process.wait() == 1
+        assert await second.process.wait() == 1
         await second.until(event("node halts"))
         await second.until(
             lambda line: line.get("text", "").startswith("torpor: an operator retired this node")
@@ -186,7 +186,7 @@ async def test_P64_F33_a_node_that_is_gone_for_good_is_retired_and_ends_should_i
         assert (ended.returncode, b"retired this node" in ended.stderr) == (1, True)
 
 
-async def until_advised(w: World, text: str) -> None:
+async def until_advised(w: Node, text: str) -> None:
     with trio.fail_after(20):
         while text not in (await torpor(w, "status"))[1]:
             await trio.lowlevel.checkpoint()

@@ -57,7 +57,7 @@ def up(directory: Path, *arguments: str) -> Iterator[Client]:
 
 @pytest.mark.slow
 @pytest.mark.long
-def test_R66_the_example_with_fifty_tenants(rqlited_path: Path, tmp_path: Path) -> None:
+def test_R66_the_example_with_fifty_tenants(tmp_path: Path) -> None:
     example = Path(__file__).parents[2] / "specs" / "examples" / "tenants.py"
     place = {"XDG_DATA_HOME": str(tmp_path), "PATH": str(Path(sys.executable).parent)}
     with running(tmp_path / "torpor") as words:
@@ -66,7 +66,7 @@ def test_R66_the_example_with_fifty_tenants(rqlited_path: Path, tmp_path: Path) 
     assert said.endswith(f"staging has 16700 cents\n49 tenants have {49 * 16700} cents\n")
 
 
-def test_R66_what_was_written_is_there_the_next_time(rqlited_path: Path, tmp_path: Path) -> None:
+def test_R66_what_was_written_is_there_the_next_time(tmp_path: Path) -> None:
     place = tmp_path / "home"
     with up(place) as client:
         client.database("first").execute("CREATE TABLE t (a)")
@@ -82,7 +82,7 @@ def test_R66_what_was_written_is_there_the_next_time(rqlited_path: Path, tmp_pat
 
 
 @pytest.mark.long
-def test_R66_three_nodes_go_on_as_three(rqlited_path: Path, tmp_path: Path) -> None:
+def test_R66_three_nodes_go_on_as_three(tmp_path: Path) -> None:
     place = tmp_path / "home"
     for count, arguments in enumerate((["--nodes", "3"], []), 1):
         with up(place, *arguments) as client:
@@ -101,9 +101,7 @@ def test_R66_three_nodes_go_on_as_three(rqlited_path: Path, tmp_path: Path) -> N
 
 
 @pytest.mark.long
-def test_F230_without_its_key_no_node_accepts_an_empty_one(
-    rqlited_path: Path, tmp_path: Path
-) -> None:
+def test_F230_without_its_key_no_node_accepts_an_empty_one(tmp_path: Path) -> None:
     place = tmp_path / "home"
     with up(place):
         pass
@@ -130,9 +128,7 @@ def error_of_command(*arguments: str | Path, **options: Any) -> str:
     return line
 
 
-def test_F253_F256_nodes_outlive_each_other_but_not_their_terminal(
-    rqlited_path: Path, tmp_path: Path
-) -> None:
+def test_F253_F256_nodes_outlive_each_other_but_not_their_terminal(tmp_path: Path) -> None:
     command = ["env", "--default-signal=HUP", *TORPOR, "up", "--dir", tmp_path, "--nodes", "2"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:

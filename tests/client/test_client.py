@@ -45,7 +45,7 @@ def speak(world: World) -> Client:
     return Client(app="one", peers=[world.address], key=world.keys["one"])
 
 
-async def test_R20_the_synchronous_client(tmp_path: Path, rqlited_path: Path) -> None:
+async def test_R20_the_synchronous_client(tmp_path: Path) -> None:
     async with users(tmp_path) as world:
         await trio.to_thread.run_sync(_a_life, world)
 
@@ -91,12 +91,12 @@ def _a_life(world: World) -> None:
         assert "people" not in users.schema()
 
 
-async def test_R20_the_asynchronous_client_on_trio(tmp_path: Path, rqlited_path: Path) -> None:
+async def test_R20_the_asynchronous_client_on_trio(tmp_path: Path) -> None:
     async with users(tmp_path) as world:
         await _an_async_life(world)
 
 
-async def test_R20_the_asynchronous_client_on_asyncio(tmp_path: Path, rqlited_path: Path) -> None:
+async def test_R20_the_asynchronous_client_on_asyncio(tmp_path: Path) -> None:
     async with users(tmp_path) as world:
         await trio.to_thread.run_sync(asyncio.run, _an_async_life(world))
 
@@ -148,7 +148,7 @@ TIMES = [
 ]
 
 
-async def test_what_is_stored_is_what_comes_back(tmp_path: Path, rqlited_path: Path) -> None:
+async def test_what_is_stored_is_what_comes_back(tmp_path: Path) -> None:
     async with users(tmp_path) as world:
         await trio.to_thread.run_sync(_values_and_back, world)
 
@@ -193,16 +193,14 @@ def test_what_sqlite_cannot_store_is_refused_before_it_is_sent(value: object) ->
         client.database("users").execute("INSERT INTO t VALUES (?)", [value])
 
 
-async def test_R36_a_wrong_key_is_reported_at_once(tmp_path: Path, rqlited_path: Path) -> None:
+async def test_R36_a_wrong_key_is_reported_at_once(tmp_path: Path) -> None:
     async with users(tmp_path) as world:
         with pytest.raises(Unauthorized):
             async with AsyncClient("one", [world.address], world.keys["one"][:-1] + "!"):
                 pass
 
 
-async def test_F142_a_key_of_another_application_is_refused_at_once(
-    tmp_path: Path, rqlited_path: Path
-) -> None:
+async def test_F142_a_key_of_another_application_is_refused_at_once(tmp_path: Path) -> None:
     async with users(tmp_path) as world:
         for app in ("two", "one ", "One", "", "öne", "one\r\nx-api-key: y"):
             with pytest.raises(Forbidden, match="this key is of the application one, and"):
@@ -224,9 +222,7 @@ async def test_F142_a_key_of_another_application_is_refused_at_once(
         await trio.to_thread.run_sync(blocking)
 
 
-async def test_an_idempotency_key_makes_one_write_of_two(
-    tmp_path: Path, rqlited_path: Path
-) -> None:
+async def test_an_idempotency_key_makes_one_write_of_two(tmp_path: Path) -> None:
     async with (
         users(tmp_path) as world,
         AsyncClient("one", [world.address], world.keys["one"]) as client,
@@ -242,9 +238,7 @@ async def test_an_idempotency_key_makes_one_write_of_two(
         assert caught.value.type == "idempotency-key-reused"
 
 
-async def test_the_next_gateway_is_tried_when_one_is_down(
-    tmp_path: Path, rqlited_path: Path
-) -> None:
+async def test_the_next_gateway_is_tried_when_one_is_down(tmp_path: Path) -> None:
     async with users(tmp_path) as world:
         down = f"http://127.0.0.1:{free_port()}"
         async with AsyncClient("one", [down, world.address], world.keys["one"]) as client:
@@ -305,7 +299,7 @@ LANES = 8
 
 
 async def test_F86_workers_that_are_ended_one_after_the_other_lose_no_request(
-    tmp_path: Path, rqlited_path: Path
+    tmp_path: Path,
 ) -> None:
     async with users(tmp_path, workers=2) as world:
         client = AsyncClient("one", [world.address], world.keys["one"])

@@ -351,9 +351,7 @@ def _cursors_stream(connect: Connections) -> None:
         pytest.param(_cursors_stream, marks=pytest.mark.long),
     ],
 )
-async def test_R20_a_dbapi_connection(
-    story: Callable[[Connections], None], tmp_path: Path, rqlited_path: Path
-) -> None:
+async def test_R20_a_dbapi_connection(story: Callable[[Connections], None], tmp_path: Path) -> None:
     def run(address: str) -> None:
         with Connections(address) as connect:
             story(connect)

@@ -16,7 +16,7 @@ import pytest
 import trio
 
 from tests.client.django_suite.differences import explained
-from tests.node.node_world import APP, world
+from tests.launcher import APP, single_node
 
 ROOT = Path(__file__).parents[2]
 THEIRS = Path(sys.prefix) / "django-tests"
@@ -52,8 +52,8 @@ APPLICATIONS = "auth_tests contenttypes_tests sessions_tests admin_changelist mo
 async def test_R21_djangos_own_suite(tmp_path: Path, labels: str, passed: int) -> None:
     assert THEIRS.is_dir(), "make django-tests"
     report = tmp_path / "report.json"
-    async with world(tmp_path, hibernation_timeout="1h", logging={"level": "info"}) as node:
-        host = node.node.gateway.removeprefix("http://")
+    async with single_node(tmp_path, hibernation_timeout="1h", logging={"level": "info"}) as node:
+        host = node.gateway.removeprefix("http://")
         options = ["--settings", "torpor_settings", "--parallel", "1", "--noinput"]
         given = {
             "PYTHONPATH": f"{SETTINGS}{os.pathsep}{ROOT}",

@@ -191,9 +191,7 @@ def _alembic_keeps_child_rows(world: World) -> None:
         _alembic_keeps_child_rows,
     ],
 )
-async def test_R20_sqlalchemy(
-    story: Callable[[World], None], tmp_path: Path, rqlited_path: Path
-) -> None:
+async def test_R20_sqlalchemy(story: Callable[[World], None], tmp_path: Path) -> None:
     async with users(tmp_path) as world:
         await trio.to_thread.run_sync(story, world)
 

@@ -25,8 +25,8 @@ from tests.client.sqlalchemy_suite.requirements import (
     WITHOUT,
     counts,
 )
-from tests.cluster.cluster_world import cluster
-from tests.node.node_world import APP, until_asleep
+from tests.launcher import APP, cluster
+from tests.waits import until_asleep
 
 SUITE = Path(__file__).parent / "sqlalchemy_suite"
 ROOT = Path(__file__).parents[2]
@@ -38,11 +38,11 @@ PASSED = 1165
 @pytest.mark.slow
 @pytest.mark.long
 async def test_R20_sqlalchemys_own_suite_passes_on_three_nodes_that_sleep_now_and_then(
-    tmp_path: Path, rqlited_path: Path
+    tmp_path: Path,
 ) -> None:
     report = tmp_path / "report.xml"
     async with cluster(tmp_path, hibernation_timeout="3s") as nodes:
-        first, *others = [node.node.gateway.removeprefix("http://") for node in nodes]
+        first, *others = [node.gateway.removeprefix("http://") for node in nodes]
         peers = "&".join(f"peer={other}" for other in others)
         asking, ask = os.pipe()
         answer, answering = os.pipe()

@@ -22,7 +22,7 @@ from torpor.errors import (
     Unreachable,
 )
 
-pytestmark = [pytest.mark.real, pytest.mark.usefixtures("rqlited_path")]
+pytestmark = pytest.mark.real
 
 ADD = "UPDATE t SET n = n + 1"
 

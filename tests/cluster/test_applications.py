@@ -13,25 +13,26 @@ from click.testing import CliRunner
 from runtime.cli.torpor import main
 from runtime.spawned_cluster import node_rpc
 from tests.cli.command import answer, torpor
-from tests.cluster.cluster_world import cluster, die, lose_disk, until_down
+from tests.cluster.actions import die, lose_disk
 from tests.gateway.gateway_world import kind_of
+from tests.launcher import APP, ELSE, POLL_INTERVAL, Node, cluster, single_node
 from tests.node.filling import INSERT, TABLE, until
-from tests.node.node_world import APP, ELSE, LOOK, World, until_asleep, world
+from tests.waits import until_asleep, until_down
 
 pytestmark = pytest.mark.real
 
 
-async def until_limits(node: World, **limits: int | None) -> None:
+async def until_limits(node: Node, **limits: int | None) -> None:
     with trio.fail_after(20):
         while True:
-            found = [one for one in await node_rpc(node.node, "apps") if one["app"] == APP]
+            found = [one for one in await node_rpc(node, "apps") if one["app"] == APP]
             if found and limits.items() <= found[0].items():
                 return
-            await trio.sleep(LOOK)
+            await trio.sleep(POLL_INTERVAL)
 
 
 async def test_R69_a_burst_of_new_databases_ends_at_the_limit(tmp_path: Path) -> None:
-    async with world(tmp_path) as w:
+    async with single_node(tmp_path) as w:
         said = await answer(w, "app", "set", APP, "--max-databases", "3")
         assert said["detail"] == f"the limits of {APP} are set; it has no database yet"
         outcomes: dict[str, str] = {}
@@ -51,7 +52,7 @@ async def test_R69_a_burst_of_new_databases_ends_at_the_limit(tmp_path: Path) ->
         assert (await torpor(w, "drop", f"{APP}/{one}", "--yes"))[0] == 0
         await w.execute("more", TABLE)
         await answer(w, "app", "set", APP, "--max-databases", "1")
-        await w.node.stop()
+        await w.stop()
         await w.start()
         await w.execute(other, INSERT)  # what it has goes on
         assert kind_of(await w.post("exec", "further", TABLE)) == "quota-reached"
@@ -60,7 +61,7 @@ async def test_R69_a_burst_of_new_databases_ends_at_the_limit(tmp_path: Path) ->
 
 
 async def test_R69_size_and_rate_of_one_application_leave_the_others_alone(tmp_path: Path) -> None:
-    async with world(tmp_path, database={"max_size_per_app": "100MiB"}) as w:
+    async with single_node(tmp_path, database={"max_size_per_app": "100MiB"}) as w:
         await answer(w, "app", "set", APP, "--max-size", "1MiB")
         for app in (APP, ELSE):
             await w.execute("users", TABLE, app=app)
@@ -70,7 +71,7 @@ async def test_R69_size_and_rate_of_one_application_leave_the_others_alone(tmp_p
         await answer(w, "app", "set", APP, "--max-size", "default")
         await until(w, "users", INSERT, "done")
         await answer(w, "app", "set", APP, "--max-rate", "1")
-        await node_rpc(w.node, "restart-gateway")  # a new worker knows it too
+        await node_rpc(w, "restart-gateway")  # a new worker knows it too
         await until(w, "users", "DELETE FROM t", "rate-limited")
         await w.execute("orders", TABLE)  # another database has a share of its own
         for _ in range(5):
@@ -80,7 +81,7 @@ async def test_R69_size_and_rate_of_one_application_leave_the_others_alone(tmp_p
 
 
 async def test_F316_free_pages_count_for_an_application_until_a_vacuum(tmp_path: Path) -> None:
-    async with world(tmp_path, hibernation_timeout="300ms") as w:
+    async with single_node(tmp_path, hibernation_timeout="300ms") as w:
         for sql in (TABLE, "INSERT INTO t(b) VALUES (zeroblob(9000000))", "DELETE FROM t"):
             await w.execute("users", sql)
         await until_asleep([w])
@@ -95,9 +96,9 @@ async def test_F317_an_import_and_the_shell_get_through_a_low_rate(tmp_path: Pat
     with closing(sqlite3.connect(file := tmp_path / "many.sqlite")) as made:
         for n in range(12):
             made.executescript(f"CREATE TABLE t{n} (n); INSERT INTO t{n} VALUES ({n})")
-    async with world(tmp_path) as w:
+    async with single_node(tmp_path) as w:
         await answer(w, "app", "set", APP, "--max-rate", "1")
-        keyed = ("--key", w.key, "--url", w.node.gateway)
+        keyed = ("--key", w.key, "--url", w.gateway)
         code, text = await torpor(w, "import", str(file), f"{APP}/users", *keyed)
         assert code == 0, text
         code, text = await torpor(w, "sql", f"{APP}/users", "-c", "SELECT n FROM t11", *keyed)
@@ -110,10 +111,10 @@ async def test_R69_limits_reach_a_node_that_was_away_and_one_that_lost_its_disk(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path) as (first, second, away):
-        await node_rpc(second.node, "app set", app=APP, rate="500")
+        await node_rpc(second, "app set", app=APP, rate="500")
         await die(away)
         await until_down(first, away)
-        said = await node_rpc(first.node, "app set", app=APP, databases="1")
+        said = await node_rpc(first, "app set", app=APP, databases="1")
         assert "to apply them once they are back" in said["detail"]
         await first.execute("users", TABLE)
         await die(first)

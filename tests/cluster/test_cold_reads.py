@@ -8,13 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_world import answer, cluster, merged
-from tests.node.node_world import World, event, until_asleep
+from tests.cluster.actions import answer
+from tests.launcher import Node, cluster, event, merged
+from tests.waits import until_asleep
 
 pytestmark = pytest.mark.real
 
 
-async def exported(node: World) -> list[tuple[int]]:
+async def exported(node: Node) -> list[tuple[int]]:
     async with node.client() as client:
         reply = await client.get("/v1/database/export?database=users")
     with closing(sqlite3.connect(":memory:")) as database:
@@ -71,8 +72,8 @@ async def test_F390_a_rolling_restart_leaves_a_hibernating_database_readable(
         await until_asleep(nodes, sealed=True)
         since = [len(node.lines) for node in nodes]
         for node, at in zip(nodes, since, strict=True):
-            node.node.process.terminate()
-            await node.node.process.wait()
+            node.process.terminate()
+            await node.process.wait()
             if node is nodes[2]:
                 (file,) = node.data.glob("*/*/rqlite/db.sqlite")
                 with closing(sqlite3.connect(file, isolation_level=None)) as changed:

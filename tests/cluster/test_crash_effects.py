@@ -17,8 +17,9 @@ import trio
 from runtime.node.rpc import Rejected, Unreachable
 from runtime.spawned import NodeDidNotStart
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.cluster_world import cluster, die, merged
-from tests.node.node_world import APP, LOOK, World, action, inspected
+from tests.cluster.actions import die
+from tests.launcher import APP, POLL_INTERVAL, Node, action, cluster, merged
+from tests.waits import inspected
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -28,7 +29,7 @@ most = pytest.mark.parametrize("most", [2, pytest.param(ALL, marks=pytest.mark.l
 """How many kinds of effects are struck, evenly over the whole story."""
 
 
-def kinds(nodes: list[World], since: dict[str, int]) -> list[str]:
+def kinds(nodes: list[Node], since: dict[str, int]) -> list[str]:
     """The kinds of effects that these nodes have executed, in the order of their first time."""
     lines = [
         line
@@ -44,12 +45,12 @@ def spread(found: list[str], most: int) -> list[str]:
 
 
 @contextlib.asynccontextmanager
-async def struck(nodes: list[World], kind: str) -> AsyncGenerator[None]:
+async def struck(nodes: list[Node], kind: str) -> AsyncGenerator[None]:
     """Whichever node is the first to execute such an effect dies at once. An init system starts
     it again."""
-    victims: list[World] = []
+    victims: list[Node] = []
 
-    def kill(node: World) -> Callable[[], None]:
+    def kill(node: Node) -> Callable[[], None]:
         def now() -> None:
             if not victims:
                 victims.append(node)
@@ -63,8 +64,8 @@ async def struck(nodes: list[World], kind: str) -> AsyncGenerator[None]:
 
         async def start_again() -> None:
             while not victims:  # noqa: ASYNC110 (a trap may never spring)
-                await trio.sleep(LOOK)
-            await victims[0].node.process.wait()
+                await trio.sleep(POLL_INTERVAL)
+            await victims[0].process.wait()
             await started(victims[0])
 
         nursery.start_soon(start_again)
@@ -82,10 +83,10 @@ async def insisted(do: Callable[[], Awaitable[bool]]) -> None:
             with contextlib.suppress(httpx.HTTPError, Rejected, Unreachable, NodeDidNotStart):
                 if await do():
                     return
-            await trio.sleep(LOOK)
+            await trio.sleep(POLL_INTERVAL)
 
 
-async def started(node: World) -> None:
+async def started(node: Node) -> None:
     """As an init system does: again, if it ended at once."""
 
     async def serves() -> bool:
@@ -95,7 +96,7 @@ async def started(node: World) -> None:
     await insisted(serves)
 
 
-async def written(node: World, database: str, *rows: int) -> None:
+async def written(node: Node, database: str, *rows: int) -> None:
     """Each row is written once, whatever becomes of the requests."""
 
     async def write(number: int, sql: str) -> bool:
@@ -111,7 +112,7 @@ async def written(node: World, database: str, *rows: int) -> None:
         await insisted(lambda row=row: write(row, f"INSERT INTO t VALUES ({row})"))
 
 
-async def healed(nodes: list[World], database: str) -> None:
+async def healed(nodes: list[Node], database: str) -> None:
     """All these nodes are its members, and serve it."""
     peers = {node.peer for node in nodes}
 
@@ -127,14 +128,14 @@ async def healed(nodes: list[World], database: str) -> None:
     await insisted(whole)
 
 
-async def dropped(nodes: list[World], database: str) -> None:
+async def dropped(nodes: list[Node], database: str) -> None:
     """However often it has to be requested. Nothing of it runs on any node. Data that a dead node
     had not moved yet is given up later (F80)."""
 
     async def gone() -> bool:
         for node in nodes:
             if await inspected(node, database):
-                await node_rpc(node.node, "drop", app=APP, name=database)
+                await node_rpc(node, "drop", app=APP, name=database)
                 return False
         return not any(node.rqliteds(f"{APP}_{database}") for node in nodes)
 
@@ -151,7 +152,7 @@ async def test_R8_F165_a_kill_at_each_effect_of_a_drop(tmp_path: Path, most: int
             since = {node.peer: len(node.lines) for node in nodes}
             async with struck(nodes, kind):
                 with contextlib.suppress(Rejected, Unreachable):
-                    await node_rpc(nodes[0].node, "drop", app=APP, name=database)
+                    await node_rpc(nodes[0], "drop", app=APP, name=database)
 
             async def decided() -> bool:
                 reply = await nodes[1].post("query", database, "SELECT n FROM t")

@@ -21,7 +21,8 @@ import pytest
 import trio
 from attrs import define, field
 
-from tests.node.node_world import APP, Seen, World, action, event, outcome, until_asleep, world
+from tests.launcher import APP, Line, Node, Seen, action, event, outcome, single_node
+from tests.waits import until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.long]
 
@@ -65,7 +66,7 @@ WAKE: dict[str, Seen] = {
 class Client:
     """A client of one database, and what was acknowledged."""
 
-    world: World
+    world: Node
     database: str
     acknowledged: list[int] = field(factory=list)
     tried: int = 0
@@ -106,7 +107,7 @@ class Client:
         )  # one incarnation: nothing was created twice
 
 
-def rqlited_of(w: World, database: str) -> Callable[[], None]:
+def rqlited_of(w: Node, database: str) -> Callable[[], None]:
     def kill() -> None:
         for process in w.rqliteds(f"{APP}_{database}"):
             with contextlib.suppress(psutil.NoSuchProcess):
@@ -115,7 +116,7 @@ def rqlited_of(w: World, database: str) -> Callable[[], None]:
     return kill
 
 
-def victim_of(w: World, victim: str, database: str) -> Callable[[], object]:
+def victim_of(w: Node, victim: str, database: str) -> Callable[[], object]:
     def worker() -> None:
         for process in w.workers():
             with contextlib.suppress(psutil.NoSuchProcess):
@@ -125,7 +126,7 @@ def victim_of(w: World, victim: str, database: str) -> Callable[[], object]:
 
 
 async def story(
-    w: World, victim: str, steps: dict[str, Seen], prepare: Callable[[Client], Awaitable[object]]
+    w: Node, victim: str, steps: dict[str, Seen], prepare: Callable[[Client], Awaitable[object]]
 ) -> None:
     for number, (step, seen) in enumerate(steps.items()):
         client = Client(w, f"{step}{number}")
@@ -147,12 +148,23 @@ async def story(
             ):  # the step may have come too early for it, and a dead node answers nobody
                 nursery.cancel_scope.cancel()
         if victim == "node":  # as an operator's init system does
-            await w.node.process.wait()
+            await w.process.wait()
             await w.start()
         await client.write_until_acknowledged()
         await client.check()
-    assert await w.node.stop() == 0
+    assert await w.stop() == 0
     assert w.leftovers() == []
+
+
+def concerns(node: Node, line: Line, database: str) -> bool:
+    """Whether a line is about this database, or names none."""
+    names = {
+        start["incarnation"]: start["internal"] for start in node.lines if action("Start")(start)
+    }
+    named = {line.get("database"), line.get("internal"), names.get(line.get("incarnation"))}
+    if line.get("kind") == "DatabaseRequest":
+        named = {f"{line['app']}_{line['name']}"}
+    return named <= {None, f"{APP}_{database}"}
 
 
 def strike(client: Client, victim: str, seen: Seen) -> trio.Event:
@@ -164,7 +176,7 @@ def strike(client: Client, victim: str, seen: Seen) -> trio.Event:
         kill()
         struck.set()
 
-    w.trap(lambda line: seen(line) and w.concerns(line, client.database), now)
+    w.trap(lambda line: seen(line) and concerns(w, line, client.database), now)
     return struck
 
 
@@ -185,7 +197,7 @@ async def asleep(client: Client) -> None:
 async def test_F9_F12_F60_F61_a_kill_at_each_step_of_a_creation(
     tmp_path: Path, victim: str
 ) -> None:
-    async with world(tmp_path) as w:
+    async with single_node(tmp_path) as w:
         await story(w, victim, CREATE, nothing)
 
 
@@ -193,11 +205,11 @@ async def test_F9_F12_F60_F61_a_kill_at_each_step_of_a_creation(
 async def test_F41_F44_F60_F61_a_kill_at_each_step_of_falling_asleep(
     tmp_path: Path, victim: str
 ) -> None:
-    async with world(tmp_path, hibernation_timeout=HIBERNATION) as w:
+    async with single_node(tmp_path, hibernation_timeout=HIBERNATION) as w:
         await story(w, victim, SLEEP, one_row)
 
 
 @pytest.mark.parametrize("victim", ["rqlited", "worker", "node"])
 async def test_F46_F60_F61_a_kill_at_each_step_of_a_wake(tmp_path: Path, victim: str) -> None:
-    async with world(tmp_path, hibernation_timeout=HIBERNATION) as w:
+    async with single_node(tmp_path, hibernation_timeout=HIBERNATION) as w:
         await story(w, victim, WAKE, asleep)

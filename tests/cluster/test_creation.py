@@ -14,8 +14,9 @@ import trio
 
 from runtime.node.command import main
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.cluster_world import cluster, die, is_live, joining, merged
-from tests.node.node_world import World, event, inspected, until_one
+from tests.cluster.actions import die
+from tests.launcher import Node, cluster, event, is_live, joining, merged
+from tests.waits import inspected, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -30,7 +31,7 @@ PASSING = {
 }
 
 
-async def in_the_end(nodes: list[World], sql: str) -> None:
+async def in_the_end(nodes: list[Node], sql: str) -> None:
     """A client that tries again, through another node, while it is notified of what passes, or by
     nobody."""
     with trio.fail_after(TIMEOUT_S):
@@ -51,9 +52,9 @@ async def test_F8_F15_the_coordinator_dies_right_after_the_confirm_and_another_n
         tmp_path, 4, hibernation_timeout="60s", database={"replication_factor": 3}
     ) as nodes:
         struck = trio.Event()
-        dead: list[World] = []
+        dead: list[Node] = []
 
-        def strike(node: World) -> None:
+        def strike(node: Node) -> None:
             if not dead:
                 dead.append(node)
                 node.kill()
@@ -67,7 +68,7 @@ async def test_F8_F15_the_coordinator_dies_right_after_the_confirm_and_another_n
         with trio.fail_after(TIMEOUT_S):
             await struck.wait()
             (coordinator,) = dead
-            await coordinator.node.process.wait()
+            await coordinator.process.wait()
         others = [node for node in nodes if node is not coordinator]
         await in_the_end(others, "INSERT INTO t VALUES (7)")
         for node in others:
@@ -123,7 +124,6 @@ async def test_F16_F34_the_first_node_loses_its_disk_right_after_a_creation_and_
             20
         ):  # its old self is known, and missed, as soon as the others have reported it
             while not any(
-                expected in one["text"]
-                for one in (await node_rpc(first.node, "status"))["problems"]
+                expected in one["text"] for one in (await node_rpc(first, "status"))["problems"]
             ):
                 await trio.lowlevel.checkpoint()

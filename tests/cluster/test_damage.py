@@ -10,8 +10,9 @@ import pytest
 import trio
 
 from tests.cli.command import answer, torpor
-from tests.cluster.cluster_world import cluster, two_replicas
-from tests.node.node_world import APP, World, inspected, until_asleep
+from tests.cluster.actions import two_replicas
+from tests.launcher import APP, Node, cluster
+from tests.waits import inspected, until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -19,7 +20,7 @@ NAME = f"{APP}/users"
 GARBAGE = 20_000 * b"x"
 
 
-async def damage(nodes: list[World], files: str, content: bytes, advice: str) -> Path:
+async def damage(nodes: list[Node], files: str, content: bytes, advice: str) -> Path:
     """The first node's replica, which has one row. Returns when the last node gives this advice."""
     await nodes[0].execute("users", "CREATE TABLE t (n INT)")
     await nodes[0].execute("users", "INSERT INTO t VALUES (1)")
@@ -38,7 +39,7 @@ async def damage(nodes: list[World], files: str, content: bytes, advice: str) ->
     return place
 
 
-async def brings_back(node: World, *command: str) -> None:
+async def brings_back(node: Node, *command: str) -> None:
     code, text = await torpor(node, *command)
     assert code == 0, text
     assert await node.rows("users", "SELECT n FROM t") == [{"n": 1}]

@@ -13,8 +13,9 @@ import zstandard
 
 from runtime.machine.directories import matching
 from tests.cli.command import answer, torpor
-from tests.cluster.cluster_world import cluster, die, merged, until_down
-from tests.node.node_world import APP, World
+from tests.cluster.actions import die
+from tests.launcher import APP, Node, cluster, merged
+from tests.waits import until_down
 from torpor import AsyncAdmin
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -30,7 +31,7 @@ def plain(data: bytes) -> Iterator[bytes]:
             yield zstandard.ZstdDecompressor().decompressobj().decompress(data[frame.start() :])
 
 
-def holders(nodes: list[World], secret: str) -> list[World]:
+def holders(nodes: list[Node], secret: str) -> list[Node]:
     def has(file: Path) -> bool:
         try:
             return file.is_file() and any(secret.encode() in it for it in plain(file.read_bytes()))
@@ -80,7 +81,7 @@ async def test_F425_an_erased_database_is_on_no_disk_even_of_a_node_that_was_dow
         await down.until(merged, since=at)
         await until(lambda: not any(holders(nodes, f"tenant-{n}-secret") for n in (1, 2)))
         await first.start()
-        async with AsyncAdmin([second.node.gateway], second.key) as admin:
+        async with AsyncAdmin([second.gateway], second.key) as admin:
             with trio.fail_after(60):
                 while not (await admin.erase("users")).done:  # noqa: ASYNC110 (as a client does)
                     await trio.sleep(0.2)

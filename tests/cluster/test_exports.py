@@ -8,7 +8,8 @@ from random import Random
 import httpx
 import pytest
 
-from tests.cluster.cluster_world import cluster, until_leader
+from tests.launcher import cluster
+from tests.waits import until_leader
 
 pytestmark = pytest.mark.real
 

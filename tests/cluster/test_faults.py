@@ -13,8 +13,16 @@ import psutil
 import pytest
 import trio
 
-from tests.cluster.cluster_world import cluster, die, until_down, until_leader, until_no_heartbeat
-from tests.node.node_world import World, action, event, inspected, until_asleep, until_one
+from tests.cluster.actions import die
+from tests.launcher import Node, action, cluster, event
+from tests.waits import (
+    inspected,
+    until_asleep,
+    until_down,
+    until_leader,
+    until_no_heartbeat,
+    until_one,
+)
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -22,11 +30,11 @@ SERVED_WITHIN = 20.0
 ENDED_BY_TIME = {"query-timeout", "wake-timeout", "may-have-committed"}
 
 
-async def numbers(node: World) -> list[int]:
+async def numbers(node: Node) -> list[int]:
     return [row["n"] for row in await node.rows("users", "SELECT n FROM t ORDER BY n")]
 
 
-async def insert(node: World, n: int) -> bool:
+async def insert(node: Node, n: int) -> bool:
     """Whether the write was acknowledged; if not, its client got the error that it may have happened."""
     reply = await node.post("exec", "users", "INSERT INTO t VALUES (?)", [n])
     if reply.status_code == 200:
@@ -36,7 +44,7 @@ async def insert(node: World, n: int) -> bool:
 
 
 @asynccontextmanager
-async def kept_awake(node: World) -> AsyncIterator[None]:
+async def kept_awake(node: Node) -> AsyncIterator[None]:
     """Queries through ``node`` all the time: however slowly the rest happens, the database does not
     fall asleep meanwhile."""
 
@@ -51,7 +59,7 @@ async def kept_awake(node: World) -> AsyncIterator[None]:
         nursery.cancel_scope.cancel()
 
 
-async def served(nodes: list[World], first: int, before: list[int]) -> list[int]:
+async def served(nodes: list[Node], first: int, before: list[int]) -> list[int]:
     """A write through each of these nodes, and a read that has all that was acknowledged; what is
     in the table then."""
     acknowledged = set(before)
@@ -215,9 +223,9 @@ async def test_F54_P54_a_sleeper_whose_disk_was_wiped_receives_the_wake_first_an
 
 
 @contextmanager
-def paused(node: World) -> Iterator[None]:
+def paused(node: Node) -> Iterator[None]:
     """All processes of a node stall, as on a machine that swaps, or is being moved."""
-    processes = [psutil.Process(node.node.pid), *node.workers(), *node.rqliteds()]
+    processes = [psutil.Process(node.pid), *node.workers(), *node.rqliteds()]
     for process in processes:
         process.suspend()
     try:
@@ -227,7 +235,7 @@ def paused(node: World) -> Iterator[None]:
             process.resume()
 
 
-async def begun(node: World) -> list[int]:
+async def begun(node: Node) -> list[int]:
     """The table with its first row. A busy machine may take longer to create the database than a
     client waits here, so each statement may be repeated."""
     with trio.fail_after(SERVED_WITHIN):
@@ -240,7 +248,7 @@ async def begun(node: World) -> list[int]:
     return [0]
 
 
-async def patiently(nodes: list[World], n: int, before: list[int]) -> list[int]:
+async def patiently(nodes: list[Node], n: int, before: list[int]) -> list[int]:
     """As :func:`served`, by clients that try again: what was on its way to a leader that stalls is answered by nobody, and ends by its own timeout."""
     with trio.fail_after(SERVED_WITHIN):
         for place, node in enumerate(nodes):

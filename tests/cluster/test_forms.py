@@ -13,34 +13,38 @@ import trio
 from runtime.node.command import found_cluster, join_cluster
 from runtime.node.store import FILE, Store
 from runtime.spawned import sections, write_settings
+from runtime.spawned_cluster import node_rpc
 from runtime.transport.identity import DIRECTORY, SECRET, IdentityUnusable, cluster_id, load
-from tests.cluster.cluster_world import cluster, merged
-from tests.node.node_world import event
+from tests.launcher import cluster, event, merged
 
 
 @pytest.mark.real
-async def test_R7_R12_P60_three_nodes_form_a_cluster_and_create_a_database(tmp_path: Path) -> None:
-    async with cluster(tmp_path) as nodes:
-        await nodes[1].execute("users", "CREATE TABLE users (id INTEGER PRIMARY KEY, name TEXT)")
-        await nodes[1].execute("users", "INSERT INTO users (name) VALUES (?)", ["ada"])
-        assert await nodes[1].rows("users", "SELECT name FROM users") == [{"name": "ada"}]
-        assert [len(node.rqliteds("shop_users")) for node in nodes] == [1, 1, 1]
+async def test_R7_R12_P60_three_nodes_form_a_cluster_and_report_replicas_that_share_a_zone(
+    tmp_path: Path,
+) -> None:
+    zones = ("east", "east", "west")
+    async with cluster(tmp_path, each=[{"node": {"zone": zone}} for zone in zones]) as nodes:
+        await nodes[1].execute("users", "CREATE TABLE users AS SELECT 'ada' AS name")
+        assert await nodes[2].rows("users", "SELECT name FROM users") == [{"name": "ada"}]
+        status = await node_rpc(nodes[0], "status")
+        shown = {peer["peer"]: peer["zone"] for peer in status["peers"]}
+        assert shown == {node.peer: zone for node, zone in zip(nodes, zones, strict=True)}
+        texts = [problem["text"] for problem in status["problems"]]
+        assert any("(east, east, west). Add a node in" in text for text in texts)
 
 
 @pytest.mark.real
 async def test_F24_R45_a_killed_node_returns_and_is_live_and_serves_again(tmp_path: Path) -> None:
     async with cluster(tmp_path) as nodes:
         await nodes[0].execute("users", "CREATE TABLE users (name TEXT)")
-        me = nodes[2].node.status()["node_id"]
+        me = nodes[2].status()["node_id"]
         since = [len(node.lines) for node in nodes]
         await nodes[2].killed()
         await nodes[0].until(event("peer disconnected", peer=me), since=since[0])
         await nodes[2].start()
         for node, seen in zip(nodes[:2], since[:2], strict=True):
             await node.until(event("peer connected", peer=me), since=seen)
-            await nodes[2].until(
-                event("node live", peer=node.node.status()["node_id"]), since=since[2]
-            )
+            await nodes[2].until(event("node live", peer=node.status()["node_id"]), since=since[2])
         await nodes[0].execute("users", "INSERT INTO users VALUES ('ada')")
         assert await nodes[0].rows("users", "SELECT name FROM users") == [{"name": "ada"}]
 
@@ -59,9 +63,7 @@ async def test_F33_three_nodes_that_restart_at_once_meet_again_and_listen_no_mor
         for node, seen in zip(nodes, since, strict=True):
             for other in nodes:
                 if other is not node:
-                    await node.until(
-                        event("node live", peer=other.node.status()["node_id"]), since=seen
-                    )
+                    await node.until(event("node live", peer=other.status()["node_id"]), since=seen)
             await node.until(merged, since=seen)
 
 

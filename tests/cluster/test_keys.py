@@ -1,6 +1,6 @@
 """API keys of the directory on real nodes (R36, F87): made once, known everywhere, refused
 everywhere, also by who missed it. When the story is over, no recording has the text of a key in it
-(``cluster_world.replays``)."""
+(:func:`tests.launcher.check_recording`)."""
 
 from __future__ import annotations
 
@@ -15,9 +15,8 @@ import trio
 
 from runtime.machine.directories import matching
 from tests.cli.command import answer, torpor
-from tests.cluster.cluster_world import cluster
 from tests.gateway.gateway_world import kind_of
-from tests.node.node_world import APP, World, event
+from tests.launcher import APP, Node, cluster, event
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -26,15 +25,15 @@ WITHIN = 15.0
 twenty times as often here."""
 
 
-async def query_with_key(node: World, key: str) -> httpx.Response:
+async def query_with_key(node: Node, key: str) -> httpx.Response:
     async with httpx.AsyncClient(
-        base_url=node.node.gateway, headers={"X-API-Key": key}, verify=False
+        base_url=node.gateway, headers={"X-API-Key": key}, verify=False
     ) as client:
         return await client.get("/v1/database/list")
 
 
 async def until_answered(
-    node: World, key: str, status: int, within: float = WITHIN
+    node: Node, key: str, status: int, within: float = WITHIN
 ) -> httpx.Response:
     """The first answer of this status: what the node knows comes over its channel to the worker."""
     with trio.fail_after(within):
@@ -66,7 +65,7 @@ async def test_R36_F87_F128_a_key_is_shown_once_known_everywhere_and_revoked_eve
         for node in (first, second, third):
             assert (await until_answered(node, key, 200)).json() == {"databases": []}
         async with httpx.AsyncClient(
-            base_url=third.node.gateway, headers={"X-API-Key": key}, verify=False
+            base_url=third.gateway, headers={"X-API-Key": key}, verify=False
         ) as client:
             wrong = await client.post(
                 "/v1/database/exec", json={"database": "d", "sql": "CREATE TABLE t (n)"}

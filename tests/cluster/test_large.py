@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.cluster.cluster_world import answer, cluster
-from tests.node.node_world import World, action, event, until_asleep
+from tests.cluster.actions import answer
+from tests.launcher import Node, action, cluster, event
+from tests.waits import until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -21,12 +22,12 @@ COUNT = "SELECT count(*) FROM t"
 WAKE_TIMEOUT = 3
 
 
-def files(node: World) -> Path:
+def files(node: Node) -> Path:
     (found,) = node.data.glob("*/*/rqlite")
     return found
 
 
-async def hashed_after(nodes: list[World], sql: str) -> set[bool]:
+async def hashed_after(nodes: list[Node], sql: str) -> set[bool]:
     """Wake the database with this statement. Did the members read their files for the next seal?"""
     since = [len(node.lines) for node in nodes]
     if sql == COUNT:

@@ -10,19 +10,8 @@ import pytest
 import trio
 
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.cluster_world import cluster, members
-from tests.node.node_world import (
-    APP,
-    ELSE,
-    Line,
-    Seen,
-    World,
-    action,
-    event,
-    inspected,
-    listening,
-    until_asleep,
-)
+from tests.launcher import APP, ELSE, Line, Node, Seen, action, cluster, event
+from tests.waits import inspected, listening, members, until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -66,7 +55,7 @@ async def test_R1_R2_R3_R40_R41_R42_R43_two_databases_live_their_lives_on_three_
                 assert "sleep committed" in [why["event"] for why in one["decisions"]]
         assert [port for port in ports if listening(port)] == []
         for node in nodes:
-            status = await node_rpc(node.node, "status")
+            status = await node_rpc(node, "status")
             assert (status["awake"], status["replicas"], status["problems"]) == (0, 2, [])
 
         since = [len(node.lines) for node in nodes]
@@ -146,7 +135,7 @@ async def test_F41_R5_queries_through_members_and_others_at_any_moment_of_a_slee
         assert outside.rqliteds() == []
         written: list[int] = []
 
-        async def write(node: World, n: int, done: trio.Event) -> None:
+        async def write(node: Node, n: int, done: trio.Event) -> None:
             await node.execute("users", "INSERT INTO t VALUES (?)", [n])
             written.append(n)
             assert {"n": n} in await node.rows("users", "SELECT n FROM t")
@@ -154,13 +143,13 @@ async def test_F41_R5_queries_through_members_and_others_at_any_moment_of_a_slee
 
         for number, (_moment, seen) in enumerate(MOMENTS.items()):
             done = [trio.Event() for _ in nodes]
-            struck: list[World] = []
+            struck: list[Node] = []
 
             def strike(
-                member: World,
+                member: Node,
                 number: int = number,
                 done: list[trio.Event] = done,
-                struck: list[World] = struck,
+                struck: list[Node] = struck,
             ) -> None:
                 if not struck:
                     struck.append(member)

@@ -12,9 +12,10 @@ import trio
 
 from runtime.gateway.callers.key_ring import new_key
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.cluster_world import cluster, merged, until_leader, write_on
-from tests.node.node_world import APP, event, until_asleep, until_one
+from tests.cluster.actions import write_on
+from tests.launcher import APP, cluster, event, merged
 from tests.ports import free_port
+from tests.waits import until_asleep, until_leader, until_one
 from torpor import AsyncClient
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -36,7 +37,7 @@ async def test_R68_the_leader_s_machine_is_decommissioned_and_no_query_fails(
             for node in (*nodes, *nodes):
                 nursery.start_soon(write_on, node, written)
             await trio.sleep(1)
-            await node_rpc(other.node, "decommission", peer=leader.peer)
+            await node_rpc(other, "decommission", peer=leader.peer)
             await other.until(event("copy complete"), within=60)
             await leader.until(event("replaced here"))
             await trio.sleep(1)
@@ -45,13 +46,13 @@ async def test_R68_the_leader_s_machine_is_decommissioned_and_no_query_fails(
         assert [row["n"] for row in rows] == list(range(len(written)))
         rest = await until_asleep(nodes, sealed=True)
         assert leader.peer not in {member["peer"] for member in rest["members"]}
-        (problem,) = (await node_rpc(leader.node, "status"))["problems"]
+        (problem,) = (await node_rpc(leader, "status"))["problems"]
         assert f"stop it, then torpor node retire {leader.directory.name}" in problem["text"]
-        leader.node.process.terminate()
-        await leader.node.process.wait()
+        leader.process.terminate()
+        await leader.process.wait()
         await other.until(event("node shutting down", peer=leader.peer))
-        await node_rpc(other.node, "retire", peer=leader.peer)
-        problems = (await node_rpc(other.node, "status"))["problems"]
+        await node_rpc(other, "retire", peer=leader.peer)
+        problems = (await node_rpc(other, "status"))["problems"]
         assert [one["kind"] for one in problems if one["kind"] != "secret-exposed"] == []
 
 
@@ -65,7 +66,7 @@ async def test_R68_all_nodes_are_restarted_in_turn_and_no_query_fails(tmp_path: 
         for node in nodes:
             node.keys[APP] = key
         await nodes[0].execute("users", "CREATE TABLE t (n INT)")
-        gateways, written = [node.node.gateway for node in nodes], list[int]()
+        gateways, written = [node.gateway for node in nodes], list[int]()
         over = trio.Event()
 
         async def use(first: int) -> None:
@@ -82,8 +83,8 @@ async def test_R68_all_nodes_are_restarted_in_turn_and_no_query_fails(tmp_path: 
             for first in range(3):
                 nursery.start_soon(use, first)
             for node in nodes:
-                node.node.process.terminate()
-                await node.node.process.wait()
+                node.process.terminate()
+                await node.process.wait()
                 at = len(node.lines)
                 await node.start()
                 await node.until(merged, since=at)

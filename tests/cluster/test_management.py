@@ -29,9 +29,10 @@ from runtime.cli.torpor import main
 from runtime.node.control import KEYS_OF_APP
 from runtime.operations import OPERATIONS
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.cluster_world import SharedCluster, die, shared_cluster, until_named
+from tests.cluster.actions import die
 from tests.gateway.tls_world import Authority
-from tests.node.node_world import APP, world
+from tests.launcher import APP, Node, blocking, blocking_cluster, single_node
+from tests.waits import until, until_named
 from torpor import (
     Admin,
     AsyncAdmin,
@@ -53,7 +54,7 @@ TLS = AUTHORITY.trusting()
 
 @attrs.frozen
 class Cluster:
-    shared: SharedCluster
+    shared: list[Node]
     urls: list[str]
     operator: str
 
@@ -87,19 +88,12 @@ class Cluster:
         )
 
 
-def until(holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 30
-    while not holds():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
-
-
 def id_of(key: str) -> str:
     return key.split("_")[1]
 
 
 @pytest.fixture(scope="module")
-def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[Cluster]:
+def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     directory = tmp_path_factory.mktemp("management")
     certificate, key = AUTHORITY.pair(host="localhost").write(directory)
     secret = directory / "jwt.secret"
@@ -113,11 +107,11 @@ def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Itera
         },
         "security": {"jwt": [{"algorithm": "HS256", "key_file": str(secret), "audience": "t"}]},
     }
-    with shared_cluster(directory, each=[each] * 3) as shared:
-        for node in shared.nodes:
-            shared.run(until_named, node, "node0", "node1", "node2")
-        made = shared.run(node_rpc, shared.nodes[0].node, "key create", scope="operator")
-        urls = [one.node.gateway.replace("0.0.0.0", "localhost") for one in shared.nodes]
+    with blocking_cluster(directory, each=[each] * 3) as shared:
+        for node in shared:
+            blocking(until_named, node, "node0", "node1", "node2")
+        made = blocking(node_rpc, shared[0], "key create", scope="operator")
+        urls = [one.gateway.replace("0.0.0.0", "localhost") for one in shared]
         cluster = Cluster(shared, urls, made["key"])
         cluster.known(cluster.operator)
         yield cluster
@@ -203,9 +197,9 @@ def test_R70_a_cluster_is_managed_from_a_machine_that_is_no_node(
 def test_R70_on_a_node_with_tls_commands_need_no_url_no_ca_and_no_key(
     three: Cluster, torpor: Callable[..., Result]
 ) -> None:
-    local = partial(torpor, "--data-dir", str(three.shared.nodes[2].data))
+    local = partial(torpor, "--data-dir", str(three.shared[2].data))
     Path("ca.pem").write_text(AUTHORITY.certificate())
-    listens = ("--url", three.shared.nodes[2].node.gateway, "--key", three.operator)
+    listens = ("--url", three.shared[2].gateway, "--key", three.operator)
     by_address = local("create", "onnode/a", *listens, env={"SSL_CERT_FILE": "ca.pem"}, code=2)
     assert "mismatch" in by_address.output, "the certificate is not valid for the node's address"
     local("create", "onnode/a")
@@ -220,7 +214,7 @@ def test_R70_on_a_node_with_tls_commands_need_no_url_no_ca_and_no_key(
         entries = operator.audit(app="onnode", key="local").entries
     assert [one.operation for one in entries] == ["drop", "import", "create"]
     assert {one.node for one in entries} == {"node2"}
-    own = three.shared.run(node_rpc, three.shared.nodes[2].node, "gateway")["key"]
+    own = blocking(node_rpc, three.shared[2], "gateway")["key"]
     assert [three.send(own, "nodes", node).status_code for node in range(3)] == [401, 401, 200]
 
 
@@ -319,7 +313,7 @@ def test_R70_the_audit_log_has_all_nodes_in_order_and_no_secret(three: Cluster) 
     assert [(one.node, one.arguments["id"]) for one in reversed(entries)] == [
         (f"node{number % 3}", one.id) for number, one in enumerate(made)
     ]
-    for node in three.shared.nodes:
+    for node in three.shared:
         files = [node.data / "audit.db", *(node.data / "recorder").iterdir()]
         stored = b"".join(file.read_bytes() for file in files) + repr(node.lines).encode()
         for text in (key, three.operator, *(one.key for one in made)):
@@ -433,22 +427,22 @@ def test_R70_the_api_answers_as_its_document_says(three: Cluster, tmp_path: Path
 
 
 def test_R70_a_reader_of_the_audit_log_learns_whose_entries_are_missing(three: Cluster) -> None:
-    last = three.shared.nodes[2]
+    last = three.shared[2]
     with three.admin(node=2) as there:
         key = there.create_key(app="durable")
-    three.shared.run(die, last)
+    blocking(die, last)
     with three.admin() as operator:
         assert operator.audit(app="durable") == managed.AuditPage([], ["node2"], None)
-        three.shared.run(last.start)
+        blocking(last.start)
         until(lambda: not operator.audit(limit=1).missing)
         assert [one.arguments["id"] for one in operator.audit(app="durable").entries] == [key.id]
 
 
 @pytest.mark.long
 async def test_R70_one_application_cannot_use_up_the_clusters_keys(tmp_path: Path) -> None:
-    async with world(tmp_path) as w, w.client() as client:
+    async with single_node(tmp_path) as w, w.client() as client:
         for _ in range(KEYS_OF_APP - 1):
-            await node_rpc(w.node, "key create", app=APP)
+            await node_rpc(w, "key create", app=APP)
         replies = [await client.post("/v1/admin/key/create", json={}) for _ in range(2)]
         assert [reply.status_code for reply in replies] == [200, 409]
-        await node_rpc(w.node, "key create", app=APP)
+        await node_rpc(w, "key create", app=APP)

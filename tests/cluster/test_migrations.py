@@ -22,10 +22,11 @@ from click.testing import CliRunner
 
 from runtime.cli.torpor import main
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.cluster_world import SharedCluster, die, shared_cluster, until_heard
+from tests.cluster.actions import die
 from tests.gateway.gateway_world import NO_TLS, kind_of
-from tests.node.node_world import until_asleep
+from tests.launcher import Node, blocking, blocking_cluster
 from tests.sql import hrana
+from tests.waits import until_asleep, until_live
 from torpor import (
     Admin,
     Client,
@@ -60,9 +61,9 @@ SCHEMA = "SELECT name, sql FROM sqlite_schema WHERE tbl_name IN ('users', 'order
 
 
 @pytest.fixture(scope="module")
-def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[SharedCluster]:
+def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
     each = [{"gateway": {"rqlite_listen": "127.0.0.1:0"}}] * 3
-    with shared_cluster(tmp_path_factory.mktemp("migrations"), each=each) as running:
+    with blocking_cluster(tmp_path_factory.mktemp("migrations"), each=each) as running:
         yield running
 
 
@@ -70,14 +71,14 @@ def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Itera
 class Fleet:
     """An application with the set ``t-*``. Its database ``old`` has schema 1, and is in no set."""
 
-    cluster: SharedCluster
+    cluster: list[Node]
     app: str
     key: str
     folder: Path
     clients: list[Any]
 
     def url(self, node: int) -> str:
-        return self.cluster.nodes[node].node.gateway
+        return self.cluster[node].gateway
 
     def database(self, name: str, node: int = 0, **options: Any) -> Database:
         self.clients.append(Client(self.app, [self.url(node)], self.key, **options))
@@ -99,9 +100,7 @@ class Fleet:
             def use(name: str) -> None:
                 insert = "INSERT INTO users VALUES (3, ?)"
                 client.database(name).execute(insert, [name], idempotency_key=True)
-                self.cluster.run(
-                    node_rpc, self.cluster.nodes[0].node, "sleep", app=self.app, name=name
-                )
+                blocking(node_rpc, self.cluster[0], "sleep", app=self.app, name=name)
 
             with ThreadPoolExecutor(3) as several:
                 list(several.map(use, names))
@@ -130,7 +129,7 @@ class Fleet:
         return result.output
 
     def on(self, node: int) -> tuple[str, str]:
-        return "--data-dir", str(self.cluster.nodes[node].data)
+        return "--data-dir", str(self.cluster[node].data)
 
     def status(self, node: int = 0) -> MigrationStatus:
         return self.admin(node).list_migrations("t-*")[0]
@@ -139,8 +138,8 @@ class Fleet:
         return {one.number: one.databases for one in self.status().schemas}
 
     def wakes(self, at: int = 0) -> dict[str, int]:
-        node, which = self.cluster.nodes[at].node, {"app": self.app, "prefix": "t-"}
-        found = self.cluster.run(node_rpc, node, "database list", **which)
+        node, which = self.cluster[at], {"app": self.app, "prefix": "t-"}
+        found = blocking(node_rpc, node, "database list", **which)
         return {one["name"]: one["wakes"] for one in found}
 
     def post(self, path: str, body: object, **headers: str) -> httpx.Response:
@@ -148,16 +147,16 @@ class Fleet:
         return httpx.post(self.url(1) + path, json=body, headers=headers, timeout=60, verify=NO_TLS)
 
 
-def new_key(three: SharedCluster, app: str, scope: str = "admin") -> str:
-    key = three.run(node_rpc, three.nodes[0].node, "key create", app=app, scope=scope)["key"]
-    for node in three.nodes:
-        url, headers = f"{node.node.gateway}/v1/admin/whoami", {"X-API-Key": key}
+def new_key(three: list[Node], app: str, scope: str = "admin") -> str:
+    key = blocking(node_rpc, three[0], "key create", app=app, scope=scope)["key"]
+    for node in three:
+        url, headers = f"{node.gateway}/v1/admin/whoami", {"X-API-Key": key}
         until(lambda: httpx.get(url, headers=headers, verify=NO_TLS).status_code != 401)  # noqa: B023
     return key
 
 
 @pytest.fixture
-def fleet(three: SharedCluster, tmp_path: Path) -> Iterator[Fleet]:
+def fleet(three: list[Node], tmp_path: Path) -> Iterator[Fleet]:
     app = f"app-{os.urandom(4).hex()}"
     made = Fleet(three, app, new_key(three, app), tmp_path, [])
     made.write(USERS)
@@ -169,7 +168,7 @@ def fleet(three: SharedCluster, tmp_path: Path) -> Iterator[Fleet]:
     yield made
     for client in made.clients:
         client.disconnect()
-    three.run(node_rpc, three.nodes[0].node, "sleep", all=True)
+    blocking(node_rpc, three[0], "sleep", all=True)
 
 
 def until(holds: Callable[[], object], seconds: float = 60) -> None:
@@ -208,11 +207,7 @@ def test_P72_every_way_to_send_sql_finds_the_newest_schema(fleet: Fleet) -> None
         fleet.wake("t-cold")
         fleet.admin().sleep("t-cold")
         with suppress(AssertionError):  # on a busy machine, a member may stop too late for a seal
-            return bool(
-                fleet.cluster.run(
-                    until_asleep, fleet.cluster.nodes, "t-cold", fleet.app, sealed=True
-                )
-            )
+            return bool(blocking(until_asleep, fleet.cluster, "t-cold", fleet.app, sealed=True))
         return False
 
     until(is_sealed)
@@ -235,7 +230,7 @@ def test_P72_every_way_to_send_sql_finds_the_newest_schema(fleet: Fleet) -> None
     assert "free" in fleet.post("/v2/pipeline", pipeline, **{"x-namespace": "t-hrana"}).text
 
     # These clients read before they write, so the read has to create the database.
-    rqlite = fleet.cluster.run(node_rpc, fleet.cluster.nodes[2].node, "status")["rqlite"]
+    rqlite = blocking(node_rpc, fleet.cluster[2], "status")["rqlite"]
     read = httpx.post(
         f"{rqlite}/db/query", json=[PLAN], auth=("t-new", fleet.key), verify=NO_TLS, timeout=60
     )
@@ -297,7 +292,7 @@ def test_R95_a_failure_pauses_the_rollout_and_an_undo_keeps_later_writes(fleet: 
     assert "! t-2: migration 2_step: UNIQUE constraint failed: users.email" in output
     assert "(id = 1) and (id = 2)" in output
     assert [*fleet.database("t-2").query(SCHEMA).rows] == plain(SCHEMA, USERS)
-    problems = fleet.cluster.run(node_rpc, fleet.cluster.nodes[1].node, "cluster status")
+    problems = blocking(node_rpc, fleet.cluster[1], "cluster status")
     assert f"{fleet.app}/t-* is paused" in str(problems)
     fleet.database("t-2").execute("DELETE FROM users WHERE id = 2")
     assert "3 of 3 databases have schema 2" in fleet.torpor("resume")
@@ -340,7 +335,7 @@ def test_P73_pushes_are_ordered_and_what_was_pushed_cannot_change(fleet: Fleet) 
     with pytest.raises(Conflict, match="1_step has changed"):
         admin.check_migrations(folder, "t-*")
 
-    with Admin([fleet.url(0)], fleet.cluster.nodes[0].key) as other_application:
+    with Admin([fleet.url(0)], fleet.cluster[0].key) as other_application:
         assert other_application.list_migrations() == ()
     key = new_key(fleet.cluster, "torpor-system")
     with pytest.raises(Forbidden, match="reserved"), Client(None, [fleet.url(0)], key) as impostor:
@@ -355,7 +350,7 @@ def test_R95_a_fleet_arrives_under_load_although_a_node_is_killed(
 ) -> None:
     """The node that dies is the one that executes the rollout. It dies while a transaction keeps
     the second wave from ending."""
-    nodes, names = fleet.cluster.nodes, [f"t-{number:04}" for number in range(tenants)]
+    nodes, names = fleet.cluster, [f"t-{number:04}" for number in range(tenants)]
     victim = min(range(3), key=lambda node: nodes[node].peer)
     here, there = (node for node in range(3) if node != victim)
     fleet.add(*names)
@@ -393,20 +388,20 @@ def test_R95_a_fleet_arrives_under_load_although_a_node_is_killed(
             push = threads.submit(fleet.torpor, "push", "--eager", "--no-wait", node=here)
             hold(blocker, lambda: fleet.status(here).wave == "ten")
             push.result()
-            fleet.cluster.run(die, nodes[victim])
+            blocking(die, nodes[victim])
             with suppress(TorporError):  # the transaction may have been on that node
                 blocker.rollback()
             for name in names[11:13]:  # in the last wave
                 until(lambda: fleet.wakes(here)[name], 120)  # noqa: B023
-                fleet.cluster.run(until_asleep, [nodes[here], nodes[there]], name, fleet.app)
+                blocking(until_asleep, [nodes[here], nodes[there]], name, fleet.app)
             assert fleet.status(here).unknown == 0
             assert [fleet.wakes(here)[name] for name in names[11:13]] == [1, 1], "status woke them"
-            fleet.cluster.run(nodes[victim].start)
+            blocking(nodes[victim].start)
             until(lambda: fleet.status(here).state != "rolling", 60 + 2 * tenants)
             print(f"rollout of {tenants}: {time.monotonic() - began:.1f} s")
         finally:
             stop.set()
-    fleet.cluster.run(until_heard, nodes)
+    blocking(until_live, nodes)
     status = fleet.status(victim)
     assert (status.state, status.current, status.failures) == ("done", tenants, ())
     checked = fleet.admin().check_migrations(fleet.folder, "t-*")

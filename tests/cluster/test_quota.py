@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_world import cluster
+from tests.launcher import cluster
 from tests.node.filling import INSERT, TABLE, until
-from tests.node.node_world import until_asleep
+from tests.waits import until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 

@@ -13,21 +13,14 @@ import pytest
 import trio
 
 from tests.cli.command import torpor
-from tests.cluster.cluster_world import (
-    cluster,
-    die,
-    lose_disk,
-    merged,
-    own_rows,
-    until_leader,
-    until_rows,
-)
-from tests.node.node_world import World, action, event, until_asleep, until_one
+from tests.cluster.actions import die, lose_disk
+from tests.launcher import Node, action, cluster, event, merged
+from tests.waits import own_rows, until_asleep, until_leader, until_one, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
-async def written(node: World, enough: int, meanwhile: Callable[[], object]) -> list[int]:
+async def written(node: Node, enough: int, meanwhile: Callable[[], object]) -> list[int]:
     """What was acknowledged, of writes one after the other: ``enough`` before ``meanwhile`` has
     happened, and as many after it."""
     acknowledged: list[int] = []
@@ -40,13 +33,13 @@ async def written(node: World, enough: int, meanwhile: Callable[[], object]) -> 
     return acknowledged
 
 
-async def keep_querying(node: World) -> None:
+async def keep_querying(node: Node) -> None:
     while True:
         await node.post("query", "users", "SELECT 1")
         await trio.sleep(0.5)
 
 
-def lose_replica(node: World, *, kills: bool = True) -> None:
+def lose_replica(node: Node, *, kills: bool = True) -> None:
     """Its directory is deleted, at one moment, and its rqlited dies, or goes on with what it has
     open."""
     running = node.rqliteds("shop_users")
@@ -55,7 +48,7 @@ def lose_replica(node: World, *, kills: bool = True) -> None:
         process.kill()
 
 
-async def _until_shown(node: World, command: str, text: str) -> None:
+async def _until_shown(node: Node, command: str, text: str) -> None:
     with trio.fail_after(60):
         while text not in (await torpor(node, command))[1]:
             await trio.lowlevel.checkpoint()
@@ -112,7 +105,7 @@ async def test_F70_P62_a_node_that_lost_its_disk_has_its_databases_again(tmp_pat
             nursery.start_soon(run_queries)
             await lost.start()
             await lost.until(merged, since=at)
-            await lost.node.process.wait()
+            await lost.process.wait()
             at = len(lost.lines)
             await lost.start()
             await lost.until(event("copy complete"), since=at)

@@ -18,46 +18,45 @@ from runtime.node.store import FILE, Store
 from runtime.rqlited.raft_log import BATCH, end_of
 from runtime.spawned_cluster import node_rpc
 from tests.cli.command import answer, torpor
-from tests.cluster.cluster_world import (
-    cluster,
-    die,
-    joining,
-    lose_disk,
+from tests.cluster.actions import die, lose_disk
+from tests.launcher import APP, Node, cluster, event, joining, merged
+from tests.node import features
+from tests.waits import (
+    inspected,
     members,
-    merged,
+    until_asleep,
     until_down,
-    until_heard,
     until_leader,
+    until_live,
+    until_one,
     until_rows,
 )
-from tests.node import features
-from tests.node.node_world import APP, World, event, inspected, until_asleep, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 NAME = f"{APP}/users"
 
 
-async def recover(node: World) -> tuple[int, str]:
+async def recover(node: Node) -> tuple[int, str]:
     return await torpor(node, "recover", NAME, "--yes")
 
 
-async def recovered(node: World) -> None:
+async def recovered(node: Node) -> None:
     code, text = await recover(node)
     assert (code, "is recovered" in text, "is lost" in text) == (0, True, True), text
 
 
-async def fill(node: World, *rows: int) -> None:
+async def fill(node: Node, *rows: int) -> None:
     await node.execute("users", "CREATE TABLE t (n INT)")
     for n in rows:
         await node.execute("users", f"INSERT INTO t VALUES ({n})")
 
 
-async def rows_of(node: World) -> list[int]:
+async def rows_of(node: Node) -> list[int]:
     return [row["n"] for row in await node.rows("users", "SELECT n FROM t ORDER BY n")]
 
 
-async def lose(survivor: World, *lost: World) -> None:
+async def lose(survivor: Node, *lost: Node) -> None:
     await die(*lost)
     for node in lost:
         code, text = await torpor(survivor, "node", "retire", node.peer, "--yes")
@@ -92,7 +91,7 @@ async def test_F67_F297_F299_all_databases_come_back_from_one_replica_while_clie
             ("users", False),
         ]
 
-        async def apply(node: World) -> None:
+        async def apply(node: Node) -> None:
             while True:
                 await node.post("exec", "users", "CREATE TABLE IF NOT EXISTS t (n INT)")
                 await trio.sleep(0.02)
@@ -123,7 +122,7 @@ async def test_F298_a_database_comes_back_where_two_members_have_lost_it(tmp_pat
         await again(wiped[0])
         await again(wiped[1], wiped=True)
         await until_advised(one, f"torpor recover {NAME}")
-        (result,) = await node_rpc(wiped[0].node, "recover", all=True)
+        (result,) = await node_rpc(wiped[0], "recover", all=True)
         assert result["recovered"], result
         assert await rows_of(wiped[1]) == [7, 8]
 
@@ -176,7 +175,7 @@ async def test_F324_F325_the_only_node_with_the_last_writes_is_not_retired_and_r
         await until_asleep([first, last])
         await again(behind)
         await lose_stores(first, last)
-        await until_heard([behind, first, last])
+        await until_live([behind, first, last])
         first, last = sorted((first, last), key=lambda it: end_of(*Directories(it.data).replicas()))
 
         await answer(behind, "node", "retire", first.peer, "--yes", "--force")
@@ -198,14 +197,14 @@ async def test_F324_F326_F328_an_only_member_loses_its_store(tmp_path: Path) -> 
         await until_advised(other, f"unavailable until: torpor recover {NAME}")
         code, text = await torpor(other, "node", "retire", alone.peer, "--yes", "--force")
         assert (code, "no other member has" in text) == (1, True), text
-        frozen = psutil.Process(alone.node.pid)
+        frozen = psutil.Process(alone.pid)
         frozen.suspend()
         try:
             code, text = await torpor(other, "node", "retire", alone.peer, "--yes", "--force")
         finally:
             frozen.resume()
         assert (code, "does not say which writes" in text) == (1, True), text
-        await until_heard(nodes)
+        await until_live(nodes)
         await recovered(other)
         assert await rows_of(other) == [1]
 
@@ -220,22 +219,22 @@ async def test_F324_F326_F328_an_only_member_loses_its_store(tmp_path: Path) -> 
         await fill(other, 2)
         (alone,), (other, _) = members(nodes, await until_one(other, lambda one: one["members"]))
         await answer(other, "node", "retire", alone.peer, "--yes", "--lose-writes")
-        await alone.node.process.wait()
+        await alone.process.wait()
         (kept,) = (alone.data / f"{APP}_users").glob("*/rqlite")
         await answer(other, "drop", NAME, "--yes")
-        keyed = ("--key", other.key, "--url", other.node.gateway)
+        keyed = ("--key", other.key, "--url", other.gateway)
         code, text = await torpor(other, "import", str(kept), NAME, *keyed)
         assert code == 0, text
         assert await rows_of(other) == [2]
 
 
-async def until_advised(node: World, advice: str) -> None:
+async def until_advised(node: Node, advice: str) -> None:
     with trio.fail_after(60):
         while advice not in (await torpor(node, "status"))[1]:
             await trio.lowlevel.checkpoint()
 
 
-async def lose_stores(*nodes: World) -> None:
+async def lose_stores(*nodes: Node) -> None:
     await die(*nodes)
     for node in nodes:
         for file in node.data.glob(f"{FILE}*"):
@@ -243,8 +242,8 @@ async def lose_stores(*nodes: World) -> None:
         await again(node)
 
 
-async def again(node: World, *, wiped: bool = False) -> None:
-    if node.node.process.returncode is None:
+async def again(node: Node, *, wiped: bool = False) -> None:
+    if node.process.returncode is None:
         await die(node)
     if wiped:
         lose_disk(node)
@@ -293,7 +292,7 @@ async def test_F301_of_two_replicas_that_are_left_only_the_newer_one_is_taken(
         at = len(behind.lines)
         await behind.start()
         await behind.until(merged, since=at)
-        await until_heard([behind, ahead])
+        await until_live([behind, ahead])
         await recovered(behind)
         assert await rows_of(behind) == [*rows]
 
@@ -314,7 +313,7 @@ async def test_F311_an_incomplete_replica_that_has_the_last_writes_is_taken(tmp_
             store.write([Write(f"joining/{row.incarnation}", codec.encode(row))])
         await new.start()
         for node in (one, other):
-            await node_rpc(new.node, "retire", peer=node.peer)
+            await node_rpc(new, "retire", peer=node.peer)
         await recovered(new)
         assert await rows_of(new) == [0, 1]
 
@@ -327,7 +326,7 @@ async def test_F263_a_leader_that_stalled_does_not_take_its_replica_for_the_newe
         await fill(nodes[0], 1)
         old = await until_leader(nodes)
         others = [node for node in nodes if node is not old]
-        frozen = [psutil.Process(old.node.process.pid), *old.rqliteds("shop_users")]
+        frozen = [psutil.Process(old.process.pid), *old.rqliteds("shop_users")]
         for process in frozen:
             process.suspend()
         try:

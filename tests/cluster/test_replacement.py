@@ -11,16 +11,9 @@ import trio
 
 from runtime.spawned_cluster import node_rpc
 from tests.cli.command import torpor
-from tests.cluster.cluster_world import (
-    cluster,
-    die,
-    holdable,
-    lose_disk,
-    members,
-    starts_held,
-    until_rows,
-)
-from tests.node.node_world import APP, LOOK, World, action, event, until_asleep, until_one
+from tests.cluster.actions import die, holdable, lose_disk, starts_held
+from tests.launcher import APP, POLL_INTERVAL, Node, action, cluster, event
+from tests.waits import members, until_asleep, until_one, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -62,7 +55,7 @@ async def test_R44_P51_P53_a_dead_machine_is_replaced_and_its_old_replica_is_set
         await dead.until(event("replaced here"))
         rows = await dead.rows("users", "SELECT DISTINCT n FROM t ORDER BY n")
         assert [row["n"] for row in rows] == [7, 8]
-        assert (await node_rpc(dead.node, "status"))["problems"] == []
+        assert (await node_rpc(dead, "status"))["problems"] == []
 
 
 async def test_P69_F190_hibernating_databases_are_repaired_and_no_rqlited_starts(
@@ -74,16 +67,16 @@ async def test_P69_F190_hibernating_databases_are_repaired_and_no_rqlited_starts
     replaced = {"replace_after": "2s"}
     async with cluster(tmp_path, 4, hibernation_timeout="2s", database=replaced) as nodes:
         first, wiped, dead, spare = nodes
-        await node_rpc(spare.node, "decommission", peer=spare.peer)
+        await node_rpc(spare, "decommission", peer=spare.peer)
         for number, name in enumerate(names):
             await first.execute(name, f"CREATE TABLE t AS SELECT {number} AS n")
             await first.execute(name, "INSERT INTO t VALUES (7)")
         for name in names:
             await until_asleep(nodes, name)
-        await node_rpc(spare.node, "decommission", peer=spare.peer, undo=True)
+        await node_rpc(spare, "decommission", peer=spare.peer, undo=True)
         since = {node.peer: len(node.lines) for node in nodes}
 
-        async def repaired(node: World) -> None:
+        async def repaired(node: Node) -> None:
             for name in names:
                 begun = event("generation begun", database=f"{APP}_{name}")
                 await node.until(begun, since=at, within=60)
@@ -91,7 +84,7 @@ async def test_P69_F190_hibernating_databases_are_repaired_and_no_rqlited_starts
         at = len(spare.lines)
         await die(dead)
         await repaired(spare)
-        await node_rpc(first.node, "retire", peer=dead.peer)
+        await node_rpc(first, "retire", peer=dead.peer)
         await die(wiped)
         lose_disk(wiped)
         at = len(wiped.lines)
@@ -120,7 +113,7 @@ async def test_F71_a_replacement_that_dies_is_replaced_in_its_turn(
         await nodes[0].execute("users", "INSERT INTO t VALUES (7)")
         view = await until_one(nodes[0], lambda one: one["phase"] == "active")
         (*left, dead), others = members(nodes, view)
-        chosen: list[World] = []
+        chosen: list[Node] = []
         for node in others:
             node.trap(event(step), partial(kill_the_first, node, chosen))
         await die(dead)
@@ -136,24 +129,24 @@ async def test_F71_a_replacement_that_dies_is_replaced_in_its_turn(
             await until_rows(member, [7, 8])
 
 
-async def in_console(node: World) -> tuple[str, str]:
+async def in_console(node: Node) -> tuple[str, str]:
     """The state and the health from which the console chooses the only database's badge."""
-    (row,) = await node_rpc(node.node, "database list")
+    (row,) = await node_rpc(node, "database list")
     return row["cluster_state"], row["health"]
 
 
-def kill_the_first(node: World, dead: list[World]) -> None:
+def kill_the_first(node: Node, dead: list[Node]) -> None:
     """Its machine dies, unless another one has."""
     if not dead:
         dead.append(node)
         node.kill()
 
 
-async def first_to(nodes: list[World], step: str) -> World:
+async def first_to(nodes: list[Node], step: str) -> Node:
     """The first of these nodes that takes this step."""
     with trio.fail_after(90):
         while True:
             for node in nodes:
                 if node.count(event(step)):
                     return node
-            await trio.sleep(LOOK)
+            await trio.sleep(POLL_INTERVAL)

@@ -8,16 +8,9 @@ import pytest
 import trio
 
 from tests.cli.command import torpor
-from tests.cluster.cluster_world import (
-    cluster,
-    die,
-    holdable,
-    starts_held,
-    two_replicas,
-    until_rows,
-    write_on,
-)
-from tests.node.node_world import APP, action, event, inspected, until_asleep, until_one
+from tests.cluster.actions import die, holdable, starts_held, two_replicas, write_on
+from tests.launcher import APP, action, cluster, event
+from tests.waits import inspected, until_asleep, until_one, until_rows
 
 pytestmark = pytest.mark.real
 

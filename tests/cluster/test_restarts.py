@@ -14,16 +14,9 @@ import psutil
 import pytest
 import trio
 
-from tests.cluster.cluster_world import (
-    cluster,
-    die,
-    is_live,
-    merged,
-    two_replicas,
-    until_down,
-    until_named,
-)
-from tests.node.node_world import World, event, until_asleep, until_one
+from tests.cluster.actions import die, two_replicas
+from tests.launcher import Node, cluster, event, is_live, merged
+from tests.waits import until_asleep, until_down, until_named, until_one
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -83,7 +76,7 @@ async def test_F69_ten_nodes_restart_at_once_and_each_replica_runs_once(tmp_path
         for node in nodes:
             node.kill()
         for node in nodes:
-            await node.node.process.wait()
+            await node.process.wait()
         async with trio.open_nursery() as nursery:
             for node in nodes:
                 nursery.start_soon(node.start)
@@ -109,7 +102,7 @@ def running(directory: Path) -> Counter[str]:
     )
 
 
-async def readiness(node: World, kind: str) -> dict[str, Any]:
+async def readiness(node: Node, kind: str) -> dict[str, Any]:
     """What ``/readyz`` says, once it is of this problem's type, or ``ready``."""
     async with node.client() as client:
         with trio.fail_after(20):
@@ -137,7 +130,7 @@ async def test_P61_a_node_that_still_listens_lives_and_is_not_ready(tmp_path: Pa
         await readiness(second, "ready")
 
 
-async def torpor(node: World, command: str) -> str:
+async def torpor(node: Node, command: str) -> str:
     """What ``torpor`` says to an operator."""
     done = await trio.run_process(
         [sys.executable, "-m", "runtime.cli.torpor", "--data-dir", str(node.data), command],

@@ -12,13 +12,14 @@ import pytest
 import trio
 
 from tests.cli.command import torpor
-from tests.cluster.cluster_world import cluster, die, own_rows, until_down, until_rows
-from tests.node.node_world import APP, World, event
+from tests.cluster.actions import die
+from tests.launcher import APP, Node, cluster, event
+from tests.waits import own_rows, until_down, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
-async def roll_back(nodes: list[World], backup: Path) -> None:
+async def roll_back(nodes: list[Node], backup: Path) -> None:
     """Row 1 is everywhere. Rows 2 to 4 are on the first node only, and the others are down."""
     witness, away, restored = nodes
     await witness.execute("users", "CREATE TABLE t (n INT)")

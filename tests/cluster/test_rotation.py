@@ -26,10 +26,10 @@ from runtime.spawned_cluster import node_rpc
 from runtime.transport import identity
 from runtime.transport.identity import DIRECTORY, SECRET
 from tests.cli.command import torpor
-from tests.cluster.cluster_world import cluster, is_live, merged
 from tests.gateway.gateway_world import kind_of
 from tests.gateway.pair_world import exchange
-from tests.node.node_world import APP, LOOK, World, action, event, until_all, until_asleep
+from tests.launcher import APP, POLL_INTERVAL, Node, action, cluster, event, is_live, merged
+from tests.waits import until_all, until_asleep
 from torpor import AsyncAdmin, AsyncClient
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -38,11 +38,11 @@ TABLE = "CREATE TABLE t (n INT)"
 ENDED = "the token has ended with a rotation of the cluster secret"
 
 
-async def until(node: World, do: str, seen: Callable[[Any], object]) -> Any:
+async def until(node: Node, do: str, seen: Callable[[Any], object]) -> Any:
     answer = None
     with trio.move_on_after(100):
-        while not seen(answer := await node_rpc(node.node, do)):  # noqa: ASYNC110
-            await trio.sleep(4 * LOOK)
+        while not seen(answer := await node_rpc(node, do)):  # noqa: ASYNC110
+            await trio.sleep(4 * POLL_INTERVAL)
         return answer
     raise AssertionError(answer)
 
@@ -59,21 +59,21 @@ def kinds(status: Any) -> set[str]:
     return {one["kind"] for one in status["problems"] if one["kind"].startswith("secret")}
 
 
-async def stop(*nodes: World) -> None:
+async def stop(*nodes: Node) -> None:
     for node in nodes:
-        await node.node.stop()
+        await node.stop()
 
 
-async def halts(node: World) -> str:
+async def halts(node: Node) -> str:
     """Start a node that is not admitted. Returns its last line."""
     since = len(node.lines)
     await node.start()
     last = await node.until(lambda line: line.get("text", "").startswith("torpor: "), since=since)
-    assert await node.node.process.wait() == 1
+    assert await node.process.wait() == 1
     return last["text"]
 
 
-def as_new_peer(node: World) -> None:
+def as_new_peer(node: Node) -> None:
     """All that the machine keeps is its secret, which its node.yaml names."""
     kept = node.directory / SECRET
     shutil.copy(node.data / DIRECTORY / SECRET, kept)
@@ -113,23 +113,23 @@ async def raft_ports(view: dict[str, Any], secret: bytes, directory: Path) -> li
     return found
 
 
-async def forwards(machine: World, to: World) -> bool:
+async def forwards(machine: Node, to: Node) -> bool:
     """Whether the port for other gateways responds to the machine's certificate."""
     who = identity.load(machine.data)
     own = certificates.provide(machine.data / DIRECTORY, who.secret, who.peer)
-    (peer,) = [one for one in await node_rpc(to.node, "nodes") if one["me"]]
+    (peer,) = [one for one in await node_rpc(to, "nodes") if one["me"]]
     host, _, port = peer["gateway"].rpartition(":")
     hello = b"GET /v1/member/hello HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
     context = tls.client(str(own.file), own.authority)
     return await trio.to_thread.run_sync(exchange, host, int(port), hello, context) != b""
 
 
-async def new_token(node: World) -> str:
-    async with AsyncClient(APP, [node.node.gateway], node.key) as client:
+async def new_token(node: Node) -> str:
+    async with AsyncClient(APP, [node.gateway], node.key) as client:
         return (await client.database("users").create_token()).text
 
 
-async def rejections(nodes: list[World], token: str) -> list[str | None]:
+async def rejections(nodes: list[Node], token: str) -> list[str | None]:
     found: list[str | None] = []
     for node in nodes:
         async with node.client() as http:
@@ -153,10 +153,10 @@ async def test_P77_F479_F481_F482_two_rotations_under_load_lock_a_retired_machin
         assert (code, "until you run: torpor secret rotate" in text) == (0, True), text
         for node in nodes:
             await node.until(event("node retired"))
-        assert kinds(await node_rpc(first.node, "cluster status")) == {"secret-exposed"}
+        assert kinds(await node_rpc(first, "cluster status")) == {"secret-exposed"}
         for name in ("asleep", "users"):
             await first.execute(name, TABLE)
-        await node_rpc(first.node, "sleep", app=APP, name="asleep")
+        await node_rpc(first, "sleep", app=APP, name="asleep")
         await until_asleep(nodes, "asleep")
         old, view = identity.load(gone.data).secret, (await until_all(nodes, serves))[0]
         token = await new_token(first)
@@ -167,14 +167,14 @@ async def test_P77_F479_F481_F482_two_rotations_under_load_lock_a_retired_machin
 
         written, over, since = list[int](), trio.Event(), [len(one.lines) for one in nodes]
 
-        async def write(node: World) -> None:
+        async def write(node: Node) -> None:
             """Without a key or a retry, so every failure shows."""
             while not over.is_set():
                 written.append(n := len(written))
                 await node.execute("users", "INSERT INTO t VALUES (?)", [n])
                 assert await node.rows("users", "SELECT n FROM t WHERE n = ?", [n])
 
-        async def transact(node: World) -> None:
+        async def transact(node: Node) -> None:
             async with node.client() as http:
                 while not over.is_set():
                     written.append(n := len(written))
@@ -189,10 +189,10 @@ async def test_P77_F479_F481_F482_two_rotations_under_load_lock_a_retired_machin
             for node in nodes:
                 load.start_soon(write, node)
             load.start_soon(transact, second)
-            key = (await node_rpc(first.node, "key create", scope="operator"))["key"]
-            async with AsyncAdmin([first.node.gateway], key) as admin, trio.open_nursery() as both:
+            key = (await node_rpc(first, "key create", scope="operator"))["key"]
+            async with AsyncAdmin([first.gateway], key) as admin, trio.open_nursery() as both:
                 both.start_soon(admin.rotate_secret)
-                both.start_soon(node_rpc, second.node, "secret rotate")
+                both.start_soon(node_rpc, second, "secret rotate")
             for node in nodes:
                 await until(node, "secret", settled)
             await until_all(nodes, serves)
@@ -206,7 +206,7 @@ async def test_P77_F479_F481_F482_two_rotations_under_load_lock_a_retired_machin
         assert await raft_ports(view, old, tmp_path) == [False] * 3
         assert await raft_ports(view, new, tmp_path) == [True] * 3
         assert not await forwards(gone, first)
-        assert kinds(await node_rpc(first.node, "cluster status")) == set()
+        assert kinds(await node_rpc(first, "cluster status")) == set()
 
         code, text = await torpor(second, "secret", "status")
         assert (code, "real or forged, are valid until" in text) == (0, True), text
@@ -217,7 +217,7 @@ async def test_P77_F479_F481_F482_two_rotations_under_load_lock_a_retired_machin
         assert await rejections(nodes, forged) == await rejections(nodes, token) == [ENDED] * 3
         assert await rejections(nodes, await new_token(second)) == [None] * 3
         await first.execute("asleep", "INSERT INTO t VALUES (1)")
-        entries = (await node_rpc(first.node, "audit", limit=20))["entries"]
+        entries = (await node_rpc(first, "audit", limit=20))["entries"]
         rotations = [one["outcome"] for one in entries if one["operation"] == "secret rotate"]
         assert rotations == ["ok"] * 3
 
@@ -225,7 +225,7 @@ async def test_P77_F479_F481_F482_two_rotations_under_load_lock_a_retired_machin
         as_new_peer(gone)
         assert "the cluster secret was rotated" in await halts(gone)
         assert identity.load(gone.data).keyring.rotations == ()
-        assert len(await node_rpc(first.node, "nodes")) == 3
+        assert len(await node_rpc(first, "nodes")) == 3
 
 
 @pytest.mark.long
@@ -235,11 +235,11 @@ async def test_P77_F480_F483_a_node_that_was_down_catches_up_and_its_guest_does_
     async with cluster(tmp_path, 4, hibernation_timeout="10m") as (*nodes, gone):
         first, second, late = nodes
         await stop(gone)
-        await node_rpc(first.node, "retire", peer=gone.peer)
+        await node_rpc(first, "retire", peer=gone.peer)
         await late.until(event("node retired"))
         await first.execute("users", TABLE)
         await stop(late)
-        assert (await node_rpc(first.node, "secret rotate"))["lacking"] == ["node2"]
+        assert (await node_rpc(first, "secret rotate"))["lacking"] == ["node2"]
         await until(first, "secret", lambda status: not status["awake"])
         await first.execute("users", "INSERT INTO t VALUES (1)")
         token = await new_token(first)
@@ -249,14 +249,14 @@ async def test_P77_F480_F483_a_node_that_was_down_catches_up_and_its_guest_does_
         await stop(first, second)
         await late.start()
         as_new_peer(gone)
-        gone.configure(discovery={"bootstrap_peers": late.node.status()["addresses"]})
+        gone.configure(discovery={"bootstrap_peers": late.status()["addresses"]})
         await gone.start()
         await late.until(is_live(gone))
         while not await forwards(gone, late):  # noqa: ASYNC110
-            await trio.sleep(LOOK)
+            await trio.sleep(POLL_INTERVAL)
         for node in (first, second):
             await node.start()
-        assert await gone.node.process.wait() == 1
+        assert await gone.process.wait() == 1
         assert identity.load(gone.data).keyring.rotations == ()
         await until(late, "secret", lambda status: status["number"] == 1 and settled(status))
         assert await rejections(nodes, token) == [None] * 3
@@ -264,10 +264,10 @@ async def test_P77_F480_F483_a_node_that_was_down_catches_up_and_its_guest_does_
         assert [await forwards(gone, node) for node in nodes] == [False] * 3
         await until(first, "cluster status", lambda status: kinds(status) == {"secret-untrusted"})
         with pytest.raises(Rejected, match="may have joined with a secret that a retired"):
-            await node_rpc(first.node, "secret rotate")
+            await node_rpc(first, "secret rotate")
 
         # It was the operator's machine after all.
-        await node_rpc(first.node, "secret rotate", trust=[gone.peer])
+        await node_rpc(first, "secret rotate", trust=[gone.peer])
         since = len(gone.lines)
         await gone.start()
         await gone.until(merged, since=since)
@@ -295,12 +295,12 @@ async def test_F481_a_transaction_delays_the_restart_of_its_database_but_not_for
         for name in ("short", "endless"):
             assert (await step(name, "INSERT INTO t VALUES (1)")).is_success
         began = trio.current_time()
-        await node_rpc(first.node, "secret rotate")
+        await node_rpc(first, "secret rotate")
         while (reply := await step("endless", "SELECT 1")).is_success:
             for node in nodes:
                 assert await node.rows("endless", "SELECT n FROM t") == []
             if "short" in open_ and trio.current_time() > began + 2 * RETRY_S:
-                assert (await node_rpc(first.node, "secret"))["awake"] == 2
+                assert (await node_rpc(first, "secret"))["awake"] == 2
                 end = {"transaction": open_.pop("short")["transaction"]}
                 assert (await http.post("/v1/transaction/commit", json=end)).json()["committed"]
             await trio.sleep(0.5)
@@ -316,15 +316,15 @@ async def test_F481_a_transaction_delays_the_restart_of_its_database_but_not_for
 async def test_F484_a_node_that_joined_after_a_retirement_has_to_be_named(tmp_path: Path) -> None:
     async with cluster(tmp_path, 2) as (first, gone):
         await stop(gone)
-        await node_rpc(first.node, "retire", peer=gone.peer)
+        await node_rpc(first, "retire", peer=gone.peer)
         as_new_peer(gone)
         await gone.start()
         await first.until(is_live(gone))
         code, text = await torpor(first, "secret", "rotate", "--yes")
         assert (code, "repeat this with --trust" in text) == (1, True), text
         assert identity.load(first.data).keyring.rotations == ()
-        await node_rpc(first.node, "retire", peer=gone.peer, force="running")
+        await node_rpc(first, "retire", peer=gone.peer, force="running")
         code, text = await torpor(first, "secret", "rotate", "--yes")
         assert (code, "is on node0\n" in text) == (0, True), text
-        await gone.node.process.wait()
+        await gone.process.wait()
         assert identity.load(gone.data).keyring.rotations == ()

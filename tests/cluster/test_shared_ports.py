@@ -13,9 +13,10 @@ from runtime.machine.ports import can_bind
 from runtime.settings.load import load
 from runtime.spawned import PortBlock, children
 from tests.bench.cluster import Measured, measured, name_of
-from tests.cluster.cluster_world import cluster, die
-from tests.node.node_world import World, until_asleep
+from tests.cluster.actions import die
+from tests.launcher import Node, cluster
 from tests.ports import port_block
+from tests.waits import until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -33,7 +34,7 @@ async def test_R1_F360_databases_that_share_a_port_wake_together_while_a_machine
     names = ["a", "b", "c", "d"]
     settings = {"hibernation_timeout": "1s", "database": {"max_databases": 2}, "each": each}
 
-    async def insert(node: World, name: str, times: int) -> None:
+    async def insert(node: Node, name: str, times: int) -> None:
         for _ in range(times):
             asked = {"database": name, "sql": "INSERT INTO t VALUES (?)", "args": [name]}
             async with node.client() as client:
@@ -54,7 +55,7 @@ async def test_R1_F360_databases_that_share_a_port_wake_together_while_a_machine
             nursery.start_soon(insert, nodes[0], "c", 10)
             nursery.start_soon(insert, nodes[1], "d", 10)
         for node in nodes[:2]:
-            for pump in children(node.node.process.pid, "pump.py"):
+            for pump in children(node.process.pid, "pump.py"):
                 pump.kill()
         for name in "cd":
             await insert(nodes[0], name, 1)

@@ -16,8 +16,8 @@ import pytest
 import trio
 
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.cluster_world import cluster, until_leader
-from tests.node.node_world import LOOK, World, event, until_asleep
+from tests.launcher import POLL_INTERVAL, Node, cluster, event
+from tests.waits import until_asleep, until_leader
 
 pytestmark = pytest.mark.real
 
@@ -45,14 +45,14 @@ async def read(client: httpx.AsyncClient, consistency: str) -> Counter[int]:
     return Counter(row["n"] for row in reply.json()["items"])
 
 
-async def until_applied(node: World) -> None:
+async def until_applied(node: Node) -> None:
     """Its own replica has the table: a follower may apply the leader's last entry a moment later."""
     asked = {"database": "users", "sql": "SELECT n FROM t", "consistency": "none"}
     async with node.client() as client:
         while (  # noqa: ASYNC110 (a node calls nobody back)
             await client.post("/v1/database/query", json=asked)
         ).status_code != 200:
-            await trio.sleep(LOOK)
+            await trio.sleep(POLL_INTERVAL)
 
 
 @contextmanager
@@ -67,12 +67,12 @@ def hanging_disk(process: psutil.Process) -> Generator[None]:
             tracer.kill()
 
 
-async def request_from_all(nodes: list[World], first: int) -> dict[int, bool]:
+async def request_from_all(nodes: list[Node], first: int) -> dict[int, bool]:
     """Each gateway gets one request of each kind, all at the same time. The number of each write,
     and whether it was acknowledged."""
     written: dict[int, bool] = {}
 
-    async def one(node: World, n: int) -> None:
+    async def one(node: Node, n: int) -> None:
         async with node.client() as client, trio.open_nursery() as nursery:
 
             async def plain() -> None:
@@ -112,13 +112,13 @@ async def test_F160_F161_an_rqlited_that_stands_still_costs_seconds_and_is_start
         written |= later
 
         with trio.fail_after(WITHIN):
-            while not (shown := (await node_rpc(still.node, "status"))["stalled"]):  # noqa: ASYNC110
-                await trio.sleep(LOOK)
+            while not (shown := (await node_rpc(still, "status"))["stalled"]):  # noqa: ASYNC110
+                await trio.sleep(POLL_INTERVAL)
         assert [(one["database"], one["pid"]) for one in shown] == [("shop/users", process.pid)]
         died = await still.until(event("rqlited died"), since=since, within=40)
         assert "stalled" in died["because"]
         await still.until(event("instance started"), since=since)
-        assert (await node_rpc(still.node, "status"))["stalled"] == []
+        assert (await node_rpc(still, "status"))["stalled"] == []
         async with still.client() as client:
             there = await read(client, "strong")
         assert max(there.values()) == 1, "nothing has happened twice"

@@ -10,7 +10,8 @@ import pytest
 
 from runtime.gateway.sql.messages import STATE
 from runtime.machine.directories import Directories
-from tests.cluster.cluster_world import cluster, own_rows, until_leader, until_rows
+from tests.launcher import cluster
+from tests.waits import own_rows, until_leader, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 

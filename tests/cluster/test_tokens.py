@@ -1,15 +1,11 @@
 """The cluster's own tokens on three real nodes, through HTTP, the clients and ``torpor`` (R90),
-and Turso's Platform API (R91).
-
-All tests share one cluster, and each uses databases of its own."""
+and Turso's Platform API (R91)."""
 
 from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
 
 import httpx
@@ -19,9 +15,9 @@ import trio
 
 from runtime.spawned_cluster import node_rpc
 from tests.cli.command import torpor
-from tests.cluster.cluster_world import SharedCluster, shared_cluster, until_heard
 from tests.gateway.gateway_world import NO_TLS, kind_of
-from tests.node.node_world import APP, World, until_asleep
+from tests.launcher import Node, blocking
+from tests.waits import until_asleep, until_live
 from torpor import AsyncClient, Client, Conflict, Forbidden, NoSuchDatabase, Unauthorized
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -31,33 +27,27 @@ INSERT = "INSERT INTO t VALUES ('ada')"
 REVOKED = "the token was revoked"
 
 
-@pytest.fixture(scope="module")
-def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[SharedCluster]:
-    with shared_cluster(tmp_path_factory.mktemp("tokens")) as running:
-        yield running
+def client(node: Node, key: str = "") -> Client:
+    return Client(node.app, [node.gateway], key or node.key)
 
 
-def client(node: World, key: str = "") -> Client:
-    return Client(APP, [node.node.gateway], key or node.key)
-
-
-def send(node: World, key: str, method: str, path: str, **options: Any) -> httpx.Response:
-    url, headers = f"{node.node.gateway}/v1/{path}", {"Authorization": f"Bearer {key}"}
+def send(node: Node, key: str, method: str, path: str, **options: Any) -> httpx.Response:
+    url, headers = f"{node.gateway}/v1/{path}", {"Authorization": f"Bearer {key}"}
     return httpx.request(method, url, headers=headers, timeout=35, verify=NO_TLS, **options)
 
 
-def post(node: World, key: str, endpoint: str, **body: Any) -> httpx.Response:
+def post(node: Node, key: str, endpoint: str, **body: Any) -> httpx.Response:
     return send(node, key, "POST", f"database/{endpoint}", json=body)
 
 
-def rejections(three: SharedCluster, token: str, database: str) -> list[str | None]:
+def rejections(three: list[Node], token: str, database: str) -> list[str | None]:
     """Why each node rejects a read with this token, or None."""
     read = {"database": database, "sql": "SELECT * FROM t", "wake": False}
-    return [post(node, token, "query", **read).json().get("detail") for node in three.nodes]
+    return [post(node, token, "query", **read).json().get("detail") for node in three]
 
 
-def test_R90_a_token_opens_one_database_with_its_scope_on_every_node(three: SharedCluster) -> None:
-    first, second, third = three.nodes
+def test_R90_a_token_opens_one_database_with_its_scope_on_every_node(three: list[Node]) -> None:
+    first, second, third = three
     with client(first) as admin:
         for name in ("mine", "other"):
             admin.database(name).execute(TABLE)
@@ -94,15 +84,15 @@ def test_R90_a_token_opens_one_database_with_its_scope_on_every_node(three: Shar
 
 
 def test_P24_a_revocation_holds_on_all_nodes_at_once_and_wakes_nothing(
-    three: SharedCluster,
+    three: list[Node],
 ) -> None:
-    first, second, _ = three.nodes
+    first, second, _ = three
     with client(first) as admin, client(second) as elsewhere:
         for name in ("asleep", "spared"):
             admin.database(name).execute(TABLE)
         old, spared = (admin.database(name).create_token().text for name in ("asleep", "spared"))
-        three.run(node_rpc, first.node, "sleep", app=APP, name="asleep")
-        three.run(until_asleep, three.nodes, "asleep", sealed=True)
+        blocking(node_rpc, first, "sleep", app=three[0].app, name="asleep")
+        blocking(until_asleep, three, "asleep", sealed=True)
         assert rejections(three, old, "asleep") == [None] * 3
         elsewhere.database("asleep").revoke_tokens()
         assert rejections(three, old, "asleep") == [REVOKED] * 3
@@ -111,8 +101,8 @@ def test_P24_a_revocation_holds_on_all_nodes_at_once_and_wakes_nothing(
         assert admin.database("asleep").info().hibernating
 
 
-def test_P24_a_revoked_token_cannot_commit_its_open_transaction(three: SharedCluster) -> None:
-    first, second, _ = three.nodes
+def test_P24_a_revoked_token_cannot_commit_its_open_transaction(three: list[Node]) -> None:
+    first, second, _ = three
     with client(first) as admin:
         database = admin.database("open")
         database.execute(TABLE)
@@ -126,9 +116,9 @@ def test_P24_a_revoked_token_cannot_commit_its_open_transaction(three: SharedClu
 
 
 def test_F398_F399_neither_a_token_nor_a_drop_reaches_a_newer_database(
-    three: SharedCluster,
+    three: list[Node],
 ) -> None:
-    first, second, _ = three.nodes
+    first, second, _ = three
     with client(first) as admin:
         database = admin.database("again")
         database.execute(TABLE)
@@ -148,15 +138,15 @@ def test_F398_F399_neither_a_token_nor_a_drop_reaches_a_newer_database(
         assert {"again", "bystander"} <= set(admin.list())
 
 
-def test_R90_the_command_and_the_asynchronous_client(three: SharedCluster) -> None:
-    first, second, _ = three.nodes
+def test_R90_the_command_and_the_asynchronous_client(three: list[Node]) -> None:
+    first, second, _ = three
 
     async def story() -> None:
-        async with AsyncClient(APP, [first.node.gateway], first.key) as admin:
+        async with AsyncClient(three[0].app, [first.gateway], first.key) as admin:
             database = admin.database("cli")
             await database.execute(TABLE)
             own = await database.create_token(expires_in=60)
-            where = (f"{APP}/cli", "--key", second.key)
+            where = (f"{three[0].app}/cli", "--key", second.key)
             code, text = await torpor(
                 second, "token", "create", *where, "--scope", "read", "--json"
             )
@@ -172,28 +162,28 @@ def test_R90_the_command_and_the_asynchronous_client(three: SharedCluster) -> No
     trio.run(story)
 
 
-def platform(node: World, method: str, path: str, key: str = "", **options: Any) -> httpx.Response:
-    return send(node, key or node.key, method, f"organizations/{APP}/{path}", **options)
+def platform(node: Node, method: str, path: str, key: str = "", **options: Any) -> httpx.Response:
+    return send(node, key or node.key, method, f"organizations/{node.app}/{path}", **options)
 
 
-def test_R91_of_concurrent_creations_of_one_name_exactly_one_succeeds(three: SharedCluster) -> None:
-    def create(node: World) -> int:
+def test_R91_of_concurrent_creations_of_one_name_exactly_one_succeeds(three: list[Node]) -> None:
+    def create(node: Node) -> int:
         return platform(node, "POST", "databases", json={"name": "raced"}).status_code
 
     with ThreadPoolExecutor(6) as threads:
-        assert sorted(threads.map(create, three.nodes * 2)) == [200] + [409] * 5
-    assert create(three.nodes[0]) == 409
+        assert sorted(threads.map(create, three * 2)) == [200] + [409] * 5
+    assert create(three[0]) == 409
 
-    def seeded(node: World) -> int:
-        seed = {"seed": {"type": "database", "name": "raced"}} if node is three.nodes[0] else {}
+    def seeded(node: Node) -> int:
+        seed = {"seed": {"type": "database", "name": "raced"}} if node is three[0] else {}
         return platform(node, "POST", "databases", json={"name": "raced-2"} | seed).status_code
 
     with ThreadPoolExecutor(3) as threads:
-        assert [*threads.map(seeded, three.nodes)].count(200) == 1
+        assert [*threads.map(seeded, three)].count(200) == 1
 
 
-def test_R91_the_platform_api_rejects_what_it_cannot_honour(three: SharedCluster) -> None:
-    first = three.nodes[0]
+def test_R91_the_platform_api_rejects_what_it_cannot_honour(three: list[Node]) -> None:
+    first = three[0]
     with client(first) as admin:
         admin.database("strict").create()
         token, before = admin.database("strict").create_token().text, admin.list()
@@ -228,15 +218,15 @@ def test_R91_the_platform_api_rejects_what_it_cannot_honour(three: SharedCluster
         assert admin.list() == before
 
 
-def test_R90_R91_changes_are_audited_without_the_token(three: SharedCluster) -> None:
-    first = three.nodes[0]
+def test_R90_R91_changes_are_audited_without_the_token(three: list[Node]) -> None:
+    first = three[0]
     platform(first, "POST", "databases", json={"name": "audited"}).raise_for_status()
     issued = platform(first, "POST", "databases/audited/auth/tokens?expiration=1w1d").json()["jwt"]
     claims = jwt.decode(issued, options={"verify_signature": False})
     assert claims["exp"] - claims["iat"] - 8 * 86400 in (0, 1)
     platform(first, "POST", "databases/audited/auth/rotate").raise_for_status()
     platform(first, "DELETE", "databases/audited").raise_for_status()
-    entries = three.run(node_rpc, first.node, "audit")["entries"]
+    entries = blocking(node_rpc, first, "audit")["entries"]
     own = [one for one in reversed(entries) if one["arguments"].get("name") == "audited"]
     assert [one["operation"] for one in own] == ["create", "token create", "token revoke", "drop"]
     assert {(one["key"], one["outcome"]) for one in own} == {(first.key.split("_")[1], "ok")}
@@ -245,18 +235,18 @@ def test_R90_R91_changes_are_audited_without_the_token(three: SharedCluster) -> 
 
 @pytest.mark.long
 def test_P24_a_node_that_was_down_during_a_revocation_accepts_no_old_token(
-    three: SharedCluster,
+    three: list[Node],
 ) -> None:
-    first, _, third = three.nodes
+    first, _, third = three
     with client(first) as admin:
         database = admin.database("missed")
         database.execute(TABLE)
         token = database.create_token().text
         assert rejections(three, token, "missed") == [None] * 3
-        three.run(third.killed)
+        blocking(third.killed)
         try:
             database.revoke_tokens()
         finally:
-            three.run(third.start)
+            blocking(third.start)
         assert rejections(three, token, "missed") == [REVOKED] * 3
-        three.run(until_heard, three.nodes)
+        blocking(until_live, three)

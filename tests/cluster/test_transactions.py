@@ -13,10 +13,11 @@ import trio
 from runtime.gateway.sql.messages import KEYS
 from runtime.machine.directories import Directories
 from tests.cli.command import torpor
-from tests.cluster.cluster_world import cluster, die, members, until_leader
+from tests.cluster.actions import die
 from tests.gateway.gateway_world import kind_of
 from tests.gateway.transactions_world import Tx
-from tests.node.node_world import APP, World, inspected, until_asleep, world
+from tests.launcher import APP, Node, cluster, single_node
+from tests.waits import inspected, members, until_asleep, until_leader
 from torpor import AsyncClient, AsyncTransaction, Conflict
 from torpor.errors import TorporError
 
@@ -26,8 +27,8 @@ ACCOUNTS = 8
 EACH = 100
 
 
-def client(nodes: list[World]) -> AsyncClient:
-    return AsyncClient(APP, [node.node.gateway for node in nodes], nodes[0].key)
+def client(nodes: list[Node]) -> AsyncClient:
+    return AsyncClient(APP, [node.gateway for node in nodes], nodes[0].key)
 
 
 async def transfer(transaction: AsyncTransaction, chance: random.Random) -> None:
@@ -46,7 +47,7 @@ async def test_R21_a_transaction_wakes_its_database(tmp_path: Path) -> None:
     """Each gateway is used alone, so none can leave the question to another one."""
     async with cluster(tmp_path, hibernation_timeout="1s") as nodes:
         for node in nodes:
-            async with AsyncClient(APP, [node.node.gateway], node.key) as made:
+            async with AsyncClient(APP, [node.gateway], node.key) as made:
                 database = made.database("users")
                 await database.execute("CREATE TABLE IF NOT EXISTS t (x)")
                 await until_asleep(nodes)
@@ -154,7 +155,7 @@ async def test_F314_a_gateway_without_a_replica_reports_the_outcome_of_a_transac
 async def test_F315_a_transaction_does_not_commit_into_the_next_database_of_its_name(
     tmp_path: Path,
 ) -> None:
-    async with world(tmp_path) as node, client([node]) as made:
+    async with single_node(tmp_path) as node, client([node]) as made:
         database = made.database("users")
         await database.execute("CREATE TABLE t (n)")
         transaction = database.begin(consistency="strong")

@@ -8,15 +8,16 @@ from pathlib import Path
 import pytest
 
 from tests.cli.command import answer, torpor
-from tests.cluster.cluster_world import cluster, die, members, merged, until_eligible, until_rows
-from tests.node.node_world import APP, World, event, until_all, until_one
+from tests.cluster.actions import die
+from tests.launcher import APP, Node, cluster, event, merged
+from tests.waits import members, until_all, until_eligible, until_one, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 NAME = f"{APP}/users"
 
 
-async def back_up(*nodes: World) -> None:
+async def back_up(*nodes: Node) -> None:
     """All at one moment, so none of them will know that another one was put back."""
     await die(*nodes)
     for node in nodes:
@@ -25,7 +26,7 @@ async def back_up(*nodes: World) -> None:
         await node.start()
 
 
-async def put_back(*nodes: World) -> None:
+async def put_back(*nodes: Node) -> None:
     for node in nodes:
         shutil.rmtree(node.data)
         (node.directory / "backup").rename(node.data)

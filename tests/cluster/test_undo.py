@@ -1,7 +1,5 @@
 """History as its users meet it on three real nodes: the log, bookmarks, reads of the past, forks and
-restores, through HTTP, the clients and ``torpor`` (R92 to R94). Plain SQLite gives the expected rows.
-
-All tests share one cluster, and each uses databases of its own."""
+restores, through HTTP, the clients and ``torpor`` (R92 to R94). Plain SQLite gives the expected rows."""
 
 from __future__ import annotations
 
@@ -23,9 +21,10 @@ from attrs import define, field
 
 from runtime.spawned_cluster import node_rpc
 from tests.cli.command import answer, torpor
-from tests.cluster.cluster_world import SharedCluster, die, shared_cluster, until_down, until_heard
+from tests.cluster.actions import die
 from tests.gateway.gateway_world import NO_TLS, kind_of
-from tests.node.node_world import APP, ELSE, World, until_asleep
+from tests.launcher import ELSE, Node, blocking
+from tests.waits import until, until_asleep, until_down, until_live
 from torpor import (
     AsyncClient,
     Client,
@@ -55,16 +54,10 @@ ROWS = "SELECT * FROM t"
 INSERT = "INSERT INTO t (name) VALUES ('later')"
 
 
-@pytest.fixture(scope="module")
-def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[SharedCluster]:
-    with shared_cluster(tmp_path_factory.mktemp("undo")) as running:
-        yield running
-
-
 @pytest.fixture
-def clients(three: SharedCluster) -> Iterator[list[Client]]:
+def clients(three: list[Node]) -> Iterator[list[Client]]:
     """One for each node."""
-    made = [Client(APP, [node.node.gateway], node.key) for node in three.nodes]
+    made = [Client(node.app, [node.gateway], node.key) for node in three]
     yield made
     for one in made:
         one.disconnect()
@@ -98,32 +91,25 @@ def write_story(clients: list[Client], name: str) -> Written:
     return written
 
 
-def sleep(three: SharedCluster, name: str) -> dict[str, Any]:
+def sleep(three: list[Node], name: str) -> dict[str, Any]:
     """With a seal. On a busy machine a member may stop too late for one: then it sleeps again."""
     for _ in range(2):
-        three.run(node_rpc, three.nodes[0].node, "sleep", app=APP, name=name)
+        blocking(node_rpc, three[0], "sleep", app=three[0].app, name=name)
         with suppress(AssertionError):
-            return three.run(until_asleep, three.nodes, name, sealed=True)
-        three.run(three.nodes[0].rows, name, "SELECT 1")
-    three.run(node_rpc, three.nodes[0].node, "sleep", app=APP, name=name)
-    return three.run(until_asleep, three.nodes, name, sealed=True)
+            return blocking(until_asleep, three, name, sealed=True)
+        blocking(three[0].rows, name, "SELECT 1")
+    blocking(node_rpc, three[0], "sleep", app=three[0].app, name=name)
+    return blocking(until_asleep, three, name, sealed=True)
 
 
-def send(node: World, path: str, key: str = "", **options: Any) -> httpx.Response:
+def send(node: Node, path: str, key: str = "", **options: Any) -> httpx.Response:
     headers = {"Authorization": f"Bearer {key or node.key}"} | options.pop("headers", {})
-    method, url = "POST" if "json" in options else "GET", f"{node.node.gateway}/v1/{path}"
+    method, url = "POST" if "json" in options else "GET", f"{node.gateway}/v1/{path}"
     return httpx.request(method, url, headers=headers, timeout=60, verify=NO_TLS, **options)
 
 
-def until(holds: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 30
-    while not holds():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
-
-
-def audited(three: SharedCluster, operation: str, name: str) -> list[dict[str, Any]]:
-    entries = three.run(node_rpc, three.nodes[0].node, "audit")["entries"]
+def audited(three: list[Node], operation: str, name: str) -> list[dict[str, Any]]:
+    entries = blocking(node_rpc, three[0], "audit")["entries"]
     return [e for e in entries if (e["operation"], e["arguments"].get("name")) == (operation, name)]
 
 
@@ -131,7 +117,7 @@ def audited(three: SharedCluster, operation: str, name: str) -> list[dict[str, A
 
 
 def test_R92_every_write_is_listed_and_can_be_read_again_awake_or_asleep(
-    three: SharedCluster, clients: list[Client], tmp_path: Path
+    three: list[Node], clients: list[Client], tmp_path: Path
 ) -> None:
     written = write_story(clients, "past")
 
@@ -141,7 +127,7 @@ def test_R92_every_write_is_listed_and_can_be_read_again_awake_or_asleep(
         assert [one.statements for one in entries] == [[sql] for sql in reversed(STORY)]
         assert not first.gaps
         (found,) = database.history(grep="delete from").entries
-        assert found.keys == [three.nodes[0].key.split("_")[1]]
+        assert found.keys == [three[0].key.split("_")[1]]
         assert (
             written.times[DELETE - 1].timestamp() < found.time < written.times[DELETE].timestamp()
         )
@@ -155,21 +141,21 @@ def test_R92_every_write_is_listed_and_can_be_read_again_awake_or_asleep(
     asleep = sleep(three, "past")
     check(clients[1].database("past"))
 
-    name, file, at = f"{APP}/past", tmp_path / "old.sqlite", written.positions[2]
-    node = three.nodes[2]
-    assert three.run(torpor, node, "export", name, str(file), "--at", at)[0] == 0
+    name, file, at = f"{three[0].app}/past", tmp_path / "old.sqlite", written.positions[2]
+    node = three[2]
+    assert blocking(torpor, node, "export", name, str(file), "--at", at)[0] == 0
     with closing(sqlite3.connect(file)) as exported:
         assert exported.execute(ROWS).fetchall() == plain(*STORY[:3])
     shell = ("sql", name, "--at", at, "-c", "SELECT name FROM t WHERE id = 2", "-c", STORY[DELETE])
-    code, text = three.run(torpor, node, *shell)
+    code, text = blocking(torpor, node, *shell)
     assert (code, "GRACE" in text, "the past is read-only" in text) == (1, True, True), text
-    assert three.run(until_asleep, three.nodes, "past")["epoch"] == asleep["epoch"]
-    assert not [path for one in three.nodes for path in one.data.glob(".past/files/*")]
+    assert blocking(until_asleep, three, "past")["epoch"] == asleep["epoch"]
+    assert not [path for one in three for path in one.data.glob(".past/files/*")]
 
 
 @pytest.mark.long
 def test_R92_a_bookmark_is_known_to_all_nodes_at_once(
-    three: SharedCluster, clients: list[Client]
+    three: list[Node], clients: list[Client]
 ) -> None:
     one, two, third = (client.database("marked") for client in clients)
     one.execute(";".join(STORY[:2]))
@@ -177,7 +163,9 @@ def test_R92_a_bookmark_is_known_to_all_nodes_at_once(
     two.execute(STORY[DELETE])
     assert third.bookmarks() == {"before-deploy": before}
     assert rows(two, at="before-deploy") == plain(*STORY[:2])
-    three.run(answer, three.nodes[1], "bookmark", f"{APP}/marked", "copy", "--at", "before-deploy")
+    blocking(
+        answer, three[1], "bookmark", f"{three[0].app}/marked", "copy", "--at", "before-deploy"
+    )
     assert two.bookmark("before-deploy") != before
     assert rows(one, at="before-deploy") == plain(*STORY[:2], STORY[DELETE])
     third.delete_bookmark("before-deploy")
@@ -191,7 +179,7 @@ def test_R92_a_bookmark_is_known_to_all_nodes_at_once(
 
 
 def test_H3_a_point_that_is_not_in_history_is_an_error_and_changes_nothing(
-    three: SharedCluster, clients: list[Client]
+    three: list[Node], clients: list[Client]
 ) -> None:
     database = clients[0].database("strict")
     database.execute(";".join(STORY[:2]))
@@ -210,7 +198,7 @@ def test_H3_a_point_that_is_not_in_history_is_an_error_and_changes_nothing(
         for at in points:
             given = {"database": "strict", "at": at}
             replies = [
-                send(three.nodes[1], f"database/{path}", **options)
+                send(three[1], f"database/{path}", **options)
                 for path, options in (
                     ("export", {"params": given}),
                     ("query", {"json": given | {"sql": ROWS}}),
@@ -225,17 +213,17 @@ def test_H3_a_point_that_is_not_in_history_is_an_error_and_changes_nothing(
     with pytest.raises(NoSuchDatabase):
         clients[0].database("never").history()
     written = {"database": "strict", "sql": INSERT, "at": now}
-    assert kind_of(send(three.nodes[0], "database/sql", json=written)) == "sql-refused"
+    assert kind_of(send(three[0], "database/sql", json=written)) == "sql-refused"
 
 
 @pytest.mark.long
 def test_H3_a_gap_is_named_and_no_other_state_is_given_instead(
-    three: SharedCluster, clients: list[Client]
+    three: list[Node], clients: list[Client]
 ) -> None:
     database = clients[0].database("holed")
     lost = write_story(clients, "holed").positions[1]
     sleep(three, "holed")
-    places = [node.data / ".history" / database.info().id for node in three.nodes]
+    places = [node.data / ".history" / database.info().id for node in three]
     until(lambda: all(any(place.glob("*checkpoint*")) for place in places))
     for place in places:
         for file in place.glob("*writes*"):
@@ -250,8 +238,8 @@ def test_H3_a_gap_is_named_and_no_other_state_is_given_instead(
     assert rows(database) == plain(*STORY)
 
 
-def test_R92_the_past_needs_the_scope_admin(three: SharedCluster, clients: list[Client]) -> None:
-    node, owner = three.nodes[0], clients[0].database("private")
+def test_R92_the_past_needs_the_scope_admin(three: list[Node], clients: list[Client]) -> None:
+    node, owner = three[0], clients[0].database("private")
     owner.execute(";".join(STORY[:2]))
     at = owner.position()
 
@@ -263,7 +251,7 @@ def test_R92_the_past_needs_the_scope_admin(three: SharedCluster, clients: list[
 
     reads, writes, token = key("read"), key("write", "private*"), owner.create_token().text
     for text in (reads, writes, token, key("admin", "other*")):
-        with Client(APP, [node.node.gateway], text) as client:
+        with Client(node.app, [node.gateway], text) as client:
             database = client.database("private")
             for call, arguments in (
                 (database.history, {}),
@@ -287,7 +275,7 @@ def test_R92_the_past_needs_the_scope_admin(three: SharedCluster, clients: list[
 
 
 def test_R93_a_fork_of_now_has_every_acknowledged_write(
-    three: SharedCluster, clients: list[Client]
+    three: list[Node], clients: list[Client]
 ) -> None:
     for number, sql in enumerate(STORY):
         writer, forker, reader = (clients[(number + n) % 3] for n in range(3))
@@ -304,29 +292,29 @@ def test_R93_a_fork_of_now_has_every_acknowledged_write(
 
 @pytest.mark.long
 def test_R93_a_fork_is_independent_and_outlives_its_source(
-    three: SharedCluster, clients: list[Client]
+    three: list[Node], clients: list[Client]
 ) -> None:
-    written, node = write_story(clients, "parent"), three.nodes[0]
+    written, node = write_story(clients, "parent"), three[0]
     parent, child = clients[0].database("parent"), clients[1].database("child")
     token = parent.create_token().text
-    names = (f"{APP}/parent", f"{APP}/child")
-    made = three.run(answer, node, "fork", *names, "--at", written.positions[2])
+    names = (f"{three[0].app}/parent", f"{three[0].app}/child")
+    made = blocking(answer, node, "fork", *names, "--at", written.positions[2])
     assert (made["id"], made["expires_at"]) == (child.info().id, None)
     assert audited(three, "fork", "parent")[0]["arguments"]["fork"] == "child"
     assert child.history().entries == ()
     child.fork("grandchild")
     with (
-        Client(APP, [node.node.gateway], token) as tenant,
+        Client(node.app, [node.gateway], token) as tenant,
         pytest.raises((Forbidden, Unauthorized)),
     ):
         rows(tenant.database("child"))
-    assert three.run(torpor, node, "drop", names[0], "--erase", "--yes")[0] == 0
+    assert blocking(torpor, node, "drop", names[0], "--erase", "--yes")[0] == 0
     child.execute(INSERT)
     assert rows(child) == plain(*STORY[:3], INSERT)
     assert rows(clients[2].database("grandchild")) == plain(*STORY[:3])
 
 
-def test_R93_a_fork_is_dropped_after_its_ttl(three: SharedCluster, clients: list[Client]) -> None:
+def test_R93_a_fork_is_dropped_after_its_ttl(three: list[Node], clients: list[Client]) -> None:
     source = clients[0].database("template")
     source.execute(";".join(STORY[:2]))
     for ttl in (0, -1, "soon", "400d"):
@@ -341,9 +329,9 @@ def test_R93_a_fork_is_dropped_after_its_ttl(three: SharedCluster, clients: list
 
 
 @pytest.mark.long
-def test_F440_forks_that_never_woke_count_towards_the_quota(three: SharedCluster) -> None:
-    node = three.nodes[0]
-    three.run(node_rpc, node.node, "app set", app=ELSE, size=2_500_000)
+def test_F440_forks_that_never_woke_count_towards_the_quota(three: list[Node]) -> None:
+    node = three[0]
+    blocking(node_rpc, node, "app set", app=ELSE, size=2_500_000)
 
     def rejected(source: Database, because: str) -> bool:
         """Sizes are measured four times a second, and limits take a moment to spread."""
@@ -354,26 +342,24 @@ def test_F440_forks_that_never_woke_count_towards_the_quota(three: SharedCluster
         client.database("more").drop()
         return False
 
-    with Client(ELSE, [node.node.gateway], node.keys[ELSE]) as client:
+    with Client(ELSE, [node.gateway], node.keys[ELSE]) as client:
         source = client.database("large")
         source.execute("CREATE TABLE t AS SELECT randomblob(1000000)")
         source.fork("fits")
         until(lambda: rejected(source, "no room for a copy"))
         assert client.list() == ("fits", "large")
-        three.run(node_rpc, node.node, "app set", app=ELSE, size=0, databases=2)
+        blocking(node_rpc, node, "app set", app=ELSE, size=0, databases=2)
         until(lambda: rejected(source, "as many databases"))
 
 
 @pytest.mark.long
-def test_R91_a_seed_of_the_platform_api_is_a_fork(
-    three: SharedCluster, clients: list[Client]
-) -> None:
+def test_R91_a_seed_of_the_platform_api_is_a_fork(three: list[Node], clients: list[Client]) -> None:
     written = write_story(clients, "seed")
     seed, then = {"type": "database", "name": "seed"}, written.times[1].isoformat()
     for name, given, count in (("new", seed, len(STORY)), ("old", seed | {"timestamp": then}, 2)):
         body = {"name": f"seed-{name}", "seed": given}
         for status in (200, 409):
-            reply = send(three.nodes[2], f"organizations/{APP}/databases", json=body)
+            reply = send(three[2], f"organizations/{three[0].app}/databases", json=body)
             assert reply.status_code == status, reply.text
         assert rows(clients[0].database(f"seed-{name}")) == plain(*STORY[:count])
 
@@ -382,16 +368,16 @@ def test_R91_a_seed_of_the_platform_api_is_a_fork(
 
 
 def test_R94_a_restore_undoes_a_delete_and_prints_its_own_undo(
-    three: SharedCluster, clients: list[Client]
+    three: list[Node], clients: list[Client]
 ) -> None:
     write_story(clients, "shop")
-    node, name, shop = three.nodes[1], f"{APP}/shop", clients[0].database("shop")
+    node, name, shop = three[1], f"{three[0].app}/shop", clients[0].database("shop")
     identity, token = shop.info().id, shop.create_token().text
-    (found,) = three.run(answer, node, "history", name, "--grep", "DELETE FROM")["entries"]
-    code, text = three.run(torpor, node, "restore", name, "--before", found["position"])
+    (found,) = blocking(answer, node, "history", name, "--grep", "DELETE FROM")["entries"]
+    code, text = blocking(torpor, node, "restore", name, "--before", found["position"])
     assert code == 0, text
     assert [rows(client.database("shop")) for client in clients] == [plain(*STORY[:DELETE])] * 3
-    with Client(APP, [node.node.gateway], token) as tenant:
+    with Client(node.app, [node.gateway], token) as tenant:
         tenant.database("shop").execute(INSERT)
     assert (shop.info().id, rows(shop)) == (identity, plain(*STORY[:DELETE], INSERT))
     newest = [one.statements[0] for one in shop.history(limit=3).entries]
@@ -400,15 +386,13 @@ def test_R94_a_restore_undoes_a_delete_and_prints_its_own_undo(
     undo = shlex.split(text.partition("to undo this: torpor ")[2])
     assert audited(three, "restore", "shop")[0]["arguments"]["undo"] == undo[-1]
     sleep(three, "shop")
-    redo = three.run(answer, node, *undo)["undo"]
+    redo = blocking(answer, node, *undo)["undo"]
     assert rows(shop) == plain(*STORY)
     shop.restore(at=redo)
     assert rows(shop) == plain(*STORY[:DELETE], INSERT)
 
 
-def test_F439_a_repeated_restore_changes_nothing(
-    three: SharedCluster, clients: list[Client]
-) -> None:
+def test_F439_a_repeated_restore_changes_nothing(three: list[Node], clients: list[Client]) -> None:
     one, two, third = (client.database("again") for client in clients)
     one.execute(";".join(STORY[:2]))
     one.bookmark("good")
@@ -429,7 +413,7 @@ def test_F439_a_repeated_restore_changes_nothing(
 
 @pytest.mark.long
 def test_R94_idempotency_keys_go_back_with_the_rows_and_open_transactions_end(
-    three: SharedCluster, clients: list[Client]
+    three: list[Node], clients: list[Client]
 ) -> None:
     database = clients[0].database("keyed")
     database.execute(STORY[0])
@@ -440,7 +424,7 @@ def test_R94_idempotency_keys_go_back_with_the_rows_and_open_transactions_end(
     transaction.execute(STORY[DELETE])
 
     async def restore() -> None:
-        async with AsyncClient(APP, [three.nodes[2].node.gateway], three.nodes[2].key) as client:
+        async with AsyncClient(three[0].app, [three[2].gateway], three[2].key) as client:
             await client.database("keyed").restore(at=at)
 
     trio.run(restore)
@@ -454,7 +438,7 @@ def test_R94_idempotency_keys_go_back_with_the_rows_and_open_transactions_end(
 
 @pytest.mark.long
 def test_R94_no_kind_of_read_gets_the_rows_of_before_a_restore(
-    three: SharedCluster, clients: list[Client]
+    three: list[Node], clients: list[Client]
 ) -> None:
     """Each node has read the sealed file of the old generation, and may still have it open."""
     every = [client.database("sealed") for client in clients]
@@ -524,7 +508,7 @@ def dumped(database: Database, **options: Any) -> list[Any]:
 
 @pytest.mark.long
 def test_R94_schemas_triggers_and_foreign_keys_go_back_and_work_afterwards(
-    three: SharedCluster, clients: list[Client]
+    three: list[Node], clients: list[Client]
 ) -> None:
     database, positions = clients[0].database("schema"), list[str]()
     for number, sql in enumerate(SHOP):
@@ -559,13 +543,13 @@ def test_R94_schemas_triggers_and_foreign_keys_go_back_and_work_afterwards(
 
 @pytest.mark.long
 def test_R94_a_transaction_is_one_position_and_sessions_end_with_a_restore(
-    three: SharedCluster, clients: list[Client]
+    three: list[Node], clients: list[Client]
 ) -> None:
-    database, node = clients[0].database("sessions"), three.nodes[1]
+    database, node = clients[0].database("sessions"), three[1]
 
     def hrana(baton: str | None, *statements: str) -> httpx.Response:
         requests = [{"type": "execute", "stmt": {"sql": sql}} for sql in statements]
-        url = f"{node.node.gateway}/db/sessions/v2/pipeline"
+        url = f"{node.gateway}/db/sessions/v2/pipeline"
         headers = {"Authorization": f"Bearer {node.key}"}
         body = {"baton": baton, "requests": requests}
         return httpx.post(url, json=body, headers=headers, timeout=60, verify=NO_TLS)
@@ -634,13 +618,13 @@ def test_H4_restores_under_load_keep_every_acknowledged_write_in_some_generation
 
 @pytest.mark.long
 def test_R94_history_forks_and_restores_need_only_a_majority(
-    three: SharedCluster, clients: list[Client]
+    three: list[Node], clients: list[Client]
 ) -> None:
-    written, down = write_story(clients, "awake"), three.nodes[2]
+    written, down = write_story(clients, "awake"), three[2]
     asleep = write_story(clients, "asleep")
     sleep(three, "asleep")
     assert [*clients[2].database("asleep").query(ROWS, wake=False).rows] == plain(*STORY)
-    three.run(die, down)
+    blocking(die, down)
     for name, at in (("awake", written.positions[1]), ("asleep", asleep.positions[1])):
         database = clients[0].database(name)
         assert len(database.history().entries) == len(STORY)
@@ -648,15 +632,15 @@ def test_R94_history_forks_and_restores_need_only_a_majority(
         database.restore(at="mark")
         assert rows(clients[1].database(name)) == plain(*STORY[:2])
         database.execute(INSERT)
-    for node in three.nodes[:2]:
-        three.run(until_down, node, down)
+    for node in three[:2]:
+        blocking(until_down, node, down)
     clients[1].database("awake").fork("awake-fork")
-    three.run(down.start)
-    with Client(APP, [down.node.gateway], down.key) as returned:
+    blocking(down.start)
+    with Client(three[0].app, [down.gateway], down.key) as returned:
         for name in ("asleep", "awake", "awake-fork"):
             database = returned.database(name)
             assert [*database.query(ROWS, wake=False).rows] == plain(*STORY[:2], INSERT)
-        three.run(until_heard, three.nodes)
+        blocking(until_live, three)
         for name in ("asleep", "awake", "awake-fork"):
             until(lambda name=name: rows_on(down, name) == plain(*STORY[:2], INSERT))
         assert rows(returned.database("awake"), at=written.positions[-1]) == plain(*STORY)
@@ -691,10 +675,10 @@ def test_H3_a_time_means_the_contents_at_that_time_across_restores_and_forks(
 
 @pytest.mark.long
 def test_H4_a_restore_without_a_majority_fails_and_can_be_repeated(
-    three: SharedCluster, clients: list[Client]
+    three: list[Node], clients: list[Client]
 ) -> None:
     at, database = write_story(clients, "alone").positions[1], clients[0].database("alone")
-    three.run(die, *three.nodes[1:])
+    blocking(die, *three[1:])
     try:
         with pytest.raises(MayHaveCommitted):
             database.restore(at=at, idempotency_key="k", timeout=20)
@@ -703,14 +687,14 @@ def test_H4_a_restore_without_a_majority_fails_and_can_be_repeated(
         assert len(database.history().entries) == len(STORY)
         assert rows(database, at=at) == plain(*STORY[:2])
     finally:
-        for node in three.nodes[1:]:
-            three.run(node.start)
-    three.run(until_heard, three.nodes)
+        for node in three[1:]:
+            blocking(node.start)
+    blocking(until_live, three)
     undo = database.restore(at=at, idempotency_key="k").undo
     assert (rows(database), rows(database, at=undo)) == (plain(*STORY[:2]), plain(*STORY))
     assert "alone-never" not in clients[0].list()
 
 
-def rows_on(node: World, name: str) -> list[tuple[Any, ...]]:
-    with Client(APP, [node.node.gateway], node.key) as client:
+def rows_on(node: Node, name: str) -> list[tuple[Any, ...]]:
+    with Client(node.app, [node.gateway], node.key) as client:
         return [*client.database(name).query(ROWS, consistency="none", wake=True).rows]

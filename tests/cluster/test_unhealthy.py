@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
@@ -14,26 +13,26 @@ import trio
 from runtime.rqlited.binary import find_binary
 from runtime.spawned_cluster import node_rpc
 from tests.cli.command import torpor
-from tests.cluster.cluster_world import RAFT, cluster, die, joining, members, until_rows
-from tests.harness.network import unshare
-from tests.node.node_world import LOOK, World, event, inspected, until_asleep, until_one
+from tests.cluster.actions import die
+from tests.launcher import POLL_INTERVAL, Node, cluster, event, joining
+from tests.waits import inspected, members, until_asleep, until_one, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
-async def create(node: World, database: str) -> None:
+async def create(node: Node, database: str) -> None:
     await node.execute(database, "CREATE TABLE t (n INT)")
     await node.execute(database, "INSERT INTO t VALUES (1)")
 
 
-async def until_unhealthy(node: World, expected: dict[str, str]) -> None:
+async def until_unhealthy(node: Node, expected: dict[str, str]) -> None:
     """``node`` shows exactly these peers as unhealthy, each with this kind of condition."""
     with trio.fail_after(60):
         while True:
-            views: list[dict[str, Any]] = await node_rpc(node.node, "nodes")
+            views: list[dict[str, Any]] = await node_rpc(node, "nodes")
             if {one["peer"]: one["unhealthy"] for one in views if one["unhealthy"]} == expected:
                 return
-            await trio.sleep(LOOK)
+            await trio.sleep(POLL_INTERVAL)
 
 
 async def test_F486_F490_a_node_whose_rqlited_breaks_is_named_avoided_and_replaced(
@@ -44,7 +43,7 @@ async def test_F486_F490_a_node_whose_rqlited_breaks_is_named_avoided_and_replac
         binary = tmp_path / f"bin{number}" / "rqlited"
         binary.parent.mkdir()
         shutil.copy2(find_binary().path, binary)
-        each.append({"rqlite": {"binary": str(binary), "heartbeat_timeout": RAFT}})
+        each.append({"rqlite": {"binary": str(binary)}})
     database = {"replace_after": "3s"}
     async with cluster(tmp_path, 4, each=each, database=database) as nodes:
         await create(nodes[0], "users")
@@ -72,7 +71,7 @@ async def test_F486_F490_a_node_whose_rqlited_breaks_is_named_avoided_and_replac
         await until_unhealthy(spare, {broken.peer: "disk"})
         with trio.fail_after(60):
             while aside.exists():  # noqa: ASYNC110 (another process)
-                await trio.sleep(LOOK)
+                await trio.sleep(POLL_INTERVAL)
 
 
 @pytest.mark.long
@@ -98,7 +97,7 @@ async def test_F333_all_machines_are_back_at_new_addresses_and_keep_their_replic
                     view = await inspected(nodes[0], database)
                     if {one["host"] for one in view["members"]} == hosts:
                         break
-                    await trio.sleep(LOOK)
+                    await trio.sleep(POLL_INTERVAL)
             await nodes[2].execute(database, "INSERT INTO t VALUES (2)")
             assert await nodes[1].rows(database, "SELECT n FROM t") == [{"n": 1}, {"n": 2}]
         for node, at in zip(nodes, since, strict=True):
@@ -138,13 +137,15 @@ def ip(arguments: str) -> None:
     subprocess.run(["ip", *arguments.split()], check=True)
 
 
-async def behind_a_firewall(directory: Path) -> None:
-    """This runs in a network of its own, whose routing rules are the firewall."""
+@pytest.mark.long
+@pytest.mark.private_network
+async def test_F331_a_node_behind_a_firewall_is_named_and_gets_no_replica(tmp_path: Path) -> None:
+    """Routing rules are the firewall."""
     for command in ("link set lo up", "rule add pref 100 lookup local", "rule del pref 0"):
         ip(command)
     each = [{"node": {"listen_addresses": [f"/ip4/127.0.0.{n}/tcp/4001"]}} for n in (2, 3, 4)]
     database = {"port_range_raft_start": 7001, "port_range_raft_end": 7999}
-    async with cluster(directory, each=each, database=database) as (one, other, closed):
+    async with cluster(tmp_path, each=each, database=database) as (one, other, closed):
         await create(one, "users")
         await until_rows(closed, [1])
         ip("rule add pref 10 to 127.0.0.4 ipproto tcp dport 7001-7999 prohibit")
@@ -159,13 +160,3 @@ async def behind_a_firewall(directory: Path) -> None:
         await closed.until(event("copy complete"), within=60)
         await until_one(closed, lambda view: view["state"] in ("active", "idle"))
         await until_rows(closed, [1, 2])
-
-
-@pytest.mark.long
-def test_F331_a_node_behind_a_firewall_is_named_and_gets_no_replica(tmp_path: Path) -> None:
-    private = unshare("--net")
-    assert private, "this machine allows no network namespace"
-    program = "import sys, trio, pathlib, tests.cluster.test_unhealthy as t\n"
-    program += "trio.run(t.behind_a_firewall, pathlib.Path(sys.argv[1]))"
-    root = Path(__file__).parents[2]
-    subprocess.run([*private, sys.executable, "-c", program, tmp_path], cwd=root, check=True)

@@ -19,12 +19,11 @@ from runtime.gateway.callers.key_ring import new_key
 from runtime.node.store import FILE
 from runtime.spawned import Start, command, sections, write_settings
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.cluster_world import cluster, joining
+from tests.fork_server import fork
 from tests.formats import next_release
 from tests.formats.next_release import PROTOCOL, RELEASE
+from tests.launcher import APP, POLL_INTERVAL, Node, cluster, event, joining
 from tests.node.command import node as run_node
-from tests.node.fork_server import fork
-from tests.node.node_world import APP, LOOK, World, event
 from tests.ports import free_port
 from torpor import AsyncClient
 
@@ -69,7 +68,7 @@ class Load:
         written, created = len(self.written) + 10, len(self.created) + creations
         with trio.fail_after(90):
             while len(self.written) < written or len(self.created) < created:  # noqa: ASYNC110
-                await trio.sleep(LOOK)
+                await trio.sleep(POLL_INTERVAL)
 
 
 def of_tree(tree: Path) -> Start:
@@ -81,7 +80,7 @@ def of_tree(tree: Path) -> Start:
     return start
 
 
-async def torpor(node: World, *arguments: str) -> tuple[int, str]:
+async def torpor(node: Node, *arguments: str) -> tuple[int, str]:
     """Run this release's command. Returns its exit code and its output."""
     done = await trio.run_process(
         [Path(sys.executable).with_name("torpor"), "--data-dir", node.data, *arguments],
@@ -93,16 +92,16 @@ async def torpor(node: World, *arguments: str) -> tuple[int, str]:
     return done.returncode, (done.stdout + done.stderr).decode()
 
 
-async def until_up(nodes: list[World], versions: list[str]) -> None:
+async def until_up(nodes: list[Node], versions: list[str]) -> None:
     """Until all nodes are up, with these versions, and none is syncing."""
     wanted = {node.peer: (True, version) for node, version in zip(nodes, versions, strict=True)}
     with trio.fail_after(60):
         for node in nodes:
             while wanted != {  # noqa: ASYNC110
                 one["peer"]: (one["eligible"], one["version"])
-                for one in await node_rpc(node.node, "nodes")
+                for one in await node_rpc(node, "nodes")
             }:
-                await trio.sleep(LOOK)
+                await trio.sleep(POLL_INTERVAL)
 
 
 async def test_F465_three_nodes_are_upgraded_under_load_and_one_is_rolled_back(
@@ -113,17 +112,14 @@ async def test_F465_three_nodes_are_upgraded_under_load_and_one_is_rolled_back(
     keys = {"api_keys": [{"application": APP, "sha256": digest}]}
     listen = [f"127.0.0.1:{free_port()}" for _ in range(3)]
     each = [{"gateway": {"listen": address}, "security": keys} for address in listen]
-    rqlite = {"heartbeat_timeout": "1s"}  # the default
-    async with cluster(
-        tmp_path, hibernation_timeout="2s", each=each, replayed=False, rqlite=rqlite
-    ) as nodes:
+    async with cluster(tmp_path, hibernation_timeout="2s", each=each, replayed=False) as nodes:
         first, second, _ = nodes
-        load, versions = Load([node.node.gateway for node in nodes], key), [__version__] * 3
+        load, versions = Load([node.gateway for node in nodes], key), [__version__] * 3
 
         async def install(number: int, version: str) -> None:
             code, text = await torpor(nodes[number], "node", "wait", "--timeout", "2m")
             assert code == 0, text
-            assert await nodes[number].node.stop() == 0
+            assert await nodes[number].stop() == 0
             if number == 2:
                 await load.goes_on(2)
                 code, text = await torpor(first, "node", "wait", "--timeout", "1ms")
@@ -170,11 +166,11 @@ async def test_F465_three_nodes_are_upgraded_under_load_and_one_is_rolled_back(
         assert f"Torpor {__version__} is too old for this cluster" in refused.stderr
         await until_up(nodes, versions)
         for number, node in enumerate(nodes):
-            assert "undecodable" not in (await node_rpc(node.node, "status"))["messages"]
+            assert "undecodable" not in (await node_rpc(node, "status"))["messages"]
             async with node.client() as http:
                 with trio.fail_after(30):
                     while (await http.get("/healthz")).json()["protocol"] != PROTOCOL:  # noqa: ASYNC110
-                        await trio.sleep(LOOK)
+                        await trio.sleep(POLL_INTERVAL)
             async with load.client(number) as client:
                 found = await client.database("users").query("SELECT n FROM t ORDER BY n")
                 assert [row[0] for row in found] == sorted(load.written)

@@ -22,7 +22,7 @@ from protocol.wire.rows import EpochPromise, ReplicaPorts, Seen
 from runtime.machine.directories import Directories
 from runtime.node.store import Store
 from runtime.spawned_cluster import node_rpc
-from tests.node.node_world import World
+from tests.launcher import Node
 
 CONFIGS = Path(__file__).parents[2] / "configs" / "monitoring"
 TABLE = "CREATE TABLE t (n)"
@@ -40,8 +40,8 @@ def promtool(*arguments: str | Path, given: str = "") -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-async def scrape(w: World) -> str:
-    url = (await node_rpc(w.node, "status"))["metrics"]
+async def scrape(w: Node) -> str:
+    url = (await node_rpc(w, "status"))["metrics"]
     async with httpx.AsyncClient(timeout=60, verify=False) as client:
         return (await client.get(url)).raise_for_status().text
 
@@ -57,7 +57,7 @@ class Metrics:
         return sum(one.value for one in named if labels.items() <= one.labels.items())
 
 
-async def until_metrics(w: World, seen: Callable[[Metrics], object] = bool) -> Metrics:
+async def until_metrics(w: Node, seen: Callable[[Metrics], object] = bool) -> Metrics:
     metrics = Metrics("")
     with trio.move_on_after(60):
         while True:
@@ -67,10 +67,10 @@ async def until_metrics(w: World, seen: Callable[[Metrics], object] = bool) -> M
     raise AssertionError(metrics.text)
 
 
-async def add_sleepers(w: World, count: int) -> None:
+async def add_sleepers(w: Node, count: int) -> None:
     """Start the node again with ``old/d0``, ``old/d1``, … in its store, which sleep. Their files
     are empty: to create so many would take an hour."""
-    await w.node.stop()
+    await w.stop()
     store = "0" * 16
     rows: dict[str, Any] = {f"seen/{store}": Seen(store, count, ())}
     for number in range(count):

@@ -15,9 +15,9 @@ import trio
 from playwright.sync_api import expect, sync_playwright
 
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.cluster_world import cluster
 from tests.console.console_world import program
-from tests.node.node_world import APP, until_asleep
+from tests.launcher import APP, cluster
+from tests.waits import until_asleep
 
 PICTURE: Final = Path(__file__).parents[2] / "specs" / "guide" / "console.png"
 SCHEMA: Final = """
@@ -101,10 +101,10 @@ async def main(directory: Path) -> None:
     async with cluster(directory) as nodes:
         await nodes[0].execute("acme", SCHEMA)
         await nodes[0].execute("acme", FILL, [customers()])
-        await node_rpc(nodes[0].node, "sleep", all=True)
+        await node_rpc(nodes[0], "sleep", all=True)
         await until_asleep(nodes, "acme", sealed=True)
-        key = (await node_rpc(nodes[0].node, "key create", scope="operator"))["key"]
-        await trio.to_thread.run_sync(photograph, nodes[0].node.gateway, key)
+        key = (await node_rpc(nodes[0], "key create", scope="operator"))["key"]
+        await trio.to_thread.run_sync(photograph, nodes[0].gateway, key)
 
 
 if __name__ == "__main__":

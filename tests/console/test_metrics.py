@@ -19,15 +19,15 @@ from runtime.monitoring.monitor import NAMES, USAGE
 from runtime.spawned import children
 from runtime.spawned_cluster import node_rpc
 from tests.cli.command import answer, torpor
-from tests.cluster import cluster_world
-from tests.cluster.cluster_world import cluster, die, members, until_named
+from tests.cluster.actions import die
 from tests.console.console_world import CONFIGS, TABLE, promtool, until_metrics
-from tests.node.node_world import APP, World, inspected, until_asleep, world
+from tests.launcher import APP, Node, cluster, single_node
+from tests.waits import inspected, members, until_asleep, until_named
 
 EACH = 30
 
 
-async def use(w: World, counted: Counter[object]) -> None:
+async def use(w: Node, counted: Counter[object]) -> None:
     """Writes, reads and mistakes, on one connection."""
     async with w.client() as client:
         for what, sql in EACH * (
@@ -60,7 +60,7 @@ async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
             for _ in range(4):
                 nursery.start_soon(use, outsider, counted)
             nursery.start_soon(use, member, Counter())
-            await node_rpc(outsider.node, "restart-gateway")
+            await node_rpc(outsider, "restart-gateway")
         total = before("requests_total") + counted["all"]
         after = await until_metrics(outsider, lambda m: m("requests_total") >= total)
         for name, labels, expected in (
@@ -72,7 +72,7 @@ async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
         ):
             assert after(name, **labels) - before(name, **labels) == expected > 0, name
 
-        await node_rpc(member.node, "sleep", all=True)
+        await node_rpc(member, "sleep", all=True)
         await until_asleep(nodes)
         assert await torpor(outsider, "wake", f"{APP}/users") == (0, f"{APP}/users is awake\n")
         its = await until_metrics(member, lambda m: m("wake_duration_seconds_count") == 1)
@@ -94,7 +94,7 @@ async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
 
         await until_named(member, "node0", "node1", "node2", "node3")
         await die(*others)
-        await member.node.stop()
+        await member.stop()
         await member.start()
         lost = await until_metrics(member, lambda m: m("peers_live") == 2)
         assert lost("databases_without_quorum") == lost("databases_underreplicated") == 1
@@ -107,10 +107,10 @@ async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
 async def test_F200_hostile_clients_of_the_metrics_stop_nothing(
     tmp_path: Path,
 ) -> None:
-    async with world(tmp_path) as w:
+    async with single_node(tmp_path) as w:
         await w.execute("users", TABLE)
-        assert children(w.node.pid, "runtime.metrics") == [], "nobody has looked yet"
-        url = httpx.URL((await node_rpc(w.node, "status"))["metrics"])
+        assert children(w.pid, "runtime.metrics") == [], "nobody has looked yet"
+        url = httpx.URL((await node_rpc(w, "status"))["metrics"])
         async with w.client() as client:
             for number in range(20):
                 await client.get(f"/made-up-{number}")
@@ -121,11 +121,11 @@ async def test_F200_hostile_clients_of_the_metrics_stop_nothing(
                 await mute.enter_async_context(await trio.open_tcp_stream("127.0.0.1", url.port))
             assert await w.rows("users", "SELECT n FROM t") == []
             await until_metrics(w)
-        (first,) = children(w.node.pid, "runtime.metrics")
+        (first,) = children(w.pid, "runtime.metrics")
         first.kill()
         await w.until(lambda line: line.get("event") == "metrics ended")
         await until_metrics(w)
-        (second,) = children(w.node.pid, "runtime.metrics")
+        (second,) = children(w.pid, "runtime.metrics")
         await w.killed()
         _, left = await trio.to_thread.run_sync(psutil.wait_procs, [second], 20)
         assert all(one.status() == psutil.STATUS_ZOMBIE for one in left)
@@ -151,21 +151,17 @@ def test_F200_a_thousand_scrapes_are_one_question_to_the_node() -> None:
 
 
 @pytest.mark.real
-async def test_F252_the_status_shows_what_is_wrong_on_another_machine(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(
-        cluster_world, "HEALTH", "10s"
-    )  # the dead count as heard for three of these
-    async with cluster(tmp_path, hibernation_timeout="1h") as (first, second, _):
+async def test_F252_the_status_shows_what_is_wrong_on_another_machine(tmp_path: Path) -> None:
+    default = {"health_check_interval": "10s"}  # A dead node counts as live for three of these.
+    async with cluster(tmp_path, hibernation_timeout="1h", discovery=default) as (first, second, _):
 
         async def until_shown(text: str) -> None:
             with trio.fail_after(60):
-                while text not in str(await node_rpc(first.node, "cluster status")):  # noqa: ASYNC110
+                while text not in str(await node_rpc(first, "cluster status")):  # noqa: ASYNC110
                     await trio.sleep(0.2)
 
         await first.execute("users", "CREATE TABLE t AS SELECT zeroblob(2000000) AS n")
-        await second.node.stop()
+        await second.stop()
         second.configure(database={"max_size": "1MiB"})
         await second.start()
         await until_shown(f"node1: {APP}/users holds as much")

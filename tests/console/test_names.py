@@ -9,7 +9,8 @@ import pytest
 from runtime.node.rpc import Rejected
 from runtime.node_names import with_names
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.cluster_world import cluster, until_down, until_named
+from tests.launcher import cluster
+from tests.waits import until_down, until_named
 
 PEER = "12D3KooWBtg3aaRMjxwedh83aGiUkwSxDwUZkzuJcfaqUmo7R3pq"
 
@@ -24,8 +25,8 @@ async def test_F202_a_name_that_two_nodes_have_retires_neither(tmp_path: Path) -
     async with cluster(tmp_path, 2) as (first, second):
         await until_named(first, "node0", "node1")
         with pytest.raises(Rejected, match="nod1 is no known node"):
-            await node_rpc(first.node, "decommission", peer="nod1")
-        await second.node.stop()
+            await node_rpc(first, "decommission", peer="nod1")
+        await second.stop()
         second.configure(node={"name": "node0"})
         await second.start()
         ours, theirs = (f"node0@{one.peer[-8:]}" for one in (first, second))
@@ -33,6 +34,6 @@ async def test_F202_a_name_that_two_nodes_have_retires_neither(tmp_path: Path) -
         await second.killed()
         await until_down(first, second)
         with pytest.raises(Rejected, match=f"2 nodes are called node0: .*{theirs}"):
-            await node_rpc(first.node, "retire", peer="node0")
-        await node_rpc(first.node, "retire", peer=theirs)
+            await node_rpc(first, "retire", peer="node0")
+        await node_rpc(first, "retire", peer=theirs)
         await until_named(first, "node0")

@@ -18,12 +18,13 @@ from playwright.sync_api import Browser, Page, expect
 from runtime import __version__
 from runtime.gateway.api.console import FILES
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.cluster_world import SharedCluster, die, shared_cluster, until_named
+from tests.cluster.actions import die
 from tests.console.browser import chromium, console, expect_column, press, tab_to, visit
 from tests.console.console_world import add_sleepers, until_metrics
-from tests.node.node_world import APP, ELSE, inspected, until_asleep
+from tests.launcher import APP, ELSE, Node, blocking, blocking_cluster
+from tests.waits import inspected, until_asleep, until_named
 
-pytestmark = [pytest.mark.real, pytest.mark.tools, pytest.mark.together]
+pytestmark = [pytest.mark.real, pytest.mark.tools]
 
 PHONE: dict[str, Any] = {"viewport": {"width": 360, "height": 740}, "color_scheme": "dark"}
 SHOP = """
@@ -37,16 +38,16 @@ CREATE VIEW pairs AS SELECT a.id FROM orders AS a, orders AS b, orders AS c"""
 
 @frozen
 class Site:
-    cluster: SharedCluster
+    cluster: list[Node]
     gateway: int = 0
     """The node whose gateway is used."""
 
     @property
     def url(self) -> str:
-        return self.cluster.nodes[self.gateway].node.gateway
+        return self.cluster.nodes[self.gateway].gateway
 
     def rpc(self, do: str, **arguments: Any) -> Any:
-        return self.cluster.run(node_rpc, self.cluster.nodes[0].node, do, **arguments)
+        return self.cluster.run(node_rpc, self.cluster.nodes[0], do, **arguments)
 
     def key(self, scope: str, app: str = APP) -> str:
         return self.rpc("key create", scope=scope, app="" if scope == "operator" else app)["key"]
@@ -76,9 +77,11 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[Site]:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     """One node, on which the database ``shop`` hibernates."""
-    with shared_cluster(tmp_path_factory.mktemp("console"), 1, hibernation_timeout="1h") as shared:
+    with blocking_cluster(
+        tmp_path_factory.mktemp("console"), 1, hibernation_timeout="1h"
+    ) as shared:
         it = Site(shared)
         it.execute("shop", SHOP)
         it.hibernate("shop")
@@ -439,17 +442,17 @@ def test_F201_only_the_consoles_own_files_need_no_key(site: Site) -> None:
 
 @pytest.mark.long
 def test_F496_F497_any_node_reads_without_a_wake_and_a_dead_one_comes_first(
-    browser: Browser, tmp_path: Path, rqlited_path: Path
+    browser: Browser, tmp_path: Path
 ) -> None:
     options: dict[str, Any] = {"hibernation_timeout": "1h", "database": {"replication_factor": 1}}
-    with shared_cluster(tmp_path, **options) as shared:
-        site, key = Site(shared), shared.nodes[0].key
+    with blocking_cluster(tmp_path, **options) as shared:
+        site, key = Site(shared), shared[0].key
         site.execute("users", "CREATE TABLE t (n)")
         site.rpc("fork", app=APP, name="users", fork="copy")
         site.hibernate("users")
-        shared.run(until_asleep, shared.nodes, "copy")
+        blocking(until_asleep, shared, "copy")
         before = site.state("users"), site.state("copy")
-        for number, node in enumerate(shared.nodes):
+        for number, node in enumerate(shared):
             there = Site(shared, number)
             assert there.query(node.key, "users", wake="never").json()["asleep"]
             assert (
@@ -458,29 +461,29 @@ def test_F496_F497_any_node_reads_without_a_wake_and_a_dead_one_comes_first(
         assert (site.state("users"), site.state("copy")) == before
         assert site.query(key, "copy", wake=False).status_code == 200
 
-        shared.run(until_named, shared.nodes[0], "node0", "node1", "node2")
+        blocking(until_named, shared[0], "node0", "node1", "node2")
         with console(browser, site.url, site.key("operator")) as page:
             expect(page.locator(".health")).to_be_visible()
-            shared.run(die, shared.nodes[2])
+            blocking(die, shared[2])
             expect(page.get_by_role("alert")).to_contain_text("node2 is down")
             page.get_by_role("link", name="Show nodes").click()
             rows = page.get_by_role("table", name="Nodes").locator("tbody tr")
             expect(rows.locator("b")).to_have_text(["node2", "node0", "node1"])
             expect(rows.first).to_contain_text("Down")
             expect(rows.last).to_contain_text(__version__)
-            shared.run(shared.nodes[0].node.stop)
+            blocking(shared[0].stop)
             expect(page.locator(".health")).to_have_text("No status")
 
 
 @pytest.mark.long
 def test_R62_R67_five_thousand_databases_are_listed_and_found(
-    browser: Browser, tmp_path: Path, rqlited_path: Path
+    browser: Browser, tmp_path: Path
 ) -> None:
-    with shared_cluster(tmp_path, 1, hibernation_timeout="1h") as shared:
-        site, (node,) = Site(shared), shared.nodes
-        series = len(shared.run(until_metrics, node).samples)
-        shared.run(add_sleepers, node, 5000)
-        metrics = shared.run(until_metrics, node)
+    with blocking_cluster(tmp_path, 1, hibernation_timeout="1h") as shared:
+        site, (node,) = Site(shared), shared
+        series = len(blocking(until_metrics, node).samples)
+        blocking(add_sleepers, node, 5000)
+        metrics = blocking(until_metrics, node)
         assert (metrics("databases"), len(metrics.samples)) == (5000, series)
         with console(browser, site.url, site.key("operator"), **PHONE) as page:
             expect(page.locator(".pager")).to_have_text("1–50 of 5,000")

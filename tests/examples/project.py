@@ -13,7 +13,7 @@ from typing import Final
 
 from attrs import frozen
 
-from tests.node.node_world import APP, World
+from tests.launcher import Node
 from tests.pages.blocks import ROOT, Block
 
 TOOLS: Final = Path(sys.prefix) / "examples"
@@ -24,6 +24,7 @@ GO: Final = {"GOTOOLCHAIN": "local", "GOFLAGS": "-mod=readonly -buildvcs=false"}
 @frozen
 class Project:
     directory: Path
+    app: str
     environment: dict[str, str]
 
     def run(self, script: str, **variables: str) -> str:
@@ -35,7 +36,7 @@ class Project:
 
     def follow(self, block: Block, *, port: str = "3000") -> str:
         """Run a shell block of the guide."""
-        return self.run(block.text.replace("myapp", APP).replace(":3000", f":{port}"))
+        return self.run(block.text.replace("myapp", self.app).replace(":3000", f":{port}"))
 
     @contextmanager
     def start(self, script: str, **variables: str) -> Generator[subprocess.Popen[str]]:
@@ -56,7 +57,7 @@ class Project:
                 process.kill()
 
 
-def project(directory: Path, node: World) -> Project:
+def project(directory: Path, node: Node) -> Project:
     """Its programs use the gateway and the admin key of ``node``."""
     lock = ROOT / "specs/examples/package-lock.json"
     installed = TOOLS / "installed.json"
@@ -69,7 +70,7 @@ def project(directory: Path, node: World) -> Project:
     (directory / "node_modules").symlink_to(TOOLS / "node_modules")
     environment = {
         "PATH": f"{TOOLS}/bin:{sys.prefix}/bin:{os.environ['PATH']}",
-        "TORPOR_URL": node.node.gateway,
+        "TORPOR_URL": node.gateway,
         "TORPOR_KEY": node.key,
         **GO,
         # Or Prisma would download the engine of Prisma Migrate, and both would check for updates.
@@ -77,4 +78,4 @@ def project(directory: Path, node: World) -> Project:
         "CHECKPOINT_DISABLE": "1",
         "npm_config_update_notifier": "false",
     }
-    return Project(directory, os.environ | environment)
+    return Project(directory, node.app, os.environ | environment)

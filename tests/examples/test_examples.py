@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import re
 import sys
-import time
 from collections.abc import AsyncGenerator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
@@ -20,36 +19,25 @@ import mcp
 import pytest
 
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.cluster_world import (
-    SharedCluster,
-    die,
-    shared_cluster,
-    until_heard,
-    until_leader,
-)
+from tests.cluster.actions import die
 from tests.examples.project import Project, project
-from tests.node.node_world import APP, World, inspected, until_asleep
+from tests.launcher import Node, blocking
 from tests.pages.blocks import Block, blocks
-from torpor import Admin, Client, SQLError
+from tests.waits import inspected, until_asleep, until_leader, until_live
+from torpor import Client, SQLError
 
-pytestmark = [pytest.mark.real, pytest.mark.tools, pytest.mark.together]
-
-
-@pytest.fixture(scope="module")
-def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[SharedCluster]:
-    with shared_cluster(tmp_path_factory.mktemp("examples")) as running:
-        yield running
+pytestmark = [pytest.mark.real, pytest.mark.tools]
 
 
 @pytest.fixture
-def here(three: SharedCluster, tmp_path: Path) -> Project:
-    return project(tmp_path, three.nodes[0])
+def here(three: list[Node], tmp_path: Path) -> Project:
+    return project(tmp_path, three[0])
 
 
 @pytest.fixture
-def client(three: SharedCluster) -> Iterator[Client]:
+def client(three: list[Node]) -> Iterator[Client]:
     """Torpor's own client, on another gateway than the examples use."""
-    with Client(APP, [three.nodes[1].node.gateway], three.nodes[1].key) as connected:
+    with Client(three[1].app, [three[1].gateway], three[1].key) as connected:
         yield connected
 
 
@@ -57,8 +45,8 @@ def of_page(name: str) -> list[Block]:
     return [block for block in blocks("example") if block.page.endswith(name)]
 
 
-def url_of(node: World, database: str, scheme: str) -> str:
-    return f"{node.node.gateway.replace('http', scheme, 1)}/db/{database}/"
+def url_of(node: Node, database: str, scheme: str) -> str:
+    return f"{node.gateway.replace('http', scheme, 1)}/db/{database}/"
 
 
 # The pages.
@@ -92,7 +80,7 @@ def test_F143_a_drizzle_service_signs_up_tenants_and_migrates_them(
     )
     journal.write_text(current)
 
-    with here.start(starts.text.replace("myapp", APP).strip(), PORT="0") as service:
+    with here.start(starts.text.replace("myapp", here.app).strip(), PORT="0") as service:
         line = service.stdout.readline()
         assert line.startswith("listening"), service.stderr.read()
         port = line.strip().rpartition(":")[2]
@@ -112,7 +100,7 @@ def test_F143_a_drizzle_service_signs_up_tenants_and_migrates_them(
 
     assert "ALTER COLUMN" in next(here.directory.glob("drizzle/migrations/0001_*.sql")).read_text()
     # Other tests share the application.
-    assert "1 had some" in here.run(migrates.text.replace("myapp/*", f"{APP}/glob*"))
+    assert "1 had some" in here.run(migrates.text.replace("myapp/*", f"{here.app}/glob*"))
 
     assert globex.query("SELECT name, stock FROM products").rows == (("bolt", 7),)
     assert globex.query("SELECT * FROM orders").rows == ((1, 1, 3),)
@@ -151,9 +139,9 @@ def test_F143_the_python_example_runs(here: Project) -> None:
 
 @pytest.mark.parametrize(("scheme", "count"), [("http", 14), ("ws", 12)])
 def test_the_suite_of_libsql_client_go_passes(
-    three: SharedCluster, here: Project, client: Client, scheme: str, count: int
+    three: list[Node], here: Project, client: Client, scheme: str, count: int
 ) -> None:
-    node = three.nodes[0]
+    node = three[0]
     client.database(f"go-{scheme}").create()
     variables = {
         f"LIBSQL_TEST_{scheme.upper()}_DB_URL": url_of(node, f"go-{scheme}", scheme),
@@ -165,9 +153,9 @@ def test_the_suite_of_libsql_client_go_passes(
 
 @pytest.mark.parametrize("scheme", ["http", "ws"])
 def test_libsql_client_gets_the_same_results_as_from_a_local_file(
-    three: SharedCluster, here: Project, scheme: str
+    three: list[Node], here: Project, scheme: str
 ) -> None:
-    url = url_of(three.nodes[0], f"same-{scheme}", scheme)
+    url = url_of(three[0], f"same-{scheme}", scheme)
     expected = json.loads(here.run("node differential.mjs file:oracle.db"))
     assert expected["sizes 2"] == 20_000
     assert json.loads(here.run(f"node differential.mjs {url} $TORPOR_KEY")) == expected
@@ -189,28 +177,13 @@ def test_an_embedded_replica_gets_an_error_that_says_why(here: Project) -> None:
 def test_R91_tursos_platform_client_manages_databases_and_tokens(
     here: Project, client: Client
 ) -> None:
-    here.run("node platform.mjs", TORPOR_APP=APP)
+    here.run("node platform.mjs", TORPOR_APP=here.app)
     assert client.database("platform-template").query("SELECT name FROM users").scalar() == "Ada"
 
 
-@pytest.fixture(scope="module")
-def key(three: SharedCluster) -> str:
-    """One that every gateway accepts. Those in a node's settings are only its own."""
-    first = three.nodes[0]
-    with Admin([first.node.gateway], first.key) as admin:
-        made = admin.create_key(scope="write").key
-    deadline = time.monotonic() + 30
-    for node in three.nodes:
-        url, headers = f"{node.node.gateway}/v1/database/list", {"Authorization": f"Bearer {made}"}
-        while httpx.get(url, headers=headers, verify=False).is_error:
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
-    return made
-
-
-def increments(three: SharedCluster, key: str, database: str) -> str:
-    gateways = " ".join(node.node.gateway for node in three.nodes)
-    return f"node contention.mjs {database} {key} {gateways}"
+def increments(three: list[Node], database: str) -> str:
+    gateways = " ".join(node.gateway for node in three)
+    return f"node contention.mjs {database} {three[0].key} {gateways}"
 
 
 def logged(client: Client, database: str) -> set[str]:
@@ -223,9 +196,9 @@ def logged(client: Client, database: str) -> set[str]:
 
 
 def test_no_transaction_fails_under_contention_behind_a_round_robin_proxy(
-    three: SharedCluster, key: str, here: Project, client: Client
+    three: list[Node], here: Project, client: Client
 ) -> None:
-    outcome = json.loads(here.run(increments(three, key, "contended")).splitlines()[-1])
+    outcome = json.loads(here.run(increments(three, "contended")).splitlines()[-1])
     assert outcome["failed"] == {}
     assert len(outcome["acknowledged"]) >= 80
     assert logged(client, "contended") == {*outcome["acknowledged"]}
@@ -236,23 +209,21 @@ UNKNOWN = ("SERVER_ERROR", "OUTCOME_UNKNOWN")
 
 
 def test_no_increment_is_lost_or_doubled_when_the_leaders_machine_dies(
-    three: SharedCluster, key: str, here: Project
+    three: list[Node], here: Project
 ) -> None:
-    with here.start(increments(three, key, "failover")) as clients:
+    with here.start(increments(three, "failover")) as clients:
         assert clients.stdout.readline() == "under way\n", clients.stderr.read()
-        leader = three.run(until_leader, three.nodes, "failover")
-        three.run(die, leader)
-        try:
-            output, errors = clients.communicate("")
-        finally:
-            three.run(leader.start)
-            three.run(until_heard, three.nodes)
+        leader = blocking(until_leader, three, "failover")
+        blocking(die, leader)
+        output, errors = clients.communicate("")
+    blocking(leader.start)
+    blocking(until_live, three)
     assert clients.returncode == 0, errors
     outcome = json.loads(output)
     acknowledged, failed = {*outcome["acknowledged"]}, outcome["failed"]
     assert len(acknowledged) >= 16 + 80, failed
     unknown = {name for name, error in failed.items() if error.get("code") in UNKNOWN}
-    with Client(APP, [leader.node.gateway], leader.key) as client:  # it has a new port now
+    with Client(leader.app, [leader.gateway], leader.key) as client:  # it has a new port now
         assert acknowledged <= logged(client, "failover") <= acknowledged | unknown, failed
 
 
@@ -260,11 +231,11 @@ def test_no_increment_is_lost_or_doubled_when_the_leaders_machine_dies(
 
 
 @asynccontextmanager
-async def agent(node: World, *options: str) -> AsyncGenerator[mcp.Client]:
+async def agent(node: Node, *options: str) -> AsyncGenerator[mcp.Client]:
     """Starts the server as the guide's settings say. The key has the scope admin."""
     (block,) = blocks("json")
-    shown = json.loads(block.text.replace("myapp", APP))["mcpServers"]["torpor"]
-    values = {"TORPOR_URL": node.node.gateway, "TORPOR_KEY": node.key}
+    shown = json.loads(block.text.replace("myapp", here.app))["mcpServers"]["torpor"]
+    values = {"TORPOR_URL": node.gateway, "TORPOR_KEY": node.key}
     server = mcp.StdioServerParameters(
         command=str(Path(sys.executable).with_name(shown["command"])),
         args=[*shown["args"], *options],
@@ -287,7 +258,7 @@ async def error(agent: mcp.Client, tool: str, **arguments: Any) -> str:
 
 
 def test_F143_by_default_an_agent_can_only_read_and_wakes_nothing(
-    three: SharedCluster, client: Client
+    three: list[Node], client: Client
 ) -> None:
     table = "CREATE TABLE t (n, at DEFAULT CURRENT_TIMESTAMP)"
     for name in ("read-me", "read-too"):
@@ -304,11 +275,11 @@ def test_F143_by_default_an_agent_can_only_read_and_wakes_nothing(
     ]
 
     async def story() -> None:
-        node = three.nodes[2]
+        node = three[2]
         for name in ("read-me", "read-too"):
-            await node_rpc(node.node, "sleep", app=APP, name=name)
-        asleep = await until_asleep(three.nodes, "read-me", sealed=True)
-        await until_asleep(three.nodes, "read-too", sealed=True)
+            await node_rpc(node, "sleep", app=node.app, name=name)
+        asleep = await until_asleep(three, "read-me", sealed=True)
+        await until_asleep(three, "read-too", sealed=True)
         async with agent(node) as reader:
             tools = (await reader.list_tools()).tools
             assert {tool.name: tool.annotations.read_only_hint for tool in tools} == dict.fromkeys(
@@ -351,19 +322,19 @@ def test_F143_by_default_an_agent_can_only_read_and_wakes_nothing(
         # A later, ordinary read wakes its database after the same delay that the agent's would have.
         async with node.client() as http:
             await http.post("/v1/database/query", json={"database": "read-too", "sql": "SELECT 1"})
-        await until_leader(three.nodes, "read-too")
+        await until_leader(three, "read-too")
         view = await inspected(node, "read-me")
         assert (view["phase"], view["epoch"]) == ("hibernating", asleep["epoch"])
 
-    three.run(story)
+    blocking(story)
     assert client.list(prefix="read-") == ("read-me", "read-too")
 
 
 def test_an_agent_creates_writes_and_drops_if_it_is_allowed_to(
-    three: SharedCluster, client: Client
+    three: list[Node], client: Client
 ) -> None:
     async def story() -> None:
-        async with agent(three.nodes[1], "--allow-writes") as writer:
+        async with agent(three[1], "--allow-writes") as writer:
             await result(writer, "create_database", database="scratch")
             assert await result(writer, "schema", database="scratch") == []
             await result(writer, "execute", database="scratch", sql="CREATE TABLE t (name UNIQUE)")
@@ -384,17 +355,17 @@ def test_an_agent_creates_writes_and_drops_if_it_is_allowed_to(
             for state in ({"database": "tried"}, {"database": "scratch", "at": "safe"}):
                 found = await result(writer, "query", sql="SELECT * FROM t", **state)
                 assert found["rows"] == [["007"]]
-        async with agent(three.nodes[1], "--allow-restore") as restorer:
+        async with agent(three[1], "--allow-restore") as restorer:
             (mistake,) = (await result(restorer, "history", database="scratch", grep="delete"))[
                 "entries"
             ]
             await result(
                 restorer, "restore_database", database="scratch", before=mistake["position"]
             )
-        assert await three.nodes[0].rows("scratch", "SELECT * FROM t") == [{"name": "007"}]
-        async with agent(three.nodes[1], "--allow-drop") as dropper:
+        assert await three[0].rows("scratch", "SELECT * FROM t") == [{"name": "007"}]
+        async with agent(three[1], "--allow-drop") as dropper:
             assert "Unknown tool" in await error(dropper, "execute", **insert)
             await result(dropper, "drop_database", database="scratch")
 
-    three.run(story)
+    blocking(story)
     assert client.list(prefix="scratch") == ()

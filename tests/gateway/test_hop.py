@@ -36,7 +36,7 @@ from tests.gateway.gateway_world import (
 )
 from tests.gateway.pair_world import USERS, certificate, exchange, nobody, pair
 from tests.gateway.proxy import proxied
-from tests.node import node_world
+from tests.launcher import single_node
 from tests.ports import free_port
 
 pytestmark = pytest.mark.real
@@ -214,7 +214,7 @@ async def test_F93_a_real_node_takes_queries_of_no_gateway_that_nobody_has_signe
     """Not even with a certificate that the cluster's secret vouches for: no heartbeat has named
     it."""
     port = free_port()
-    async with node_world.world(tmp_path, gateway={"internal_listen": f"127.0.0.1:{port}"}) as node:
+    async with single_node(tmp_path, gateway={"internal_listen": f"127.0.0.1:{port}"}) as node:
         await node.execute("orders", "CREATE TABLE t (n)")
         secret = identity.load(node.data).secret
         unsigned = certificate(tmp_path, "unsigned", secret)

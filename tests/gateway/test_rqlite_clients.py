@@ -22,8 +22,8 @@ from pyrqlite.exceptions import Error as PyrqliteError
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.cluster_world import cluster
-from tests.node.node_world import APP, ELSE, World, until_asleep
+from tests.launcher import APP, ELSE, Node, cluster
+from tests.waits import until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")]
 
@@ -33,7 +33,7 @@ T = TypeVar("T")
 class Listener:
     """Where one node serves clients of rqlite."""
 
-    def __init__(self, node: World, url: str) -> None:
+    def __init__(self, node: Node, url: str) -> None:
         self.node = node
         self.host, self.port = urlsplit(url).hostname or "", urlsplit(url).port or 0
         self.url = url
@@ -43,7 +43,7 @@ class Listener:
 @asynccontextmanager
 async def listeners(directory: Path, **settings: Any) -> AsyncGenerator[list[Listener]]:
     async with cluster(directory, gateway={"rqlite_listen": "127.0.0.1:0"}, **settings) as nodes:
-        yield [Listener(node, (await node_rpc(node.node, "status"))["rqlite"]) for node in nodes]
+        yield [Listener(node, (await node_rpc(node, "status"))["rqlite"]) for node in nodes]
 
 
 async def blocking(call: Callable[..., T], *args: Any) -> T:
@@ -169,7 +169,7 @@ async def test_F85_F86_F89_F93_what_rqlites_form_may_not_do(tmp_path: Path) -> N
         member, other = found[0], found[1]
         async with client(member) as here:
             await here.post("/db/execute", json=["CREATE TABLE t (a, b BLOB)"])
-        hosting = [one for one in found if one.node.rqliteds(f"{APP}_users")]
+        hosting = [one for one in found if one.rqliteds(f"{APP}_users")]
         assert len(hosting) == 1
         member, other = hosting[0], next(one for one in found if one is not hosting[0])
         for at in (member, other):

@@ -15,8 +15,8 @@ import pytest
 import trio
 
 from runtime.machine.directories import matching
-from tests.cluster.cluster_world import cluster, members
-from tests.node.node_world import World, action, event, outcome, until_asleep, world
+from tests.launcher import Node, action, cluster, event, outcome, single_node
+from tests.waits import members, until_asleep
 
 pytestmark = pytest.mark.real
 
@@ -26,7 +26,7 @@ STATE = (
 )
 
 
-async def filled(w: World, rows: int = ROWS) -> None:
+async def filled(w: Node, rows: int = ROWS) -> None:
     await w.execute(
         "users",
         "CREATE TABLE t (id INTEGER PRIMARY KEY, gen INTEGER, pad BLOB, at DATETIME, yes BOOLEAN)",
@@ -48,7 +48,7 @@ async def query(client: httpx.AsyncClient, sql: str, **members: Any) -> dict[str
 
 
 async def test_P34_a_sleeping_database_answers_without_waking(tmp_path: Path) -> None:
-    async with world(tmp_path, hibernation_timeout="2s") as w:
+    async with single_node(tmp_path, hibernation_timeout="2s") as w:
         await filled(w, 100)
         acknowledged = time.monotonic()
         await until_asleep([w], sealed=True)
@@ -87,7 +87,7 @@ async def test_P34_a_sleeping_database_answers_without_waking(tmp_path: Path) ->
 async def test_F53_an_age_that_is_not_known_is_refused(tmp_path: Path) -> None:
     """A node that was started since does not know it; and a file that somebody has written to is
     not the seal's."""
-    async with world(tmp_path, hibernation_timeout="400ms") as w:
+    async with single_node(tmp_path, hibernation_timeout="400ms") as w:
         await filled(w, 10)
         await until_asleep([w], sealed=True)
         await w.killed()
@@ -161,7 +161,7 @@ async def test_F53_it_wakes_again_and_again_under_its_readers(tmp_path: Path) ->
                 ]
                 assert max(known) <= state["most"], (known, answer)
 
-    async with world(tmp_path, hibernation_timeout="300ms", gateway={"workers": 2}) as w:
+    async with single_node(tmp_path, hibernation_timeout="300ms", gateway={"workers": 2}) as w:
         await filled(w)
         acknowledged[0] = time.monotonic()
         for change in range(1, 13):

@@ -15,10 +15,9 @@ import trio
 from runtime.gateway.api.examples import PASTED
 from runtime.spawned_cluster import node_rpc
 from tests.cli.command import answer, torpor
-from tests.cluster.cluster_world import cluster
 from tests.gateway.gateway_world import kind_of, post
 from tests.gateway.transactions_world import Tx
-from tests.node.node_world import APP, World, world
+from tests.launcher import APP, Node, cluster, single_node
 from torpor import dbapi
 
 pytestmark = pytest.mark.real
@@ -54,13 +53,13 @@ async def listed(client: httpx.AsyncClient) -> list[str]:
     return (await client.get("/v1/database/list")).json()["databases"]
 
 
-async def as_rqlite(node: World, database: str, key: str, sql: str) -> int:
-    url = (await node_rpc(node.node, "status"))["rqlite"]
+async def as_rqlite(node: Node, database: str, key: str, sql: str) -> int:
+    url = (await node_rpc(node, "status"))["rqlite"]
     async with httpx.AsyncClient(auth=(database, key), timeout=40, verify=False) as client:
         return (await client.post(f"{url}/db/request", json=[sql])).status_code
 
 
-async def new_key(nodes: list[World], *options: str) -> str:
+async def new_key(nodes: list[Node], *options: str) -> str:
     """As ``KEY=$(torpor key create …)`` gets it, once all nodes know it."""
     command = [sys.executable, "-m", "runtime.cli.torpor", "--data-dir", str(nodes[0].data)]
     done = await trio.run_process(
@@ -85,7 +84,7 @@ async def _examples_work(client: httpx.AsyncClient) -> None:
         assert answers[name].json()["items"] == [{"id": 1, "text": "Hello"}]
 
 
-async def _reads_create_nothing(node: World, client: httpx.AsyncClient, token: str) -> None:
+async def _reads_create_nothing(node: Node, client: httpx.AsyncClient, token: str) -> None:
     for name in ("typo", "docs-example"):  # the second one was dropped
         made_up = Tx(client, f"{token.rpartition('.')[0]}.{name}")
         for refused in (
@@ -103,7 +102,7 @@ async def _reads_create_nothing(node: World, client: httpx.AsyncClient, token: s
         assert name not in await listed(client)
 
 
-async def _a_key_opens_only_its_own(node: World, key: str, token: str) -> None:
+async def _a_key_opens_only_its_own(node: Node, key: str, token: str) -> None:
     async with node.client(app="tenant") as client:
         assert (await post(client, "sql", database="t-1", sql=CREATE)).is_success
         read = await post(client, "sql", database="t-1", sql="SELECT count(*) AS n FROM t")
@@ -162,7 +161,7 @@ async def test_R22_R23_R24_R25_examples_typos_and_keys_of_tenants(tmp_path: Path
 
 
 async def test_R23_where_creation_is_explicit_it_needs_an_admin(tmp_path: Path) -> None:
-    async with world(
+    async with single_node(
         tmp_path, database={"create": "explicit"}, gateway={"rqlite_listen": "127.0.0.1:0"}
     ) as node:
         key = await new_key([node])
@@ -173,9 +172,7 @@ async def test_R23_where_creation_is_explicit_it_needs_an_admin(tmp_path: Path) 
             }
             assert refused == {"no-such-database"}
             assert await as_rqlite(node, "users", key, CREATE) == 404
-            connection = dbapi.connect(
-                app=APP, database="users", key=key, peers=[node.node.gateway]
-            )
+            connection = dbapi.connect(app=APP, database="users", key=key, peers=[node.gateway])
             with closing(connection), pytest.raises(dbapi.OperationalError, match="torpor create"):
                 await trio.to_thread.run_sync(connection.cursor().execute, CREATE)
             assert await listed(client) == []

@@ -41,7 +41,7 @@ def harness(*arguments: object, path: str = os.environ["PATH"]) -> subprocess.Co
 @pytest.mark.real
 @pytest.mark.slow
 @pytest.mark.timeout(TIMEOUT)
-def test_F133_answers_fit_together_while_machines_fail(rqlited_path: Path, tmp_path: Path) -> None:
+def test_F133_answers_fit_together_while_machines_fail(tmp_path: Path) -> None:
     if not unshare("--net", "--mount"):
         pytest.skip("this machine gives no process namespaces of its own")
     run = harness("chaos", "--minutes", 0.5, "--seed", CHAOS_SEED, "--directory", tmp_path / "run")
@@ -60,7 +60,7 @@ def test_F133_answers_fit_together_while_machines_fail(rqlited_path: Path, tmp_p
 @pytest.mark.slow
 @pytest.mark.timeout(TIMEOUT)
 @pytest.mark.long
-def test_no_row_is_lost_or_doubled_in_a_round_of_endure(rqlited_path: Path, tmp_path: Path) -> None:
+def test_no_row_is_lost_or_doubled_in_a_round_of_endure(tmp_path: Path) -> None:
     run = harness("endure", "--rounds", 1, "--seed", ENDURE_SEED, "--directory", tmp_path / "run")
     assert run.returncode == 0, run.stdout + run.stderr
     assert "rows compared" in run.stdout
@@ -68,7 +68,7 @@ def test_no_row_is_lost_or_doubled_in_a_round_of_endure(rqlited_path: Path, tmp_
 
 @pytest.mark.real
 @pytest.mark.long
-def test_ctrl_c_ends_all_that_was_started(rqlited_path: Path, tmp_path: Path) -> None:
+def test_ctrl_c_ends_all_that_was_started(tmp_path: Path) -> None:
     environment = os.environ | {"TMPDIR": str(tmp_path)}
     with subprocess.Popen(
         [*HARNESS, "endure"], cwd=ROOT, env=environment, stdout=subprocess.PIPE, text=True

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import secrets
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, TypeVar
@@ -18,9 +18,10 @@ from runtime.history.directory import History, log_writes
 from runtime.history.errors import Gap
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.rqlited.snapshot_files import snapshot_index
-from tests.cluster.cluster_world import SharedCluster, die, shared_cluster
-from tests.node.node_world import APP
+from tests.cluster.actions import die
+from tests.launcher import Node, blocking
 from tests.sql.database import Database, Problem, Step, contents, plain, query
+from tests.waits import until
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -51,25 +52,11 @@ STEPS: list[Step] = [
 ]
 
 
-@pytest.fixture(scope="module")
-def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[SharedCluster]:
-    with shared_cluster(tmp_path_factory.mktemp("history"), logging={"level": "info"}) as running:
-        yield running
-
-
 @pytest.fixture
-def db(three: SharedCluster) -> Iterator[Database]:
-    with closing(Database(three.nodes, f"d{secrets.token_hex(4)}")) as database:
+def db(three: list[Node]) -> Iterator[Database]:
+    with closing(Database(three, f"d{secrets.token_hex(4)}")) as database:
         database.must("database/create")
         yield database
-
-
-def until(found: Callable[[], T]) -> T:
-    deadline = time.monotonic() + 40
-    while not (result := found()):
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-    return result
 
 
 def replicas(db: Database) -> list[tuple[ReplicaFiles, History]]:
@@ -77,7 +64,10 @@ def replicas(db: Database) -> list[tuple[ReplicaFiles, History]]:
     places = [Directories(file.parents[3]) for file in db.files()]
     incarnation = db.files()[0].parents[1].name
     return [
-        (one.replica(f"{APP}_{db.name}", incarnation), History(one.histories / incarnation))
+        (
+            one.replica(f"{db.nodes[0].app}_{db.name}", incarnation),
+            History(one.histories / incarnation),
+        )
         for one in places
     ]
 
@@ -134,7 +124,7 @@ def test_H3_F405_each_position_has_what_sqlite_had(db: Database, tmp_path: Path)
 
 @pytest.mark.long
 def test_H2_a_cut_log_is_archived_and_a_member_that_missed_it_fetches_its_gap(
-    three: SharedCluster, db: Database, tmp_path: Path
+    three: list[Node], db: Database, tmp_path: Path
 ) -> None:
     def write_until_cut(members: list[tuple[ReplicaFiles, History]]) -> None:
         """A snapshot keeps only the last few of such large entries."""
@@ -145,8 +135,8 @@ def test_H2_a_cut_log_is_archived_and_a_member_that_missed_it_fetches_its_gap(
 
     db.run("CREATE TABLE t (b)")
     *others, away = replicas(db)
-    three.run(die, three.nodes[-1])
-    with closing(Database(three.nodes[:-1], db.name)) as db:
+    blocking(die, three[-1])
+    with closing(Database(three[:-1], db.name)) as db:
         for _ in range(2):
             write_until_cut(others)
         files, history = others[0]
@@ -154,7 +144,7 @@ def test_H2_a_cut_log_is_archived_and_a_member_that_missed_it_fetches_its_gap(
             next(log_writes(files, 3, 4))
         missed = snapshot_index(files)
         until(lambda: history.timeline().covers(1, 1, missed))
-        three.run(three.nodes[-1].start)
+        blocking(three[-1].start)
         until(lambda: snapshot_index(away[0]) >= missed)
         write_until_cut([away])
     until(lambda: away[1].timeline().covers(1, 1, missed))

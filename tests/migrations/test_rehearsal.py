@@ -9,10 +9,11 @@ from typing import Any
 import pytest
 
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.cluster_world import die, shared_cluster, until_leader
+from tests.cluster.actions import die
+from tests.launcher import APP, blocking, blocking_cluster
 from tests.migrations.sandbox import FOLDERS, files_of
-from tests.node.node_world import APP, until_asleep
 from tests.sql.database import Database
+from tests.waits import until_asleep, until_leader
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -23,8 +24,8 @@ NO_EMAIL = "INSERT INTO users VALUES (7, NULL)"
 def test_F462_each_database_is_rehearsed_on_its_current_rows_and_none_wakes(tmp_path: Path) -> None:
     files = files_of(FOLDERS / "drizzle")
     files["0002_trigger.sql"] += f";\nSELECT '{'x' * 600_000}'"  # it travels in two pieces
-    with shared_cluster(tmp_path) as three:
-        nodes = three.nodes
+    with blocking_cluster(tmp_path) as three:
+        nodes = three
 
         def run(name: str, *texts: str) -> list[Any]:
             with closing(Database(nodes, name)) as database:
@@ -34,7 +35,7 @@ def test_F462_each_database_is_rehearsed_on_its_current_rows_and_none_wakes(tmp_
             asked = {"app": APP, "match": "t-*", "files": files}
             with closing(Database([nodes[node]], "")) as admin:
                 reply = admin.http.post(
-                    f"{nodes[node].node.gateway}/v1/admin/migration/check",
+                    f"{nodes[node].gateway}/v1/admin/migration/check",
                     json=asked,
                     headers={"X-API-Key": nodes[node].key},
                 )
@@ -47,8 +48,8 @@ def test_F462_each_database_is_rehearsed_on_its_current_rows_and_none_wakes(tmp_
 
         first = (FOLDERS / "drizzle.first.sql").read_text()
         run("t-sealed", first, ROWS, NO_EMAIL, "CREATE INDEX mine ON orders (cents)")
-        three.run(node_rpc, nodes[0].node, "sleep", app=APP, name="t-sealed")
-        sealed = three.run(until_asleep, nodes, "t-sealed", sealed=True)
+        blocking(node_rpc, nodes[0], "sleep", app=APP, name="t-sealed")
+        sealed = blocking(until_asleep, nodes, "t-sealed", sealed=True)
         with closing(Database(nodes, "t-sealed")) as source:
             source.must("database/fork", name="t-fork")
         run("t-awake", first, ROWS)
@@ -60,11 +61,11 @@ def test_F462_each_database_is_rehearsed_on_its_current_rows_and_none_wakes(tmp_
 
         run("t-awake", NO_EMAIL)
         assert [*check(1)[1]] == ["t-awake", "t-fork", "t-sealed"]
-        leader = three.run(until_leader, nodes, "t-awake")
-        three.run(die, leader)
+        leader = blocking(until_leader, nodes, "t-awake")
+        blocking(die, leader)
         nodes = [node for node in nodes if node is not leader]
         assert check()[1] == failures | {"t-awake": failures["t-fork"]}
 
-        assert three.run(until_asleep, nodes, "t-sealed")["epoch"] == sealed["epoch"]
+        assert blocking(until_asleep, nodes, "t-sealed")["epoch"] == sealed["epoch"]
         assert not any(node.rqliteds(f"{APP}_t-fork") for node in nodes)
         assert run("t-awake", "SELECT name FROM sqlite_schema WHERE name GLOB '_torpor*'") == []

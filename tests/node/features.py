@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.node.node_world import World
+from tests.launcher import Node
 
 SCRIPT = """
 CREATE TABLE parent (id INTEGER PRIMARY KEY);
@@ -21,7 +21,7 @@ PRAGMA user_version = 7;
 NEAREST = "SELECT rowid FROM vectors WHERE embedding MATCH '[17.2,0]' AND k = 2"
 
 
-async def create(node: World, database: str) -> None:
+async def create(node: Node, database: str) -> None:
     await node.execute(database, SCRIPT)
     async with node.client() as client:
         body = {"database": database, "foreign_keys": False}
@@ -29,7 +29,7 @@ async def create(node: World, database: str) -> None:
     assert reply.status_code == 200, reply.text
 
 
-async def check(node: World, database: str) -> None:
+async def check(node: Node, database: str) -> None:
     """It has what :func:`create` has made, and all of it can be written. This changes it."""
     assert await node.rows(database, "PRAGMA foreign_keys") == [{"foreign_keys": 0}]
     assert await node.rows(database, "PRAGMA user_version") == [{"user_version": 7}]

@@ -17,14 +17,15 @@ from runtime.machine.directories import Directories
 from runtime.rqlited import credentials
 from tests.cli.command import answer, torpor
 from tests.gateway.tls_world import Authority
+from tests.launcher import Node, event, single_node
 from tests.node.command import node
-from tests.node.node_world import World, event, until_asleep, world
 from tests.rqlited.rqlited_world import confinement_status
+from tests.waits import until_asleep
 
 pytestmark = pytest.mark.real
 
 
-async def replaced(w: World, before: set[int]) -> set[int]:
+async def replaced(w: Node, before: set[int]) -> set[int]:
     """Waits until the workers of before are gone; those that are there then."""
     with trio.fail_after(30):
         while before & (now := {worker.pid for worker in w.workers()}):  # noqa: ASYNC110  what an operator can see
@@ -37,8 +38,8 @@ async def test_new_workers_by_command_and_by_SIGHUP_over_TLS_with_a_database_in_
 ) -> None:
     certificate, key = Authority().pair().write(tmp_path)
     tls = {"tls_certificate": str(certificate), "tls_key": str(key), "workers": 2}
-    async with world(tmp_path, gateway={"listen": "127.0.0.1:0"} | tls) as w:
-        assert w.node.gateway.startswith("https://127.0.0.1:")
+    async with single_node(tmp_path, gateway={"listen": "127.0.0.1:0"} | tls) as w:
+        assert w.gateway.startswith("https://127.0.0.1:")
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")
         first = {worker.pid for worker in w.workers()}
         code, text = await torpor(w, "gateway", "restart")
@@ -49,7 +50,7 @@ async def test_new_workers_by_command_and_by_SIGHUP_over_TLS_with_a_database_in_
         await w.execute("orders", "INSERT INTO t VALUES (1)")
         second = await replaced(w, first)
         assert len(second) == 2
-        os.kill(w.node.pid, signal.SIGHUP)
+        os.kill(w.pid, signal.SIGHUP)
         third = await replaced(w, second)
         assert len(third) == 2
         assert await w.rows("orders", "SELECT n FROM t") == [{"n": 1}]
@@ -81,12 +82,12 @@ async def test_R60_requests_are_logged_where_the_node_s_log_goes_also_by_new_wor
                 await trio.sleep(0.05)
 
     logging = {"level": "info", "format": "json", "file": str(file), "access": True}
-    async with world(tmp_path, logging=logging, gateway={"workers": 2}) as w:
+    async with single_node(tmp_path, logging=logging, gateway={"workers": 2}) as w:
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")
         lines = await logged("/v1/database/exec", 1)
         assert {"request", "database created"} <= {line["event"] for line in lines}
         before = {worker.pid for worker in w.workers()}
-        os.kill(w.node.pid, signal.SIGHUP)
+        os.kill(w.pid, signal.SIGHUP)
         await replaced(w, before)
         for _ in range(20):
             await w.rows("orders", "SELECT n FROM t")
@@ -118,7 +119,7 @@ async def test_F85_a_node_confines_its_rqlited_by_default_and_not_when_that_is_s
     for confine in ("auto", "off"):
         directory = tmp_path / confine
         directory.mkdir()
-        async with world(directory, rqlite={"heartbeat_timeout": "60ms", "confine": confine}) as w:
+        async with single_node(directory, rqlite={"confine": confine}) as w:
             await w.execute("orders", "CREATE TABLE t (n INTEGER)")
             (rqlited,) = w.rqliteds()
             status = await trio.Path(f"/proc/{rqlited.pid}/status").read_text()
@@ -128,7 +129,7 @@ async def test_F85_a_node_confines_its_rqlited_by_default_and_not_when_that_is_s
 async def test_F126_the_password_of_a_database_is_in_no_log_recording_or_command_line(
     tmp_path: Path,
 ) -> None:
-    async with world(tmp_path, hibernation_timeout="2s") as w:
+    async with single_node(tmp_path, hibernation_timeout="2s") as w:
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")
         (place,) = Directories(w.data).replicas()
         password = credentials.password_of(place)
@@ -138,7 +139,7 @@ async def test_F126_the_password_of_a_database_is_in_no_log_recording_or_command
             assert not [text for text in told if password in text or shown in text]
         await until_asleep([w], "orders")
         assert await w.rows("orders", "SELECT n FROM t") == []
-        await w.node.stop()
+        await w.stop()
         said = json.dumps(w.lines)
         assert password not in said
         assert shown not in said

@@ -14,12 +14,13 @@ import httpx
 import pytest
 
 from runtime.rqlited.binary import VARIABLE, find_binary
-from tests.node.node_world import World, event, inspected, outcome, until_asleep, world
+from tests.launcher import Node, event, outcome, single_node
+from tests.waits import inspected, until_asleep
 
 pytestmark = pytest.mark.real
 
 
-async def asleep_with_a_row(w: World) -> dict[str, int]:
+async def asleep_with_a_row(w: Node) -> dict[str, int]:
     """A sleeping database ``orders`` with one row; gives its ports."""
     await w.execute("orders", "CREATE TABLE t (n INT)")
     await w.execute("orders", "INSERT INTO t VALUES (7)")
@@ -32,7 +33,7 @@ async def asleep_with_a_row(w: World) -> dict[str, int]:
 async def test_F47_R47_a_wake_finds_other_ports_when_another_process_has_its_own(
     tmp_path: Path, stolen: tuple[str, ...]
 ) -> None:
-    async with world(tmp_path, hibernation_timeout="300ms") as w:
+    async with single_node(tmp_path, hibernation_timeout="300ms") as w:
         ports = await asleep_with_a_row(w)
         with ExitStack() as squatters:
             for kind in stolen:
@@ -61,7 +62,7 @@ async def test_F47_R47_a_wake_finds_other_ports_when_another_process_has_its_own
 async def test_F60_a_dead_rqlited_is_noticed_and_started_again_without_a_request(
     tmp_path: Path,
 ) -> None:
-    async with world(tmp_path) as w:
+    async with single_node(tmp_path) as w:
         await w.execute("orders", "CREATE TABLE t (n INT)")
         await w.execute("orders", "INSERT INTO t VALUES (7)")
         (process,) = w.rqliteds()
@@ -77,7 +78,7 @@ async def test_F60_a_dead_rqlited_is_noticed_and_started_again_without_a_request
 
 
 async def test_F134_F492_an_rqlited_ends_with_its_node(tmp_path: Path) -> None:
-    async with world(tmp_path) as w:
+    async with single_node(tmp_path) as w:
         await w.execute("orders", "CREATE TABLE t (n INT)")
         await w.execute("orders", "INSERT INTO t VALUES (1)")
         (process,) = w.rqliteds()
@@ -95,7 +96,7 @@ async def test_F9_a_vanished_binary_fails_the_first_write_with_its_cause_until_i
     binary.parent.mkdir()
     shutil.copy2(find_binary().path, binary)
     monkeypatch.setenv(VARIABLE, str(binary))
-    async with world(tmp_path) as w:
+    async with single_node(tmp_path) as w:
         binary.rename(binary.with_name("away"))
         reply = await w.post("exec", "orders", "CREATE TABLE t (n INT)")
         assert reply.status_code == 503
@@ -111,7 +112,7 @@ async def test_F9_a_vanished_binary_fails_the_first_write_with_its_cause_until_i
 async def test_F54_P54_a_wiped_sleeper_never_comes_back_as_an_empty_database(
     tmp_path: Path,
 ) -> None:
-    async with world(tmp_path, hibernation_timeout="300ms") as w:
+    async with single_node(tmp_path, hibernation_timeout="300ms") as w:
         await asleep_with_a_row(w)
         (incarnation,) = (w.data / "shop_orders").iterdir()
         shutil.rmtree(incarnation / "rqlite")
@@ -125,7 +126,7 @@ async def test_F54_P54_a_wiped_sleeper_never_comes_back_as_an_empty_database(
 async def test_F110_data_that_another_major_wrote_is_reported_by_status_and_other_databases_serve(
     tmp_path: Path,
 ) -> None:
-    async with world(tmp_path, hibernation_timeout="300ms") as w:
+    async with single_node(tmp_path, hibernation_timeout="300ms") as w:
         await asleep_with_a_row(w)
         (incarnation,) = (w.data / "shop_orders").iterdir()
         left = incarnation / "rqlite" / "wsnapshots"
@@ -142,7 +143,9 @@ async def test_F110_data_that_another_major_wrote_is_reported_by_status_and_othe
 async def test_R43_F46_data_that_cannot_be_opened_ends_the_wake_with_its_cause(
     tmp_path: Path,
 ) -> None:
-    async with world(tmp_path, hibernation_timeout="300ms", gateway={"wake_timeout": "4s"}) as w:
+    async with single_node(
+        tmp_path, hibernation_timeout="300ms", gateway={"wake_timeout": "4s"}
+    ) as w:
         await asleep_with_a_row(w)
         (incarnation,) = (w.data / "shop_orders").iterdir()
         good = (incarnation / "rqlite" / "raft.db").read_bytes()
@@ -158,15 +161,14 @@ async def test_R43_F46_data_that_cannot_be_opened_ends_the_wake_with_its_cause(
 async def test_P1_a_node_whose_store_cannot_be_written_ends_at_once_and_leaves_nothing(
     tmp_path: Path,
 ) -> None:
-    async with world(tmp_path) as w:
+    async with single_node(tmp_path, logging={"level": "error"}) as w:
         await w.execute("orders", "CREATE TABLE t (n INT)")
         await w.execute("orders", "INSERT INTO t VALUES (7)")
-        resource.prlimit(
-            w.node.pid, resource.RLIMIT_FSIZE, (0, 0)
-        )  # no file of its may grow any more: a full disk
+        # As on a full disk, the store cannot grow. The log is small enough for the error.
+        resource.prlimit(w.pid, resource.RLIMIT_FSIZE, (4096, 4096))
         with pytest.raises(httpx.HTTPError):
             await w.execute("another", "CREATE TABLE t (n INT)")
-        assert await w.node.process.wait() == 1
+        assert await w.process.wait() == 1
         said = await w.until(event("not a log line"))
         assert said["text"].startswith("torpor: the store cannot be written")
         assert w.leftovers() == []

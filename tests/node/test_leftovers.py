@@ -11,14 +11,14 @@ import trio
 
 from runtime.machine.directories import Directories
 from tests.cli.command import torpor
-from tests.node.node_world import APP, World, world
+from tests.launcher import APP, Node, single_node
 
 pytestmark = pytest.mark.real
 
 OTHER = "ffff-7-00ff"
 
 
-def copied(w: World) -> Path:
+def copied(w: Node) -> Path:
     """Somebody has copied the data of the only database, as that of another one."""
     (place,) = Directories(w.data).replicas()
     other = place.path.with_name(OTHER)
@@ -29,10 +29,10 @@ def copied(w: World) -> Path:
 
 
 async def test_F80_R51_what_no_node_knows_stays_until_an_operator_drops_it(tmp_path: Path) -> None:
-    async with world(tmp_path, hibernation_timeout="1h") as w:
+    async with single_node(tmp_path, hibernation_timeout="1h") as w:
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")
         await w.execute("orders", "INSERT INTO t VALUES (1), (2)")
-        await w.node.stop()
+        await w.stop()
         other = copied(w)
         await w.start()
         command, shown = f"torpor drop {APP}/orders --incarnation {OTHER}", ""

@@ -9,15 +9,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.node.node_world import (
-    action,
-    event,
-    listening,
-    open_files_below,
-    outcome,
-    until_asleep,
-    world,
-)
+from tests.launcher import action, event, outcome, single_node
+from tests.waits import listening, open_files_below, until_asleep
 
 pytestmark = pytest.mark.real
 
@@ -25,7 +18,7 @@ pytestmark = pytest.mark.real
 async def test_R1_R4_R5_R41_R42_R43_first_access_creates_idleness_sleeps_and_the_next_query_wakes(
     tmp_path: Path,
 ) -> None:
-    async with world(tmp_path, hibernation_timeout="2s") as w:
+    async with single_node(tmp_path, hibernation_timeout="2s") as w:
         assert await w.execute("orders", "CREATE TABLE t (id INTEGER PRIMARY KEY, n INT)") == {
             "rows_affected": 0,
             "last_insert_id": 0,
@@ -72,7 +65,7 @@ async def test_R1_R4_R5_R41_R42_R43_first_access_creates_idleness_sleeps_and_the
 async def test_R4_R5_ten_sleeps_and_wakes_under_writes_keep_every_acknowledged_row(
     tmp_path: Path,
 ) -> None:
-    async with world(tmp_path, hibernation_timeout="300ms") as w:
+    async with single_node(tmp_path, hibernation_timeout="300ms") as w:
         await w.execute("orders", "CREATE TABLE t (n INT)")
         n = 0
         for sleeps in range(1, 11):
@@ -92,13 +85,13 @@ async def test_R4_R5_ten_sleeps_and_wakes_under_writes_keep_every_acknowledged_r
 async def test_F24_a_restarted_node_finds_the_active_and_the_sleeping_database(
     tmp_path: Path,
 ) -> None:
-    async with world(tmp_path, hibernation_timeout="2s") as w:
+    async with single_node(tmp_path, hibernation_timeout="2s") as w:
         await w.execute("sleepy", "CREATE TABLE t (n INT)")
         await w.execute("sleepy", "INSERT INTO t VALUES (1)")
         await until_asleep([w], "sleepy")
         await w.execute("busy", "CREATE TABLE t (n INT)")
         await w.execute("busy", "INSERT INTO t VALUES (2)")
-        assert await w.node.stop() == 0
+        assert await w.stop() == 0
         at = len(w.lines)
         await w.start()
         results = await w.until(event("reconciliation results"), since=at)
@@ -113,17 +106,17 @@ async def test_F24_a_restarted_node_finds_the_active_and_the_sleeping_database(
 async def test_a_stop_ends_children_and_leaves_nothing(
     tmp_path: Path, number: signal.Signals
 ) -> None:
-    async with world(tmp_path) as w:
+    async with single_node(tmp_path) as w:
         await w.execute("a", "CREATE TABLE t (n INT)")
         await w.execute("b", "CREATE TABLE t (n INT)")
         assert len(w.rqliteds()) == 2
-        assert w.node.status()["pid"] == w.node.pid
-        assert w.node.status()["gateway"] == w.node.gateway
-        w.node.process.send_signal(number)
+        assert w.status()["pid"] == w.pid
+        assert w.status()["gateway"] == w.gateway
+        w.process.send_signal(number)
         with trio.fail_after(10):  # what is promised is 5 s; this machine may be busy
-            assert await w.node.process.wait() == 0
+            assert await w.process.wait() == 0
         assert w.leftovers() == []
-        assert w.node.status() == {}
+        assert w.status() == {}
         assert open_files_below(w.data) == []
 
 
@@ -132,7 +125,7 @@ async def test_a_query_in_flight_is_answered_before_the_node_ends(tmp_path: Path
         "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 300000) "
         "SELECT count(*) AS n FROM c"
     )
-    async with world(tmp_path, hibernation_timeout="1s") as w:
+    async with single_node(tmp_path, hibernation_timeout="1s") as w:
         await w.execute("a", "CREATE TABLE t (n)")
         await until_asleep([w], "a")
         since = len(w.lines)
@@ -144,24 +137,24 @@ async def test_a_query_in_flight_is_answered_before_the_node_ends(tmp_path: Path
             nursery.start_soon(run_queries)
             # The first use of a gate is reported at once.
             await w.until(outcome("Used", in_flight=1), since=since)
-            w.node.process.terminate()
-        assert await w.node.process.wait() == 0
+            w.process.terminate()
+        assert await w.process.wait() == 0
 
 
 async def test_a_second_signal_hurries(tmp_path: Path) -> None:
-    async with world(tmp_path) as w:
+    async with single_node(tmp_path) as w:
         await w.execute("a", "CREATE TABLE t (n INT)")
-        w.node.process.send_signal(signal.SIGINT)
-        w.node.process.send_signal(signal.SIGTERM)
+        w.process.send_signal(signal.SIGINT)
+        w.process.send_signal(signal.SIGTERM)
         with trio.fail_after(10):
-            assert await w.node.process.wait() == 0
+            assert await w.process.wait() == 0
         assert w.leftovers() == []
 
 
 async def test_R40_too_few_nodes_are_reported_with_numbers_and_leave_nothing(
     tmp_path: Path,
 ) -> None:
-    async with world(tmp_path, database={"replication_factor": 3}) as w:
+    async with single_node(tmp_path, database={"replication_factor": 3}) as w:
         reply = await w.post("exec", "orders", "CREATE TABLE t (n INT)")
         assert reply.status_code == 503
         assert "insufficient nodes responded: got 1, need 3" in reply.json()["detail"]

@@ -10,7 +10,7 @@ import trio
 from runtime.node import control, execute
 from tests.cli.command import answer, torpor
 from tests.console.console_world import add_sleepers
-from tests.node.node_world import World, world
+from tests.launcher import Node, single_node
 from torpor import AsyncClient, Client
 
 NAMES = sorted(f"d{number}" for number in range(execute.NAMES_PAGE + 10))
@@ -18,7 +18,7 @@ D10 = [name for name in NAMES if name.startswith("d10")]
 assert len(NAMES) > 2 * control.PAGE
 
 
-async def over_http(w: World) -> None:
+async def over_http(w: Node) -> None:
     async with w.client(app="old") as client:
 
         async def listed(**parameters: str | int) -> dict[str, object]:
@@ -38,18 +38,18 @@ async def over_http(w: World) -> None:
         assert reply.json() == {"databases": ["d99"], "next_cursor": "d99"}
 
 
-async def with_the_clients(w: World) -> None:
+async def with_the_clients(w: Node) -> None:
     def blocking() -> None:
-        with Client("old", [w.node.gateway], w.keys["old"]) as client:
+        with Client("old", [w.gateway], w.keys["old"]) as client:
             assert client.list() == tuple(NAMES)
             assert client.list(prefix="d10", cursor=D10[0], limit=2) == tuple(D10[1:3])
 
     await trio.to_thread.run_sync(blocking)
-    async with AsyncClient("old", [w.node.gateway], w.keys["old"]) as client:
+    async with AsyncClient("old", [w.gateway], w.keys["old"]) as client:
         assert await client.list(prefix="d10", cursor=D10[0], limit=2) == tuple(D10[1:3])
 
 
-async def as_an_operator(w: World) -> None:
+async def as_an_operator(w: Node) -> None:
     async def listed(*options: str) -> list[str]:
         return [one["name"] for one in await answer(w, "databases", *options)]
 
@@ -66,7 +66,7 @@ async def as_an_operator(w: World) -> None:
 @pytest.mark.real
 @pytest.mark.slow
 async def test_R35_R64_listings_take_a_prefix_a_cursor_and_a_limit(tmp_path: Path) -> None:
-    async with world(tmp_path) as w:
+    async with single_node(tmp_path) as w:
         for name, pattern in (("old", "*"), ("narrow", "*99")):
             made = await answer(w, "key", "create", "--app", "old", "--database", pattern)
             w.keys[name] = made["key"]

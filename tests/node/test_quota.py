@@ -11,8 +11,9 @@ from runtime.gateway.node_side.settings import worker_config
 from runtime.settings.load import load
 from tests.cli.command import answer, torpor
 from tests.gateway.gateway_world import kind_of
+from tests.launcher import APP, ELSE, POLL_INTERVAL, single_node
 from tests.node.filling import INSERT, TABLE, until
-from tests.node.node_world import APP, ELSE, LOOK, until_asleep, world
+from tests.waits import until_asleep
 
 pytestmark = pytest.mark.real
 
@@ -20,7 +21,7 @@ MIB = 1 << 20
 
 
 async def test_F144_who_is_full_deletes_rows_and_can_write_again(tmp_path: Path) -> None:
-    async with world(tmp_path, database={"max_size": "2MiB"}, hibernation_timeout="1s") as w:
+    async with single_node(tmp_path, database={"max_size": "2MiB"}, hibernation_timeout="1s") as w:
         await w.execute("users", TABLE)
         assert await until(w, "users", INSERT, "quota-reached") >= 20
         await w.execute("users", TABLE, app=ELSE)
@@ -46,13 +47,13 @@ def test_F144_no_file_is_imported_that_is_larger_than_a_database_may_be() -> Non
 
 async def test_F144_sleeping_databases_of_an_application_count_too(tmp_path: Path) -> None:
     limits = {"max_size": "0B", "max_size_per_app": "3MiB"}
-    async with world(tmp_path, database=limits, hibernation_timeout="300ms") as w:
+    async with single_node(tmp_path, database=limits, hibernation_timeout="300ms") as w:
         for database in ("one", "two"):
             await w.execute(database, TABLE)
             for _ in range(13):
                 await w.execute(database, INSERT)
             await until_asleep([w], database)
-        await w.node.stop()
+        await w.stop()
         await w.start()  # nothing has run since
         await w.execute("three", TABLE)
         await until(w, "three", INSERT, "quota-reached")
@@ -66,7 +67,7 @@ async def test_F186_who_fills_and_drops_databases_again_and_again_does_not_fill_
     tmp_path: Path,
 ) -> None:
     limits = {"max_size": "0B", "max_size_per_app": "3MiB"}
-    async with world(tmp_path, database=limits, hibernation_timeout="1h") as w:
+    async with single_node(tmp_path, database=limits, hibernation_timeout="1h") as w:
         await w.execute("theirs", TABLE, app=ELSE)
         assert (await torpor(w, "drop", f"{ELSE}/theirs", "--yes"))[0] == 0
         for number in range(5):
@@ -76,7 +77,7 @@ async def test_F186_who_fills_and_drops_databases_again_and_again_does_not_fill_
             assert (await torpor(w, "drop", f"{APP}/mine", "--yes"))[0] == 0
         with trio.fail_after(20):
             while len(kept := await answer(w, "dropped", "--app", APP)) > 2:  # noqa: ASYNC110
-                await trio.sleep(LOOK)
+                await trio.sleep(POLL_INTERVAL)
         assert len(await answer(w, "dropped", "--app", ELSE)) == 1
         assert len([*w.data.glob(".history/*")]) == len(kept) + 1
         await answer(w, "undrop", f"{APP}/mine", "--incarnation", kept[0]["incarnation"])

@@ -28,7 +28,7 @@ from runtime.node.driver import Driver, EngineFailed
 from runtime.node.recorder import LAST_FLUSH, PAUSE, Recorder
 from runtime.node.store import Store
 from runtime.transport import identity
-from tests.node.node_world import action, event, world
+from tests.launcher import action, event, single_node
 from tests.protocol.rules.nodes.bench import replica_rows
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -362,7 +362,7 @@ async def test_R65_no_secret_is_in_a_recording_and_a_killed_node_leaves_one_that
     tmp_path: Path,
 ) -> None:
     statement, argument = "SELECT 'statement-9c1f' AS said", "argument-7b2e"
-    async with world(tmp_path, hibernation_timeout="300ms") as it:
+    async with single_node(tmp_path, hibernation_timeout="300ms") as it:
         await it.execute("users", "CREATE TABLE t (secret TEXT)")
         await it.execute("users", "INSERT INTO t VALUES (?)", [argument])
         await it.rows("users", statement)
@@ -390,6 +390,6 @@ async def test_R65_no_secret_is_in_a_recording_and_a_killed_node_leaves_one_that
 
 @pytest.mark.real
 async def test_a_node_may_go_without(tmp_path: Path) -> None:
-    async with world(tmp_path, recorder={"enabled": False}) as it:
+    async with single_node(tmp_path, recorder={"enabled": False}) as it:
         await it.execute("users", "CREATE TABLE t (n INTEGER)")
     assert not (it.data / "recorder").exists()

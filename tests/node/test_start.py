@@ -23,8 +23,8 @@ from runtime.node.store import FILE, Store
 from runtime.rqlited.binary import VARIABLE
 from runtime.spawned import sections, spawned, write_settings
 from runtime.transport.identity import DIRECTORY, KEY, SECRET
+from tests.launcher import single_node
 from tests.node.command import node
-from tests.node.node_world import world
 
 
 @pytest.fixture
@@ -188,9 +188,9 @@ def test_R61_an_unwritable_data_directory_is_reported(config: Path) -> None:
 async def test_P60_F61_of_a_running_node_a_second_one_and_a_second_founding_are_refused(
     tmp_path: Path, taken: int
 ) -> None:
-    async with world(tmp_path) as w:
-        refused(node(w.config), f"pid {w.node.pid}", "in use")
-        assert await w.node.stop() == 0
+    async with single_node(tmp_path) as w:
+        refused(node(w.config), f"pid {w.pid}", "in use")
+        assert await w.stop() == 0
         refused(node(w.config, "--found"), "founded", "already")
         for name in ("gateway.listen", "gateway.internal_listen"):
             refused(node(w.config, "--set", f"{name}=127.0.0.1:{taken}"), str(taken), name)
@@ -215,17 +215,17 @@ async def test_P60_F61_of_a_running_node_a_second_one_and_a_second_founding_are_
 async def test_P60_keys_of_another_node_are_refused(tmp_path: Path) -> None:
     (tmp_path / "one").mkdir()
     (tmp_path / "two").mkdir()
-    async with world(tmp_path / "one") as one, world(tmp_path / "two") as two:
-        assert await one.node.stop() == 0
-        assert await two.node.stop() == 0
+    async with single_node(tmp_path / "one") as one, single_node(tmp_path / "two") as two:
+        assert await one.stop() == 0
+        assert await two.stop() == 0
         (one.data / DIRECTORY / KEY).write_bytes((two.data / DIRECTORY / KEY).read_bytes())
         refused(node(one.config), "belongs to peer")
 
 
 @pytest.mark.real
 async def test_a_row_that_cannot_be_read_is_not_guessed_at(tmp_path: Path) -> None:
-    async with world(tmp_path) as w:
-        assert await w.node.stop() == 0
+    async with single_node(tmp_path) as w:
+        assert await w.stop() == 0
         db = sqlite3.connect(w.data / FILE)
         db.execute("INSERT INTO rows VALUES ('record/x', x'ff00ff')")
         db.commit()

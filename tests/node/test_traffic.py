@@ -13,7 +13,8 @@ import trio
 from runtime.machine.directories import Directories
 from runtime.rqlited import credentials
 from runtime.rqlited.http import RqliteHttp
-from tests.node.node_world import Line, Seen, World, action, event, outcome, until_asleep, world
+from tests.launcher import Line, Node, Seen, action, event, outcome, single_node
+from tests.waits import until_asleep
 
 pytestmark = pytest.mark.real
 
@@ -22,7 +23,7 @@ pytestmark = pytest.mark.real
 async def test_F51_a_thousand_queries_on_a_sleeping_database_cause_one_wake(
     tmp_path: Path, wake: bool | None
 ) -> None:
-    async with world(tmp_path, hibernation_timeout="300ms", logging={"level": "info"}) as w:
+    async with single_node(tmp_path, hibernation_timeout="300ms", logging={"level": "info"}) as w:
         await w.execute("orders", "CREATE TABLE t (n INT)")
         await w.execute("orders", "INSERT INTO t VALUES (1)")
         await until_asleep([w], "orders")
@@ -43,10 +44,10 @@ async def test_F51_a_thousand_queries_on_a_sleeping_database_cause_one_wake(
         assert w.count(event("wakeup request received"), since=at) <= 1 + sleeps
 
 
-async def _query_on_own_connection(w: World, database: str, sql: str, wake: bool | None) -> Any:
+async def _query_on_own_connection(w: Node, database: str, sql: str, wake: bool | None) -> Any:
     """The answer to a query on a connection of its own. A client of httpx goes through all its
     connections for each request, which takes half a minute with a thousand of them."""
-    host, port = w.node.gateway.removeprefix("http://").split(":")
+    host, port = w.gateway.removeprefix("http://").split(":")
     body = json.dumps({"database": database, "sql": sql, "wake": wake})
     head = (
         f"POST /v1/database/query HTTP/1.1\r\nHost: {host}\r\nAuthorization: Bearer {w.key}\r\n"
@@ -60,7 +61,7 @@ async def _query_on_own_connection(w: World, database: str, sql: str, wake: bool
 
 
 async def test_F40_direct_connections_to_rqlite_keep_it_awake(tmp_path: Path) -> None:
-    async with world(tmp_path, hibernation_timeout="2s") as w:
+    async with single_node(tmp_path, hibernation_timeout="2s") as w:
         await w.execute("orders", "CREATE TABLE t (n INT)")
         port = (await w.until(event("instance started")))["http_port"]
         samples = outcome("Probed", ok=True)
@@ -76,7 +77,7 @@ async def test_F40_direct_connections_to_rqlite_keep_it_awake(tmp_path: Path) ->
 
 
 async def test_R4_a_timeout_of_zero_means_never(tmp_path: Path) -> None:
-    async with world(tmp_path, hibernation_timeout="0") as w:
+    async with single_node(tmp_path, hibernation_timeout="0") as w:
         await w.execute("orders", "CREATE TABLE t (n INT)")
         await w.until(event("instance started"))
         assert w.count(action("Probe")) == 0
@@ -96,7 +97,7 @@ async def test_F41_queries_during_the_whole_way_into_sleep_are_answered(tmp_path
         "hibernated": event("hibernated"),
     }
     moments = {"gate": closing} | {moment: _after(closing, step) for moment, step in steps.items()}
-    async with world(tmp_path, hibernation_timeout="300ms") as w:
+    async with single_node(tmp_path, hibernation_timeout="300ms") as w:
         await w.execute("orders", "CREATE TABLE t (moment TEXT)")
         for moment, seen in moments.items():
             await _write_at(w, moment, seen)
@@ -119,7 +120,7 @@ def _after(first: Seen, then: Seen) -> Seen:
     return seen
 
 
-async def _write_at(w: World, moment: str, seen: Seen) -> None:
+async def _write_at(w: Node, moment: str, seen: Seen) -> None:
     reached = trio.Event()
     w.trap(seen, reached.set)
     # The trap is set: from here it falls asleep past it, also when it slept already while this
@@ -131,7 +132,7 @@ async def _write_at(w: World, moment: str, seen: Seen) -> None:
 
 
 async def test_F49_F61_as_many_databases_as_may_be_awake_and_no_more(tmp_path: Path) -> None:
-    async with world(tmp_path, database={"max_databases": 2}) as w:
+    async with single_node(tmp_path, database={"max_databases": 2}) as w:
         await w.execute("a", "CREATE TABLE t (n INT)")
         await w.execute("b", "CREATE TABLE t (n INT)")
         for name in "cab":  # each waits until another one can be evicted

@@ -18,7 +18,7 @@ import trio
 from attrs import define, field
 
 from runtime.spawned import SpawnedNode
-from tests.node.node_world import LOOK
+from tests.launcher import POLL_INTERVAL
 from tests.pages.blocks import ROOT, Block
 from tests.ports import free_port
 
@@ -142,7 +142,7 @@ async def _printed(file: Path, until: str) -> str:
     said = ""
     with trio.move_on_after(START_WITHIN):
         while until not in said or not said.endswith("\n"):
-            await trio.sleep(LOOK)
+            await trio.sleep(POLL_INTERVAL)
             said = await trio.Path(file).read_text("utf-8")
         return said
     raise AssertionError(f"the node does not serve:\n{said}")

@@ -16,8 +16,7 @@ from runtime.rqlited import credentials
 from runtime.rqlited.monitors import stuck as rqlited_stuck
 from runtime.rqlited.monitors.stuck import StuckMonitor
 from tests.cli.command import answer, torpor
-from tests.node.node_world import APP, event
-from tests.node.node_world import world as node_world
+from tests.launcher import APP, event, single_node
 from tests.rqlited.rqlited_world import INCARNATION, Run, world
 
 pytestmark = pytest.mark.real
@@ -140,7 +139,7 @@ async def test_F90_a_write_that_ends_after_all_is_reported_no_more(tmp_path: Pat
 @pytest.mark.slow
 @pytest.mark.long
 async def test_F90_the_status_of_a_node_names_the_database(tmp_path: Path) -> None:
-    async with node_world(tmp_path) as w, trio.open_nursery() as nursery:
+    async with single_node(tmp_path) as w, trio.open_nursery() as nursery:
         for database in ("orders", "stock"):
             await w.execute(database, "CREATE TABLE t (n)")
         (orders,) = await answer(w, "inspect", f"{APP}/orders")

@@ -19,7 +19,7 @@ import httpx
 
 from runtime.gateway.session.connection import load_vector_search
 from runtime.gateway.sql.lexer import quoted
-from tests.node.node_world import APP, World
+from tests.launcher import Node
 
 Step = str | tuple[str, Any]
 """A statement, alone or with its arguments."""
@@ -60,7 +60,7 @@ def rows_of(result: dict[str, Any]) -> list[tuple[Any, ...]]:
 class Database:
     """Its requests go to the gateways of all nodes in turn."""
 
-    def __init__(self, nodes: Sequence[World], name: str, key: str = "") -> None:
+    def __init__(self, nodes: Sequence[Node], name: str, key: str = "") -> None:
         self.nodes, self.name, self.key = nodes, name, key
         self._round_robin = itertools.cycle(nodes)
         self.http = httpx.Client(timeout=200, verify=False)
@@ -72,7 +72,7 @@ class Database:
         named = body if "transaction" in body else {"database": self.name} | body
         node = next(self._round_robin)
         headers = {"Authorization": f"Bearer {self.key or node.key}"} | (headers or {})
-        return self.http.post(f"{node.node.gateway}/v1/{path}", json=named, headers=headers)
+        return self.http.post(f"{node.gateway}/v1/{path}", json=named, headers=headers)
 
     def must(self, path: str, headers: dict[str, str] | None = None, **body: Any) -> dict[str, Any]:
         """The response. Raises :class:`Problem`."""
@@ -92,7 +92,7 @@ class Database:
 
     def files(self) -> list[Path]:
         """The database file of each member."""
-        pattern = f"{APP}_{self.name}/*/rqlite/db.sqlite"
+        pattern = f"{self.nodes[0].app}_{self.name}/*/rqlite/db.sqlite"
         return [file for node in self.nodes for file in node.data.glob(pattern)]
 
     def replicas(self) -> list[dict[str, Any]]:

@@ -74,7 +74,7 @@ class Stream:
         node = next(self._nodes)
         headers["Authorization"] = f"Bearer {self._key}"
         content = body if isinstance(body, bytes) else json.dumps(body)
-        return self._http.post(f"{node.node.gateway}{path}", content=content, headers=headers)
+        return self._http.post(f"{node.gateway}{path}", content=content, headers=headers)
 
     def send(self, *requests: Json) -> httpx.Response:
         body = {"baton": self.baton, "requests": requests}

@@ -19,8 +19,7 @@ import psutil
 import pytest
 from attrs import define
 
-from tests.cluster.cluster_world import SharedCluster, until_leader
-from tests.node.node_world import APP
+from tests.launcher import Node, blocking
 from tests.sql.database import (
     Database,
     Problem,
@@ -31,6 +30,7 @@ from tests.sql.database import (
     query,
     rows_of,
 )
+from tests.waits import until_leader
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -125,10 +125,10 @@ def batch(db: Database, one: Transaction, key: bool) -> None:
 
 
 def client(
-    three: SharedCluster, name: str, seed: int, done: list[Transaction], stop: threading.Event
+    three: list[Node], name: str, seed: int, done: list[Transaction], stop: threading.Event
 ) -> None:
     random = Random(seed)
-    with closing(Database(three.nodes, name)) as db:
+    with closing(Database(three, name)) as db:
         while not stop.is_set():
             id_ = secrets.token_hex(8)
             steps = [statement(random) for _ in range(random.randint(1, 4))]
@@ -151,7 +151,7 @@ def by_sqlite(connection: Any, step: Step) -> Any:
 
 
 def test_committed_transactions_replay_in_order_while_leaders_fail(
-    three: SharedCluster, db: Database
+    three: list[Node], db: Database
 ) -> None:
     db.run(SCHEMA)
     done: list[Transaction] = []
@@ -172,8 +172,12 @@ def test_committed_transactions_replay_in_order_while_leaders_fail(
         try:
             for fault in range(FAULTS):
                 until_progress()
-                leader = three.run(until_leader, three.nodes, db.name)
-                victims = leader.rqliteds(f"{APP}_{db.name}") if fault % 3 < 2 else leader.workers()
+                leader = blocking(until_leader, three, db.name)
+                victims = (
+                    leader.rqliteds(f"{leader.app}_{db.name}")
+                    if fault % 3 < 2
+                    else leader.workers()
+                )
                 for victim in victims:
                     with suppress(psutil.NoSuchProcess):
                         if fault % 3 == 1:

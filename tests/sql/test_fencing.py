@@ -18,40 +18,40 @@ import trio
 from runtime.machine.directories import Directories
 from runtime.rqlited import raft
 from runtime.rqlited.tls import server_name
-from tests.cluster.cluster_world import SharedCluster, shared_cluster, until_leader
-from tests.node.node_world import APP, Line, World, event
+from tests.launcher import APP, Line, Node, blocking, blocking_cluster, event
 from tests.sql.database import Database, Problem, Session
 from tests.sql.hrana import Stream
+from tests.waits import until_leader
 
 pytestmark = pytest.mark.real
 
 INCREMENT = "UPDATE counter SET n = n + 1"
 COUNT = "SELECT n FROM counter"
 
-Counter = Callable[[str], tuple[Database, World, Database]]
+Counter = Callable[[str], tuple[Database, Node, Database]]
 
 
 @pytest.fixture(scope="module")
-def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[SharedCluster]:
+def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("PYTHONPATH", str(Path(__file__).with_name("ablations")), prepend=os.pathsep)
-        with shared_cluster(tmp_path_factory.mktemp("fencing")) as running:
+        with blocking_cluster(tmp_path_factory.mktemp("fencing")) as running:
             yield running
 
 
 @pytest.fixture
-def counter(three: SharedCluster) -> Iterator[Counter]:
+def counter(three: list[Node]) -> Iterator[Counter]:
     """Makes a counter at 0. Gives its database through the leader's gateway, the leader, and the
     database through the other gateways."""
     made: list[Database] = []
 
-    def make(name: str) -> tuple[Database, World, Database]:
-        made.append(Database(three.nodes, name))
+    def make(name: str) -> tuple[Database, Node, Database]:
+        made.append(Database(three, name))
         made[0].run("CREATE TABLE counter (n)", "INSERT INTO counter VALUES (0)")
         made[0].replicas()
-        leader = three.run(until_leader, three.nodes, name)
+        leader = blocking(until_leader, three, name)
         made.append(Database([leader], name))
-        made.append(Database([node for node in three.nodes if node is not leader], name))
+        made.append(Database([node for node in three if node is not leader], name))
         return made[1], leader, made[2]
 
     yield make
@@ -61,12 +61,12 @@ def counter(three: SharedCluster) -> Iterator[Counter]:
 
 
 @contextmanager
-def deposed(three: SharedCluster, leader: World, name: str) -> Generator[None]:
+def deposed(three: list[Node], leader: Node, name: str) -> Generator[None]:
     """The leader's rqlited is frozen, and the other gateways have found its successor."""
     (process,) = leader.rqliteds(f"{APP}_{name}")
     process.suspend()
     try:
-        for other in (node for node in three.nodes if node is not leader):
+        for other in (node for node in three if node is not leader):
             with closing(Database([other], name)) as database:
                 database.must("database/query", sql=COUNT, consistency="strong")
         yield
@@ -74,7 +74,7 @@ def deposed(three: SharedCluster, leader: World, name: str) -> Generator[None]:
         process.resume()
 
 
-async def elect(node: World, name: str) -> None:
+async def elect(node: Node, name: str) -> None:
     """Make this member the leader, by Raft's TimeoutNow."""
     (files,) = [one for one in Directories(node.data).replicas() if one.name == f"{APP}_{name}"]
     arguments = node.rqliteds(files.name)[0].cmdline()
@@ -98,9 +98,9 @@ async def elect(node: World, name: str) -> None:
                 await node.until(leads, since=since)
 
 
-def miss_a_batch(three: SharedCluster, name: str, node: World) -> None:
+def miss_a_batch(three: list[Node], name: str, node: Node) -> None:
     """Undo the last increment on one member, as if its disk had been full."""
-    with closing(Database(three.nodes, name)) as database:
+    with closing(Database(three, name)) as database:
         database.replicas()
     (file,) = [file for file in database.files() if file.is_relative_to(node.data)]
     with closing(apsw.Connection(str(file))) as connection:
@@ -111,7 +111,7 @@ def miss_a_batch(three: SharedCluster, name: str, node: World) -> None:
 
 @pytest.mark.parametrize("name", ["fence", "without-fence"])
 def test_rule_6_a_replaced_writer_cannot_commit(
-    three: SharedCluster, counter: Counter, name: str
+    three: list[Node], counter: Counter, name: str
 ) -> None:
     old, leader, others = counter(name)
     session = Session(old)
@@ -119,7 +119,7 @@ def test_rule_6_a_replaced_writer_cannot_commit(
     with deposed(three, leader, name):
         others.run(INCREMENT)
     old.must("database/query", sql=COUNT, consistency="strong")
-    with closing(Database(three.nodes, name)) as everywhere:
+    with closing(Database(three, name)) as everywhere:
         everywhere.replicas()  # now the old leader follows, and passes the batch on
     try:
         session.run("COMMIT")
@@ -136,7 +136,7 @@ def test_rule_6_a_replaced_writer_cannot_commit(
 
 
 def test_F464_a_member_that_has_missed_a_batch_applies_later_ones_and_is_not_read(
-    three: SharedCluster, counter: Counter
+    three: list[Node], counter: Counter
 ) -> None:
     database, _, others = counter("token")
     database.run(INCREMENT)
@@ -152,7 +152,7 @@ def test_F464_a_member_that_has_missed_a_batch_applies_later_ones_and_is_not_rea
 
 @pytest.mark.parametrize("name", ["position", "without-position"])
 def test_rule_7_a_stand_in_waits_until_its_replica_has_its_own_batches(
-    three: SharedCluster, counter: Counter, name: str
+    three: list[Node], counter: Counter, name: str
 ) -> None:
     """The leader's gateway cannot be reached, and its rqlited goes on leading."""
     _, leader, others = counter(name)
@@ -171,17 +171,17 @@ def test_rule_8_a_write_whose_answer_is_lost_happens_once(counter: Counter, name
 
 
 def test_rule_8_a_batch_that_arrives_late_has_no_effect(
-    three: SharedCluster, counter: Counter
+    three: list[Node], counter: Counter
 ) -> None:
     database, leader, _ = counter("late")
     database.run(f"{INCREMENT} /* delay the batch */", INCREMENT)
-    three.run(leader.until, event("delayed batch delivered"))
+    blocking(leader.until, event("delayed batch delivered"))
     assert database.run(COUNT) == [(2,)]
 
 
 @pytest.mark.parametrize("name", ["comparison", "without-comparison"])
 def test_rule_9_a_leader_that_has_missed_a_batch_does_not_write(
-    three: SharedCluster, counter: Counter, name: str
+    three: list[Node], counter: Counter, name: str
 ) -> None:
     database, leader, others = counter(name)
     since = len(leader.lines)
@@ -196,7 +196,7 @@ def test_rule_9_a_leader_that_has_missed_a_batch_does_not_write(
 
 @pytest.mark.parametrize("name", ["read-comparison", "read-without-comparison"])
 def test_F464_a_follower_that_has_missed_the_last_batch_is_not_read_after_its_election(
-    three: SharedCluster, counter: Counter, name: str
+    three: list[Node], counter: Counter, name: str
 ) -> None:
     database, _, others = counter(name)
     stale = others.nodes[0]
@@ -204,13 +204,13 @@ def test_F464_a_follower_that_has_missed_the_last_batch_is_not_read_after_its_el
     miss_a_batch(three, name, stale)
     with closing(Database([stale], name)) as elected:
         assert elected.run(COUNT) == [(1,)]
-        three.run(elect, stale, name)
+        blocking(elect, stale, name)
         assert (elected.run(COUNT) == [(1,)]) == (name == "read-comparison")
 
 
 @pytest.mark.long
 def test_F464_a_new_leader_that_no_member_confirms_does_not_write(
-    three: SharedCluster, counter: Counter
+    three: list[Node], counter: Counter
 ) -> None:
     database, _, others = counter("unanswered")
     stale = others.nodes[0]
@@ -218,14 +218,14 @@ def test_F464_a_new_leader_that_no_member_confirms_does_not_write(
     miss_a_batch(three, "unanswered", stale)
     with closing(Database([stale], "unanswered")) as elected:
         elected.run(COUNT)
-        three.run(elect, stale, "unanswered")
+        blocking(elect, stale, "unanswered")
         with pytest.raises(Problem, match="unavailable"):
             elected.run(INCREMENT)
     assert database.must("database/query", sql=COUNT, consistency="none")["items"] == [{"n": 1}]
 
 
 def test_rule_11_a_leader_that_was_frozen_gives_no_old_rows(
-    three: SharedCluster, counter: Counter
+    three: list[Node], counter: Counter
 ) -> None:
     old, leader, others = counter("frozen")
     assert old.run(COUNT) == [(0,)]
@@ -239,7 +239,7 @@ def test_rule_11_a_leader_that_was_frozen_gives_no_old_rows(
 
 @pytest.mark.parametrize("name", ["serial", "without-serial"])
 def test_a_write_that_the_gateway_retries_for_a_libSQL_client_happens_once(
-    three: SharedCluster, counter: Counter, name: str
+    three: list[Node], counter: Counter, name: str
 ) -> None:
     """Decision 0055. The first attempt has committed, or arrives after the client's next write."""
     _, _, others = counter(name)
@@ -249,7 +249,7 @@ def test_a_write_that_the_gateway_retries_for_a_libSQL_client_happens_once(
         first = stream.run(f"{INCREMENT} /* lose the response */ RETURNING n")
         stream.run(f"{INCREMENT} /* delay the run */")
         stream.run(INCREMENT)
-        three.run(follower.until, event("delayed run delivered"), since=since)
+        blocking(follower.until, event("delayed run delivered"), since=since)
         stream.run("BEGIN")
         stream.run(INCREMENT)
         if name == "serial":

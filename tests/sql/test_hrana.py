@@ -12,7 +12,6 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -20,14 +19,8 @@ from wsproto import events
 
 from runtime.gateway.routing.sandboxes import SESSIONS
 from tests.cli.command import answer
-from tests.cluster.cluster_world import (
-    SharedCluster,
-    die,
-    shared_cluster,
-    until_heard,
-    until_leader,
-)
-from tests.node.node_world import APP, until_asleep
+from tests.cluster.actions import die
+from tests.launcher import APP, Node, blocking, blocking_cluster
 from tests.sql.database import Database, assert_replicas_equal, plain
 from tests.sql.hrana import (
     Failed,
@@ -42,6 +35,7 @@ from tests.sql.hrana import (
     transaction,
     value,
 )
+from tests.waits import until_asleep, until_leader, until_live
 
 pytestmark = pytest.mark.real
 
@@ -51,23 +45,11 @@ AUTOCOMMIT = {"type": "get_autocommit"}
 
 
 @pytest.fixture(scope="module")
-def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[SharedCluster]:
+def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
     gateway = {"domain": "db.example.org", "max_connections": 40, "workers": 1, "max_body": "8MiB"}
     directory = tmp_path_factory.mktemp("hrana")
-    with shared_cluster(directory, hibernation_timeout="3s", gateway=gateway) as running:
+    with blocking_cluster(directory, hibernation_timeout="3s", gateway=gateway) as running:
         yield running
-
-
-@pytest.fixture(scope="module")
-def key(three: SharedCluster) -> str:
-    return new_key(three, "admin")["key"]
-
-
-@pytest.fixture
-def db(db: Database, key: str) -> Database:
-    """A baton is bound to a key, so all gateways have to get the same one."""
-    db.key = key
-    return db
 
 
 def code_of(work: Any, *args: Any, **named: Any) -> str:
@@ -81,10 +63,10 @@ def batches(db: Database) -> int:
     return db.run("SELECT batches FROM sqlite_torpor")[0][0]
 
 
-def new_key(three: SharedCluster, scope: str) -> dict[str, str]:
+def new_key(three: list[Node], scope: str) -> dict[str, str]:
     """A key that every gateway knows."""
-    made = three.run(answer, three.nodes[0], "key", "create", "--app", APP, "--scope", scope)
-    for node in three.nodes:
+    made = blocking(answer, three[0], "key", "create", "--app", APP, "--scope", scope)
+    for node in three:
         with closing(Database([node], "none", made["key"])) as probe:
             while probe.post("database/query", sql="SELECT 1").status_code == 401:
                 pass
@@ -229,7 +211,7 @@ def test_cursors_over_HTTP_and_WebSocket_and_version_1(db: Database) -> None:
     kinds = ["step_begin", *["row"] * 2_500, "step_end", "step_error"]
     assert [one["type"] for one in entries] == kinds
     assert entries[2_500]["row"] == [value(2_500)]
-    with Socket(db.nodes[0].node.gateway, db.name, db.nodes[0].key) as socket:
+    with Socket(db.nodes[0].gateway, db.name, db.nodes[0].key) as socket:
         socket.request({"type": "open_cursor", "cursor_id": 5, "batch": batch})
         fetch = {"type": "fetch_cursor", "cursor_id": 5, "max_count": 1_000}
         pages = [socket.request(fetch) for _ in range(3)]
@@ -355,9 +337,7 @@ def test_after_a_transaction_is_lost_none_of_its_statements_commits_alone(db: Da
     assert unaware.run("SELECT * FROM t") == [["1"]]
 
 
-def test_a_transaction_for_reading_and_a_key_for_reading(
-    three: SharedCluster, db: Database
-) -> None:
+def test_a_transaction_for_reading_and_a_key_for_reading(three: list[Node], db: Database) -> None:
     stream, reader = Stream(db), Stream(db, key=new_key(three, "read")["key"])
     stream.run(TABLE)
     stream.run("BEGIN TRANSACTION READONLY")
@@ -372,7 +352,7 @@ def test_a_transaction_for_reading_and_a_key_for_reading(
 
 def test_a_transaction_waits_when_its_database_has_too_many(db: Database) -> None:
     db.run(TABLE)
-    with Socket(db.nodes[0].node.gateway, db.name, db.key) as socket:
+    with Socket(db.nodes[0].gateway, db.name, db.key) as socket:
         for stream in range(2, 2 + math.ceil(SESSIONS / 3)):  # the share of one database
             socket.request({"type": "open_stream", "stream_id": stream})
             socket.request(execute("BEGIN") | {"stream_id": stream})
@@ -386,7 +366,7 @@ def test_a_transaction_waits_when_its_database_has_too_many(db: Database) -> Non
 # Bad input.
 
 
-def test_a_forged_foreign_or_replayed_baton_is_rejected(three: SharedCluster, db: Database) -> None:
+def test_a_forged_foreign_or_replayed_baton_is_rejected(three: list[Node], db: Database) -> None:
     stream = Stream(db)
     stream.run(TABLE)
     stream.run("BEGIN")
@@ -458,27 +438,27 @@ def test_a_new_name_reads_as_empty_and_its_first_transaction_creates_it(db: Data
 # WebSocket.
 
 
-def test_a_closed_socket_and_a_revoked_key_roll_back(three: SharedCluster, db: Database) -> None:
+def test_a_closed_socket_and_a_revoked_key_roll_back(three: list[Node], db: Database) -> None:
     db.run(TABLE)
     node, made = db.nodes[0], new_key(three, "write")
-    with Socket(node.node.gateway, db.name, node.key) as socket:
+    with Socket(node.gateway, db.name, node.key) as socket:
         socket.run("BEGIN")
         socket.run("INSERT INTO t VALUES (1)")
-    with Socket(node.node.gateway, db.name, made["key"]) as socket:
+    with Socket(node.gateway, db.name, made["key"]) as socket:
         socket.run("BEGIN")
         socket.run("INSERT INTO t VALUES (2)")
-        three.run(answer, node, "key", "revoke", made["id"])
+        blocking(answer, node, "key", "revoke", made["id"])
         with pytest.raises(Failed, match="revoked"):  # noqa: PT012 (the worker learns it soon)
             while True:
                 socket.run("SELECT 1")
         assert socket.receive()["code"] == 1008
-    assert code_of(Socket, node.node.gateway, db.name, made["key"]) == "UNAUTHORIZED"
+    assert code_of(Socket, node.gateway, db.name, made["key"]) == "UNAUTHORIZED"
     db.run("INSERT INTO t VALUES (3)")
     assert db.run("SELECT * FROM t") == [(3,)]
 
 
 def test_requests_on_a_socket_keep_their_order_and_their_stored_texts(db: Database) -> None:
-    with Socket(db.nodes[0].node.gateway, db.name) as socket:
+    with Socket(db.nodes[0].gateway, db.name) as socket:
         socket.send({"type": "hello", "jwt": db.nodes[0].key})
         socket.post({"type": "open_stream"})
         socket.post(execute("CREATE TABLE log (n)"))
@@ -494,7 +474,7 @@ def test_requests_on_a_socket_keep_their_order_and_their_stored_texts(db: Databa
 
 def test_half_a_surrogate_pair_is_replaced_as_in_a_local_file(db: Database) -> None:
     """JavaScript's ``slice`` can cut an emoji in two, and ``JSON.stringify`` escapes the half."""
-    with Socket(db.nodes[0].node.gateway, db.name, db.key) as socket:
+    with Socket(db.nodes[0].gateway, db.name, db.key) as socket:
         for run in (socket.run, Stream(db).run):
             assert run("SELECT ?", "\ud83d😀\ude00 \\ud83d \ud83d") == [
                 ["\ufffd😀\ufffd \\ud83d \ufffd"]
@@ -512,28 +492,28 @@ def test_half_a_surrogate_pair_is_replaced_as_in_a_local_file(db: Database) -> N
     ],
     ids=["not JSON", "unknown request", "binary", "huge", "no frame"],
 )
-def test_a_bad_frame_closes_its_socket(three: SharedCluster, sent: Any, code: int) -> None:
-    node = three.nodes[0]
+def test_a_bad_frame_closes_its_socket(three: list[Node], sent: Any, code: int) -> None:
+    node = three[0]
     with (
-        Socket(node.node.gateway, "none", node.key) as other,
-        Socket(node.node.gateway, "none", node.key) as socket,
+        Socket(node.gateway, "none", node.key) as other,
+        Socket(node.gateway, "none", node.key) as socket,
     ):
         (socket.raw.sendall if isinstance(sent, bytes) else socket.write)(sent)
         assert socket.receive()["code"] == code
         assert other.run("SELECT 1") == [["1"]]
 
 
-def test_idle_sockets_keep_nothing_awake_and_leave_room(three: SharedCluster, db: Database) -> None:
+def test_idle_sockets_keep_nothing_awake_and_leave_room(three: list[Node], db: Database) -> None:
     node, stream = db.nodes[0], Stream(db)
     stream.run(TABLE)
     with ExitStack() as sockets:
         opened = []
         with pytest.raises(Failed, match="too many sockets"):  # noqa: PT012
             while True:
-                opened.append(sockets.enter_context(Socket(node.node.gateway, db.name, node.key)))
+                opened.append(sockets.enter_context(Socket(node.gateway, db.name, node.key)))
                 opened[-1].run("SELECT * FROM t")
-        assert sockets.enter_context(Socket(node.node.gateway, "other", node.key)).run("SELECT 1")
-        three.run(until_asleep, three.nodes, db.name, sealed=True)
+        assert sockets.enter_context(Socket(node.gateway, "other", node.key)).run("SELECT 1")
+        blocking(until_asleep, three, db.name, sealed=True)
         opened[0].run("INSERT INTO t VALUES (1)")
     assert stream.run("SELECT * FROM t") == [["1"]]
 
@@ -541,10 +521,10 @@ def test_idle_sockets_keep_nothing_awake_and_leave_room(three: SharedCluster, db
 # Failover.
 
 
-def test_the_death_of_the_leaders_machine_is_invisible(three: SharedCluster, db: Database) -> None:
+def test_the_death_of_the_leaders_machine_is_invisible(three: list[Node], db: Database) -> None:
     db.run("CREATE TABLE counter AS SELECT 0 AS n")
-    leader = three.run(until_leader, three.nodes, db.name)
-    survivor = next(node for node in three.nodes if node is not leader)
+    leader = blocking(until_leader, three, db.name)
+    survivor = next(node for node in three if node is not leader)
     increment, seen = "UPDATE counter SET n = n + 1 RETURNING n", list[int]()
     begun, dead = threading.Event(), threading.Event()
 
@@ -565,12 +545,12 @@ def test_the_death_of_the_leaders_machine_is_invisible(three: SharedCluster, db:
         with ThreadPoolExecutor(6) as threads:
             clients = [threads.submit(client, number) for number in range(6)]
             begun.wait(60)
-            three.run(die, leader)
+            blocking(die, leader)
             dead.set()
             for one in clients:
                 one.result()
     finally:
-        three.run(leader.start)
-        three.run(until_heard, three.nodes)
+        blocking(leader.start)
+        blocking(until_live, three)
     assert sorted(seen) == [*range(1, len(seen) + 1)]
     assert db.run("SELECT n FROM counter") == [(len(seen),)]

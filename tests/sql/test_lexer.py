@@ -50,7 +50,7 @@ def test_texts_are_split_and_classified_as_by_sqlite(parts: list[tuple[str, str]
 
 
 @pytest.mark.real
-def test_the_functions_that_rqlited_lacks_are_known(tmp_path: Path, rqlited_path: Path) -> None:
+def test_the_functions_that_rqlited_lacks_are_known(tmp_path: Path) -> None:
     scalar = "SELECT DISTINCT name FROM pragma_function_list WHERE type = 's' AND flags & 2048"
     with rqliteds(tmp_path, "one") as running:
         trio.run(running["one"].ready)

@@ -11,9 +11,10 @@ import psutil
 import pytest
 
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.cluster_world import SharedCluster, until_leader
+from tests.launcher import Node, blocking
 from tests.sql.database import Database, Problem, Session, plain, query
 from tests.sql.scripts import ALL, COUNT, FAMILY, REBUILD, ROWS, T
+from tests.waits import until_leader
 
 pytestmark = pytest.mark.real
 
@@ -90,17 +91,17 @@ def test_a_transaction_that_sqlite_has_rolled_back_runs_nothing_more(db: Databas
 
 
 def test_a_commit_may_be_repeated_and_cannot_be_rolled_back(
-    three: SharedCluster, db: Database
+    three: list[Node], db: Database
 ) -> None:
     db.run(T)
     one, session = begin(db, ROWS), Session(db)
     db.must("transaction/commit", **one)
     session.run("BEGIN", ROWS)
     session.run("COMMIT")
-    leader = three.run(until_leader, three.nodes, db.name)
+    leader = blocking(until_leader, three, db.name)
     for forgotten in (False, True):
         if forgotten:
-            three.run(node_rpc, leader.node, "restart-gateway")
+            blocking(node_rpc, leader, "restart-gateway")
         assert db.must("transaction/commit", **one) == {"committed": True}
         assert db.must("transaction/outcome", **one) == {"committed": True}
         assert problem(db.must, "transaction/rollback", **one).type == "already-committed"
@@ -121,18 +122,18 @@ def test_the_outcome_of_a_transaction_is_not_guessed_after_its_database_was_drop
         assert "was dropped" in problem(db.must, "transaction/outcome", **one).detail
 
 
-def test_one_tenant_cannot_take_all_sessions(three: SharedCluster, db: Database) -> None:
+def test_one_tenant_cannot_take_all_sessions(three: list[Node], db: Database) -> None:
     db.run(T)
     held = []
     while (reply := db.post("transaction/step", queries=[ALL])).status_code == 200:
         held.append({"transaction": reply.json()["transaction"]})
     assert Problem(reply.json()).type == "busy"
     assert len(held) > 32
-    leader = three.run(until_leader, three.nodes, db.name)
+    leader = blocking(until_leader, three, db.name)
     for n in range(20):  # until another database has the same leader
-        with closing(Database(three.nodes, f"neighbour-{n}")) as other:
+        with closing(Database(three, f"neighbour-{n}")) as other:
             other.must("transaction/commit", **begin(other, T))
-            same = three.run(until_leader, three.nodes, other.name) is leader
+            same = blocking(until_leader, three, other.name) is leader
             other.post("database/drop")
         if same:
             break
@@ -158,33 +159,31 @@ def test_foreign_keys_can_be_switched_off_for_a_rebuild(db: Database, how: str) 
     assert db.run("DELETE FROM p", CHILDREN) == [(0,)]
 
 
-@pytest.mark.parametrize(
-    "sql",
-    [
-        "PRAGMA foreign_keys = OFF",
-        "DELETE FROM c; PRAGMA main.foreign_keys('no')",
-        "PRAGMA foreign_keys = 0; SELECT 1",
-        "PRAGMA defer_foreign_keys = ON",
-        "PRAGMA case_sensitive_like = ON",
-        "CREATE TEMP TABLE s (a)",
-        "BEGIN",
-        "SAVEPOINT a; DELETE FROM c",
-        "SELECT last_insert_rowid()",
-        "SELECT changes()",
-        "BEGIN; PRAGMA foreign_keys = OFF; DROP TABLE p; COMMIT",
-    ],
-)
-def test_what_would_be_forgotten_is_an_error_and_changes_nothing(
-    family: Database, sql: str
-) -> None:
-    assert problem(family.run, sql).type == "sql-refused"
-    assert family.run(CHILDREN) == [(2,)]
+FORGOTTEN = [
+    "PRAGMA foreign_keys = OFF",
+    "DELETE FROM c; PRAGMA main.foreign_keys('no')",
+    "PRAGMA foreign_keys = 0; SELECT 1",
+    "PRAGMA defer_foreign_keys = ON",
+    "PRAGMA case_sensitive_like = ON",
+    "CREATE TEMP TABLE s (a)",
+    "BEGIN",
+    "SAVEPOINT a; DELETE FROM c",
+    "SELECT last_insert_rowid()",
+    "SELECT changes()",
+    "BEGIN; PRAGMA foreign_keys = OFF; DROP TABLE p; COMMIT",
+]
 
 
-@pytest.fixture(scope="module")
-def family(three: SharedCluster):
+def test_what_would_be_forgotten_is_an_error_and_changes_nothing(family: Database) -> None:
+    for sql in FORGOTTEN:
+        assert problem(family.run, sql).type == "sql-refused", sql
+        assert family.run(CHILDREN) == [(2,)], sql
+
+
+@pytest.fixture
+def family(three: list[Node]):
     """For tests that change nothing."""
-    with closing(Database(three.nodes, "family")) as database:
+    with closing(Database(three, "family")) as database:
         database.run(
             *FAMILY,
             "CREATE VIRTUAL TABLE f USING fts5(a); CREATE VIRTUAL TABLE r USING rtree(id, a, b)",
@@ -242,43 +241,41 @@ def test_the_log_says_where_a_batch_came_from(db: Database) -> None:
 # Bad input.
 
 
-@pytest.mark.parametrize(
-    ("sql", "kind"),
-    [
-        ("ATTACH ':memory:' AS other", "sql-refused"),
-        ("VACUUM INTO 'file'", "sql-refused"),
-        ("SELECT load_extension('x')", "sql-refused"),
-        ("PRAGMA writable_schema = ON", "sql-refused"),
-        ("EXPLAIN PRAGMA foreign_keys = OFF", "sql-refused"),
-        ("SELECT * FROM dbstat", "sql-error"),
-        ("UPDATE f_data SET block = x'00'", "sql-refused"),
-        ("DELETE FROM r_node", "sql-refused"),
-        ("DROP TABLE f_idx", "sql-refused"),
-        ("DELETE FROM e_vector_chunks00", "sql-refused"),
-        ("UPDATE sqlite_torpor SET epoch = 0", "sql-refused"),
-        ("DROP TABLE sqlite_torpor_keys", "sql-refused"),
-        ("CREATE TRIGGER g AFTER DELETE ON c BEGIN DELETE FROM sqlite_torpor; END; DELETE FROM c", "sql-refused"),
-        ("ALTER TABLE c RENAME TO _torpor_c", "sql-refused"),
-        ("CREATE INDEX i ON p (floor(n))", "sql-refused"),
-        ("CREATE TABLE x (d, week AS (strftime('%G-%V', d)) STORED)", "sql-refused"),
-        ("CREATE VIEW v AS SELECT 1_000", "sql-refused"),
-        ("ALTER TABLE p ADD g AS (concat_ws(n, 1))", "sql-refused"),
-        ("CREATE TABLE x (a CHECK (iif(a, 1)))", "sql-refused"),
-        (f"DELETE FROM c; CREATE TABLE x (v, d AS (date(v)) STORED); INSERT INTO x VALUES ({END_OF_DAY})", "sql-refused"),
-        ("CREATE TABLE x (rowid, _rowid_, oid)", "sql-refused"),
-        ("SELECT CAST(x'ff' AS TEXT)", "value-not-exact"),
-        ("DELETE FROM c RETURNING CAST(x'ff' AS TEXT)", "value-not-exact"),
-        (f"DELETE FROM c; {COUNT.format(10_001)} INSERT INTO p(n) SELECT i FROM n RETURNING id", "too-many-rows"),
-        ("UPDATE p SET n = concat_ws(printf('%.*c', 34359739, 'x')" + ", 1" * 126 + ")", "limit-exceeded"),
-        ("UPDATE p SET n = randomblob(40000000)", "limit-exceeded"),
-    ],
-)  # fmt: skip
-def test_a_bad_statement_fails_alone_and_the_next_write_works(
-    family: Database, sql: str, kind: str
-) -> None:
-    assert problem(family.run, sql).type == kind
-    family.run("DROP TRIGGER IF EXISTS g")
-    assert family.run("UPDATE c SET p = p RETURNING id") == [(1,), (2,)]
+BAD_STATEMENTS = [
+    ("ATTACH ':memory:' AS other", "sql-refused"),
+    ("VACUUM INTO 'file'", "sql-refused"),
+    ("SELECT load_extension('x')", "sql-refused"),
+    ("PRAGMA writable_schema = ON", "sql-refused"),
+    ("EXPLAIN PRAGMA foreign_keys = OFF", "sql-refused"),
+    ("SELECT * FROM dbstat", "sql-error"),
+    ("UPDATE f_data SET block = x'00'", "sql-refused"),
+    ("DELETE FROM r_node", "sql-refused"),
+    ("DROP TABLE f_idx", "sql-refused"),
+    ("DELETE FROM e_vector_chunks00", "sql-refused"),
+    ("UPDATE sqlite_torpor SET epoch = 0", "sql-refused"),
+    ("DROP TABLE sqlite_torpor_keys", "sql-refused"),
+    ("CREATE TRIGGER g AFTER DELETE ON c BEGIN DELETE FROM sqlite_torpor; END; DELETE FROM c", "sql-refused"),
+    ("ALTER TABLE c RENAME TO _torpor_c", "sql-refused"),
+    ("CREATE INDEX i ON p (floor(n))", "sql-refused"),
+    ("CREATE TABLE x (d, week AS (strftime('%G-%V', d)) STORED)", "sql-refused"),
+    ("CREATE VIEW v AS SELECT 1_000", "sql-refused"),
+    ("ALTER TABLE p ADD g AS (concat_ws(n, 1))", "sql-refused"),
+    ("CREATE TABLE x (a CHECK (iif(a, 1)))", "sql-refused"),
+    (f"DELETE FROM c; CREATE TABLE x (v, d AS (date(v)) STORED); INSERT INTO x VALUES ({END_OF_DAY})", "sql-refused"),
+    ("CREATE TABLE x (rowid, _rowid_, oid)", "sql-refused"),
+    ("SELECT CAST(x'ff' AS TEXT)", "value-not-exact"),
+    ("DELETE FROM c RETURNING CAST(x'ff' AS TEXT)", "value-not-exact"),
+    (f"DELETE FROM c; {COUNT.format(10_001)} INSERT INTO p(n) SELECT i FROM n RETURNING id", "too-many-rows"),
+    ("UPDATE p SET n = concat_ws(printf('%.*c', 34359739, 'x')" + ", 1" * 126 + ")", "limit-exceeded"),
+    ("UPDATE p SET n = randomblob(40000000)", "limit-exceeded"),
+]  # fmt: skip
+
+
+def test_a_bad_statement_fails_alone_and_the_next_write_works(family: Database) -> None:
+    for sql, kind in BAD_STATEMENTS:
+        assert problem(family.run, sql).type == kind, sql
+        family.run("DROP TRIGGER IF EXISTS g")
+        assert family.run("UPDATE c SET p = p RETURNING id") == [(1,), (2,)], sql
 
 
 @pytest.mark.parametrize(
@@ -308,7 +305,7 @@ def test_F463_an_imported_row_that_the_replicas_index_differently_is_never_answe
         found = source.execute(by_day := "SELECT id FROM t WHERE date(v) = '2024-12-31'").fetchall()
     node = db.nodes[0]
     httpx.post(
-        f"{node.node.gateway}/v1/database/import?database={db.name}",
+        f"{node.gateway}/v1/database/import?database={db.name}",
         headers={"X-API-Key": node.key, "Content-Type": "application/vnd.sqlite3"},
         content=(tmp_path / "file").read_bytes(),
         timeout=60,
@@ -324,7 +321,7 @@ def test_an_export_keeps_the_ids_of_rows(db: Database, tmp_path: Path) -> None:
         "CREATE TABLE n (body); INSERT INTO n VALUES ('a'), ('b'); DELETE FROM n WHERE body = 'a'"
     )
     node = db.nodes[0]
-    url = f"{node.node.gateway}/v1/database/export?database={db.name}"
+    url = f"{node.gateway}/v1/database/export?database={db.name}"
     (tmp_path / "file").write_bytes(
         httpx.get(url, headers={"X-API-Key": node.key}, timeout=60).content
     )
@@ -332,9 +329,9 @@ def test_an_export_keeps_the_ids_of_rows(db: Database, tmp_path: Path) -> None:
         assert exported.execute("SELECT rowid, body FROM n").fetchall() == [(2, "b")]
 
 
-def test_a_write_that_crashes_its_sandbox_fails_alone(three: SharedCluster, db: Database) -> None:
+def test_a_write_that_crashes_its_sandbox_fails_alone(three: list[Node], db: Database) -> None:
     db.run(T)
-    (worker,) = three.run(until_leader, three.nodes, db.name).workers()
+    (worker,) = blocking(until_leader, three, db.name).workers()
     endless = (
         "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n"
     )

@@ -4,25 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import secrets
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_world import SharedCluster, shared_cluster
 from tests.sql.database import Database, Session, query, rows_of
 from tests.sql.scripts import ALL, COUNT, T
 
 pytestmark = pytest.mark.real
-
-
-@pytest.fixture(scope="module")
-def three(tmp_path_factory: pytest.TempPathFactory, rqlited_path: Path) -> Iterator[SharedCluster]:
-    """All limits of size have their defaults. Those of time are longer, since these tests take
-    seconds of CPU time, and share the machine with others."""
-    patient = {"gateway": {"query_timeout": "3m"}, "rqlite": {"heartbeat_timeout": "2s"}}
-    with shared_cluster(tmp_path_factory.mktemp("sizes"), **patient) as running:
-        yield running
 
 
 @pytest.mark.long
