@@ -167,6 +167,12 @@ class RotateSecret(Arguments, frozen=True, kw_only=True):
     trust: tuple[Text, ...] = ()
 
 
+class WaiveBackup(Arguments, frozen=True, kw_only=True):
+    """`undo`: report a missing backup again."""
+
+    undo: bool = False
+
+
 class JoinToken(Arguments, frozen=True, kw_only=True):
     lifetime: Annotated[float, Meta(ge=1, le=30 * 86400)]
     """Seconds."""
@@ -443,6 +449,26 @@ class Status(Struct, frozen=True):
     problems: list[Finding]
 
 
+class NodeBackup(Struct, frozen=True):
+    """One node's part in the backup; nothing is known of it unless it `responds`. `url` is empty if
+    it has no bucket. `lag_seconds`: null if unknown. `tested_at`: Unix seconds of its last restore
+    test since it started, or null."""
+
+    name: str = ""
+    responds: bool = False
+    url: str = ""
+    lag_seconds: float | None = None
+    tested_at: float | None = None
+    passed: bool = False
+
+
+class Backup(Struct, frozen=True):
+    """`waived`: an operator has accepted that the cluster has no backup."""
+
+    waived: bool
+    nodes: list[NodeBackup]
+
+
 class Rotation(Changed, frozen=True):
     """The cluster secret was rotated `number` times. The nodes in `lacking` do not have the current
     one yet, and `awake` databases still run with an older one. `tokens_until`: Unix seconds at
@@ -704,6 +730,10 @@ OPERATIONS: Final = {one.name: one for one in (
               summary="Remove a node from the cluster for good", example=_NODE),
     Operation("upgrade finalize", Arguments, True, "operator", "upgrade/finalize", Changed,
               summary="Use the formats of the release that all nodes run; it cannot be undone"),
+    Operation("backup", Arguments, False, "operator", "backup/status", Backup,
+              summary="Each node's bucket, its lag, and its last restore test"),
+    Operation("backup waive", WaiveBackup, True, "operator", "backup/waive", Changed,
+              summary="Accept that the cluster has no backup", example={"undo": True}),
     Operation("secret rotate", RotateSecret, True, "operator", "secret/rotate", Rotation,
               summary="Replace the cluster secret, so that retired machines cannot come back",
               example={"keep_tokens": 86400}),

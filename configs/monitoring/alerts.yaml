@@ -110,6 +110,14 @@ groups:
           summary: >-
             A database was woken {{ $value }} times in one hour. Find it with `torpor databases
             --sort wakes`, and let it sleep later with `torpor set`.
+      - alert: TorporNoBackup
+        expr: max by (job) (torpor_backup_missing) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The cluster has no backup, or one of its nodes takes no part in it. Set `history.url` on
+            all nodes, or accept that with `torpor backup waive`.
       - alert: TorporBucketBehind
         expr: torpor_bucket_lag_seconds > 300
         labels: {severity: critical}

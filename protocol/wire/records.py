@@ -432,7 +432,8 @@ def join_keys(left: ApiKey, right: ApiKey) -> ApiKey:
     return evolve(chosen, revoked=left.revoked or right.revoked)
 
 
-LimitKind = Literal["size", "databases", "rate"]
+LimitKind = Literal["size", "databases", "rate", "backup-waived"]
+"""The last is no limit, but an operator's choice for the whole cluster, stored in the same way."""
 UNSET: Final = -1
 
 

@@ -67,6 +67,7 @@ SECTIONS: Final = {
         "nodes": ("node_commands:nodes", "List all nodes."),
         "node": ("node_commands:node", "Make a join token; decommission or retire a node."),
         "upgrade": ("node_commands:upgrade", "Finish an upgrade to a new release."),
+        "backup": ("backup_commands:backup", "Show the backup, or do without one."),
         "secret": ("secret_commands:secret", "Rotate the cluster secret."),
         "gateway": ("node_commands:gateway", "Restart the processes that answer queries."),
         "plan": ("simulator_commands:plan", "Find out what machines a load needs."),

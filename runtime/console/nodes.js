@@ -1,6 +1,6 @@
 // The cluster's nodes and problems, worst first (F496).
 import { admin, useLoad } from "./api.js";
-import { ago, Badge, Button, bytes, count, counted, Icon, List, Notice, Page, Pending, prompt, toast } from "./ui.js";
+import { ago, Badge, Button, bytes, count, counted, Icon, List, Notice, Page, Pending, prompt, report, since, span, Stats, toast } from "./ui.js";
 import { html } from "./vendor/core.js";
 
 const STATES = [
@@ -41,6 +41,30 @@ function Chart({ title, values, format }) {
         <polygon points="0,40 ${line} ${values.length - 1},40" /><polyline points=${line} />
       </svg>
     </figure>`;
+}
+
+/** The cluster's backup is as far behind as its slowest node, and unknown if one does not say. */
+function Backup({ cluster }) {
+  const backup = useLoad((signal) => admin.get("backup/status", {}, signal), [], 3000);
+  if (!backup.data) return html`<${Pending} of=${backup} />`;
+  const { waived, nodes } = backup.data;
+  const urls = [...new Set(nodes.map((node) => node.url).filter(Boolean))];
+  if (!urls.length) {
+    const change = () => report(admin.post("backup/waive", { undo: waived })).then(() => (backup.reload(), cluster.reload()));
+    const action = html`<${Button} onClick=${change}>${waived ? "Report it again" : "Waive the backup"}<//>`;
+    return html`<${Notice} action=${action}>This cluster has no backup.${waived && " An operator has accepted that."}<//>`;
+  }
+  const unknown = nodes.filter((node) => node.lag_seconds === null).map((node) => node.name);
+  const lag = Math.max(...nodes.map((node) => node.lag_seconds));
+  const tested = nodes.filter((node) => node.tested_at);
+  return html`<${Stats} of=${[
+    ["Backup", "On", urls.join(", ")],
+    ["Nodes with a bucket", `${nodes.filter((node) => node.url).length} of ${nodes.length}`],
+    unknown.length ? ["Backup lag", "Unknown", `on ${unknown.join(", ")}`] : ["Backup lag", lag < 1 ? "Under 1 s" : span(lag)],
+    tested.length
+      ? ["Last restore test", tested.every((node) => node.passed) ? "Passed" : "Failed", since(Math.max(...tested.map((node) => node.tested_at)))]
+      : ["Last restore test", "None", "since the nodes started"],
+  ]} />`;
 }
 
 export function Nodes({ cluster }) {
@@ -90,6 +114,7 @@ export function Nodes({ cluster }) {
         <section class="problems" aria-label="Problems">
           ${problems.map((one) => html`<${Notice} tone=${{ critical: "bad", warning: "warn" }[one.severity]}>${one.text}<//>`)}
         </section>`}
+      <${Backup} cluster=${cluster} />
       ${usage.data && html`
         <div class="charts">
           <${Chart} title="Requests a second" values=${usage.data.requests} format=${(n) => count((n / usage.data.step_s).toFixed(1))} />

@@ -44,6 +44,7 @@ GAUGES: Final = {
     "writes_refused": "1 while this node takes no writes, because its disk is nearly full.",
     "rqlited_resident_memory_bytes": "Memory of all rqlited processes of this node.",
     "certificate_expiry_timestamp_seconds": "When the certificate for clients ends.",
+    "backup_missing": "1 while this node has no bucket, and no operator has waived the backup.",
     "bucket_lag_seconds": "The age of the oldest write that this node has yet to upload.",
     "bucket_faults": "Failed restore tests and unreadable objects that are not repaired yet.",
 }

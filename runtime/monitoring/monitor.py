@@ -23,7 +23,7 @@ from protocol.report.advice import Finding
 from protocol.state.catalog import size_of
 from protocol.wire.records import Record
 from runtime.machine.directories import Directories
-from runtime.monitoring import health, state_files, status
+from runtime.monitoring import backups, health, state_files, status
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.pace import Pace
 from runtime.monitoring.peer_query import PeerQuery
@@ -237,10 +237,13 @@ class Monitor:
         others = self.live() - {self._state.config.peer}
         reported = await self._problems.send(others)
         unresponsive = [Finding("warning", "unresponsive", "does not respond just now")]
+        # One line is enough for a cluster without a backup.
+        shared = [finding for finding in self.problems() if finding.kind == backups.MISSING]
         return [
             attrs.evolve(one, summary=f"{peer}: {one.summary}", node=peer)
             for peer in sorted(others)
             for one in reported.get(peer, unresponsive)
+            if one not in shared
         ]
 
     def _row(self, record: Record, live: set[str], cut_off: set[str]) -> dict[str, Any]:

@@ -59,6 +59,7 @@ from runtime.machine.ports import Ports
 from runtime.machine.quota import AT_ITS_LIMIT, Quota
 from runtime.machine.reserve import DiskReserve
 from runtime.migrations.store import SetStore
+from runtime.monitoring.backups import Backups
 from runtime.monitoring.health import Consumption, live
 from runtime.monitoring.monitor import Monitor
 from runtime.monitoring.peer_query import PeerQuery
@@ -189,6 +190,7 @@ class Parts:
     histories: Histories
     rollouts: Rollouts
     bucket: Bucket | None
+    backups: Backups
     rebuild: Rebuild
     ca: ClusterCa
     joins: JoinServer | None
@@ -448,6 +450,11 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         histories.sources.append(bucket.source)
         erasures.elsewhere.append(bucket.erase)
         monitor.findings.append(bucket.problems)
+    backups = Backups(
+        engine.state, bucket and bucket.about, operate, network, monitor.live, monitor.names.shown
+    )
+    monitor.findings.append(backups.problems)
+    monitor.gauges["backup_missing"] = lambda: len(backups.problems())
     rotation = Rotation(
         engine.state,
         data_dir,
@@ -476,6 +483,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
             engine.state, operate, bucket, network, monitor.live, monitor.names.shown
         ),
         rotation=rotation,
+        backups=backups,
         metrics=metrics,
         audit=audit,
         migrations=Migrations(engine.state, sets, rehearsals),
@@ -533,7 +541,8 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     driver = Driver(engine, means.store, executor.run_effects, record=record)
     rows = means.store.rows()
     # The first input, before any other can come.
-    driver.feed(Boot(0, os.urandom(32), rows, found=not rows and not means.joined))
+    first_start = all(key != "identity" for key, _ in rows)
+    driver.feed(Boot(0, os.urandom(32), rows, found=first_start and not means.joined))
     known = len(
         {
             means.identity.peer,
@@ -566,6 +575,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         histories,
         rollouts,
         bucket,
+        backups,
         rebuild,
         ca,
         joins,

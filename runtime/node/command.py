@@ -20,6 +20,7 @@ import structlog
 import trio
 from attrs import evolve
 
+from protocol.state.founding import Founding
 from protocol.wire.codec import CodecError
 from runtime import logs
 from runtime.gateway.node_side import bind
@@ -27,7 +28,8 @@ from runtime.gateway.node_side.bind import GatewayFailed
 from runtime.history.bucket.encryption import BucketError, Secret
 from runtime.join.client import NotJoined
 from runtime.machine.directories import Directories, DirectoryUnusable
-from runtime.node import life, rebuild, version_file
+from runtime.monitoring.backups import WAIVER
+from runtime.node import life, version_file
 from runtime.node.assembly import Prerequisites
 from runtime.node.execute import Halted
 from runtime.node.store import FILE, DirectoryLock, Store, StoreUnusable
@@ -119,7 +121,7 @@ def locked(data_dir: Path) -> Generator[None]:
         lock.release()
 
 
-def found(settings: Settings, prepare: Callable[[Path], None] = rebuild.abandon) -> None:
+def found(settings: Settings, prepare: Callable[[], Founding] = Founding) -> None:
     """:func:`found_cluster`, after all checks. Raises one of :data:`WILL_NOT_START`."""
     data_dir = settings.node.data_dir
     if not data_dir.joinpath(FILE).exists():
@@ -161,9 +163,13 @@ def _parser() -> argparse.ArgumentParser:
         help="over the file's value",
     )
     parser.add_argument(
-        "--found", action="store_true", help="found a new cluster in an empty data directory, once"
+        "--found",
+        action="store_true",
+        help="found a cluster for development, which waives its backup",
     )
-    parser.add_argument("--init", action="store_true", help="the same, but end without serving")
+    parser.add_argument(
+        "--init", action="store_true", help="found a cluster, and end without serving"
+    )
     parser.add_argument(
         "--check", action="store_true", help="only validate the settings and their rqlited"
     )
@@ -192,7 +198,7 @@ def _run(settings: Settings, *, founds: bool, invites: bool) -> int:
     listen = check_listen(settings.node.listen_addresses)
     directories.prepare()
     if founds:
-        found_cluster(directories.data_dir)
+        found_cluster(directories.data_dir, lambda: Founding(limits=(WAIVER,)))
     elif settings.discovery.bootstrap_peers:
         join_cluster(directories.data_dir, settings.security.cluster_secret_file)
     with Store(directories.data_dir) as store:
@@ -233,10 +239,10 @@ def _run(settings: Settings, *, founds: bool, invites: bool) -> int:
     return 0
 
 
-def found_cluster(data_dir: Path, prepare: Callable[[Path], None] = rebuild.abandon) -> None:
+def found_cluster(data_dir: Path, prepare: Callable[[], Founding] = Founding) -> None:
     """Found a cluster in a locked, empty data directory: first the keys, then one transaction that
-    founds it (P60). ``prepare`` runs before both. Raises :class:`NotFounded` when there is one
-    already."""
+    founds it (P60). ``prepare`` runs between them, and returns the cluster's first directory.
+    Raises :class:`NotFounded` when there is a cluster already."""
     with Store(data_dir, create=True) as store:
         cluster = store.facts().get(CLUSTER)
         if cluster is not None:
@@ -244,10 +250,10 @@ def found_cluster(data_dir: Path, prepare: Callable[[Path], None] = rebuild.aban
                 f"cluster {cluster} was founded in {data_dir} already; use `torpor start`, "
                 "or give a new cluster an empty node.data_dir"
             )
-        prepare(data_dir)
         identity.mint(data_dir)
         who = identity.load(data_dir)
-        store.found({CLUSTER: identity.cluster_id(who.secret), PEER: who.peer})
+        facts = {CLUSTER: identity.cluster_id(who.secret), PEER: who.peer}
+        store.found(facts, prepare().writes())
 
 
 def join_cluster(data_dir: Path, secret_file: Path | None) -> None:

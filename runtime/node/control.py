@@ -23,7 +23,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
 from pathlib import Path
-from typing import Any, Final, Generic, TypeVar, get_args
+from typing import Any, Final, Generic, TypeVar
 
 import attrs
 import msgspec
@@ -57,6 +57,7 @@ from runtime.gateway.callers.key_ring import id_of, new_key
 from runtime.gateway.node_side.workers import GatewayHost, NotRestarted
 from runtime.join.server import JoinServer
 from runtime.monitoring import status
+from runtime.monitoring.backups import Backups
 from runtime.monitoring.monitor import Monitor
 from runtime.node.audit import AuditLog
 from runtime.node.dropped import Dropped
@@ -87,7 +88,7 @@ _Named = operations.OneDatabase | operations.Sleep
 _FINALIZE_S: Final = 15.0
 
 log = structlog.stdlib.get_logger("control")
-_LIMITS: Final[tuple[LimitKind, ...]] = get_args(LimitKind)
+_LIMITS: Final[tuple[LimitKind, ...]] = ("size", "databases", "rate")
 _AUDITED_S: Final = 2.0
 """How long a response waits for its entry of the audit log to reach the disk."""
 _BUCKET_FIGURES: Final = ("lag_seconds", "faults", "requests", "restore_tests")
@@ -129,6 +130,7 @@ class Control:
         imports: Imports,
         recovery: Recovery,
         rotation: Rotation,
+        backups: Backups,
         migrations: Migrations,
         metrics: MetricsHost | None,
         audit: AuditLog,
@@ -170,6 +172,8 @@ class Control:
             "retire": self._retire,
             "decommission": self._decommission,
             "upgrade finalize": self._finalize,
+            "backup": lambda _: backups.status(),
+            "backup waive": lambda request: backups.waive(request.given),
             "secret": lambda _: rotation.status(),
             "secret rotate": lambda request: rotation.rotate(
                 request.given, {*map(self._peer, request.given.trust)}
@@ -589,7 +593,8 @@ class Control:
     def _apps(self, request: _Request[operations.OfApp]) -> Any:
         """Each application that has databases or limits. A limit that is not set is None."""
         state = self._engine.state
-        limited = {one.app for one in state.quotas.values() if one.value != UNSET}
+        stored = [limit for limit in state.quotas.values() if limit.kind in _LIMITS]
+        limited = {limit.app for limit in stored if limit.value != UNSET}
         return [
             {"app": app, "databases": state.catalog.per_app[app]}
             | {

@@ -10,7 +10,7 @@ decisions say why something happened, these lines say when."""
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -101,7 +101,7 @@ class Executor:
         self._gateway = gateway
         self._names = names
         self._incarnation = incarnation
-        self._limits: dict[str, dict[str, int]] = {"databases": {}, "rate": {}, "size": {}}
+        self._limits = defaultdict[str, dict[str, int]](dict)
         self._directories = directories
         self._histories = histories
         self._give_up = give_up

@@ -145,6 +145,7 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         control.start_soon(parts.control.past.run)
         control.start_soon(parts.rebuild.run)
         control.start_soon(parts.rollouts.run)
+        control.start_soon(parts.backups.run)
         if parts.bucket is not None:
             control.start_soon(parts.bucket.run)
         if parts.metrics is not None:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
+from protocol.state.founding import Founding
 from runtime.gateway.node_side.cluster_ca import ClusterCa
 from runtime.join import client
 from runtime.join.client import NotJoined
@@ -65,12 +66,13 @@ def init(
             "--address, or use `torpor up` for a cluster on this machine alone"
         )
 
-    def before(_: Path) -> None:
+    def before() -> Founding:
         prepare(settings)
         if config is None:
             _save(settings)
         else:
             (data_dir / SAVED).unlink(missing_ok=True)  # of an attempt that was cut off
+        return Founding()
 
     command.found(settings, before)
     text = f"torpor: founded a cluster in {data_dir}\n"

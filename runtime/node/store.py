@@ -159,13 +159,15 @@ class Store:
             for name, value in self._db.execute("SELECT name, value FROM facts")
         }
 
-    def found(self, facts: Mapping[str, str]) -> None:
-        """Write the facts, durably and once: this transaction *is* the founding (P60). A crash
-        before it leaves a directory that may still be founded, a crash after it one that may not.
-        Raises :class:`sqlite3.Error`."""
+    def found(self, facts: Mapping[str, str], rows: Iterable[Write] = ()) -> None:
+        """Write the facts and the first rows, durably and once: this transaction *is* the founding
+        (P60). A crash before it leaves a directory that may still be founded, a crash after it one
+        that may not. Raises :class:`sqlite3.Error`."""
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
             self._db.executemany("INSERT INTO facts VALUES (?, ?)", list(facts.items()))
+            pairs = [(row.key, row.value) for row in rows]
+            self._db.executemany("INSERT INTO rows VALUES (?, ?)", pairs)
 
     def write(self, writes: Iterable[Write]) -> None:
         """Write all in order, in one transaction, which is on the disk when this returns. Raises

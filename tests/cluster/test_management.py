@@ -380,6 +380,8 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: 
         assert "already uses protocol version" in await call("finalize_upgrade")
         with pytest.raises(Refused, match="no known node"):
             await call("rotate_secret", trust=["nobody"])
+        await call("waive_backup")
+        assert (await call("backup_status")).waived
         assert (await call("secret_status")).number == 0
         assert await call("restart_gateway") >= 1
         assert (await call("audit", limit=1)).entries[0].operation == "restart-gateway"

@@ -31,6 +31,7 @@ STORIES: dict[str, tuple[int, dict[str, Any], dict[str, Any]]] = {
     "WritesRefused": (1, {"torpor_writes_refused": 1}, {"torpor_writes_refused": 0}),
     "WakesFail": (3, {FAILED: "0+1"}, {FAILED: 9}),
     "WokenOften": (2, {"torpor_database_hourly_wakes_max": "19+1"}, {"torpor_database_hourly_wakes_max": 20}),
+    "NoBackup": (10, {"torpor_backup_missing": 1}, {"torpor_backup_missing": 0}),
     "BucketBehind": (6, {"torpor_bucket_lag_seconds": "0+60"}, {"torpor_bucket_lag_seconds": 1}),
     "BucketDamaged": (15, {"torpor_bucket_faults": 1}, {"torpor_bucket_faults": 0}),
 }  # fmt: skip

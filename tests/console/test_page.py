@@ -205,6 +205,19 @@ def test_R67_every_page_fits_a_phone_in_the_dark_and_wakes_nothing(
     assert site.state("shop") == before
 
 
+def test_missing_backup_is_a_problem_until_it_is_waived(browser: Browser, site: Site) -> None:
+    site.rpc("backup waive", undo=True)
+    assert site.rpc("figures")["backup_missing"] == 1
+    with console(browser, site.url, site.key("operator")) as page:
+        expect(page.locator(".health")).to_have_text("1 problem")
+        page.locator(".side").get_by_role("link", name="Nodes").click()
+        expect(page.locator(".problems")).to_contain_text("There is no backup")
+        press(page, "Waive the backup")
+        expect(page.locator(".health")).to_have_text("1 node up")
+        expect(page.locator("main")).to_contain_text("An operator has accepted that")
+    assert site.rpc("figures")["backup_missing"] == 0
+
+
 def test_F494_F495_hostile_names_and_values_are_shown_as_they_are(
     browser: Browser, site: Site
 ) -> None:

@@ -518,6 +518,21 @@ class Admin:
         """
         return self._client.request(managed.change("upgrade/finalize"))
 
+    def backup_status(self) -> managed.Backup:
+        """Return each node's bucket, its lag, and its last restore test. For operators."""
+        return self._client.request(managed.get("backup/status", managed.Backup))
+
+    def waive_backup(self, *, undo: bool = False) -> str:
+        """Accept that the cluster has no backup, so that it stops reporting that. For operators.
+
+        Args:
+            undo: Report a missing backup again.
+
+        Returns:
+            What has happened, for people.
+        """
+        return self._client.request(managed.change("backup/waive", undo=undo))
+
     def rotate_secret(self, *, keep_tokens: float = 86400, trust: Sequence[str] = ()) -> Rotation:
         """Replace the cluster secret, so that retired machines cannot come back. For operators.
 
@@ -1039,6 +1054,21 @@ class AsyncAdmin:
             What has happened, for people.
         """
         return await self._client.request(managed.change("upgrade/finalize"))
+
+    async def backup_status(self) -> managed.Backup:
+        """Return each node's bucket, its lag, and its last restore test. For operators."""
+        return await self._client.request(managed.get("backup/status", managed.Backup))
+
+    async def waive_backup(self, *, undo: bool = False) -> str:
+        """Accept that the cluster has no backup, so that it stops reporting that. For operators.
+
+        Args:
+            undo: Report a missing backup again.
+
+        Returns:
+            What has happened, for people.
+        """
+        return await self._client.request(managed.change("backup/waive", undo=undo))
 
     async def rotate_secret(
         self, *, keep_tokens: float = 86400, trust: Sequence[str] = ()

@@ -228,6 +228,28 @@ class Erased:
 
 
 @frozen
+class NodeBackup:
+    """One node's part in the backup; nothing is known of it unless it ``responds``. ``url`` is
+    empty if it has no bucket. ``lag_seconds``: None if unknown. ``tested_at``: Unix seconds of its
+    last restore test since it started, or None."""
+
+    name: str
+    responds: bool
+    url: str
+    lag_seconds: float | None
+    tested_at: float | None
+    passed: bool
+
+
+@frozen
+class Backup:
+    """``waived``: an operator has accepted that the cluster has no backup."""
+
+    waived: bool
+    nodes: tuple[NodeBackup, ...] = field(converter=_each(NodeBackup))
+
+
+@frozen
 class Rotation:
     """The cluster secret was rotated ``number`` times. The nodes in ``lacking`` do not have the
     current one yet, and ``awake`` databases still run with an older one. ``tokens_until``: when

@@ -128,6 +128,7 @@ class Bucket:
         """Incarnation → whether this node has finished its erasure."""
         self._failed_tests: dict[str, str] = {}
         self._tests = 0
+        self._tested_at: float | None = None
         self._catalog_read = -math.inf
         self._locks, self._compacting = Locks(), trio.Lock()
         self._uploads = trio.CapacityLimiter(_UPLOADS)
@@ -206,6 +207,8 @@ class Bucket:
             "lag_seconds": round(self.behind, 3),
             "requests": objects.requests.total(),
             "restore_tests": self._tests,
+            "tested_at": self._tested_at,
+            "passed": self._tested_at is not None and not self._failed_tests,
             "faults": len(self._failed_tests) + len(self._prefix.unreadable),
         }
 
@@ -558,6 +561,7 @@ class Bucket:
             log.info("restore tested", incarnation=history, position=str(position))
             self._failed_tests.pop(history, None)
         self._tests += 1
+        self._tested_at = time.time()
 
 
 def _has(timeline: Timeline, position: Position) -> bool:

@@ -1,0 +1,35 @@
+"""The rows with which the store of a new cluster begins.
+
+They are written in the transaction that founds the cluster (P60). So a restored cluster knows all
+its names, keys and limits before its first client arrives (F420).
+"""
+
+from __future__ import annotations
+
+from attrs import frozen
+
+from protocol.effects import Write
+from protocol.wire import codec
+from protocol.wire.records import ApiKey, AppLimit, Record
+from protocol.wire.rows import Seen
+
+
+@frozen
+class Founding:
+    """The directory of a cluster at its founding."""
+
+    records: tuple[Record, ...] = ()
+    keys: tuple[ApiKey, ...] = ()
+    limits: tuple[AppLimit, ...] = ()
+
+    def writes(self) -> list[Write]:
+        # A store of an earlier cluster creates nothing any more, so its other databases count as
+        # dropped. Gaps for them would make the causal context large for ever (P20).
+        newest = dict(sorted(record.creation.dot for record in self.records))
+        rows = (
+            *((f"seen/{store}", Seen(store, n)) for store, n in newest.items()),
+            *((f"record/{record.incarnation}", record) for record in self.records),
+            *((f"key/{key.digest}", key) for key in self.keys),
+            *((f"limit/{limit.key}", limit) for limit in self.limits),
+        )
+        return [Write(key, codec.encode(row)) for key, row in rows]
