@@ -21,7 +21,7 @@ from sim.generators import cluster
 from sim.plan import command as plan
 from sim.scenario import loader, play, report, writer
 from sim.scenario.scenario import MAX_NODES
-from sim.search import ablate, coverage, determinism, fuzz, shrink, sweep, workers
+from sim.search import coverage, determinism, fuzz, shrink, sweep, workers
 from sim.timeline import command as timeline
 from sim.timeline.story import Story
 from sim.world.trace import Trace, first_divergence
@@ -238,14 +238,6 @@ def _explore(arguments: argparse.Namespace) -> int:
     return 1 if broken else 0
 
 
-def _ablate(arguments: argparse.Namespace) -> int:
-    try:
-        return 0 if ablate.run(arguments, lambda text: print(text, flush=True)) else 1
-    except ablate.NoMatch as error:
-        print(error, file=sys.stderr)
-        return 2
-
-
 def _bench(arguments: argparse.Namespace) -> int:
     found = bench.best(arguments.seed)
     print(json.dumps(bench.as_json(found)) if arguments.json else "\n".join(bench.lines(found)))
@@ -381,10 +373,6 @@ def _parser() -> argparse.ArgumentParser:
     )
     search.add_argument("--jobs", type=_positive, default=1, help="processes, a story each (1)")
     search.set_defaults(run=_explore)
-
-    off = commands.add_parser("ablate", help="disable each guard in turn, and show what detects it")
-    ablate.arguments(off, _positive)
-    off.set_defaults(run=_ablate)
 
     speed = commands.add_parser("bench", help="measure events per second on one core")
     speed.add_argument("--json", action="store_true")

@@ -18,6 +18,22 @@ class Twin:
 
 
 @frozen
+class UnitTest:
+    """A test function without fixtures. ``module`` is its file under ``tests/protocol/``, without
+    ``.py``. Of a parametrized test, one failing case suffices."""
+
+    module: str
+    function: str
+
+
+@frozen
+class Search:
+    """The explorer's search of a story of ``sim.explore.stories``."""
+
+    story: str
+
+
+@frozen
 class Ablation:
     """One guard of the engine, and how to disable it."""
 
@@ -27,10 +43,10 @@ class Ablation:
     """What happens once it is off, in words."""
     switch: Callable[[], Switch]
     """Returns a context manager within which the guard is disabled."""
-    scenarios: tuple[str, ...] = ()
-    """The scenarios that fail without it, the simplest first."""
+    proof: str | UnitTest | Search
+    """What fails without the guard. A string is the name of a stored scenario."""
     twin: Twin | None = None
-    """A redundant guard: the scenarios fail only if it is disabled too."""
+    """A redundant guard: the proof fails only if it is disabled too."""
 
     def __str__(self) -> str:
         return f"{self.invariant} {self.off}"

@@ -2,7 +2,7 @@
 
 Some are behind other guards of promises, records, names and votes. Some cover what the simulator
 does not model: the loss of one replica without its disk (F54). Others need a
-message or disk to be lost at one exact moment. ``tests/protocol/test_ablations.py`` tests each.
+message or disk to be lost at one exact moment. So the proof of each is a unit test.
 """
 
 from __future__ import annotations
@@ -26,11 +26,8 @@ from protocol.ids import Peer
 from protocol.serve import requests, sealed
 from protocol.turn import Turn
 from protocol.wire.messages import CreateRequest, ReplicaStatusRequest, SyncDone
-from sim.ablations.ablation import Ablation
+from sim.ablations.ablation import Ablation, UnitTest
 from sim.ablations.creation import as_requested
-from sim.ablations.dropping import DROPPING_BENEATH
-from sim.ablations.rebuilding import REBUILDING_BENEATH
-from sim.ablations.reconfiguration import RECONFIGURATION_BENEATH
 from sim.ablations.switches import (
     all_members,
     always,
@@ -45,7 +42,6 @@ from sim.ablations.switches import (
     version_below,
     version_in,
 )
-from sim.ablations.tokens import TOKENS_BENEATH
 
 
 def only_send_status(turn: Turn, sender: Peer, message: ReplicaStatusRequest) -> None:
@@ -57,84 +53,162 @@ def done_after_one_round(turn: Turn, sender: Peer, done: SyncDone) -> None:
 
 
 BENEATH: Final[tuple[Ablation, ...]] = (
-    *REBUILDING_BENEATH,
-    *DROPPING_BENEATH,
-    *RECONFIGURATION_BENEATH,
-    *TOKENS_BENEATH,
     Ablation(
         "P10",
         "a drop that was overtaken by a request costs an answer",
         never_send(CreateRequest),
+        UnitTest("test_several", "test_F9_P10_a_request_that_overtakes_a_drop_is_made_again"),
     ),
     Ablation(
         "P33",
         "a member that runs without a quorum wakes no others",
         replaced(wake, "insist", nothing),
+        UnitTest("test_several_sleep", "test_P33_who_runs_without_a_quorum_calls_the_others"),
     ),
-    Ablation("P5", "a fenced epoch is written in", replaced(promises, "next_version", version_in)),
-    Ablation("P5", "an epoch below the record's is written in", version_below),
-    Ablation("P3", "no epoch is fenced", replaced(promises, "fence", nothing)),
+    Ablation(
+        "P5",
+        "a fenced epoch is written in",
+        replaced(promises, "next_version", version_in),
+        UnitTest(
+            "test_promises", "test_P5_an_epoch_that_was_lost_while_it_was_asked_for_is_not_used"
+        ),
+    ),
+    Ablation(
+        "P5",
+        "an epoch below the record's is written in",
+        version_below,
+        UnitTest("test_promises", "test_P5_an_epoch_below_that_of_the_record_is_not_used"),
+    ),
+    Ablation(
+        "P3",
+        "no epoch is fenced",
+        replaced(promises, "fence", nothing),
+        UnitTest(
+            "test_lifecycle", "test_F41_a_query_during_the_drain_vetoes_and_is_served_at_once"
+        ),
+    ),
     Ablation(
         "P11",
         "a creation is stored beside a live database",
         replaced(coordinator, "living_other", nothing),
+        UnitTest(
+            "test_promises",
+            "test_P11_P10_a_node_that_knows_a_live_database_stores_no_other_creation_of_its_name",
+        ),
     ),
     Ablation(
-        "P11", "what a lost store has promised counts", replaced(known_nodes, "counts", always)
+        "P11",
+        "what a lost store has promised counts",
+        replaced(known_nodes, "counts", always),
+        UnitTest(
+            "test_creation",
+            "test_F104_P62_what_a_store_had_promised_before_it_was_lost_counts_no_more",
+        ),
     ),
     Ablation(
         "P11",
         "a coordinator that lost its disk reuses an attempt",
         replaced(coordinator, "_unused", as_requested),
+        UnitTest(
+            "test_creation", "test_F105_P11_a_coordinator_that_lost_its_disk_uses_no_attempt_twice"
+        ),
     ),
     Ablation(
         "H6",
         "a creation is stored before a majority holds its origin",
         replaced(coordinator, "_origin_held", always),
+        UnitTest(
+            "test_bootstrap", "test_H6_a_creation_whose_origin_only_a_minority_gets_leaves_nothing"
+        ),
     ),
     Ablation(
         "P61",
         "a node that got a sync response does not count as joined",
         replaced(known_nodes, "may_join", nothing),
+        UnitTest(
+            "test_creation",
+            "test_F104_P61_who_joins_counts_those_that_may_have_joined_and_were_not_heard_to_say_so",
+        ),
     ),
     Ablation(
         "P61",
         "the first round counts as the whole directory",
         handled_by(SyncDone, done_after_one_round),
+        UnitTest(
+            "test_many_databases",
+            "test_P61_a_directory_counts_after_its_last_round_and_only_whole_stores_move_the_cursor",
+        ),
     ),
     Ablation(
         "P32",
         "a coordinator that has promised above commits",
         replaced(voting, "commit", commit_with_any_promise),
+        UnitTest(
+            "test_promises", "test_P32_P5_a_coordinator_that_has_promised_above_commits_nothing"
+        ),
     ),
-    Ablation("P34", "an acknowledgement of an earlier closing counts", of_any_closing),
+    Ablation(
+        "P34",
+        "an acknowledgement of an earlier closing counts",
+        of_any_closing,
+        UnitTest("test_sealed", "test_P34_an_acknowledgement_of_an_earlier_closing_does_not_count"),
+    ),
     Ablation(
         "F392",
         "a second start says that nothing was written since the seal",
         replaced(sealed, "revoke", sealed.suspend),
+        UnitTest(
+            "test_large",
+            "test_F392_a_member_whose_first_run_has_ended_does_not_say_that_nothing_was_written",
+        ),
     ),
-    Ablation("P15", "a later record ends a quarantine", replaced(directory, "join", later_phase)),
+    Ablation(
+        "P15",
+        "a later record ends a quarantine",
+        replaced(directory, "join", later_phase),
+        UnitTest("test_quarantine", "test_P15_only_a_later_generation_ends_a_quarantine"),
+    ),
     Ablation(
         "F54",
         "a client that waits at a member without data is rejected",
         replaced(requests, "reroute_waiters", nothing),
+        UnitTest(
+            "test_routing", "test_F54_P54_a_member_without_its_data_sends_its_clients_to_the_others"
+        ),
     ),
     Ablation(
-        "P62", "a record of its own betrays no rollback", replaced(rollback, "on_record", never)
+        "P62",
+        "a record of its own betrays no rollback",
+        replaced(rollback, "on_record", never),
+        UnitTest(
+            "test_rollback",
+            "test_P62_P5_a_record_of_its_own_betrays_a_rollback_that_no_heartbeat_told_of",
+        ),
     ),
     Ablation(
         "F112",
         "a member that once had no data never counts again",
         handled_by(ReplicaStatusRequest, only_send_status),
+        UnitTest(
+            "test_absent", "test_F112_a_member_that_has_its_data_again_is_reckoned_with_again"
+        ),
     ),
     Ablation(
         "F156",
         "a member that has not joined yet is waited for",
         replaced(epochs, "present", all_members),
+        UnitTest(
+            "rules/nodes/test_rules_of_epochs",
+            "test_P2_F156_the_lowest_eligible_member_with_a_copy_tries_first",
+        ),
     ),
     Ablation(
         "F28",
         "a creation that a response reports is only merged",
         replaced(coordinator, "_learn", directory.merge),
+        UnitTest(
+            "test_several",
+            "test_F28_F7_a_chosen_member_that_learns_of_its_creation_from_a_response_takes_part",
+        ),
     ),
 )

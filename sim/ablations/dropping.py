@@ -15,7 +15,7 @@ from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn
 from protocol.wire.messages import DropRequest, PrepareDrop
-from sim.ablations.ablation import Ablation
+from sim.ablations.ablation import Ablation, UnitTest
 from sim.ablations.switches import MESSAGES, always, never, replaced
 
 
@@ -64,96 +64,106 @@ DROPPING: Final[tuple[Ablation, ...]] = (
         "F164",
         "a drop does not wait until the last leader has lost its lease",
         replaced(dropping, "lease_wait", no_time),
-        ("drop_partitioned", "drop_partitioned_long_lease"),
+        "drop_partitioned",
     ),
     Ablation(
         "F165",
         "a failed drop takes effect later",
         replaced(quorum, "can_abort", never),
-        ("drop_half_way",),
+        "drop_half_way",
     ),
     Ablation(
         "F165",
         "no member takes over a drop whose coordinator is dead",
         replaced(quorum, "prepared", nobody),
-        ("drop_taken_over",),
+        "drop_taken_over",
     ),
     Ablation(
         "F264",
         "a drop begins although its operator has long given up",
         lambda: patch.dict(MESSAGES, {DropRequest: whenever_it_comes}),
-        ("drop_comes_late",),
+        "drop_comes_late",
     ),
     Ablation(
         "F335",
         "a member prepares a drop long after it has failed",
         lambda: patch.dict(MESSAGES, {PrepareDrop: however_late}),
-        ("prepare_drop_comes_late",),
+        "prepare_drop_comes_late",
     ),
     Ablation(
         "F336",
         "a member that once had no data is left out when a drop is resolved",
         replaced(quorum, "excluded", ever_absent),
-        ("drop_with_a_full_disk",),
+        "drop_with_a_full_disk",
     ),
     Ablation(
         "F339",
         "a prepared drop is stored before its rqlited has ended",
         replaced(Replica, "drop_stored", property(has_prepared)),
-        ("killed_while_preparing_a_drop",),
+        "killed_while_preparing_a_drop",
     ),
     Ablation(
         "F343",
         "a member that rejects an epoch counts as one that may have prepared the drop",
         lambda: patch.multiple(quorum, _bound=only_granted, excluded=all_that_answered),
-        ("drop_resolved_despite_a_rejection",),
+        "drop_resolved_despite_a_rejection",
     ),
     Ablation(
         "F344",
         "members that serve on leave a failed drop open",
         replaced(dropping, "note_promise", never),
-        ("drop_fails_then_a_member_dies",),
+        "drop_fails_then_a_member_dies",
     ),
     Ablation(
         "F345",
         "a list that has never counted spares a dropped database",
         replaced(quorum, "_just_changed", never),
-        ("drop_while_it_grows",),
+        "drop_while_it_grows",
     ),
     Ablation(
         "F328",
         "an only member that has lost its store never agrees to a drop",
         replaced(dropping, "_drop_alone", never),
-        ("only_member_wiped_is_dropped",),
+        "only_member_wiped_is_dropped",
     ),
-)
-
-
-DROPPING_BENEATH: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F80",
         "data goes to the trash that no node knows",
         replaced(orphans, "_useless", of_no_use),
+        UnitTest("test_leftovers", "test_F80_what_no_node_knows_stays_until_an_operator_drops_it"),
     ),
     Ablation(
         "F340",
         "members without a vote drop what the others still serve",
         replaced(quorum, "none_could_serve", always),
+        UnitTest(
+            "test_dropping_half_way",
+            "test_F340_no_drop_begins_while_the_silent_members_could_serve",
+        ),
     ),
     Ablation(
         "F346",
         "a member that runs without a vote counts as a voter",
         replaced(epochs, "voteless", nobody),
+        UnitTest(
+            "test_dropping_half_way",
+            "test_F346_a_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_leaves",
+        ),
     ),
     Ablation(
         "F325",
         "data of a dropped database waits for the next scan",
         replaced(orphans, "on_dropped", never),
+        UnitTest(
+            "test_leftovers",
+            "test_F325_data_goes_to_the_trash_at_once_when_its_database_is_dropped",
+        ),
     ),
     Ablation(
         "F328",
         "a member without its store believes an old record",
         replaced(dropping, "_unmerged", nobody),
+        UnitTest("test_dropping", "test_F328_a_member_that_only_seems_to_be_alone_drops_nothing"),
     ),
 )
 """No scenario has data that nobody knows, disks of a size, or most nodes with an old record."""

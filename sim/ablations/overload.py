@@ -8,7 +8,7 @@ from protocol.config import Config
 from protocol.replica import admission
 from protocol.state.replica import Replica
 from protocol.turn import Turn
-from sim.ablations.ablation import Ablation
+from sim.ablations.ablation import Ablation, UnitTest
 from sim.ablations.switches import nothing, replaced
 
 MANY: Final = 10_000
@@ -27,18 +27,18 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
         "F129",
         "everything that clients request starts at once",
         replaced(Config, "starts", property(many, nothing)),
-        ("storm",),
+        UnitTest("test_admission", "test_F129_only_a_few_databases_start_at_one_time"),
     ),
     Ablation(
         "F363",
         "a start that no client has requested waits behind all others",
         replaced(admission, "_urgent", requested),
-        ("restart_of_a_full_node",),
+        "restart_of_a_full_node",
     ),
     Ablation(
         "F364",
         "a start without a quorum keeps its slot",
         replaced(admission, "_preempt", nothing),
-        ("crossed_starts",),
+        "crossed_starts",
     ),
 )

@@ -13,7 +13,7 @@ from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import FenceResponse
 from protocol.wire.records import LogEnd, Record
-from sim.ablations.ablation import Ablation
+from sim.ablations.ablation import Ablation, Search, UnitTest
 from sim.ablations.switches import TIMERS, always, never, nothing, replaced, write_nothing
 
 
@@ -46,109 +46,121 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
         "H4",
         "a generation ends with the oldest log",
         replaced(successor, "newest", oldest),
-        ("restore_with_a_member_behind",),
+        "restore_with_a_member_behind",
     ),
     Ablation(
         "H4",
         "one fenced member suffices",
         replaced(successor, "stop_it", any_member),
-        ("restore_at_a_member_cut_off",),
+        "restore_at_a_member_cut_off",
     ),
     Ablation(
         "H4",
         "an accepted successor is not continued",
         replaced(successor, "accepted", nothing),
-        ("restore_published_and_cut_off",),
+        "restore_published_and_cut_off",
     ),
     Ablation(
         "H4",
         "an acceptance is not durable",
         write_nothing("accepted/"),
-        ("restore_published_and_cut_off",),
+        "restore_published_and_cut_off",
     ),
     Ablation(
         "H4",
         "a member accepts although it has promised a later epoch",
         replaced(member, "_promise", always),
+        Search("two_successors"),
     ),
     Ablation(
         "H4",
         "a successor is published that no majority has accepted",
         replaced(coordinator, "_chosen", always),
-        ("restore_overtaken",),
+        "restore_overtaken",
     ),
     Ablation(
         "F413",
         "nobody finishes a reconfiguration whose coordinator is dead",
         lambda: patch.dict(TIMERS, {"fenced": wait_on}),
-        ("restore_coordinator_dies",),
+        "restore_coordinator_dies",
     ),
     Ablation(
         "H5",
         "a log's end is read while its rqlited runs",
         replaced(member, "_exited", always),
-        ("restore",),
+        "restore",
     ),
     Ablation(
         "H5",
         "a member that hibernates is not fenced",
         replaced(Replica, "ended", property(only_superseded)),
-        ("restore_races_a_wake",),
+        "restore_races_a_wake",
     ),
     Ablation(
         "H5",
         "a successor does not wait until the last leader has lost its lease",
         replaced(coordinator, "_lease_ends", at_once),
-        ("restore_with_the_leader_cut_off",),
+        "restore_with_the_leader_cut_off",
     ),
     Ablation(
         "H6",
         "a successor is published before its members hold the origin",
         replaced(member, "_needs_files", never),
-        ("recover",),
+        "recover",
     ),
     Ablation(
         "P67",
         "a member that has lost its log counts in the fence",
         replaced(member, "_has_log", always),
-        ("restore_with_a_lost_log",),
+        "restore_with_a_lost_log",
     ),
     Ablation(
         "P68",
         "a recovery takes the next generation number",
         replaced(limits, "RECOVERY_GAP", 1),
-        ("recover",),
+        "recover",
     ),
     Ablation(
         "F410",
         "a repeated key restores again",
         replaced(Record, "receipt", nothing),
-        ("restore",),
+        "restore",
     ),
     Ablation(
         "F411",
         "a restore takes effect after its operator has got an error",
         replaced(coordinator, "_abandoned", never),
-        ("restore_comes_late",),
+        "restore_comes_late",
     ),
     Ablation(
         "F412",
         "a member that has forgotten its acceptance counts again",
         replaced(rollback, "_reports", always),
+        Search("acceptor_served"),
     ),
-)
-
-RECONFIGURATION_BENEATH: Final[tuple[Ablation, ...]] = (
-    Ablation("P66", "a fenced generation is dropped", replaced(epochs, "_admits", always)),
+    Ablation(
+        "P66",
+        "a fenced generation is dropped",
+        replaced(epochs, "_admits", always),
+        UnitTest("test_reconfiguration", "test_P66_a_fenced_member_promises_no_epoch_for_a_drop"),
+    ),
     Ablation(
         "F411",
         "a failure is answered while a lease still runs",
         replaced(orders, "_await_leases", answer_at_once),
+        UnitTest(
+            "test_reconfiguration",
+            "test_F411_a_lease_that_arrives_after_the_error_begins_no_restore",
+        ),
     ),
     Ablation(
         "F122",
         "a conditional restore overwrites a later write",
         replaced(successor, "overtaken", never),
+        UnitTest(
+            "test_reconfiguration",
+            "test_F122_a_conditional_restore_keeps_an_entry_that_its_requester_has_not_seen",
+        ),
     ),
 )
 """P66: the response to a promise carries the fence, so only a majority in one step gets that far.

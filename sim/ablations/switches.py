@@ -262,6 +262,20 @@ def launch_at_once() -> Switch:
     return patch.object(epochs, "request_epoch", hasty)
 
 
+@contextmanager
+def start_while_stopping() -> Generator[None]:
+    """The chart of the process has no start in ``stopping`` either, so it forgets the old run."""
+    begin = process.begin
+
+    def hasty(turn: Turn, replica: Replica) -> None:
+        if replica.process.state == "stopping":
+            replica.process.state = "none"
+        begin(turn, replica)
+
+    with patch.object(Subject, "exit_observed", ALWAYS), patch.object(process, "begin", hasty):
+        yield
+
+
 def at_one_moment() -> Switch:
     """Nodes that have not yet recorded that the database is awake all try again after the same
     time, whatever their rank."""

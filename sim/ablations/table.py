@@ -1,8 +1,8 @@
-"""The table of the engine's guards, each with a switch and the scenarios that need it.
+"""The table of the engine's guards, each with a switch and the proof that it is needed.
 
-The ablation tests and ``explore --without`` share it, so both disable the same thing. Production
-code has no switches: each one here patches the engine while its context lasts. It only removes the
-guard; a test, a scenario or the explorer has to find what then goes wrong.
+``tests/sim/test_ablations.py`` and ``explore --without`` share it, so both disable the same thing.
+Production code has no switches: each one here patches the engine while its context lasts. It only
+removes the guard; a test, a scenario or the explorer has to find what then goes wrong.
 """
 
 from __future__ import annotations
@@ -29,7 +29,6 @@ from protocol.hibernate import machine as hibernation
 from protocol.hibernate import stopping, voting
 from protocol.membership import join
 from protocol.replica import bootstrap, outcomes, process
-from protocol.replica.transitions import Subject
 from protocol.serve import current, gates, routing, sealed
 from protocol.state.clocks import Context
 from protocol.state.node import NodeState
@@ -44,7 +43,8 @@ from protocol.wire.messages import (
     WakeIntent,
 )
 from sim.ablations import switches as off
-from sim.ablations.ablation import Ablation, Twin
+from sim.ablations.ablation import Ablation, Search, Twin, UnitTest
+from sim.ablations.beneath import BENEATH
 from sim.ablations.creation import count_nobody, named_as_member
 from sim.ablations.dropping import DROPPING
 from sim.ablations.election import ELECTION
@@ -86,14 +86,14 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "P1",
         "a second coordinator is promised the same epoch",
         off.promise_to_anybody,
-        ("two_coordinators_one_epoch",),
+        "two_coordinators_one_epoch",
     ),
-    Ablation("P1", "a promise is not durable", off.write_nothing("promise/"), ("node_killed",)),
+    Ablation("P1", "a promise is not durable", off.write_nothing("promise/"), "node_killed"),
     Ablation(
         "P1",
         "a promise under older members counts",
         off.under_any_members,
-        ("epoch_request_with_old_members",),
+        "epoch_request_with_old_members",
         # Members change only under an epoch that a majority has promised. So a coordinator that
         # missed the change requests a fenced epoch.
         twin=Twin("a lower epoch is promised as well", off.promise_lower),
@@ -102,32 +102,32 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "P4",
         "an intent out of an old directory is not answered",
         off.never_send(RecordUpdate, ReplicaStatus),
-        ("wake_with_wiped_member", "commit_then_death"),
+        "wake_with_wiped_member",
     ),
     Ablation(
         "P4",
         "what is stale is not answered",
         off.replaced(replica_status, "send", off.nothing),
-        ("commit_then_death", "wake_with_wiped_member"),
+        "commit_then_death",
     ),
-    Ablation("P2", "all try again at one moment", off.at_one_moment, ("both_record_the_wake",)),
+    Ablation("P2", "all try again at one moment", off.at_one_moment, "both_record_the_wake"),
     Ablation(
         "P5",
         "each coordinator signs the creation that it resumes",
         off.coordinator_writes,
-        ("creation_taken_over",),
+        "creation_taken_over",
     ),
     Ablation(
         "P6",
         "members count before a majority has stored them",
         off.replaced(process, "enough", off.always),
-        ("moves_while_cut_off",),
+        "moves_while_cut_off",
     ),
     Ablation(
         "P7",
         "messages are handled before deadlines",
         off.handle_before_expiring,
-        ("deadline_passes_in_the_pause",),
+        "deadline_passes_in_the_pause",
     ),
     Ablation(
         "P10",
@@ -136,208 +136,208 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
             off.MESSAGES,
             {CreateRequest: off.deny_without_promise, StoreCreation: off.store_any_creation},
         ),
-        ("outbid_creation", "late_confirm"),
+        "outbid_creation",
     ),
     Ablation(
         "P10",
         "a request to a syncing node is not repeated",
         off.replaced(coordinator, "_wait_or_fail", coordinator._fail),  # pyright: ignore[reportPrivateUsage]
-        ("create_while_node_syncs",),
+        "create_while_node_syncs",
     ),
     Ablation(
         "P11",
         "the members start before the creation is durable",
         off.write_nothing("name/"),
-        ("creation_survives_power_loss",),
+        "creation_survives_power_loss",
     ),
     Ablation(
         "P11",
         "a coordinator ignores the nodes that responses name",
         off.replaced(known_nodes, "add_known", count_nobody),
-        ("joined_while_cut_off",),
+        "joined_while_cut_off",
     ),
     Ablation(
         "P12",
         "a member that has lost its store bootstraps again",
         off.replaced(bootstrap, "invited", named_as_member),
-        ("bootstrapped_and_wiped",),
+        "bootstrapped_and_wiped",
     ),
     Ablation(
         "P12",
         "a member keeps its permission to bootstrap",
         off.replaced(bootstrap, "on_written", off.nothing),
-        ("bootstrapped_and_wiped",),
+        "bootstrapped_and_wiped",
     ),
     Ablation(
         "P15",
         "two databases of one name both go on",
         off.replaced(directory, "_quarantine_duplicates", off.nothing),
-        ("two_of_one_name",),
+        "two_of_one_name",
     ),
     Ablation(
         "P15",
         "the first database seen wins the name",
         off.replaced(directory, "by_creation", off.zero),
-        ("two_of_one_name",),
+        "two_of_one_name",
     ),
     Ablation(
         "P23",
         "the last update of a key wins",
         off.replaced(keys, "join_keys", off.last_wins),
-        ("key_revoked_partitioned",),
+        "key_revoked_partitioned",
     ),
     Ablation(
         "R69",
         "the limit that arrives last wins",
         off.replaced(quotas, "join_limits", off.last_wins),
-        ("limit_set_apart",),
+        "limit_set_apart",
     ),
     Ablation(
         "R69",
         "limits are not in the digest tree",
         off.replaced(digest, "replace_limit", off.nothing),
-        ("limit_set_apart",),
+        "limit_set_apart",
     ),
-    Ablation("P23", "a key is not durable", off.write_nothing("key/"), ("key_known_everywhere",)),
+    Ablation("P23", "a key is not durable", off.write_nothing("key/"), "key_known_everywhere"),
     Ablation(
         "F87",
         "a lost revocation is never sent again",
         off.replaced(digest, "key_leaves", off.no_bytes),
-        ("key_revocation_lost",),
+        "key_revocation_lost",
     ),
     Ablation(
         "F87",
         "a worker that joins is sent no keys",
         off.replaced(keys, "notify_worker", off.nothing),
-        ("key_known_everywhere", "key_revocation_lost"),
+        "key_known_everywhere",
     ),
     Ablation(
         "P20",
         "the context is forgotten",
         off.replaced(Context, "__contains__", off.never),
-        ("node_killed",),
+        Search("stale_node"),
     ),
     Ablation(
         "P10",
         "a superseded coordinator does not name the higher attempt",
         off.replaced(coordinator, "CreateSuperseded", off.give_way_to_nobody),
-        ("outbid_creation",),
+        "outbid_creation",
     ),
     Ablation(
         "P30",
         "the vote does not wait for the workers",
         off.replaced(gates, "drained", off.drained),
-        ("gate_close_not_acknowledged",),
+        "gate_close_not_acknowledged",
     ),
     Ablation(
         "P31",
         "the last sample of the counters is left out",
         off.any_counter,
-        ("direct_at_the_last_moment",),
+        "direct_at_the_last_moment",
     ),
     Ablation(
         "P31",
         "a veto forbids nothing, and a majority is enough",
         off.veto_forbids_nothing,
-        ("paused_coordinator",),
+        "paused_coordinator",
     ),
-    Ablation("P31", "a live member is not waited for", off.wait_for_nobody, ("veto_delayed",)),
+    Ablation("P31", "a live member is not waited for", off.wait_for_nobody, "veto_delayed"),
     Ablation(
         "P32",
         "any commit is obeyed",
         off.obey_any_commit,
-        ("late_commit_to_the_idle",),
+        "late_commit_to_the_idle",
     ),
     Ablation(
         "P33",
         "a member that follows a sleep does not drain",
         off.replaced(voting, "follow", off.follow_at_once),
-        ("followed_while_in_use",),
+        "followed_while_in_use",
     ),
     Ablation(
         "P33",
         "a member that stopped for an unrecorded sleep stays asleep",
         off.no_timer("doubt"),
-        ("commit_then_death",),
+        "commit_then_death",
     ),
     Ablation(
         "F113",
         "a member that keeps serving after a commit wakes no others",
         off.replaced(stopping, "_serve_on", off.nothing),
-        ("query_after_the_vote",),
+        "query_after_the_vote",
     ),
     Ablation(
         "P33",
         "a member that wakes without a quorum requests no status",
         off.no_timer("quorum"),
-        ("wakes_without_quorum",),
+        "wakes_without_quorum",
     ),
     Ablation(
         "P34",
         "any stop counts for the seal",
         off.handled_by(SleepReport, off.seal_any_stop),
-        ("unclean_stop",),
+        "unclean_stop",
     ),
     Ablation(
         "P34",
         "a start does not wait for readers of the replica",
         off.replaced(sealed, "revoked", off.always),
-        ("stale_read_while_waking", "reader_in_a_stopped_worker"),
+        "stale_read_while_waking",
     ),
     Ablation(
-        "P34", "a replica without a seal is read", off.read_any_replica, ("stale_read_unsealed",)
+        "P34", "a replica without a seal is read", off.read_any_replica, "stale_read_unsealed"
     ),
     Ablation(
         "P35",
         "a member that has promised a newer epoch says that the database sleeps on",
         off.replaced(current, "_sleeps_on", off.always),
-        ("cold_read_partitioned",),
+        "cold_read_partitioned",
     ),
     Ablation(
         "P35",
         "a replica counts as current before a majority has confirmed it",
         off.replaced(current, "enough", off.always),
-        ("cold_read_partitioned",),
+        "cold_read_partitioned",
     ),
     Ablation(
-        "F53", "an age that is not known is taken to be none", off.unknown_is_new, ("age_unknown",)
+        "F53", "an age that is not known is taken to be none", off.unknown_is_new, "age_unknown"
     ),
     Ablation(
         "P40",
         "an intent ends any sleep",
         off.handled_by(WakeIntent, off.end_any_sleep),
-        ("old_intent",),
+        "old_intent",
     ),
     Ablation(
         "P41",
         "a start does not wait for the exit",
-        off.replaced(Subject, "exit_observed", off.ALWAYS),
-        ("query_after_sigterm",),
+        off.start_while_stopping,
+        "query_after_sigterm",
     ),
     Ablation(
         "P42",
         "a changed address needs no promise",
         off.launch_at_once,
-        ("port_taken", "taken_port"),
+        "port_taken",
     ),
     Ablation(
         "P42",
         "any number of members may move at once",
         off.replaced(epochs, "_others_serve", off.always),
-        ("two_ports_taken",),
+        "two_ports_taken",
     ),
     Ablation(
         "P36",
         "a snapshot that failed is followed by one like any other",
         off.replaced(Executor, "distrust", off.nothing),
-        ("report_across_a_snapshot",),
+        "report_across_a_snapshot",
     ),
     *SEALING,
     Ablation(
         "P38",
         "a replica that its log does not repair stays in use",
         off.replaced(join, "set_aside", off.nothing),
-        ("diverged_replica_rebuilt",),
+        "diverged_replica_rebuilt",
     ),
     *REBUILDING,
     *REPLACEMENT,
@@ -351,109 +351,110 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     *TOKENS,
     *UPGRADES,
     *HISTORY,
+    *BENEATH,
     Ablation(
         "F360",
         "no two databases get the same Raft port",
         off.replaced(Ports, "share", off.never),
-        ("raft_range_full",),
+        "raft_range_full",
     ),
     Ablation(
         "P42",
         "a member that moved and cannot notify its group never moves back",
         off.replaced(process, "_turn_back", off.nothing),
-        ("back_where_it_was_known", "moved_and_then_a_member_is_lost"),
+        "back_where_it_was_known",
     ),
     Ablation(
         "P54",
         "a member without data is waited for",
         off.replaced(voting, "on_absent", off.nothing),
-        ("wake_with_wiped_member",),
+        "wake_with_wiped_member",
     ),
     Ablation(
         "P61",
         "a node does not sync before it creates",
         off.replaced(directory_sync, "enough", off.always),
-        ("two_fresh_joiners",),
+        "two_fresh_joiners",
     ),
     Ablation(
         "F2",
         "leases do not end",
         lambda: patch.dict(off.TIMERS, {"lease": off.nothing}),
-        ("offers_end",),
+        "offers_end",
     ),
     Ablation(
         "F6",
         "nothing counts against max_databases",
         off.replaced(NodeState, "load", off.zero),
-        ("full_node",),
+        "full_node",
     ),
     Ablation(
-        "F40", "direct clients are not noticed", off.blind_to_direct_clients, ("direct_traffic",)
+        "F40", "direct clients are not noticed", off.blind_to_direct_clients, "direct_traffic"
     ),
     Ablation(
         "F45",
         "outcomes of older runs count",
         off.replaced(outcomes, "_current", off.of_any_run),
-        ("late_repeats",),
+        "late_repeats",
     ),
     Ablation(
         "F46",
         "a failed start is not retried",
         off.replaced(process, "retry_later", off.nothing),
-        ("wake_fails",),
+        "wake_fails",
     ),
     Ablation(
         "F46",
         "a start that hung waits as one that failed does",
         off.hung_is_failed,
-        ("two_take_turns",),
+        "two_take_turns",
     ),
     Ablation(
         "F51",
         "each client that waits at a non-member sends an intent",
         off.replaced(routing, "_seek", off.one_intent_each),
-        ("from_outside",),
+        "from_outside",
     ),
     Ablation(
         "F51",
         "a lost intent is not repeated",
         off.replaced(limits, "WAKE_REPEAT", limits.WAKE_DEADLINE),
-        ("lost_intent",),
+        "lost_intent",
     ),
     Ablation(
         "F93",
         "a forwarded query is sent on",
         off.replaced(NodeState, "forwarded", property(off.not_forwarded, off.nothing)),
-        ("sent_to_a_wiped_member",),
+        UnitTest("test_routing", "test_F93_one_hop_only_who_came_from_a_gateway_is_never_sent_on"),
     ),
     Ablation(
         "F93",
         "members that are down are named",
         off.replaced(routing, "is_live", off.always),
-        ("only_member_dead",),
+        "only_member_dead",
     ),
     Ablation(
         "F93",
         "a changed certificate is not sent to the workers",
         off.replaced(liveness, "TrustGateways", off.believe_nobody),
-        ("late_joiner",),
+        "late_joiner",
     ),
     Ablation(
         "F110",
         "a member whose data another major wrote is waited for",
         off.replaced(join, "FOREIGN", "nothing is"),
-        ("foreign_directory",),
+        "foreign_directory",
     ),
     Ablation(
         "R3",
         "underscores are not doubled",
         off.replaced(ids.DatabaseName, "internal", property(off.one_underscore)),
-        ("slow_network_between_two_replicas",),
+        "slow_network_between_two_replicas",
     ),
     Ablation(
         "F111",
         "a deadline outlives its sleep",
         off.replaced(hibernation, "end_round", forget_sleep),
-        ("sleep_and_wake",),
+        "sleep_and_wake",
     ),
 )

@@ -12,7 +12,7 @@ from protocol.serve import lookup
 from protocol.turn import Turn
 from protocol.wire.messages import TokenGenerationResponse
 from protocol.wire.records import Record, join
-from sim.ablations.ablation import Ablation
+from sim.ablations.ablation import Ablation, UnitTest
 from sim.ablations.switches import always, handled_by, never, nothing, replaced
 
 
@@ -32,25 +32,51 @@ TOKENS: Final[tuple[Ablation, ...]] = (
         "P24",
         "a revocation reads only its own node's generation",
         handled_by(TokenGenerationResponse, read_only_own),
-        ("tokens_revoked_partitioned",),
+        "tokens_revoked_partitioned",
     ),
-)
-
-TOKENS_BENEATH: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P24",
         "a generation is published without a reservation",
         replaced(tokens, "NEXT", {"read": "publish"}),
+        UnitTest(
+            "test_tokens",
+            "test_P24_tokens_issued_after_a_failed_revocation_are_revoked_by_the_next",
+        ),
     ),
-    Ablation("P24", "a revocation needs no majority", replaced(tokens, "has_majority", always)),
-    Ablation("P24", "a revocation waits for no live node", replaced(tokens, "awaited", never)),
+    Ablation(
+        "P24",
+        "a revocation needs no majority",
+        replaced(tokens, "has_majority", always),
+        UnitTest("test_tokens", "test_P24_without_a_majority_nothing_is_revoked"),
+    ),
+    Ablation(
+        "P24",
+        "a revocation waits for no live node",
+        replaced(tokens, "awaited", never),
+        UnitTest("test_tokens", "test_P24_the_response_waits_for_every_live_node"),
+    ),
     Ablation(
         "P24",
         "a later record undoes a revocation",
         replaced(directory, "join", generation_of_later),
+        UnitTest(
+            "test_tokens",
+            "test_P24_a_later_record_of_nodes_that_missed_a_revocation_does_not_undo_it",
+        ),
     ),
-    Ablation("P24", "a syncing node vouches for tokens", replaced(lookup, "may_be_behind", never)),
     Ablation(
-        "P24", "workers keep an old generation", replaced(directory, "notify_workers", nothing)
+        "P24",
+        "a syncing node vouches for tokens",
+        replaced(lookup, "may_be_behind", never),
+        UnitTest(
+            "test_tokens",
+            "test_P24_a_node_that_was_down_describes_nothing_until_it_knows_the_revocation",
+        ),
+    ),
+    Ablation(
+        "P24",
+        "workers keep an old generation",
+        replaced(directory, "notify_workers", nothing),
+        UnitTest("test_tokens", "test_P24_workers_are_notified_of_a_revocation_and_a_drop"),
     ),
 )

@@ -26,12 +26,12 @@ UPGRADES: Final[tuple[Ablation, ...]] = (
         "P75",
         "a version is used once all nodes have announced a release that speaks it",
         replaced(upgrade, "unprepared", unable),
-        ("upgrade_meets_a_rollback",),
+        "upgrade_meets_a_rollback",
     ),
     Ablation(
         "P75",
         "a node of any release may join",
         replaced(upgrade, "mismatch", no_reason),
-        ("upgrade_refuses_a_joining_node",),
+        "upgrade_refuses_a_joining_node",
     ),
 )

@@ -76,6 +76,8 @@ class Outcome:
     now: int
     trace: Trace = field(repr=False)
     stopped_early: bool = False
+    crashed: bool = False
+    """Whether ``broken`` is an exception of the engine or the simulator, which no check raised."""
 
     @property
     def held(self) -> bool:
@@ -194,6 +196,7 @@ def play(
     faults = Faults(world, scenario.faults)
     findings: list[Finding] = []
     broken = digest = ""
+    crashed = False
     story = world.story
     early = until is not None and until < scenario.end
     try:
@@ -222,7 +225,7 @@ def play(
         broken = (
             f"{type(error).__name__}: {error} [{place(error)}, at {world.schedule.now / 1e6:.6f} s]"
         )
-        story = world.story
+        story, crashed = world.story, True
     digest = digest or world.trace.digest()
     if scenario.digest and not early and not broken:
         same = digest == scenario.digest
@@ -237,6 +240,7 @@ def play(
         world.schedule.now,
         world.trace,
         early,
+        crashed,
     )
 
 

@@ -2,7 +2,6 @@
 
 - ``fuzz``, ``coverage``, ``shrink``: run generated seeds, count rare paths, minimize a failure.
 - ``sweep``: kills a process at every effect of one scenario.
-- ``ablate``: disables each guard, and finds the check that notices.
 - ``determinism``: compares one scenario in two processes.
 - ``workers``: the process pool.
 """

@@ -37,9 +37,8 @@ DESCRIPTIVE: Final = frozenset(
 )
 """What shows, checks or records the engine, and decides nothing; and the chart, whose declaration
 has no such places."""
-LEFT_OUT: Final = ("test_ablations.py", "test_charts.py")
-"""Proofs that other tests notice something, each of which plays a test that is here anyway; and the
-chart's, in which no mistake is planted."""
+LEFT_OUT: Final = ("test_charts.py",)
+"""No mistake is planted in the chart."""
 
 
 def chosen(number: int, only: str) -> tuple[Path, Mistake]:

@@ -552,6 +552,7 @@ class Several:
     def problem(self, request: int) -> str | None:
         """The client's error, or None if its query may go to the gate here or to one of
         :meth:`hops`."""
+        assert request in self.answers, "the client has got no response"
         answer = self.answers[request]
         return answer.problem if isinstance(answer, fx.Answer) else None
 

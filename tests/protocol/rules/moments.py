@@ -66,7 +66,9 @@ class Trial:
 
     def first(self, kind: type) -> Any:
         """The first action or message of this kind."""
-        return next(one for one in _done(self.effects) if isinstance(one, kind))
+        found = [effect for effect in _done(self.effects) if isinstance(effect, kind)]
+        assert found, f"the step has no {kind.__name__}"
+        return found[0]
 
     def recipients(self, kind: type) -> list[str]:
         """Who gets a message of this kind."""
