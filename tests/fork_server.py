@@ -13,6 +13,7 @@ import os
 import signal
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
 from typing import Any
@@ -20,11 +21,17 @@ from typing import Any
 import trio
 from attrs import define, field
 
+from runtime.rqlited.binary import RqlitedMissing, find_binary
+
 NODE, COMMAND = "runtime.node.command", "runtime.cli.torpor"
 """The modules whose ``main`` a fork can run."""
 
 _SERVER = multiprocessing.get_context("forkserver")
 _SERVER.set_forkserver_preload([NODE, "runtime.transport.session", COMMAND, __name__])
+
+# The server imports this module, so its forks inherit the binary's digest and need not compute it.
+with suppress(RqlitedMissing):
+    find_binary()
 
 
 @define(eq=False)

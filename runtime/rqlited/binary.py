@@ -19,6 +19,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -144,10 +145,17 @@ def _examine(path: Path, source: str, allow_untested: bool) -> Binary:
 
 def _is_pinned(path: Path) -> bool:
     try:
-        with path.open("rb") as file:
-            return hashlib.file_digest(file, "sha256").hexdigest() == PINNED_SHA256
+        found = path.stat()
+        return _sha256(path, (found.st_ino, found.st_ctime_ns)) == PINNED_SHA256
     except OSError:  # executable, but not readable
         return False
+
+
+@cache
+def _sha256(path: Path, _version: tuple[int, int]) -> str:
+    """The digest takes a quarter of a node's start, so each version of a file is read only once."""
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
 
 
 def flags_of(usage: str) -> frozenset[str]:

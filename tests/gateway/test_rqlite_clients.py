@@ -169,7 +169,7 @@ async def test_F85_F86_F89_F93_what_rqlites_form_may_not_do(tmp_path: Path) -> N
         member, other = found[0], found[1]
         async with client(member) as here:
             await here.post("/db/execute", json=["CREATE TABLE t (a, b BLOB)"])
-        hosting = [one for one in found if one.rqliteds(f"{APP}_users")]
+        hosting = [one for one in found if one.node.rqliteds(f"{APP}_users")]
         assert len(hosting) == 1
         member, other = hosting[0], next(one for one in found if one is not hosting[0])
         for at in (member, other):
