@@ -110,18 +110,7 @@ async def test_F332_a_blob_of_more_than_half_the_limit_of_its_database_comes_bac
             assert await w.rows(name, "SELECT length(b) AS n FROM t") == [{"n": 1_200_000}]
 
 
-async def test_R8_R36_a_client_drops_a_database_of_its_application(tmp_path: Path) -> None:
-    async with single_node(tmp_path, hibernation_timeout="1h") as w:
-        await w.execute("orders", "CREATE TABLE t (n INTEGER)")
-        async with w.client() as client:
-            asked = {"database": "orders"}
-            answer = await client.post("/v1/database/drop", json=asked)
-            assert (answer.status_code, answer.json()) == (200, {"success": True})
-            again = await client.post("/v1/database/drop", json=asked)
-            assert again.json()["type"] == "urn:torpor:problem:no-such-database"
-        assert (await w.post("query", "orders", "SELECT 1")).status_code == 404
-
-
+@pytest.mark.long
 async def test_F264_a_node_that_has_stood_still_begins_no_old_drop(tmp_path: Path) -> None:
     async with single_node(tmp_path, hibernation_timeout="1h") as w, w.client() as client:
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")

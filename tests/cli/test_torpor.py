@@ -105,15 +105,6 @@ async def test_F129_an_operator_lets_a_database_fall_asleep(tmp_path: Path) -> N
 
 
 @pytest.mark.real
-async def test_R61_a_lone_node_reports_that_it_can_create_nothing_of_three_replicas(
-    tmp_path: Path,
-) -> None:
-    async with single_node(tmp_path, database={"replication_factor": 3}) as w:
-        (problem,) = (await answer(w, "status"))["problems"]
-        assert problem["text"].startswith("database.replication_factor is 3 and 1 node is known")
-
-
-@pytest.mark.real
 async def test_R61_the_control_socket_is_its_users_own_survives_nonsense_and_ends_with_the_node(
     tmp_path: Path,
 ) -> None:

@@ -12,7 +12,7 @@ import trio
 
 from runtime.rqlited.binary import find_binary
 from runtime.spawned_cluster import node_rpc
-from tests.launcher import Node
+from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node
 from tests.waits import until_one
 
 
@@ -74,6 +74,14 @@ async def write_on(node: Node, written: list[int]) -> None:
         written.append(number)
         with trio.CancelScope(shield=True):
             await node.execute("users", "INSERT INTO t VALUES (?)", [number])
+
+
+async def until_written(written: list[int], more: int) -> None:
+    """Wait until the tasks of :func:`write_on` have begun so many further writes."""
+    goal = len(written) + more
+    with trio.fail_after(WAIT_TIMEOUT):
+        while len(written) < goal:  # noqa: ASYNC110
+            await trio.sleep(POLL_INTERVAL)
 
 
 async def answer(node: Node, sql: str, **members: object) -> dict[str, object]:

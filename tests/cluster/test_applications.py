@@ -80,6 +80,7 @@ async def test_R69_size_and_rate_of_one_application_leave_the_others_alone(tmp_p
         assert f"{APP} 2 none default 1/s" in " ".join(listed.split())
 
 
+@pytest.mark.long
 async def test_F316_free_pages_count_for_an_application_until_a_vacuum(tmp_path: Path) -> None:
     async with single_node(tmp_path, hibernation_timeout="300ms") as w:
         for sql in (TABLE, "INSERT INTO t(b) VALUES (zeroblob(9000000))", "DELETE FROM t"):
@@ -92,6 +93,7 @@ async def test_F316_free_pages_count_for_an_application_until_a_vacuum(tmp_path:
         await until(w, "users", INSERT, "done")
 
 
+@pytest.mark.long
 async def test_F317_an_import_and_the_shell_get_through_a_low_rate(tmp_path: Path) -> None:
     with closing(sqlite3.connect(file := tmp_path / "many.sqlite")) as made:
         for n in range(12):

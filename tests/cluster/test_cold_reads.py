@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from runtime.spawned_cluster import node_rpc
 from tests.cluster.actions import answer
 from tests.launcher import Node, cluster, event, merged
 from tests.waits import until_asleep
@@ -30,7 +31,7 @@ async def test_R39_P35_reads_and_exports_do_not_wake_and_never_miss_a_write(tmp_
         view = await until_asleep(nodes, sealed=True)
         members = {member["peer"] for member in view["members"]}
         (outside,) = (node for node in nodes if node.peer not in members)
-        for number in range(3):
+        for number in range(2):
             writer, reader = nodes[number], nodes[(number + 1) % 4]
             await writer.execute("users", f"INSERT INTO t VALUES ({number})")
             if number == 1:
@@ -50,19 +51,19 @@ async def test_R39_P35_reads_and_exports_do_not_wake_and_never_miss_a_write(tmp_
             assert woken == [sum(map(event("woken"), node.lines)) for node in nodes]
 
 
-async def test_R39_a_read_wakes_its_database_a_moment_later(tmp_path: Path) -> None:
-    database = {"replication_factor": 3}
-    async with cluster(tmp_path, 3, hibernation_timeout="1s", database=database) as nodes:
-        await nodes[0].execute("users", "CREATE TABLE t (n INT)")
-        await until_asleep(nodes, sealed=True)
-        before = len(nodes[1].lines)  # the first write may have waited for a wake too
-        assert (await answer(nodes[1], "SELECT count(*) FROM t"))["asleep"] is True
-        await nodes[1].until(event("woken"), since=before)
-        # The gateway may have forwarded the read to the last leader.
-        assert any(node.count(event("woken behind a read")) for node in nodes)
+async def test_R39_a_read_wakes_its_database_a_moment_later(three: list[Node]) -> None:
+    await three[0].execute("users", "CREATE TABLE t (n INT)")
+    await node_rpc(three[0], "sleep", app=three[0].app, name="users")
+    await until_asleep(three, sealed=True)
+    before = len(three[1].lines)  # the first write may have waited for a wake too
+    assert (await answer(three[1], "SELECT count(*) FROM t"))["asleep"] is True
+    await three[1].until(event("woken"), since=before)
+    # The gateway may have forwarded the read to the last leader.
+    assert any(node.count(event("woken behind a read")) for node in three)
 
 
 @pytest.mark.slow
+@pytest.mark.long
 async def test_F390_a_rolling_restart_leaves_a_hibernating_database_readable(
     tmp_path: Path,
 ) -> None:

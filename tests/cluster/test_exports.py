@@ -16,6 +16,7 @@ pytestmark = pytest.mark.real
 EXPORT = "/v1/database/export?database=users"
 
 
+@pytest.mark.long
 async def test_F261_an_export_through_a_follower_fails_if_the_leader_dies(tmp_path: Path) -> None:
     database = {"replication_factor": 3}
     async with cluster(tmp_path, 3, hibernation_timeout="1h", database=database) as nodes:

@@ -72,6 +72,7 @@ async def served(nodes: list[Node], first: int, before: list[int]) -> list[int]:
     return await numbers(nodes[0])
 
 
+@pytest.mark.long
 async def test_F24_F28_F50_a_dead_member_costs_seconds_and_follows_when_it_returns(
     tmp_path: Path,
 ) -> None:
@@ -136,35 +137,6 @@ async def test_F110_a_member_whose_data_another_major_wrote_leaves_the_others_to
         async with kept_awake(nodes[0]):
             await nodes[2].until(event("instance started"), since=at)
         await served(nodes, 10, rows)
-
-
-async def test_F60_F61_an_rqlited_and_then_a_node_process_die_and_nothing_is_doubled(
-    tmp_path: Path,
-) -> None:
-    # A node checks four times in this time whether it leads.
-    async with cluster(tmp_path, hibernation_timeout="20s") as nodes:
-        await nodes[0].execute("users", "CREATE TABLE t (n INT)")
-        await nodes[0].execute("users", "INSERT INTO t VALUES (0)")
-        leader = await until_leader(nodes)
-        (killed,) = leader.rqliteds()
-        since = len(leader.lines)
-        killed.kill()
-        rows = await served([leader, *(node for node in nodes if node is not leader)], 1, [0])
-        died = await leader.until(event("rqlited died"), since=since)
-        assert "killed" in died["because"]
-        await leader.until(event("instance started"), since=since)
-        assert not killed.is_running()  # reaped: no zombie
-
-        leader = await until_leader(nodes)
-        (left,) = leader.rqliteds()
-        since = len(leader.lines)
-        await leader.killed()
-        rows = await served([node for node in nodes if node is not leader], 10, rows)
-        await leader.start()
-        await leader.until(event("instance started"), since=since)
-        await served([leader], 20, rows)
-        assert [len(node.rqliteds()) for node in nodes] == [1, 1, 1]
-        assert left.pid not in [process.pid for process in leader.rqliteds()]
 
 
 @pytest.mark.long

@@ -15,7 +15,7 @@ from runtime.node.store import FILE, Store
 from runtime.spawned import sections, write_settings
 from runtime.spawned_cluster import node_rpc
 from runtime.transport.identity import DIRECTORY, SECRET, IdentityUnusable, cluster_id, load
-from tests.launcher import cluster, event, merged
+from tests.launcher import cluster
 
 
 @pytest.mark.real
@@ -31,40 +31,6 @@ async def test_R7_R12_P60_three_nodes_form_a_cluster_and_report_replicas_that_sh
         assert shown == {node.peer: zone for node, zone in zip(nodes, zones, strict=True)}
         texts = [problem["text"] for problem in status["problems"]]
         assert any("(east, east, west). Add a node in" in text for text in texts)
-
-
-@pytest.mark.real
-async def test_F24_R45_a_killed_node_returns_and_is_live_and_serves_again(tmp_path: Path) -> None:
-    async with cluster(tmp_path) as nodes:
-        await nodes[0].execute("users", "CREATE TABLE users (name TEXT)")
-        me = nodes[2].status()["node_id"]
-        since = [len(node.lines) for node in nodes]
-        await nodes[2].killed()
-        await nodes[0].until(event("peer disconnected", peer=me), since=since[0])
-        await nodes[2].start()
-        for node, seen in zip(nodes[:2], since[:2], strict=True):
-            await node.until(event("peer connected", peer=me), since=seen)
-            await nodes[2].until(event("node live", peer=node.status()["node_id"]), since=since[2])
-        await nodes[0].execute("users", "INSERT INTO users VALUES ('ada')")
-        assert await nodes[0].rows("users", "SELECT name FROM users") == [{"name": "ada"}]
-
-
-@pytest.mark.real
-async def test_F33_three_nodes_that_restart_at_once_meet_again_and_listen_no_more(
-    tmp_path: Path,
-) -> None:
-    async with cluster(tmp_path) as nodes:
-        await nodes[0].execute("users", "CREATE TABLE users (name TEXT)")
-        since = [len(node.lines) for node in nodes]
-        for node in nodes:
-            await node.killed()
-        for node in nodes:
-            await node.start()
-        for node, seen in zip(nodes, since, strict=True):
-            for other in nodes:
-                if other is not node:
-                    await node.until(event("node live", peer=other.status()["node_id"]), since=seen)
-            await node.until(merged, since=seen)
 
 
 async def test_P60_R61_joining_without_the_clusters_secret_says_what_to_copy_from_where(

@@ -115,37 +115,37 @@ async def test_R36_F87_F128_a_key_is_shown_once_known_everywhere_and_revoked_eve
                     assert not path.is_file() or secret.encode() not in path.read_bytes(), path
 
 
-async def test_R36_R61_what_an_operator_gets_wrong_is_one_line(tmp_path: Path) -> None:
-    async with cluster(tmp_path, 1) as (node,):
-        for command, why in (
-            (
-                ("key", "create", "--app", "My App"),
-                "Error: the application name 'My App' is not valid",
-            ),
-            (("key", "revoke", "12345678"), "Error: no key '12345678' is known here"),
-        ):
-            code, text = await torpor(node, *command)
-            assert (code, text.startswith(why), text.count("\n")) == (1, True, 1), text
-        for command, why in (
-            (("key", "create"), "Missing option '--app'"),
-            (
-                ("key", "create", "--app", APP, "--scope", "all"),
-                "'all' is not one of 'read', 'write', 'admin'",
-            ),
-            (("key", "create", "--app", APP, "--expires", "soon"), "is not a duration"),
-        ):
-            code, text = await torpor(node, *command)
-            assert (code, why in text) == (2, True), text
-        made = await answer(node, "key", "create", "--app", APP, "--expires", "1s")
-        node.keys["made"] = made["key"]
-        said = await until_answered(node, made["key"], 401)
-        assert said.json()["detail"] == f"the API key {made['id']} has expired"
-        code, text = await torpor(
-            node, "key", "create", "--app", APP, "--name", "an admin's", "--scope", "admin"
-        )
-        shown, note = text.splitlines()
-        node.keys["admin"] = shown
-        assert (code, note.endswith("it is not shown again")) == (0, True), text
-        await node.killed()
-        await node.start()
-        await until_answered(node, shown, 200)
+async def test_R36_R61_what_an_operator_gets_wrong_is_one_line(three: list[Node]) -> None:
+    node = three[0]
+    for command, why in (
+        (
+            ("key", "create", "--app", "My App"),
+            "Error: the application name 'My App' is not valid",
+        ),
+        (("key", "revoke", "12345678"), "Error: no key '12345678' is known here"),
+    ):
+        code, text = await torpor(node, *command)
+        assert (code, text.startswith(why), text.count("\n")) == (1, True, 1), text
+    for command, why in (
+        (("key", "create"), "Missing option '--app'"),
+        (
+            ("key", "create", "--app", three[0].app, "--scope", "all"),
+            "'all' is not one of 'read', 'write', 'admin'",
+        ),
+        (("key", "create", "--app", three[0].app, "--expires", "soon"), "is not a duration"),
+    ):
+        code, text = await torpor(node, *command)
+        assert (code, why in text) == (2, True), text
+    made = await answer(node, "key", "create", "--app", three[0].app, "--expires", "1s")
+    node.keys["made"] = made["key"]
+    said = await until_answered(node, made["key"], 401)
+    assert said.json()["detail"] == f"the API key {made['id']} has expired"
+    code, text = await torpor(
+        node, "key", "create", "--app", three[0].app, "--name", "an admin's", "--scope", "admin"
+    )
+    shown, note = text.splitlines()
+    node.keys["admin"] = shown
+    assert (code, note.endswith("it is not shown again")) == (0, True), text
+    await node.killed()
+    await node.start()
+    await until_answered(node, shown, 200)

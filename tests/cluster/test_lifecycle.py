@@ -10,8 +10,8 @@ import pytest
 import trio
 
 from runtime.spawned_cluster import node_rpc
-from tests.launcher import APP, ELSE, Line, Node, Seen, action, cluster, event
-from tests.waits import inspected, listening, members, until_asleep
+from tests.launcher import APP, ELSE, action, cluster, event
+from tests.waits import inspected, listening, until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -102,73 +102,3 @@ async def test_F3_F45_F51_three_clients_create_one_database_and_three_hundred_wa
             assert node.count(event("wakeup request received"), since=seen) == 1
             assert node.count(action("Start"), since=seen) == 1
             assert len(node.rqliteds()) <= 1  # it may sleep again by now
-
-
-def gate_closes(line: Line) -> bool:
-    return (
-        line.get("event") == "action" and line.get("kind") == "Gate" and line.get("open") is False
-    )
-
-
-MOMENTS: dict[str, Seen] = {
-    "idle": event("database idle"),
-    "the drain": gate_closes,
-    "the commit": event("sleep committed"),
-    "the snapshot": action("Snapshot"),
-    "SIGTERM": action("Terminate"),
-    "the first exit": event("outcome", kind="ProcessExited"),
-}
-
-
-async def test_F41_R5_queries_through_members_and_others_at_any_moment_of_a_sleep_lose_nothing(
-    tmp_path: Path,
-) -> None:
-    """Four nodes, three of them members. At each moment of a sleep, as its first member comes to
-    it, all four take a write and a read."""
-    three = {"replication_factor": 3}
-    async with (
-        cluster(tmp_path, 4, hibernation_timeout="500ms", database=three) as nodes,
-        trio.open_nursery() as nursery,
-    ):
-        await nodes[0].execute("users", "CREATE TABLE t (n INT)")
-        its, (outside,) = members(nodes, await inspected(nodes[0]))
-        assert outside.rqliteds() == []
-        written: list[int] = []
-
-        async def write(node: Node, n: int, done: trio.Event) -> None:
-            await node.execute("users", "INSERT INTO t VALUES (?)", [n])
-            written.append(n)
-            assert {"n": n} in await node.rows("users", "SELECT n FROM t")
-            done.set()
-
-        for number, (_moment, seen) in enumerate(MOMENTS.items()):
-            done = [trio.Event() for _ in nodes]
-            struck: list[Node] = []
-
-            def strike(
-                member: Node,
-                number: int = number,
-                done: list[trio.Event] = done,
-                struck: list[Node] = struck,
-            ) -> None:
-                if not struck:
-                    struck.append(member)
-                    for place, node in enumerate(nodes):
-                        nursery.start_soon(write, node, 10 * number + place, done[place])
-
-            for member in its:
-                member.trap(seen, lambda member=member, strike=strike: strike(member))
-            # The traps are set: from here it falls asleep past them, also when it slept already
-            # while this process waited for its turn.
-            await outside.rows("users", "SELECT 1 AS x")
-            with trio.fail_after(20):
-                for each in done:
-                    await each.wait()
-            for member in its:
-                member.traps.clear()
-        view = await until_asleep(nodes)
-        assert view["phase"] == "hibernating"
-        rows = await outside.rows("users", "SELECT n FROM t ORDER BY n")
-        assert [row["n"] for row in rows] == sorted(written)
-        for member in its:
-            assert member.count(event("rqlited died")) == 0

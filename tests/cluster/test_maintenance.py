@@ -10,9 +10,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.gateway.callers.key_ring import new_key
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.actions import write_on
+from tests.cluster.actions import until_written, write_on
 from tests.launcher import APP, cluster, event, merged
 from tests.ports import free_port
 from tests.waits import until_asleep, until_leader, until_one
@@ -36,11 +35,11 @@ async def test_R68_the_leader_s_machine_is_decommissioned_and_no_query_fails(
         async with trio.open_nursery() as nursery:
             for node in (*nodes, *nodes):
                 nursery.start_soon(write_on, node, written)
-            await trio.sleep(1)
+            await until_written(written, 20)
             await node_rpc(other, "decommission", peer=leader.peer)
             await other.until(event("copy complete"), within=60)
             await leader.until(event("replaced here"))
-            await trio.sleep(1)
+            await until_written(written, 20)
             nursery.cancel_scope.cancel()
         rows = await leader.rows("users", "SELECT n FROM t ORDER BY n")
         assert [row["n"] for row in rows] == list(range(len(written)))
@@ -57,21 +56,15 @@ async def test_R68_the_leader_s_machine_is_decommissioned_and_no_query_fails(
 
 
 async def test_R68_all_nodes_are_restarted_in_turn_and_no_query_fails(tmp_path: Path) -> None:
-    key, digest = new_key()
-    security = {"api_keys": [{"application": APP, "sha256": digest}]}
-    each = [
-        {"gateway": {"listen": f"127.0.0.1:{free_port()}"}, "security": security} for _ in range(3)
-    ]
+    each = [{"gateway": {"listen": f"127.0.0.1:{free_port()}"}} for _ in range(3)]
     async with cluster(tmp_path, each=each) as nodes:
-        for node in nodes:
-            node.keys[APP] = key
         await nodes[0].execute("users", "CREATE TABLE t (n INT)")
         gateways, written = [node.gateway for node in nodes], list[int]()
         over = trio.Event()
 
         async def use(first: int) -> None:
             peers = gateways[first:] + gateways[:first]
-            async with AsyncClient(APP, peers, key, timeout=60) as client:
+            async with AsyncClient(APP, peers, nodes[0].key, timeout=60) as client:
                 database = client.database("users")
                 while not over.is_set():
                     written.append(n := len(written))

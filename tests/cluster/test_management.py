@@ -397,8 +397,12 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: 
             assert tuple(attrs.fields_dict(ours)) == operation.gives.__struct_fields__
 
 
-def test_R70_the_api_answers_as_its_document_says(three: Cluster, tmp_path: Path) -> None:
-    """Reads with an operator key, and changes with an application's, which spares the cluster."""
+@pytest.mark.parametrize("generated", [0, pytest.param(5, marks=pytest.mark.long)])
+def test_R70_the_api_answers_as_its_document_says(
+    three: Cluster, tmp_path: Path, generated: int
+) -> None:
+    """Reads with an operator key, and changes with an application's, which spares the cluster.
+    Each operation gets its documented example, and so many generated requests."""
     three.create("fuzzed", "docs-example-copy")
     key = three.key("fuzzed")
     document = httpx.get(f"{three.urls[0]}/openapi.json", verify=TLS).json()
@@ -413,10 +417,15 @@ def test_R70_the_api_answers_as_its_document_says(three: Cluster, tmp_path: Path
         rejected = one.name == "key revoke" or (one.changes and one.access == "operator")
         assert reply.is_success != rejected, reply.text
         described.validate_response(reply)
+        if not generated:
+            continue
 
         @seed(1)
         @settings(
-            max_examples=5, deadline=None, database=None, suppress_health_check=list(HealthCheck)
+            max_examples=generated,
+            deadline=None,
+            database=None,
+            suppress_health_check=list(HealthCheck),
         )
         @given(case=described.as_strategy())
         def run(case: schemathesis.Case, headers: Any) -> None:

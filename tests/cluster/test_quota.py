@@ -14,6 +14,7 @@ from tests.waits import until_asleep
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
+@pytest.mark.long
 async def test_F144_P37_a_full_database_is_full_on_every_node_and_its_replicas_stay_alike(
     tmp_path: Path,
 ) -> None:

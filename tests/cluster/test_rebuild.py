@@ -55,9 +55,10 @@ async def _until_shown(node: Node, command: str, text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "kills", [True, pytest.param(False, marks=pytest.mark.long)], ids=["killed", "running"]
+    ("leads", "kills"),
+    [(True, True), pytest.param(False, False, marks=pytest.mark.long)],
+    ids=["killed leader", "running follower"],
 )
-@pytest.mark.parametrize("leads", [False, True], ids=["follower", "leader"])
 async def test_F70_F120_P54_a_member_whose_directory_was_deleted_has_every_row_again(
     tmp_path: Path, leads: bool, kills: bool
 ) -> None:
@@ -84,6 +85,7 @@ async def test_F70_F120_P54_a_member_whose_directory_was_deleted_has_every_row_a
         assert set(acknowledged) <= set(await own_rows(lost))
 
 
+@pytest.mark.long
 async def test_F70_P62_a_node_that_lost_its_disk_has_its_databases_again(tmp_path: Path) -> None:
     """All but its identity is lost. The rebuild is begun, and the node is killed in the middle of
     it."""

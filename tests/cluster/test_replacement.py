@@ -58,6 +58,7 @@ async def test_R44_P51_P53_a_dead_machine_is_replaced_and_its_old_replica_is_set
         assert (await node_rpc(dead, "status"))["problems"] == []
 
 
+@pytest.mark.long
 async def test_P69_F190_hibernating_databases_are_repaired_and_no_rqlited_starts(
     tmp_path: Path,
 ) -> None:

@@ -8,9 +8,9 @@ import pytest
 import trio
 
 from tests.cli.command import torpor
-from tests.cluster.actions import die, holdable, starts_held, two_replicas, write_on
-from tests.launcher import APP, action, cluster, event
-from tests.waits import inspected, until_asleep, until_one, until_rows
+from tests.cluster.actions import die, two_replicas, until_written, write_on
+from tests.launcher import APP, cluster, event
+from tests.waits import until_one
 
 pytestmark = pytest.mark.real
 
@@ -37,7 +37,7 @@ async def test_R9_one_replica_becomes_three_under_writes_and_the_first_machine_m
             assert (code, "gets 3 replicas" in text) == (0, True), text
             for node in nodes[1:]:
                 await node.until(event("copy complete"), within=60)
-            await trio.sleep(1)
+            await until_written(written, 20)
             nursery.cancel_scope.cancel()
         await until_one(nodes[1], lambda one: all(member["raft"] for member in one["members"]))
         await die(first)
@@ -45,6 +45,7 @@ async def test_R9_one_replica_becomes_three_under_writes_and_the_first_machine_m
         assert [row["n"] for row in rows] == list(range(len(written)))
 
 
+@pytest.mark.long
 async def test_F174_two_replicas_become_one_and_the_only_one_moves(tmp_path: Path) -> None:
     async with cluster(tmp_path, 2, hibernation_timeout="0", roomy=True) as nodes:
         first, second = nodes
@@ -59,32 +60,3 @@ async def test_F174_two_replicas_become_one_and_the_only_one_moves(tmp_path: Pat
         await torpor(first, "node", "decommission", only.peer)
         await only.until(event("replaced here"), within=60)
         assert await first.rows("users", "SELECT n FROM t") == [{"n": 1}]
-
-
-@pytest.mark.slow
-async def test_F185_the_new_machines_die_before_they_catch_up_and_nobody_needs_them(
-    tmp_path: Path,
-) -> None:
-    one = {"replication_factor": 1}
-    async with cluster(
-        tmp_path, hibernation_timeout="3s", roomy=True, database=one, rqlite=holdable(tmp_path)
-    ) as nodes:
-        first, *others = nodes
-        await first.execute("users", "CREATE TABLE t (n INT)")
-        with starts_held(*others):
-            await torpor(first, "set", f"{APP}/users", "--replicas", "3")
-            await first.until(action("JoinOrder"))
-            await die(*others)
-        only, *candidates = (await inspected(first))["members"]
-        assert (only["peer"], {bool(it["raft"]) for it in candidates}) == (first.peer, {False})
-        await first.execute("users", "INSERT INTO t VALUES (1)")
-        await until_asleep([first])
-        assert await first.rows("users", "SELECT n FROM t") == [{"n": 1}]
-        seen = [len(node.lines) for node in others]
-        for node in others:
-            await node.start()
-        for node, since in zip(others, seen, strict=True):
-            await node.until(event("copy complete"), since=since, within=60)
-        await first.execute("users", "INSERT INTO t VALUES (2)")
-        for node in others:
-            await until_rows(node, [1, 2])

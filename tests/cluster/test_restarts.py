@@ -112,6 +112,7 @@ async def readiness(node: Node, kind: str) -> dict[str, Any]:
                     return said
 
 
+@pytest.mark.long
 async def test_P61_a_node_that_still_listens_lives_and_is_not_ready(tmp_path: Path) -> None:
     async with cluster(tmp_path, 2) as nodes:
         first, second = nodes

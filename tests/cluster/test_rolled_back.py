@@ -56,6 +56,7 @@ async def test_F408_P71_a_rolled_back_member_is_rebuilt_and_nothing_is_lost(tmp_
         assert "may lack" not in (await torpor(witness, "status"))[1]
 
 
+@pytest.mark.long
 async def test_F408_P71_writes_that_were_cut_off_are_kept_and_reported(tmp_path: Path) -> None:
     async with cluster(tmp_path, hibernation_timeout="1h") as nodes:
         witness, away, restored = nodes

@@ -17,7 +17,7 @@ import trio
 
 from runtime.spawned_cluster import node_rpc
 from tests.launcher import POLL_INTERVAL, Node, cluster, event
-from tests.waits import until_asleep, until_leader
+from tests.waits import until_asleep, until_leader, until_rows
 
 pytestmark = pytest.mark.real
 
@@ -43,16 +43,6 @@ async def read(client: httpx.AsyncClient, consistency: str) -> Counter[int]:
     reply = await client.post("/v1/database/query", json=asked)
     assert reply.status_code == 200, reply.text
     return Counter(row["n"] for row in reply.json()["items"])
-
-
-async def until_applied(node: Node) -> None:
-    """Its own replica has the table: a follower may apply the leader's last entry a moment later."""
-    asked = {"database": "users", "sql": "SELECT n FROM t", "consistency": "none"}
-    async with node.client() as client:
-        while (  # noqa: ASYNC110 (a node calls nobody back)
-            await client.post("/v1/database/query", json=asked)
-        ).status_code != 200:
-            await trio.sleep(POLL_INTERVAL)
 
 
 @contextmanager
@@ -93,15 +83,15 @@ async def request_from_all(nodes: list[Node], first: int) -> dict[int, bool]:
     return written
 
 
-@pytest.mark.parametrize("who", ["leader", "follower"])
+@pytest.mark.parametrize("who", ["leader", pytest.param("follower", marks=pytest.mark.long)])
 async def test_F160_F161_an_rqlited_that_stands_still_costs_seconds_and_is_started_again(
     tmp_path: Path, who: str
 ) -> None:
     async with cluster(tmp_path, hibernation_timeout="3s") as nodes:
-        await nodes[0].execute("users", "CREATE TABLE t (n INT)")
+        await nodes[0].execute("users", "CREATE TABLE t AS SELECT -1 AS n")
         leader = await until_leader(nodes)
         for node in nodes:
-            await until_applied(node)
+            await until_rows(node, [-1])
         still = next(node for node in nodes if (node is leader) == (who == "leader"))
         (process,) = still.rqliteds()
         since = len(still.lines)

@@ -33,6 +33,7 @@ async def put_back(*nodes: Node) -> None:
         await node.start()
 
 
+@pytest.mark.long
 async def test_F11_P15_an_operator_gets_the_rows_of_a_quarantined_database_and_chooses_it(
     tmp_path: Path,
 ) -> None:

@@ -216,6 +216,7 @@ async def test_P61_a_gateway_is_ready_while_its_node_does_not_listen_and_lives_a
 
 
 @pytest.mark.real
+@pytest.mark.long
 async def test_F302_a_gateway_that_stops_is_not_ready_and_still_answers(rqlited: Rqlited) -> None:
     async with (
         gateway({("one", "users"): rqlited.url}, drain_s=20.0) as world,

@@ -38,7 +38,7 @@ async def values(client: httpx.AsyncClient, member: str) -> Counter[str]:
     return Counter(row["v"] for row in answer.json()["items"])
 
 
-@pytest.mark.parametrize("lost", ["request", "answer"])
+@pytest.mark.parametrize("lost", [pytest.param("request", marks=pytest.mark.long), "answer"])
 async def test_F109_a_link_that_breaks_under_a_write_loses_and_doubles_nothing(
     tmp_path: Path, lost: Lost
 ) -> None:
@@ -52,7 +52,7 @@ async def test_F109_a_link_that_breaks_under_a_write_loses_and_doubles_nothing(
             assert (await values(client, follower))[value] == 1
 
 
-@pytest.mark.parametrize("how", ["killed", "stopped"])
+@pytest.mark.parametrize("how", ["killed", pytest.param("stopped", marks=pytest.mark.long)])
 async def test_F109_F86_reported_outcomes_are_true_while_the_leader_goes(
     tmp_path: Path, how: str
 ) -> None:
@@ -94,7 +94,7 @@ async def test_F109_F86_reported_outcomes_are_true_while_the_leader_goes(
             assert there[value] == (1 if what == "done" else 0), (value, what)
 
 
-@pytest.mark.parametrize("through", ["leader", "follower"])
+@pytest.mark.parametrize("through", [pytest.param("leader", marks=pytest.mark.long), "follower"])
 async def test_F123_a_long_strong_read_holds_up_no_write(tmp_path: Path, through: str) -> None:
     """In rqlite's own log it would stand between the writes, on every member."""
     async with three(tmp_path) as group, gateway(group.urls) as world, world.client() as client:

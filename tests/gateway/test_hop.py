@@ -208,6 +208,7 @@ async def test_F93_bytes_that_came_with_an_untrusted_handshake_are_not_read() ->
     await trio.to_thread.run_sync(asyncio.run, both())
 
 
+@pytest.mark.long
 async def test_F93_a_real_node_takes_queries_of_no_gateway_that_nobody_has_signed_for(
     tmp_path: Path,
 ) -> None:
@@ -289,6 +290,7 @@ async def test_F86_a_member_that_is_down_before_anything_was_sent_is_passed_over
         assert two.node_requests() == (1, 1)
 
 
+@pytest.mark.long
 async def test_F54_a_member_that_lost_its_replica_lets_nothing_in_and_the_next_one_is_sent_to(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
@@ -305,6 +307,7 @@ async def test_F54_a_member_that_lost_its_replica_lets_nothing_in_and_the_next_o
             assert len(third.engine.ways()) == 1
 
 
+@pytest.mark.long
 async def test_F93_a_member_that_cannot_serve_is_tried_last_from_then_on(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
@@ -448,6 +451,7 @@ async def test_F86_a_read_whose_only_member_dies_gets_the_error_of_its_node(
         assert two.node_requests() == (2, 1)
 
 
+@pytest.mark.long
 async def test_F50_a_read_whose_member_stalls_is_answered_by_the_next_one(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
@@ -498,6 +502,7 @@ def listening(address: str) -> int:
     return int(address.rpartition(":")[2])
 
 
+@pytest.mark.long
 async def test_R37_the_member_receives_the_remaining_time(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
@@ -511,6 +516,7 @@ async def test_R37_the_member_receives_the_remaining_time(
         await two.member.engine.until(lambda: two.member.engine.of(Used)[-1].in_flight == 0)
 
 
+@pytest.mark.long
 async def test_F51_queries_that_wait_at_a_member_send_its_node_one_request(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
@@ -532,6 +538,7 @@ async def test_F51_queries_that_wait_at_a_member_send_its_node_one_request(
         assert two.node_requests() == (1, 1)
 
 
+@pytest.mark.long
 async def test_F85_queries_on_their_way_to_members_are_bounded_too(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:

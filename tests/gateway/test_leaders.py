@@ -102,6 +102,7 @@ async def test_F86_if_it_cannot_only_a_write_with_a_key_is_retried(
         assert await rows(client, COUNT) == [[1 + happened]]
 
 
+@pytest.mark.long
 async def test_F107_a_retry_that_cannot_read_its_key_may_have_committed(tmp_path: Path) -> None:
     async with (
         behind_proxy(tmp_path, TABLE, wait_timeout_s=2.0) as (_, client, proxy),
@@ -133,6 +134,7 @@ async def test_F107_a_client_of_rqlite_is_not_led_to_send_a_write_again() -> Non
     assert json.loads(sent[1]["body"]) == {"results": [{"error": "ours"}]}
 
 
+@pytest.mark.long
 async def test_R37_a_database_that_stays_without_a_leader_is_unavailable(tmp_path: Path) -> None:
     async with behind_proxy(tmp_path, TABLE, wait_timeout_s=1.5) as (_, client, proxy):
         proxy.always = NO_LEADER

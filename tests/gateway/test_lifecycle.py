@@ -81,6 +81,7 @@ async def test_F41_P30_a_query_during_the_drain_is_answered_and_the_vote_waits_f
         assert [a.json()["items"] for a in answers] == [[{"n": 3_000_000}]] * 2
 
 
+@pytest.mark.long
 async def test_F51_however_many_queries_wait_the_node_gets_one_request(rqlited: Rqlited) -> None:
     async with gateway({("one", "users"): rqlited.url}, waiting_per_database=200) as world:
         world.engine.silent = True
@@ -117,6 +118,7 @@ async def test_R37_waiting_for_a_gate_ends_too(rqlited: Rqlited) -> None:
         assert (await post(client, "query", sql="SELECT 1 AS x")).json()["items"] == [{"x": 1}]
 
 
+@pytest.mark.long
 async def test_F391_progress_of_a_start_keeps_a_query_waiting_until_its_own_timeout(
     rqlited: Rqlited,
 ) -> None:
@@ -138,6 +140,7 @@ async def test_F391_progress_of_a_start_keeps_a_query_waiting_until_its_own_time
         assert trio.current_time() - began > 3.5
 
 
+@pytest.mark.long
 async def test_F49_a_query_waits_for_a_slot_until_its_own_timeout(rqlited: Rqlited) -> None:
     """The node gives up early here, as it does for a query that has joined an older request."""
     timeouts = {"wait_timeout_s": 1.0, "query_timeout_s": 2.0}
@@ -164,6 +167,7 @@ async def test_F49_a_query_waits_for_a_slot_until_its_own_timeout(rqlited: Rqlit
         assert trio.current_time() - began > 1.5
 
 
+@pytest.mark.long
 async def test_F89_the_read_of_a_client_that_hangs_up_ends_by_its_timeout(rqlited: Rqlited) -> None:
     async with gateway({("one", "users"): rqlited.url}, query_timeout_s=1.5) as world:
         async with world.client() as client, trio.open_nursery() as nursery:
@@ -236,6 +240,7 @@ async def test_a_killed_worker_has_left_and_a_new_one_serves(rqlited: Rqlited) -
             assert (await post(client, "query", sql="SELECT 1 AS x")).json()["items"] == [{"x": 1}]
 
 
+@pytest.mark.long
 async def test_F56_a_stopped_worker_is_replaced_so_that_votes_do_not_wait_for_ever(
     rqlited: Rqlited, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -349,6 +354,7 @@ async def test_P30_a_worker_does_not_outlive_its_killed_node_and_the_next_node_g
         await until_dead(worker)
 
 
+@pytest.mark.long
 async def test_P30_a_worker_whose_node_is_stopped_serves_no_more(rqlited: Rqlited) -> None:
     key, digest = new_key()
     with parent("127.0.0.1:0", 1.0, rqlited.url, digest) as (process, address, worker):

@@ -96,7 +96,14 @@ class Load:
         return True
 
 
-@pytest.mark.parametrize(("workers", "tls"), [(1, False), (2, False), (1, True)])
+@pytest.mark.parametrize(
+    ("workers", "tls"),
+    [
+        pytest.param(1, False, marks=pytest.mark.long),
+        (2, False),
+        pytest.param(1, True, marks=pytest.mark.long),
+    ],
+)
 async def test_no_request_is_lost_by_a_restart(
     rqlited: Rqlited, tmp_path: Path, workers: int, tls: bool
 ) -> None:

@@ -123,6 +123,7 @@ async def test_R32_rqdb_as_it_is(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
         await blocking(story, one)
 
 
+@pytest.mark.long
 async def test_R20_sqlalchemy_rqlite_as_it_is(tmp_path: Path) -> None:
     class Base(DeclarativeBase):
         pass

@@ -103,6 +103,7 @@ async def test_F53_an_age_that_is_not_known_is_refused(tmp_path: Path) -> None:
             assert w.count(action("Start"), since=at) == 1
 
 
+@pytest.mark.long
 async def test_P34_each_member_answers_from_its_own_replica_and_other_nodes_forward(
     tmp_path: Path,
 ) -> None:

@@ -150,6 +150,7 @@ async def test_F85_a_streamed_answer_is_read_no_faster_than_it_is_wanted() -> No
     await trio.to_thread.run_sync(asyncio.run, both())
 
 
+@pytest.mark.long
 async def test_R37_an_export_that_nobody_reads_ends(tmp_path: Path) -> None:
     with rqliteds(tmp_path, "one") as running:
         await running["one"].ready()

@@ -29,7 +29,9 @@ async def asleep_with_a_row(w: Node) -> dict[str, int]:
     return {kind: started[f"{kind}_port"] for kind in ("http", "raft")}
 
 
-@pytest.mark.parametrize("stolen", [("http",), ("raft",), ("http", "raft")])
+@pytest.mark.parametrize(
+    "stolen", [("http", "raft"), pytest.param(("http",), marks=pytest.mark.long)]
+)
 async def test_F47_R47_a_wake_finds_other_ports_when_another_process_has_its_own(
     tmp_path: Path, stolen: tuple[str, ...]
 ) -> None:
@@ -123,6 +125,7 @@ async def test_F54_P54_a_wiped_sleeper_never_comes_back_as_an_empty_database(
         assert w.count(outcome("ProcessExited", cause="data_missing")) >= 1
 
 
+@pytest.mark.long
 async def test_F110_data_that_another_major_wrote_is_reported_by_status_and_other_databases_serve(
     tmp_path: Path,
 ) -> None:
@@ -140,6 +143,7 @@ async def test_F110_data_that_another_major_wrote_is_reported_by_status_and_othe
         assert await w.rows("orders", "SELECT n FROM t") == [{"n": 7}]
 
 
+@pytest.mark.long
 async def test_R43_F46_data_that_cannot_be_opened_ends_the_wake_with_its_cause(
     tmp_path: Path,
 ) -> None:

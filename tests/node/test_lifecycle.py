@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from tests.cli.command import answer
 from tests.launcher import action, event, outcome, single_node
 from tests.waits import listening, open_files_below, until_asleep
 
@@ -102,7 +103,9 @@ async def test_F24_a_restarted_node_finds_the_active_and_the_sleeping_database(
         assert await w.rows("sleepy", "SELECT n FROM t") == [{"n": 1}]
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.parametrize(
+    "number", [signal.SIGTERM, pytest.param(signal.SIGINT, marks=pytest.mark.long)]
+)
 async def test_a_stop_ends_children_and_leaves_nothing(
     tmp_path: Path, number: signal.Signals
 ) -> None:
@@ -161,3 +164,5 @@ async def test_R40_too_few_nodes_are_reported_with_numbers_and_leave_nothing(
         assert w.count(event("too few nodes for new databases")) == 1
         await w.until(action("ReleasePorts"))
         assert not (w.data / "shop_orders").exists()
+        (problem,) = (await answer(w, "status"))["problems"]
+        assert problem["text"].startswith("database.replication_factor is 3 and 1 node is known")

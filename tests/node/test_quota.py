@@ -45,6 +45,7 @@ def test_F144_no_file_is_imported_that_is_larger_than_a_database_may_be() -> Non
         assert worker_config(settings).import_bytes == most
 
 
+@pytest.mark.long
 async def test_F144_sleeping_databases_of_an_application_count_too(tmp_path: Path) -> None:
     limits = {"max_size": "0B", "max_size_per_app": "3MiB"}
     async with single_node(tmp_path, database=limits, hibernation_timeout="300ms") as w:
@@ -63,6 +64,7 @@ async def test_F144_sleeping_databases_of_an_application_count_too(tmp_path: Pat
         await until(w, "three", INSERT, "done")
 
 
+@pytest.mark.long
 async def test_F186_who_fills_and_drops_databases_again_and_again_does_not_fill_the_disk(
     tmp_path: Path,
 ) -> None:

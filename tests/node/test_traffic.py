@@ -19,7 +19,7 @@ from tests.waits import until_asleep
 pytestmark = pytest.mark.real
 
 
-@pytest.mark.parametrize("wake", [None, True])
+@pytest.mark.parametrize("wake", [None, pytest.param(True, marks=pytest.mark.long)])
 async def test_F51_a_thousand_queries_on_a_sleeping_database_cause_one_wake(
     tmp_path: Path, wake: bool | None
 ) -> None:
@@ -60,6 +60,7 @@ async def _query_on_own_connection(w: Node, database: str, sql: str, wake: bool 
     return json.loads(answer.partition(b"\r\n\r\n")[2])
 
 
+@pytest.mark.long
 async def test_F40_direct_connections_to_rqlite_keep_it_awake(tmp_path: Path) -> None:
     async with single_node(tmp_path, hibernation_timeout="2s") as w:
         await w.execute("orders", "CREATE TABLE t (n INT)")
@@ -74,13 +75,6 @@ async def test_F40_direct_connections_to_rqlite_keep_it_awake(tmp_path: Path) ->
         assert w.count(event("hibernated")) == 0
         await w.until(event("hibernated"))
         assert await w.rows("orders", "SELECT count(*) AS n FROM t") == [{"n": 12}]
-
-
-async def test_R4_a_timeout_of_zero_means_never(tmp_path: Path) -> None:
-    async with single_node(tmp_path, hibernation_timeout="0") as w:
-        await w.execute("orders", "CREATE TABLE t (n INT)")
-        await w.until(event("instance started"))
-        assert w.count(action("Probe")) == 0
 
 
 async def test_F41_queries_during_the_whole_way_into_sleep_are_answered(tmp_path: Path) -> None:

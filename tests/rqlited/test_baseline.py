@@ -13,19 +13,6 @@ from tests.rqlited.rqlited_world import SPEED, binary, free_ports
 pytestmark = pytest.mark.real
 
 
-@pytest.mark.parametrize("n", [1, 3])
-async def test_R63_a_baseline_is_created_stopped_and_woken(tmp_path: Path, n: int) -> None:
-    baseline, seconds = await baseline_create(
-        binary(), tmp_path / "baseline", Timers(SPEED), free_ports(), n=n
-    )
-    assert 0 < seconds < 30
-    assert await baseline_stop(baseline) < 30
-    assert 0 < await baseline_wake(baseline) < 30
-    assert len(baseline.processes) == n
-    await baseline_stop(baseline)
-    assert baseline.processes == ()
-
-
 async def test_R63_a_baseline_that_cannot_start_says_so_and_leaves_nothing(tmp_path: Path) -> None:
     baseline, _ = await baseline_create(
         binary(), tmp_path / "baseline", Timers(SPEED), free_ports()

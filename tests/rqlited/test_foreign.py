@@ -76,6 +76,7 @@ async def test_P42_a_foreign_leader_that_remembers_an_address_cannot_speak_to_it
         assert await many.rows(0) == [100, 101]
 
 
+@pytest.mark.long
 async def test_P42_without_the_identity_it_takes_the_lone_replica_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

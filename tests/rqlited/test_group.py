@@ -130,6 +130,7 @@ async def move(g: Group, member: int) -> None:
     g.launch(member, raft_port=raft, http_port=http, join=others)
 
 
+@pytest.mark.long
 async def test_F47_a_member_does_not_move_while_too_few_others_are_there_to_outvote_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -156,6 +157,7 @@ async def test_F47_a_member_does_not_move_while_too_few_others_are_there_to_outv
         PORTS.release(1001)
 
 
+@pytest.mark.long
 async def test_F47_without_that_caution_two_of_three_have_no_leader_any_more(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -228,6 +230,7 @@ async def test_F306_a_member_with_a_blank_log_founds_no_group(tmp_path: Path) ->
         assert raft_log.is_blank(waiting.files)
 
 
+@pytest.mark.long
 async def test_F306_without_the_check_it_serves_an_empty_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -238,6 +241,7 @@ async def test_F306_without_the_check_it_serves_an_empty_database(
         assert (await g.launch(1).until_ready()).voters == (g.specs[1].node_id,)
 
 
+@pytest.mark.long
 async def test_F305_a_voter_with_a_blank_log_gives_its_vote_and_gets_the_data(
     tmp_path: Path,
 ) -> None:
@@ -277,6 +281,7 @@ async def test_F55_a_peers_json_left_by_a_crash_makes_no_second_leader(tmp_path:
         assert await g.rows(0) == [1, 2]
 
 
+@pytest.mark.long
 async def test_F55_without_the_removal_an_acknowledged_write_is_lost(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -298,6 +303,7 @@ async def test_F55_without_the_removal_an_acknowledged_write_is_lost(
         assert await g.rows() == [1, 3], "2 was acknowledged, and is lost"
 
 
+@pytest.mark.long
 async def test_F174_members_leave_until_one_is_left_and_only_while_the_others_are_a_quorum(
     tmp_path: Path,
 ) -> None:
@@ -320,6 +326,7 @@ async def test_F174_members_leave_until_one_is_left_and_only_while_the_others_ar
         assert await g.rows(leader) == [1]
 
 
+@pytest.mark.long
 async def test_F295_who_is_back_at_a_port_that_its_group_has_given_up_is_not_ready(
     tmp_path: Path,
 ) -> None:

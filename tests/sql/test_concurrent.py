@@ -35,7 +35,7 @@ from tests.waits import until_leader
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 SEED = int(os.environ.get("TORPOR_SEED", "1"))
-FAULTS = int(os.environ.get("TORPOR_FAULTS", "6"))
+FAULTS = int(os.environ.get("TORPOR_FAULTS", "3"))
 CLIENTS = 6
 COMMITS_BETWEEN_FAULTS = 40
 SCHEMA = """

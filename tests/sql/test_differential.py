@@ -28,6 +28,7 @@ pytestmark = pytest.mark.real
 
 FIRST = int(os.environ.get("TORPOR_SEED", "1"))
 SCRIPTS = int(os.environ.get("TORPOR_SCRIPTS", "12"))
+IN_CI = 5
 
 
 def by_sqlite(connection: Any, step: Step) -> dict[str, Any]:
@@ -94,7 +95,13 @@ def test_a_session_gives_what_sqlite_gives(db: Database, name: str) -> None:
     compare(db, STATEFUL[name], in_session(db))
 
 
-@pytest.mark.parametrize("seed", range(FIRST, FIRST + SCRIPTS))
+@pytest.mark.parametrize(
+    "seed",
+    [
+        FIRST + n if n < IN_CI else pytest.param(FIRST + n, marks=pytest.mark.long)
+        for n in range(SCRIPTS)
+    ],
+)
 def test_random_schemas_and_statements_give_what_sqlite_gives(db: Database, seed: int) -> None:
     script = [*Generator(seed).script(150), "COMMIT", "ROLLBACK"]
     assert compare(db, script, in_session(db)) > 20
