@@ -54,6 +54,9 @@ const cases = {
       ]),
     "SELECT * FROM child",
     "INSERT INTO child VALUES (99)",
+    "PRAGMA foreign_keys = ON",
+    () => client.executeMultiple("DROP TABLE parent"),
+    "SELECT * FROM child",
   ],
   errors: [
     "CREATE TABLE strict (a UNIQUE, b NOT NULL CHECK (b > 0))",

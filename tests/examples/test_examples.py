@@ -161,6 +161,13 @@ def test_libsql_client_gets_the_same_results_as_from_a_local_file(
     assert json.loads(here.run(f"node differential.mjs {url} $TORPOR_KEY")) == expected
 
 
+@pytest.mark.parametrize("scheme", ["http", "ws"])
+def test_libsql_client_cannot_lose_child_rows_in_a_rebuild(
+    three: list[Node], here: Project, scheme: str
+) -> None:
+    here.run(f"node rebuilds.mjs {url_of(three[0], f'rebuilt-{scheme}', scheme)} $TORPOR_KEY")
+
+
 def test_an_embedded_replica_gets_an_error_that_says_why(here: Project) -> None:
     (here.directory / "replica.mjs").write_text(
         """import { createClient } from "@libsql/client";

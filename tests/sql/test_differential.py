@@ -52,17 +52,27 @@ def by_sqlite(connection: Any, step: Step) -> dict[str, Any]:
     return found
 
 
+def may_be_a_rebuild(connection: Any, step: Step) -> bool:
+    """Whether a transaction drops a parent with foreign keys on. See ``test_rebuilds.py``."""
+    dropped = query(step)["sql"].removeprefix("DROP TABLE ")
+    children = """SELECT 1 FROM sqlite_schema, pragma_foreign_key_list(name), pragma_foreign_keys
+        WHERE foreign_keys AND "table" = ? AND name <> "table" """
+    return connection.in_transaction and bool(connection.execute(children, [dropped]).fetchall())
+
+
 def compare(db: Database, script: list[Step], run: Callable[[Step], dict[str, Any]]) -> int:
     """Returns how many statements have succeeded."""
     succeeded = 0
     with closing(plain()) as connection:
         for n, step in enumerate(script):
+            if may_be_a_rebuild(connection, step):
+                continue
             try:
                 result = run(step)
                 got = {"columns": [], "types": []} | result | {"rows": repr(rows_of(result))}
             except Problem as problem:
-                if "has no effect within a transaction" in problem.detail:
-                    continue  # one of the errors, and nothing has happened
+                if "looks like a copy" in problem.detail:
+                    continue  # the DROP TABLE was rejected, and nothing has happened
                 got = {"code": problem.code, "error": problem.detail}
             last_id = connection.last_insert_rowid()
             wanted = by_sqlite(connection, step)

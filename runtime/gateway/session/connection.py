@@ -23,12 +23,13 @@ from runtime.gateway.session import pragmas
 from runtime.gateway.session.alter_column import AlterColumn
 from runtime.gateway.session.errors import Aborted, Failed, NeedsLock, failed
 from runtime.gateway.session.migration import Migrator
+from runtime.gateway.session.rebuilds import Rebuilds
 from runtime.gateway.session.recorder import Recorder, Use
 from runtime.gateway.session.results import Cursor, Description, hrana_columns
 from runtime.gateway.session.snapshot import Snapshot, SnapshotLost, connect
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.definitions import MODULES, why_not_storable
-from runtime.gateway.sql.lexer import literal, quoted
+from runtime.gateway.sql.lexer import literal
 from runtime.gateway.sql.messages import (
     BEHIND,
     KEYS,
@@ -59,7 +60,6 @@ _PROGRESS: Final = 20_000
 """Instructions of SQLite between two checks of the deadline: about half a millisecond."""
 _REFRESHES: Final = 100
 _LEGACY_ALTER: Final = apsw.SQLITE_DBCONFIG_LEGACY_ALTER_TABLE
-_DESTRUCTIVE: Final = ("CASCADE", "SET NULL", "SET DEFAULT")
 
 
 def load_vector_search(db: Any) -> None:
@@ -141,8 +141,9 @@ class Connection:
         self._defaults: dict[str, str] = {}
         self._state: State | None = None
         self._counted = False
+        self._counters_known = False
         self._total = 0
-        self._keys_stay_on = False
+        self._rebuilds = Rebuilds(db)
         self._client = self._preparing = False
         self._permitted = self._denied = ""
         self._used: list[Use] | None = None
@@ -221,6 +222,7 @@ class Connection:
     def unlock(self) -> None:
         """Give up the write lock, and all own writes: from now on the replica has them, or not."""
         self.recorder.take()
+        self._rebuilds.forget()
         if self.snapshot.writable:
             self.snapshot.writable = self._current = False
             self.snapshot.discard()
@@ -254,8 +256,11 @@ class Connection:
 
     # What a session remembers.
 
-    def adopt(self, state: State | None) -> None:
-        """Become the connection of the next client. None: that has no session."""
+    def adopt(self, state: State | None, *, counters_known: bool = True) -> None:
+        """Become the connection of the next client. None: that has no session. For
+        ``counters_known``, see :attr:`Request.counters_known`."""
+        self._counters_known = counters_known
+        self._rebuilds.forget()
         wanted = {} if state is None else state.pragmas
         if wanted != self._pragmas:
             for name in [*self._pragmas]:
@@ -308,11 +313,11 @@ class Connection:
         return self._db.total_changes() - self._total + (state.total_changes if state else 0)
 
     def _remembered(self, function: str) -> State:
-        if self._state is None:
+        if self._state is None or (self._client and not self._counters_known):
             raise Failed(
                 "sql-refused",
-                f"{function}() does not know of earlier requests: send it in the same request as "
-                "the write, use a session, or use rows_affected and last_insert_id of the answer",
+                f"{function}() does not know of earlier requests: send it in the same request or "
+                "transaction as the write, or use the count and the row id in the write's result",
             )
         return self._state
 
@@ -339,7 +344,10 @@ class Connection:
         last_id, total = db.last_insert_rowid(), db.total_changes()
         self.snapshot.wants_lock = False
         cursor, rows, error = None, b"", None
+        defines_table = verb in ("create", "alter", "drop") and self.snapshot.writable
         try:
+            if defines_table:
+                self._rebuilds.before(statement)
             self.recorder.before(statement)
             try:
                 if sql:
@@ -366,11 +374,13 @@ class Connection:
             counts = self._counts(verb, last_id, cursor)
             portable = self.recorder.rows > 0 and self._is_portable()
             self.recorder.after(statement, succeeded=error is None, portable=portable)
+            if defines_table and error is None:
+                self._rebuilds.after()
         except apsw.Error as ours:  # while changes were recorded
             failure = failed(ours).failure
             raise Aborted(failure.type, failure.detail, failure.code) from None
         if not db.in_transaction:
-            self._keys_stay_on = False
+            self._rebuilds.pragma_ignored = False
             if verb != "pragma":  # SQLite switches it off at each commit
                 self._pragmas.pop("defer_foreign_keys", None)
         if error is not None:
@@ -545,8 +555,6 @@ class Connection:
             return self._vacuum(sql)
         if verb in ("create", "alter") and (reason := why_not_storable(sql)):
             raise Failed("sql-refused", reason)
-        if verb == "drop" and self._keys_stay_on:
-            self._check_children(sql)
         return sql
 
     def _pragma(self, statement: Statement) -> str:
@@ -569,28 +577,12 @@ class Connection:
                 self._remember(name, value)
                 self._apply_foreign_keys()
             else:
-                self._keys_stay_on = not pragmas.is_on(value)
+                self._rebuilds.pragma_ignored = not pragmas.is_on(value)
             return ""
         else:
             self._remember(name, value)
             self._permitted = name
         return statement.sql
-
-    def _check_children(self, sql: str) -> None:
-        """A migration whose ``foreign_keys = OFF`` had no effect must not lose child rows."""
-        *head, last = map(lexer.unquoted, lexer.tokens(sql))
-        if "table" not in map(str.lower, head) or not self._query("PRAGMA foreign_keys")[0][0]:
-            return
-        for (child,) in self._query("SELECT name FROM main.sqlite_schema WHERE type = 'table'"):
-            keys = self._query(f"PRAGMA main.foreign_key_list({quoted(child)})")
-            harmed = any(key[2].lower() == last.lower() and key[6] in _DESTRUCTIVE for key in keys)
-            if harmed and child.lower() != last.lower():
-                if self._query(f"SELECT 1 FROM main.{quoted(child)} LIMIT 1"):
-                    raise Failed(
-                        "sql-refused",
-                        f"this would delete or change rows of {child}, because PRAGMA foreign_keys "
-                        "= OFF has no effect within a transaction: send it before BEGIN",
-                    )
 
     def _vacuum(self, sql: str) -> str:
         if lexer.words(sql, 3)[2]:

@@ -6,12 +6,10 @@ storage, which is the business of the node.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
-from runtime.gateway.session.errors import Failed
 from runtime.gateway.sql import lexer
-from runtime.gateway.sql.messages import Statement
+from runtime.gateway.sql.messages import Failure, Request
 
 
 def _names(text: str) -> frozenset[str]:
@@ -44,7 +42,10 @@ ANSWERED: Final = {
 ACTIONS: Final = _names("optimize incremental_vacuum wal_checkpoint")
 """These act although they have no value."""
 FORBIDDEN: Final = _names("schema_version temp_store_directory data_store_directory")
-_HOW_TO_KEEP: Final = "send it in the same request as the statements that need it, or use a session"
+_HOW_TO_KEEP: Final = (
+    "send it in the same request as the statements that need it (with libSQL's clients, use "
+    "migrate() or executeMultiple()), or use a session"
+)
 
 
 def is_on(value: str) -> bool:
@@ -53,25 +54,39 @@ def is_on(value: str) -> bool:
     return int(number[:9]) != 0 if number.isdecimal() else value.lower() in ("on", "yes", "true")
 
 
-def check_nothing_is_forgotten(statements: Sequence[Statement], foreign_keys: bool) -> None:
-    """Raises :class:`Failed` if a request without a session ends with something that is meant for
+def forgotten(request: Request, foreign_keys: bool) -> Failure | None:
+    """The error for a connection's last request, if that ends with something that is meant for
     later requests. After a lost ``PRAGMA foreign_keys = OFF``, DROP TABLE would delete child rows.
     ``foreign_keys``: the database's default."""
     waiting = set(SEMANTIC)
     last = True
-    for statement in reversed(statements):
+    for statement in reversed(request.statements):
         if statement.verb == "pragma":
             name, value = lexer.pragma(statement.sql)
             if value is not None and name in waiting:
-                if is_on(value) != (name == "foreign_keys" and foreign_keys):
+                if name != "foreign_keys":
+                    harmless = not is_on(value)
+                elif is_on(value):
+                    harmless = foreign_keys or _has_switched_keys_off(request)
+                else:
+                    harmless = not foreign_keys
+                if not harmless:
                     detail = f"PRAGMA {name} = {value} would be forgotten when this request ends"
-                    raise Failed("sql-refused", f"{detail}: {_HOW_TO_KEEP}")
+                    return Failure("sql-refused", f"{detail}: {_HOW_TO_KEEP}")
                 waiting.remove(name)
         elif statement.verb == "create temp" and last:
             detail = "a temporary object would be forgotten when this request ends"
-            raise Failed("sql-refused", f"{detail}: {_HOW_TO_KEEP}")
+            return Failure("sql-refused", f"{detail}: {_HOW_TO_KEEP}")
         elif statement.verb not in lexer.CONTROL:
             if statement.verb in lexer.WRITES:
-                return
+                break
             waiting -= _FOR_ALL
             last = False
+    return None
+
+
+def _has_switched_keys_off(request: Request) -> bool:
+    """A rebuild ends with ``PRAGMA foreign_keys = ON``, whatever the database's default is."""
+    settings = [lexer.pragma(step.sql) for step in request.statements if step.verb == "pragma"]
+    settings += request.state.pragmas.items() if request.state else ()
+    return any(name == "foreign_keys" and value and not is_on(value) for name, value in settings)

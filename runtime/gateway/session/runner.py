@@ -184,13 +184,15 @@ class Runner:
 
     def _request(self, request: Request, outcome: Outcome) -> None:
         connection = self._connection
-        connection.adopt(request.state)
+        connection.adopt(request.state, counters_known=request.counters_known)
         if not self._admit(request, outcome):
             return
+        if request.state is None or request.closes:
+            outcome.error = pragmas.forgotten(request, connection.foreign_keys)
+            if outcome.error is not None:
+                return
         failed_entry = None
         try:
-            if request.state is None:
-                pragmas.check_nothing_is_forgotten(request.statements, connection.foreign_keys)
             for statement in request.statements:
                 if statement.entry == failed_entry:
                     outcome.results.append(outcome.results[-1])
@@ -276,7 +278,7 @@ class Runner:
             self._close_cursor()
         self._position(run)
         if run.session == "open":
-            connection.adopt(request.state)
+            connection.adopt(request.state, counters_known=request.counters_known)
         if not self._admit(request, outcome):
             return self._reply("done", outcome)
         try:

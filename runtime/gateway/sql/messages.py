@@ -148,6 +148,11 @@ class Request(Struct, array_like=True):
     schema: tuple[int, str] = (0, "")
     """It fails with :data:`BEHIND` unless the database has the migration with this number, and with
     this checksum if that is not empty."""
+    closes: bool = False
+    """The client discards its ``state`` after this request."""
+    counters_known: bool = True
+    """False: the client has not written with this ``state``. libSQL's clients begin a new one for
+    each statement, so ``last_insert_rowid()`` would miss the insert that the program means."""
 
 
 class Position(Struct, frozen=True, array_like=True):

@@ -241,7 +241,12 @@ class Http:
                     results[-1] = _failed(error)
             elif not isinstance(request, messages.Close):
                 left -= texts.resolve(request, left)
+        running = messages.Execute | messages.Batch | messages.Script
+        last = max(
+            (n for n, r in enumerate(pipeline.requests) if isinstance(r, running)), default=0
+        )
         for n, request in enumerate(pipeline.requests):
+            stream.closing = closed and n == last
             if isinstance(request, messages.Close):
                 await stream.close()
                 results[n] = _ok(b'{"type":"close"}')
@@ -260,6 +265,7 @@ class Http:
         else:
             request = messages.Batch(decode(_CURSOR, body).batch)
         Texts({}).resolve(request, self._config.body_bytes)
+        stream.closing = True
         try:
             response = await stream.answer(request)
         finally:

@@ -128,6 +128,14 @@ class _Open:
     entries: Iterator[bytes] = field(factory=lambda: iter(()))
     held: int = 0
     """The size of its cursor's results, in bytes."""
+    closing: asyncio.Future[bool] | None = None
+    """:attr:`Stream.closing` for its newest request."""
+
+    def followed(self, *, by_close: bool) -> None:
+        """The stream's next message has arrived."""
+        if self.closing is not None:
+            self.closing.set_result(by_close)
+            self.closing = None
 
 
 @frozen
@@ -307,6 +315,7 @@ class Socket:
             raise violation(f"the stream {request.stream_id} is not open")
         elif isinstance(request, _CloseStream):
             del self._streams[request.stream_id]
+            opened.followed(by_close=True)
             if opened.cursor is not None:
                 del self._cursors[opened.cursor]
             self._start(self._close_later(opened))
@@ -315,6 +324,7 @@ class Socket:
         elif isinstance(request, _OpenCursor):
             if request.cursor_id in self._cursors:
                 raise violation(f"the cursor {request.cursor_id} is open already")
+            opened.followed(by_close=False)
             batch = messages.Batch(request.batch)
             size += self._texts.resolve(batch, self._limit)
             opened.cursor, self._cursors[request.cursor_id] = request.cursor_id, opened
@@ -323,7 +333,10 @@ class Socket:
             )
         else:
             size += self._texts.resolve(request, self._limit)
-            work = partial(self._execute, opened, message, partial(opened.stream.answer, request))
+            opened.followed(by_close=False)
+            opened.closing = asyncio.get_running_loop().create_future()
+            answer = partial(self._answer, opened.stream, request, opened.closing)
+            work = partial(self._execute, opened, message, answer)
         holder = self.application
         self._scheduler.hold(holder, size)
         task = self._start(self._respond(given, opened, work, self._hello))
@@ -392,6 +405,12 @@ class Socket:
         if isinstance(answers[0], Exception):
             raise answers[0]
         return answers[0]
+
+    async def _answer(
+        self, stream: Stream, request: messages.StreamRequest, closing: asyncio.Future[bool]
+    ) -> bytes:
+        stream.closing = closing
+        return await stream.answer(request)
 
     async def _open_cursor(self, opened: _Open, batch: messages.Batch) -> bytes:
         entries = await cursor_entries(opened.stream, batch)

@@ -38,6 +38,8 @@ TEXT_CHARACTERS: Final = 1 << 20
 """The most stored SQL texts, and their length together."""
 _CLOSE_S: Final = 2.0
 """How long closing a stream waits for its session. One that is not reached ends by its timeout."""
+_NEXT_MESSAGE_S: Final = 0.05
+"""How long a pragma on a socket waits for a ``close_stream`` that was sent together with it."""
 _FORM: Final = Form(rows=True, hrana=True)
 _NO_COLUMNS: Final = b'"cols":[]'
 _DONE: Final = Result(_NO_COLUMNS + b',"affected_row_count":0,"last_insert_rowid":null')
@@ -78,6 +80,8 @@ class Saved(Struct, array_like=True):
     read_only: bool = False
     lost: str = ""
     """Why its transaction was rolled back, until the client ends it."""
+    has_written: bool = False
+    """It has run an INSERT, UPDATE or DELETE."""
 
 
 @define
@@ -134,6 +138,9 @@ class Stream:
         self.saved = saved
         self._runs, self._config = runs, runs.config
         self._database, self._version = database, version
+        self.closing: bool | asyncio.Future[bool] = False
+        """Whether the client closes the stream after the request that is being answered. On a
+        socket, only its next message shows that."""
 
     def receive(self, call: Call) -> None:
         self._call = call
@@ -173,7 +180,7 @@ class Stream:
 
     async def close(self) -> None:
         """Roll back what is open."""
-        saved, self.saved = self.saved, Saved(self.saved.state)
+        saved, self.saved = self.saved, Saved(self.saved.state, has_written=self.saved.has_written)
         if saved.session is not None:
             # With this scope, a session that is lost is not fenced. That would need a write.
             caller = replace(self._call.caller, scope="read", charge=None)
@@ -329,13 +336,17 @@ class Stream:
         saved = self.saved
         run, in_session = self._plan(steps, answers, until)
         statements = [one for n in run if isinstance(one := steps[n].statement, Statement)]
-        ran = await self._send(statements, in_session)
+        has_pragma = any(statement.verb == "pragma" for statement in statements)
+        ends_request = run[-1] == len(steps) - 1 and not in_session
+        closes = has_pragma and ends_request and await self._is_closing()
+        ran = await self._send(statements, in_session, closes)
         results, error, kind = self._read(ran)
 
         began = None  # the step that has begun the open transaction, if it is in this run
         was_open = saved.in_transaction
         for n, statement, result in zip(run, statements, results, strict=False):
             answers += [*[None] * (n - len(answers)), result]
+            saved.has_written = saved.has_written or statement.verb in lexer.DML
             if statement.verb in lexer.BEGINS:
                 was_open, saved.read_only, began = True, steps[n].read_only, n
             elif statement.verb in lexer.ENDS:
@@ -369,6 +380,12 @@ class Stream:
             raise error  # it concerns more than one step
         return failed
 
+    async def _is_closing(self) -> bool:
+        if isinstance(self.closing, bool):
+            return self.closing
+        done, _ = await asyncio.wait([self.closing], timeout=_NEXT_MESSAGE_S)
+        return bool(done) and self.closing.result()
+
     async def _end_transaction(self, ran: Ran | ApiError) -> None:
         if isinstance(ran, ApiError):
             await self.close()  # its session may still be there
@@ -384,9 +401,13 @@ class Stream:
             assumed.append(None)
         return False
 
-    async def _send(self, statements: list[Statement], in_session: bool) -> Ran | ApiError:
+    async def _send(
+        self, statements: list[Statement], in_session: bool, closes: bool
+    ) -> Ran | ApiError:
         saved, call = self.saved, self._call
-        request = Request(statements, _FORM, saved.state)
+        request = Request(
+            statements, _FORM, saved.state, closes=closes, counters_known=saved.has_written
+        )
         run = Run(self._database, request, _commits(statements, saved.in_transaction, in_session))
         if in_session:
             saved.number = 0 if saved.session is None else saved.number + 1
