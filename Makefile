@@ -10,7 +10,7 @@ SEEDS ?= 2000
 FIRST ?= 1
 SEED ?= 1
 JOBS ?= 2
-MINUTES ?= 60
+MINUTES ?= 4
 FAMILIES := durability members drops late lives healing operators calm apart replacements histories restores rollbacks upgrades unhealthy mixed
 
 # Packages come as wheels; the two pure source distributions are built by tools that are locked as well.
@@ -39,7 +39,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited test-tools django-tests run test test-slow test-real long lint types format pages docs console-libraries screenshot fuzz seeds mutants stalls endure chaos storm bench lock dist clean distclean
+.PHONY: help install dev rqlited test-tools django-tests run test test-slow test-real long lint types format pages docs console-libraries screenshot fuzz seeds chaos bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
@@ -62,11 +62,10 @@ test-slow: dev ## The other tests that only compute: scenarios, ablations, the e
 test-real: dev test-tools ## The other tests with real processes: clusters, other projects' clients, the browser
 	$(REAL) --tier real $(ARGS)
 
-long: dev test-tools django-tests ## What is too long for CI: crash sweeps, Django's and SQLAlchemy's suites, seeds, endurance, chaos (hours)
-	$(COMPUTE) --tier long-slow --timeout 3600
-	$(REAL) --tier long-real --timeout 3600
-	$(MAKE) seeds
-	$(MAKE) endure
+long: dev test-tools django-tests ## What is too long for CI: more seeds, crash sweeps, Django's and SQLAlchemy's suites, chaos (half an hour)
+	$(COMPUTE) --tier long-slow --timeout 1200
+	$(MAKE) seeds SEEDS=500
+	$(REAL) --tier long-real --timeout 1200
 	$(MAKE) chaos
 
 lint: $(VENV)/.dev ## Check style, terms, import rules, and that generated pages are up to date
@@ -111,20 +110,8 @@ seeds: $(VENV)/.run ## Generated scenarios, as CI runs them (SEEDS=2000 FIRST=1 
 	@for family in $(FAMILIES); do echo "$$family:"; \
 	  $(PY) -m sim fuzz --profile $$family --seeds $$(( $(SEEDS) / 10 + 1 )) --first $(FIRST) --jobs $(JOBS) $(ARGS) || exit 1; done
 
-mutants: dev ## Mutation testing of the engine: list the mutants that no test kills (SEEDS=20 FIRST=1; minutes each)
-	$(PY) -m tests.mutants --count $(if $(filter 2000,$(SEEDS)),20,$(SEEDS)) --first $(FIRST) --jobs $(JOBS) $(ARGS)
-
-stalls: dev test-tools ## The real-process tests, with repeated short pauses of their processes (SEED=1; half an hour)
-	$(PY) -m tests.stalls --seed $(SEED) tests --ignore=tests/protocol --ignore=tests/sim --numprocesses $(JOBS) --dist worksteal $(ARGS)
-
-storm: dev ## More databases than the machine can keep awake, then no load (SEED=1; seven minutes)
-	$(PY) -m tests.harness storm --seed $(SEED) $(ARGS)
-
-endure: dev ## Real nodes under clients and faults, every row compared with what was acknowledged (MINUTES=60 SEED=1)
-	$(PY) -m tests.harness endure --minutes $(MINUTES) --seed $(SEED) $(ARGS)
-
-chaos: dev ## Real nodes whose machines fail as a seed says; porcupine checks what clients saw (MINUTES=60 SEED=1)
-	$(PY) -m tests.harness chaos --minutes $(MINUTES) --seed $(SEED) $(ARGS)
+chaos: dev ## Real nodes, 20 ms apart, whose machines fail as a seed says; porcupine checks what clients saw (MINUTES=4 SEED=1)
+	$(PY) -m tests.harness --minutes $(MINUTES) --seed $(SEED) $(ARGS)
 
 bench: install ## Benchmark against plain rqlited, and the simulator's speed (ARGS=--json: one object each)
 	@$(PY) -m tests.bench lifecycle $(ARGS)

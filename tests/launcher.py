@@ -159,7 +159,7 @@ class Node(SpawnedNode):
                 self.config, *arguments, data=self.data, stderr=log.fileno(), start=start
             )
         self.process, self.gateway = started.process, started.gateway
-        self.peer = self.status()["node_id"]
+        self.peer = self.status().get("node_id", self.peer)  # A fault may have ended it already.
 
     async def close(self) -> None:
         if self.gateway:

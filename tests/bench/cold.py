@@ -16,10 +16,11 @@ from typing import Final
 from rich.console import Console
 
 from runtime.demo.baseline import CREATE
-from tests.bench.cluster import APP, Measured, measured
 from tests.bench.figures import Figure, Objective
 from tests.bench.load import Side
+from tests.bench.measured import Measured, measured
 from tests.bench.query import by_client
+from tests.launcher import APP
 
 ASLEEP_WITHIN: Final = 30.0
 OBJECTIVE: Final = Objective(most=5)

@@ -20,23 +20,23 @@ from rich.console import Console
 
 from runtime.demo.baseline import CREATE, INSERT
 from runtime.rqlited.http import RqliteHttp
-from runtime.spawned import SpawnedNode
-from tests.bench.cluster import Measured, measured
 from tests.bench.figures import BenchFailed, Figure
+from tests.bench.measured import Measured, measured
+from tests.launcher import Node
 
 DATABASE: Final = "failover"
 STABLE_AFTER: Final = 6.0
 """Seconds between two faults. After that a process does not count as having died young."""
 
 
-def _machine(node: SpawnedNode) -> list[psutil.Process]:
+def _machine(node: Node) -> list[psutil.Process]:
     process = psutil.Process(node.pid)
     return [process, *process.children(recursive=True)]
 
 
-FAULTS: Final[dict[str, tuple[Callable[[SpawnedNode], list[psutil.Process]], str]]] = {
-    "rqlited killed": (SpawnedNode.rqliteds, "kill"),
-    "rqlited frozen": (SpawnedNode.rqliteds, "suspend"),
+FAULTS: Final[dict[str, tuple[Callable[[Node], list[psutil.Process]], str]]] = {
+    "rqlited killed": (Node.rqliteds, "kill"),
+    "rqlited frozen": (Node.rqliteds, "suspend"),
     "machine frozen": (_machine, "suspend"),
 }
 
@@ -55,7 +55,7 @@ async def failover(directory: Path, runs: int, console: Console) -> list[Figure]
 
 
 async def _once(
-    ours: Measured, victims: Callable[[SpawnedNode], list[psutil.Process]], action: str
+    ours: Measured, victims: Callable[[Node], list[psutil.Process]], action: str
 ) -> float:
     await trio.sleep(STABLE_AFTER)
     leader = await leader_of(ours.nodes)
@@ -75,7 +75,7 @@ async def _once(
                 process.resume()
 
 
-async def leader_of(nodes: Sequence[SpawnedNode]) -> SpawnedNode:
+async def leader_of(nodes: Sequence[Node]) -> Node:
     """The node whose only rqlited leads, by its own word. Raises :class:`BenchFailed`."""
     for node in nodes:
         for process in node.rqliteds():
@@ -90,7 +90,7 @@ async def leader_of(nodes: Sequence[SpawnedNode]) -> SpawnedNode:
     raise BenchFailed("no member leads")
 
 
-async def _write(ours: Measured, node: SpawnedNode) -> None:
+async def _write(ours: Measured, node: Node) -> None:
     body = {"database": DATABASE, "sql": INSERT}
     key = {"Idempotency-Key": secrets.token_hex(8)}
     reply = await ours.client.post(f"{node.gateway}/v1/database/exec", json=body, headers=key)

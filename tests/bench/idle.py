@@ -12,9 +12,11 @@ from typing import Final
 import trio
 from rich.console import Console
 
-from runtime.spawned import children, port_blocks
-from tests.bench.cluster import Measured, measured, name_of
+from runtime.spawned import children
 from tests.bench.figures import Figure, Objective
+from tests.bench.measured import Measured, measured, name_of
+from tests.launcher import Settings
+from tests.ports import port_block
 
 DATABASES: Final = 10
 _WITHIN: Final = 60.0
@@ -29,7 +31,7 @@ async def idle(directory: Path, seconds: int, console: Console) -> list[Figure]:
         replicas=3,
         hibernation_timeout="0",
         database={"max_databases": DATABASES},
-        blocks=port_blocks(3, raft=DATABASES),
+        each=[_few_raft_ports() for _ in range(3)],
     ) as ours:
         for first, name in ((0, "idle replica"), (DATABASES, "idle replica, relayed")):
             with console.status(name):
@@ -46,6 +48,11 @@ async def idle(directory: Path, seconds: int, console: Console) -> list[Figure]:
                 Figure(name, 100 * share / (3 * DATABASES), "%", objective=Objective(most=0.7))
             )
     return figures
+
+
+def _few_raft_ports() -> Settings:
+    first, last = port_block(raft=DATABASES).raft
+    return {"database": {"port_range_raft_start": first, "port_range_raft_end": last}}
 
 
 def _cpu_seconds(ours: Measured) -> float:

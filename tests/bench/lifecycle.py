@@ -34,11 +34,11 @@ from runtime.machine.ports import Ports
 from runtime.rqlited.binary import find_binary
 from runtime.rqlited.preparation import Timers
 from runtime.settings.load import load
-from runtime.spawned import port_blocks
-from tests.bench.cluster import Measured, measured
 from tests.bench.cold import ASLEEP_WITHIN, cold_reads
 from tests.bench.figures import Figure, Objective
+from tests.bench.measured import Measured, measured
 from tests.bench.messages import counted
+from tests.ports import port_block
 
 HIBERNATION: Final = "0"
 """Databases sleep only on request, so never in the middle of what is measured."""
@@ -83,11 +83,11 @@ async def lifecycle(directory: Path, runs: int, replicas: int, console: Console)
     files and pages are warm then on both sides. Then the messages of one database's life are
     counted. Raises :class:`BenchFailed`."""
     timers = Timers(load(None).rqlite.heartbeat_timeout)
-    *blocks, raw = port_blocks(replicas + 1)
+    raw = port_block()
     ports = Ports(raw.http, raw.raft)
     turns = {"create": Turns(), "wake": Turns()}
     async with measured(
-        directory, replicas, replicas=replicas, hibernation_timeout=HIBERNATION, blocks=blocks
+        directory, replicas, replicas=replicas, hibernation_timeout=HIBERNATION
     ) as ours:
         for turn in range(runs + 1):
             with console.status(f"turn {turn} of {runs}" if turn else "warming up"):

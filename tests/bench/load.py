@@ -1,4 +1,4 @@
-"""``python -m tests.bench.load``: the client of the benches of queries and transactions. It is a
+"""``python -m tests.bench.load``: the client of the benchmarks of queries. It is a
 process of its own, so that neither the bench nor a node takes turns with it in one interpreter.
 Every side gets its requests from the same code, and an unexpected response ends the
 measurement.
@@ -33,10 +33,6 @@ from runtime.gateway.upstream.connection import Attempt, Broken, NotSent
 
 FRESH: Final = "<fresh>"
 """In a body: another number each time."""
-OWN: Final = "<own>"
-"""In a body: the number of the connection, from 1."""
-TOKEN: Final = "<token>"
-"""In a body: the transaction that the last answer has named."""
 _NUMBERS: Final = itertools.count(2)
 _MOST_BYTES: Final = 1 << 20
 _TIMEOUT_S: Final = 60.0
@@ -48,15 +44,13 @@ class _Wrong(Exception):
 
 @frozen
 class Side:
-    """Where to send what; ``expect``: what the answer must hold. ``then``: further
-    requests, which count as one with it in a rate."""
+    """Where to send what; ``expect``: what the answer must hold."""
 
     url: str
     target: str
     body: str
     headers: str
     expect: str
-    then: tuple[Side, ...] = ()
 
 
 @define
@@ -64,13 +58,10 @@ class _Requester:
     """One user of a client."""
 
     client: Upstream
-    number: int = 1
-    token: str = ""
 
     async def send(self, side: Side) -> float:
         """Milliseconds until it was answered."""
-        text = side.body.replace(FRESH, str(next(_NUMBERS))).replace(OWN, str(self.number))
-        body = text.replace(TOKEN, self.token).encode()
+        body = side.body.replace(FRESH, str(next(_NUMBERS))).encode()
         began = time.perf_counter()
         response = await self.client.post(
             side.url, side.target, body, _MOST_BYTES, Attempt(), side.headers
@@ -79,8 +70,6 @@ class _Requester:
         if response.status != 200 or side.expect.encode() not in response.body:
             excerpt = response.body[:300].decode(errors="replace")
             raise _Wrong(f"{side.target}: HTTP {response.status} {excerpt}")
-        if response.body.startswith(b'{"transaction"'):
-            self.token = orjson.loads(response.body)["transaction"]
         return took
 
 
@@ -101,13 +90,12 @@ async def rate(sides: dict[str, Side], seconds: float, connections: int) -> dict
 
         async def one(requester: _Requester, name: str = name, until: float = until) -> None:
             while time.perf_counter() < until:
-                for side in (sides[name], *sides[name].then):
-                    await requester.send(side)
+                await requester.send(sides[name])
                 done[name] += 1
 
         async with asyncio.TaskGroup() as tasks:
-            for number in range(1, connections + 1):
-                tasks.create_task(one(_Requester(client, number)))
+            for _ in range(connections):
+                tasks.create_task(one(_Requester(client)))
     return {name: count / seconds for name, count in done.items()}
 
 

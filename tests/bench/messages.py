@@ -15,8 +15,8 @@ from typing import Final
 import trio
 
 from runtime.demo.baseline import CREATE
-from tests.bench.cluster import Measured
 from tests.bench.figures import Figure, Objective
+from tests.bench.measured import Measured
 
 BOUNDS: Final = {"create": 3, "hibernation": 3, "asleep": 0, "wake": 2}
 """Broadcasts, all nodes together."""

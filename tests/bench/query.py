@@ -23,9 +23,10 @@ from rich.console import Console
 from runtime.demo.baseline import CREATE
 from runtime.machine.directories import Directories
 from runtime.rqlited import credentials
-from tests.bench.cluster import APP, Measured, measured
 from tests.bench.figures import BenchFailed, Figure, Objective
 from tests.bench.load import FRESH, Side
+from tests.bench.measured import Measured, measured
+from tests.launcher import APP
 
 NODES: Final = 4
 REPLICAS: Final = 3

@@ -10,7 +10,6 @@ an upper bound of its longest step: it includes several turns, and any wait for 
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import sys
 import time
@@ -34,10 +33,11 @@ from runtime.loading import same_release
 from runtime.machine.directories import Directories
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.node.store import Store
-from runtime.spawned import PortBlock, SpawnedNode, port_blocks, sections, spawned, write_settings
-from runtime.spawned_cluster import formed, join, node_rpc
-from tests.bench.cluster import APP, Measured, eventually, measured
+from runtime.spawned import command
+from runtime.spawned_cluster import formed, node_rpc
 from tests.bench.figures import BenchFailed, Figure, Objective
+from tests.bench.measured import Measured, eventually, measured
+from tests.launcher import APP, Node, joining
 
 NODES: Final = 3
 MODEL: Final = "model"
@@ -57,25 +57,23 @@ _TORPOR: Final = "runtime.cli.torpor"
 async def scale(directory: Path, databases: int, window: float, console: Console) -> list[Figure]:
     """``window``: seconds for which the nodes are watched while idle. Raises
     :class:`BenchFailed`."""
-    *blocks, spare = port_blocks(NODES + 1)
-    cluster = measured(directory, NODES, replicas=NODES, hibernation_timeout="1h", blocks=blocks)
+    cluster = measured(directory, NODES, replicas=NODES, hibernation_timeout="1h")
     async with cluster as ours, AsyncExitStack() as stack:
         with console.status(f"cloning one database into {databases}"):
             await ours.timed(0, "exec", MODEL, CREATE)
             await ours.put_to_sleep(MODEL, WITHIN)
             await ours.asleep(WITHIN)
             for node in ours.nodes:
-                _keep_address(node)
                 await node.stop()
             for node in ours.nodes:
                 _clone(node.data, databases - 1)
                 shutil.rmtree(node.data / RECORDINGS)
         with console.status("a node starts"):
-            for number in range(1, NODES):
-                await _start(ours, number, stack)
+            for node in ours.nodes[1:]:
+                await node.start()
             await _calm(ours.nodes[1:])
             began = time.perf_counter()
-            await _start(ours, 0, stack)
+            await ours.nodes[0].start(start=command)  # A fork would not load its code.
             await ours.timed(0, "query", MODEL, "SELECT count(*) FROM bench")
             first_query = time.perf_counter() - began
         pauses: dict[str, float] = {}
@@ -87,8 +85,11 @@ async def scale(directory: Path, databases: int, window: float, console: Console
                 await _use_views(ours, databases)
             memory = psutil.Process(ours.nodes[0].pid).memory_info().rss / 2**20
         with console.status("a fourth node joins"):
+            info = {"logging": {"level": "info"}}
+            ours.nodes.append(Node.of(directory / "node3", {}, info, joining(ours.nodes[0])))
+            stack.push_async_callback(ours.nodes[-1].close)
             async with _timed(ours.nodes[0], pauses, "join"):
-                joined = await _join(ours, directory / "node4", spare, stack, databases, pauses)
+                joined = await _join(ours.nodes[-1], databases, pauses)
         for node in ours.nodes:
             await node.stop()
         with console.status("the recordings are replayed"):
@@ -101,12 +102,6 @@ async def scale(directory: Path, databases: int, window: float, console: Console
         Figure("join", joined, "s", None, JOIN, "from the start until it knows all databases"),
         Figure("node_memory", memory, "MiB", note="resident"),
     ]
-
-
-def _keep_address(node: SpawnedNode) -> None:
-    """Nodes that all restart on new ports would not find each other."""
-    config, port = node.data.parent / "node.yaml", node.status()["addresses"][0].split("/")[4]
-    config.write_text(config.read_text().replace("/tcp/0", f"/tcp/{port}"))
 
 
 def _clone(data: Path, count: int) -> None:
@@ -143,13 +138,7 @@ def _with(value: Any, renamed: Mapping[Any, Any]) -> Any:
     return renamed.get(value, value)
 
 
-async def _start(ours: Measured, number: int, stack: AsyncExitStack) -> None:
-    data = ours.nodes[number].data
-    node = spawned(data.parent / "node.yaml", data=data, stderr=None)
-    ours.nodes[number] = await stack.enter_async_context(node)
-
-
-async def _calm(nodes: Sequence[SpawnedNode]) -> None:
+async def _calm(nodes: Sequence[Node]) -> None:
     """Wait until the nodes have finished their own start, which would share the CPUs."""
     processes = [psutil.Process(node.pid) for node in nodes]
 
@@ -162,7 +151,7 @@ async def _calm(nodes: Sequence[SpawnedNode]) -> None:
 
 
 @asynccontextmanager
-async def _timed(node: SpawnedNode, pauses: dict[str, float], what: str) -> AsyncGenerator[None]:
+async def _timed(node: Node, pauses: dict[str, float], what: str) -> AsyncGenerator[None]:
     """Keep in ``pauses[what]`` the longest time in ms that the node took to answer."""
 
     async def probe() -> None:
@@ -192,22 +181,10 @@ async def _use_views(ours: Measured, databases: int) -> None:
     await ours.timed(0, "exec", "one-more", CREATE)
 
 
-async def _join(
-    ours: Measured,
-    place: Path,
-    block: PortBlock,
-    stack: AsyncExitStack,
-    databases: int,
-    pauses: dict[str, float],
-) -> float:
+async def _join(node: Node, databases: int, pauses: dict[str, float]) -> float:
     """Seconds from the start of a new node until it has merged the directories of a majority."""
-    await trio.Path(place).mkdir()
-    settings = sections(place, {}, log=place / "node.log", block=block)
-    join(settings, ours.nodes[0])
-    config = write_settings(place / "node.yaml", settings)
     began = time.perf_counter()
-    node = await stack.enter_async_context(spawned(config, data=place / "data", stderr=None))
-    ours.nodes.append(node)
+    await node.start(start=command)
 
     async def connected() -> bool:
         return bool((await node_rpc(node, "status"))["connected"])
@@ -223,14 +200,13 @@ async def _join(
     return time.perf_counter() - began
 
 
-async def _replayed(nodes: Sequence[SpawnedNode]) -> tuple[int, int]:
+async def _replayed(nodes: Sequence[Node]) -> tuple[int, int]:
     """The steps that the last processes of these nodes recorded, and those that they left out."""
     steps = left_out = 0
     for node in nodes:
         await _run("sim", "replay", str(node.data / RECORDINGS))
-        log = (node.data.parent / "node.log").read_text()
-        counts = re.findall(r"\brecorded\b.* left_out=(\d+).* steps=(\d+)", log)[-1]
-        left_out, steps = left_out + int(counts[0]), steps + int(counts[1])
+        counts = [line for line in node.lines if line["event"] == "recorded"][-1]
+        left_out, steps = left_out + counts["left_out"], steps + counts["steps"]
     return steps, left_out
 
 

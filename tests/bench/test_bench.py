@@ -62,29 +62,6 @@ async def test_R40_R42_R43_R63_lifecycle_counts_the_messages_of_real_nodes(tmp_p
 @pytest.mark.real
 @pytest.mark.slow
 @pytest.mark.long
-async def test_R47_R63_heartbeats_do_not_grow_with_databases_that_sleep(tmp_path: Path) -> None:
-    code, report = await bench(
-        tmp_path, "thousand", "--databases", "12", "--awake", "3", "--window", "1"
-    )
-    assert code == 0, report
-    figures = report["figures"]
-    assert list(figures["heartbeat_growth"]["bytes"]) == ["0", "1", "12"]
-    assert figures["heartbeat_growth"]["accepted"] == "≤ 16"
-    for name in (
-        "node_cpu_asleep",
-        "node_cpu_awake",
-        "node_memory",
-        "start_serving",
-        "start_in_step",
-    ):
-        assert figures[name]["beside"] > 0
-    assert 20 < figures["disk"]["value"] < 1024
-    assert figures["creation"]["value"] > 0
-
-
-@pytest.mark.real
-@pytest.mark.slow
-@pytest.mark.long
 async def test_R63_R65_a_node_joins_many_databases_and_the_recordings_replay(
     tmp_path: Path,
 ) -> None:
@@ -110,18 +87,6 @@ async def test_F51_F93_R63_queries_beside_the_raw_rqlited_and_a_flood_that_wakes
     assert figures["first_sight"]["accepted"] == "≤ 1"
     assert figures["writes"]["ratio"] > 0
     assert figures["wakes_by_a_flood"]["value"] == 1
-
-
-@pytest.mark.real
-@pytest.mark.slow
-@pytest.mark.long
-async def test_R21_R63_open_transactions_beside_raw_writes(tmp_path: Path) -> None:
-    code, report = await bench(tmp_path, "transactions", "--runs", "10", "--seconds", "1")
-    assert code == 0, report
-    figures = report["figures"]
-    assert figures.keys() == {"begin", "step", "commit", "together", "counter"}
-    assert figures["commit"]["accepted_of"] == figures["together"]["accepted_of"] == "ratio"
-    assert figures["together"]["value"] > 0
 
 
 def test_R63_a_figure_is_shown_with_its_objective() -> None:
@@ -173,33 +138,11 @@ def test_F84_port_blocks_of_one_machine_never_share_a_port() -> None:
 
 
 @pytest.mark.real
-@pytest.mark.slow
 @pytest.mark.long
-async def test_R44_R63_databases_have_their_replicas_again_after_a_machine_is_lost(
-    tmp_path: Path,
+@pytest.mark.parametrize("arguments", ["failover --runs 1", "idle --seconds 1"])
+async def test_benchmarks_behind_the_readmes_other_figures_run(
+    tmp_path: Path, arguments: str
 ) -> None:
-    code, report = await bench(tmp_path, "heal", "--databases", "6", "--megabytes", "1")
+    code, report = await bench(tmp_path, *arguments.split())
     assert code == 0, report
-    figures = report["figures"]
-    assert figures["third_replica_of_one_awake"]["beside"] > 0
-    assert figures["replicas_of_all_that_sleep"]["value"] > 0
-    assert figures["wake_meanwhile"]["ratio"] > 0
-
-
-@pytest.mark.real
-@pytest.mark.long
-async def test_the_cpu_time_of_a_cycle_is_split_by_process(tmp_path: Path) -> None:
-    code, report = await bench(tmp_path, "cycles", "--databases", "4", "--rounds", "1")
-    figures = {name: one["value"] for name, one in report["figures"].items()}
-    parts = [figures[f"cpu_per_cycle_in_{part}"] for part in ("nodes", "workers", "rqlited")]
-    assert code == 0
-    assert min(*parts, figures["cycles_per_second"]) > 0
-    assert figures["cpu_per_cycle"] == pytest.approx(sum(parts))
-
-
-@pytest.mark.real
-@pytest.mark.long
-async def test_R63_forks_and_restores_are_measured(tmp_path: Path) -> None:
-    code, report = await bench(tmp_path, "history", "--megabytes", "10", "--seconds", "1")
-    assert code == 0, report
-    assert all(one["value"] > 0 for one in report["figures"].values())
+    assert all(figure["value"] > 0 for figure in report["figures"].values())

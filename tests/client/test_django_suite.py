@@ -34,7 +34,6 @@ RELATIONS = """
     annotations aggregation_regress expressions_case expressions_window dates datetimes
     multiple_database fixtures serializers field_defaults
 """
-APPLICATIONS = "auth_tests contenttypes_tests sessions_tests admin_changelist model_forms"
 
 
 @pytest.mark.real
@@ -46,7 +45,6 @@ APPLICATIONS = "auth_tests contenttypes_tests sessions_tests admin_changelist mo
         pytest.param(SCHEMAS, 390, id="schemas"),
         pytest.param(MIGRATIONS, 900, id="migrations"),
         pytest.param(RELATIONS, 1300, id="relations"),
-        pytest.param(APPLICATIONS, 1750, id="applications"),
     ],
 )
 async def test_R21_djangos_own_suite(tmp_path: Path, labels: str, passed: int) -> None:

@@ -1,8 +1,8 @@
 """SIGKILL of a node at each effect of a replacement and of a drop, on real processes (R8, R44).
 
 The effects are those that a first run shows, which nobody disturbs. So a new kind of effect is
-covered without being named here. `make long` takes all of them, and other runs a
-few."""
+covered without being named here. `make long` takes all of a drop and four of a replacement; the
+simulator's sweep has the others."""
 
 from __future__ import annotations
 
@@ -169,9 +169,8 @@ async def test_R8_F165_a_kill_at_each_effect_of_a_drop(tmp_path: Path, most: int
             await drop(f"d{number}", kind)
 
 
-@most
 @pytest.mark.long
-async def test_R44_P53_a_kill_at_each_effect_of_a_replacement(tmp_path: Path, most: int) -> None:
+async def test_R44_P53_a_replacement_survives_kills_at_its_effects(tmp_path: Path) -> None:
     """A machine dies, and then a node that replaces it. Afterwards the three that are left have
     every row."""
     database_settings = {"replication_factor": 3, "replace_after": "2s"}
@@ -199,5 +198,5 @@ async def test_R44_P53_a_kill_at_each_effect_of_a_replacement(tmp_path: Path, mo
             return found
 
         found = await replace("undisturbed", "nothing")
-        for number, kind in enumerate(spread(found, most)):
+        for number, kind in enumerate(spread(found, 4)):
             await replace(f"d{number}", kind)

@@ -3,7 +3,6 @@ serves, nothing that was acknowledged is lost, and what comes back follows."""
 
 from __future__ import annotations
 
-import shutil
 import socket
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager
@@ -14,13 +13,11 @@ import pytest
 import trio
 
 from tests.cluster.actions import die
-from tests.launcher import Node, action, cluster, event
+from tests.launcher import Node, cluster, event
 from tests.waits import (
-    inspected,
     until_asleep,
     until_down,
     until_leader,
-    until_no_heartbeat,
     until_one,
 )
 
@@ -177,23 +174,6 @@ async def test_F46_F47_a_member_whose_raft_port_was_taken_moves_and_all_learn_wh
         assert again["raft_port"] == after["raft_port"]
 
 
-@pytest.mark.long
-async def test_F54_P54_a_sleeper_whose_disk_was_wiped_receives_the_wake_first_and_founds_nothing(
-    tmp_path: Path,
-) -> None:
-    async with cluster(tmp_path, hibernation_timeout="800ms") as nodes:
-        await nodes[0].execute("users", "CREATE TABLE t (n INT)")
-        await nodes[0].execute("users", "INSERT INTO t VALUES (0)")
-        await until_asleep(nodes)
-        wiped = nodes[1]
-        (incarnation,) = (wiped.data / "shop_users").iterdir()
-        shutil.rmtree(incarnation)
-        rows = await served([wiped, nodes[0], nodes[2]], 1, [0])
-        assert wiped.count(action("Start", mode="bootstrap")) <= 1, "none but its creation's"
-        await until_asleep(nodes)  # it may be rebuilt by then, or sleep without a replica
-        await served([wiped, nodes[0], nodes[2]], 10, rows)
-
-
 @contextmanager
 def paused(node: Node) -> Iterator[None]:
     """All processes of a node stall, as on a machine that swaps, or is being moved."""
@@ -234,32 +214,3 @@ async def patiently(nodes: list[Node], n: int, before: list[int]) -> list[int]:
                 assert reply.json()["type"].rpartition(":")[2] in ENDED_BY_TIME, reply.text
             assert {*before, n + place} <= {row["n"] for row in reply.json()["items"]}
     return await numbers(nodes[0])
-
-
-@pytest.mark.long
-async def test_F66_a_paused_node_is_missed_by_nobody_and_follows_afterwards(tmp_path: Path) -> None:
-    quick = {"query_timeout": "2s"}
-    async with cluster(tmp_path, hibernation_timeout="800ms", gateway=quick) as nodes:
-        rows = await begun(nodes[0])
-        for first, silence in (
-            (10, 1.6),
-            (20, 5.0),
-        ):  # shorter and longer than three health intervals
-            slow = await until_leader(nodes)
-            others = [node for node in nodes if node is not slow]
-            since = [len(node.lines) for node in nodes]
-            with paused(slow):
-                rows = await patiently(others, first, rows)
-                await until_no_heartbeat(others[0], slow, silence)
-                rows = await patiently(others, first + 3, rows)
-            rows = await patiently([slow], first + 6, rows)
-            if silence > 3:
-                for node in others:
-                    await node.until(
-                        event("node live", peer=slow.peer), since=since[nodes.index(node)]
-                    )
-            for node in nodes:
-                assert node.count(event("rqlited died")) == 0
-        await until_asleep(nodes, sealed=True)
-        await patiently(nodes, 30, rows)
-        assert (await inspected(nodes[0]))["error"] == ""

@@ -1,7 +1,7 @@
 """A large database is read while it wakes, its writes wait, and it is not compared for nothing.
 
-``python -m tests.bench large`` does the same with a gigabyte. Here the database has 9 MB, and its
-start is held up: rqlited waits for the lock of Raft's log before it restores its snapshot."""
+The database has only 9 MB, but its start is held up: rqlited waits for the lock of Raft's log before
+it restores its snapshot."""
 
 from __future__ import annotations
 

@@ -1,38 +1,41 @@
-"""The machine of a database's leader loses its power, and no connection ends. Its clients hardly
-notice."""
+"""The machine of a database's leader loses its power, so none of its connections ends."""
 
 from __future__ import annotations
 
-import json
-import subprocess
-import sys
+from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 import trio
 
-from tests.harness.network import unshare
+from tests.harness import network
+from tests.launcher import Node, cluster
+from tests.waits import until_leader
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
-
-UNNOTICED_S = 10.0
-"""It takes two or three seconds, and a busy machine some more. An rqlited waits for a leader that is dead for thirty."""
+pytestmark = [pytest.mark.real, pytest.mark.long, pytest.mark.private_network]
 
 
-@pytest.mark.long
-async def test_F50_the_leader_s_machine_loses_its_power_and_clients_wait_for_seconds() -> None:
-    if not await trio.to_thread.run_sync(unshare, "--net"):
-        pytest.skip("this machine gives no process a network of its own")
-    told = await trio.run_process(
-        [sys.executable, "-m", "tests.cluster.power_loss"],
-        stdin=subprocess.DEVNULL,
-        capture_stdout=True,
-    )
-    clients = json.loads(told.stdout)
-    assert len(clients) == 10
-    for name, saw in clients.items():
-        assert saw["longest request"] < UNNOTICED_S, (name, clients)
-        # A write without a key may be in doubt. All others are answered.
-        assert set(saw["failures"]) <= ({"may-have-committed"} if "plain" in name else set()), (
-            name,
-            clients,
-        )
+async def test_F50_requests_succeed_when_the_leaders_machine_loses_its_power(
+    tmp_path: Path,
+) -> None:
+    """The other members' gateways and that of a node without a replica all have connections to the
+    leader. One that waited for such a connection would let its request time out."""
+
+    async def write_and_read(node: Node) -> None:
+        await node.execute("users", "INSERT INTO t VALUES (1)")
+        await node.rows("users", "SELECT n FROM t")
+
+    network.switch()
+    with ExitStack() as stack:
+        cables = [stack.enter_context(network.cable(number)) for number in (1, 2, 3, 4)]
+        async with cluster(tmp_path, 4, cables=cables) as nodes:
+            await nodes[0].execute("users", "CREATE TABLE t (n)")
+            for node in nodes:
+                await write_and_read(node)
+            leader = await until_leader(nodes)
+            others = [node for node in nodes if node is not leader]
+            cables[nodes.index(leader)].pull()
+            async with trio.open_nursery() as nursery:
+                for node in others:
+                    nursery.start_soon(write_and_read, node)
+            assert await others[0].rows("users", "SELECT count(*) AS n FROM t") == [{"n": 7}]

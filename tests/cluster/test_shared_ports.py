@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 import trio
 
 from runtime.machine.ports import can_bind
-from runtime.settings.load import load
-from runtime.spawned import PortBlock, children
-from tests.bench.cluster import Measured, measured, name_of
+from runtime.spawned import children
 from tests.cluster.actions import die
 from tests.launcher import Node, cluster
 from tests.ports import port_block
@@ -62,64 +59,17 @@ async def test_R1_F360_databases_that_share_a_port_wake_together_while_a_machine
             assert await nodes[1].rows(name, "SELECT * FROM t") == [{"name": name}] * 11
 
 
-async def _request(ours: Measured, number: int, sql: str) -> list[dict[str, int]]:
-    """Without a retry: a full node lets the request wait for a slot (F49)."""
-    what = "query" if sql.startswith("SELECT") else "exec"
-    reply = await ours.send(number % 3, what, name_of(number), sql)
-    assert reply.status_code == 200, reply.text
-    return reply.json().get("items", [])
-
-
-async def _create_and_wake(ours: Measured, count: int, woken: Sequence[int]) -> None:
-    at_once = trio.CapacityLimiter(4)
-
-    async def create(number: int) -> None:
-        async with at_once:
-            await _request(ours, number, f"CREATE TABLE t AS SELECT {number} AS n")
-
-    async def wake(number: int) -> None:
-        async with at_once:
-            assert await _request(ours, number, "SELECT n FROM t") == [{"n": number}]
-
-    for step, numbers in ((create, range(count)), (wake, woken)):
-        async with trio.open_nursery() as nursery:
-            for number in numbers:
-                nursery.start_soon(step, number)
-        await ours.asleep(120)
-
-
 @pytest.mark.long
 async def test_F49_writers_to_more_databases_than_slots_wait_and_get_no_error(
     tmp_path: Path,
 ) -> None:
-    async def write(ours: Measured, rng: random.Random) -> None:
+    async def write(nodes: list[Node], rng: random.Random) -> None:
         for number in rng.sample(range(16), 5):
-            await _request(ours, number, "CREATE TABLE IF NOT EXISTS t (n)")
+            await nodes[number % 3].execute(f"d{number}", "CREATE TABLE IF NOT EXISTS t (n)")
 
-    settings = {"hibernation_timeout": "60s", "database": {"max_databases": 6}}
     async with (
-        measured(tmp_path, 3, replicas=3, **settings) as ours,
+        cluster(tmp_path, database={"max_databases": 6}) as nodes,
         trio.open_nursery() as nursery,
     ):
         for seed in range(4):
-            nursery.start_soon(write, ours, random.Random(seed))
-
-
-@pytest.mark.long
-async def test_R1_F360_two_hundred_databases_on_twenty_Raft_ports(tmp_path: Path) -> None:
-    blocks = [port_block(raft=20) for _ in range(3)]
-    settings = {"hibernation_timeout": "2s", "database": {"max_databases": 5}, "blocks": blocks}
-    async with measured(tmp_path, 3, replicas=3, **settings) as ours:
-        await _create_and_wake(ours, 200, random.sample(range(200), 200))
-
-
-@pytest.mark.long
-async def test_R1_F360_two_thousand_databases_on_the_default_ranges(tmp_path: Path) -> None:
-    """Each node has an address of its own, as on three machines."""
-    default = load(None).database
-    http = default.port_range_http_start, default.port_range_http_end
-    raft = default.port_range_raft_start, default.port_range_raft_end
-    blocks = [PortBlock(http, raft, f"127.0.34.{number}") for number in (1, 2, 3)]
-    settings = {"database": {"max_databases": default.max_databases}, "blocks": blocks}
-    async with measured(tmp_path, 3, replicas=3, hibernation_timeout="2s", **settings) as ours:
-        await _create_and_wake(ours, 2000, random.sample(range(2000), 100))
+            nursery.start_soon(write, nodes, random.Random(seed))

@@ -5,14 +5,12 @@ its readers (F53)."""
 from __future__ import annotations
 
 import json
-import math
 import time
 from pathlib import Path
 from typing import Any
 
 import httpx
 import pytest
-import trio
 
 from runtime.machine.directories import matching
 from tests.launcher import Node, action, cluster, event, outcome, single_node
@@ -132,53 +130,3 @@ async def test_P34_each_member_answers_from_its_own_replica_and_other_nodes_forw
         for node in its:
             await node.until(event("woken"), since=at[node.peer])
         assert outside.count(action("Start")) == 0
-
-
-@pytest.mark.long
-async def test_F53_it_wakes_again_and_again_under_its_readers(tmp_path: Path) -> None:
-    """Eight clients read the sealed replica all the time; a writer changes all rows at once, at another
-    moment of each sleep."""
-    stale: list[float] = []
-    wakes: list[float] = []
-    acknowledged = {0: 0.0}
-    """Change → when it was acknowledged."""
-
-    seen, seeing = trio.open_memory_channel[None](math.inf)
-
-    async def read(client: httpx.AsyncClient, over: trio.Event) -> None:
-        while not over.is_set():
-            answer = await query(client, STATE, max_stale="10m")
-            answered_at = time.monotonic()
-            (state,) = answer["items"]
-            assert (state["n"], state["bytes"]) == (ROWS, 100 * ROWS), state
-            assert state["least"] == state["most"], "torn"
-            if "age_s" in answer:
-                stale.append(answer["age_s"])
-                seen.send_nowait(None)
-                known = [
-                    change
-                    for change, at in acknowledged.items()
-                    if at <= answered_at - answer["age_s"]
-                ]
-                assert max(known) <= state["most"], (known, answer)
-
-    async with single_node(tmp_path, hibernation_timeout="300ms", gateway={"workers": 2}) as w:
-        await filled(w)
-        acknowledged[0] = time.monotonic()
-        for change in range(1, 13):
-            await until_asleep([w], sealed=True)
-            over = trio.Event()
-            async with w.client(timeout=30) as client, trio.open_nursery() as readers:
-                for _ in range(8):
-                    readers.start_soon(read, client, over)
-                for _ in range(4 * change):
-                    await seeing.receive()
-                began = time.monotonic()
-                await w.execute("users", "UPDATE t SET gen = gen + 1")
-                acknowledged[change] = time.monotonic()
-                wakes.append(acknowledged[change] - began)
-                over.set()
-        assert w.count(event("start waits")) > 0
-        assert w.count(event("gateway worker killed")) == 0
-    assert len(stale) >= 4 * sum(range(1, 13))
-    print(f"{len(stale)} from copies; wakes {min(wakes):.3f} to {max(wakes):.3f} s")

@@ -1,14 +1,10 @@
-"""Runs real clusters under load and faults: ``python -m tests.harness WORKLOAD``.
+"""Runs a real cluster under load and faults: ``python -m tests.harness``, or ``make chaos``.
 
-The simulator only finds what its models contain. These runs use real processes, disks and networks,
-and check what clients saw. There are four workloads:
+The simulator only finds what its models contain. This run uses real processes, disks and networks,
+and porcupine checks that what its clients saw is linearizable.
 
-- :mod:`chaos`: machines and networks fail, and porcupine checks that the history is linearizable.
-- :mod:`endure`: large writes, long reads and faults for hours; every row and file is compared.
-- :mod:`storm`: more databases than the machine can keep awake. The overload has to pass.
-- :mod:`neighbour`: one application attacks, and the reads of another have to stay fast.
-
-They share :mod:`run` (setup, cleanup, report), :mod:`cluster` and :mod:`network` (the machines),
-:mod:`faults`, :mod:`clients` and :mod:`journal`. A seed fixes what a workload does, but not the
-timing, so a failure may take several runs to reproduce.
+:mod:`chaos` has the clients, the schedule of faults and the checks. :mod:`machines` and
+:mod:`network` give each node a machine of its own, :mod:`faults` breaks those, and :mod:`journal`
+records the run. A seed fixes what the run does, but not the timing, so a failure may take several
+runs to reproduce.
 """

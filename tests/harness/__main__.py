@@ -1,4 +1,4 @@
-"""The harness's command line.
+"""Five real nodes under clients and faults; porcupine checks what the clients saw.
 
 Exit codes: 0 all checks passed; 1 a check failed; 2 the arguments or this machine are unsuitable;
 130 interrupted.
@@ -12,27 +12,19 @@ import random
 import shutil
 import sys
 import tempfile
-from contextlib import suppress
-from functools import partial
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final, NoReturn
 
 import trio
 
 from runtime.rqlited.binary import RqlitedMissing, find_binary
-from tests.harness import neighbour, storm
-from tests.harness.chaos import workload as chaos
-from tests.harness.chaos.checker import CheckerMissing
-from tests.harness.endure import workload as endure
+from runtime.spawned import until_interrupted
+from tests.harness.chaos.checker import CheckerMissing, build
+from tests.harness.chaos.workload import Run
+from tests.harness.journal import Journal
 from tests.harness.network import unshare
-from tests.harness.run import Run, Workload
 
-WORKLOADS: Final[dict[str, Workload]] = {
-    "chaos": chaos.WORKLOAD,
-    "endure": endure.WORKLOAD,
-    "storm": storm.WORKLOAD,
-    "neighbour": neighbour.WORKLOAD,
-}
 UNSHARED: Final = "TORPOR_HARNESS_UNSHARED"
 """Set in the environment once the harness has restarted itself in private namespaces."""
 
@@ -42,58 +34,63 @@ class _Parser(argparse.ArgumentParser):
         self.exit(2, f"{self.prog}: {message}\n")
 
 
-def _minutes(least: float, text: str) -> float:
+def _minutes(text: str) -> float:
     with suppress(ValueError):
-        if least <= (minutes := float(text)) <= 1440:
+        if 0.5 <= (minutes := float(text)) <= 1440:
             return minutes
-    raise argparse.ArgumentTypeError(f"a run takes {least:g} to 1440 minutes, not {text}")
+    raise argparse.ArgumentTypeError(f"a run takes 0.5 to 1440 minutes, not {text}")
 
 
 def _parser() -> _Parser:
-    parser = _Parser(prog="python -m tests.harness", epilog=__doc__)
-    commands = parser.add_subparsers(dest="workload", required=True)
-    for name, workload in WORKLOADS.items():
-        command = commands.add_parser(name, help=workload.summary, description=workload.summary)
-        command.add_argument(
-            "--minutes",
-            type=partial(_minutes, workload.least_minutes),
-            default=workload.minutes,
-            help=f"of load (default: {workload.minutes:g})",
-        )
-        command.add_argument("--seed", type=int, default=random.randrange(1_000_000))
-        command.add_argument("--directory", type=Path, help="must not exist, and is kept")
-        workload.add_arguments(command)
+    parser = _Parser(prog="python -m tests.harness", description=__doc__)
+    parser.add_argument("--minutes", type=_minutes, default=4.0, help="of faults (default: 4)")
+    parser.add_argument(
+        "--delay", type=float, default=20.0, help="ms between two nodes, each way (default: 20)"
+    )
+    parser.add_argument("--seed", type=int, default=random.randrange(1_000_000))
+    parser.add_argument("--directory", type=Path, help="must not exist, and is kept")
     return parser
+
+
+def _restart_in_namespaces(parser: _Parser) -> NoReturn:
+    if not (prefix := unshare("--net", "--mount")):
+        parser.error("this machine gives a process no namespaces of its own (unshare, ip)")
+    with tempfile.TemporaryDirectory() as directory:
+        build(Path(directory))  # fills Go's module cache, which needs this machine's network
+    os.environ[UNSHARED] = "1"
+    os.execvp(prefix[0], [*prefix, sys.executable, "-m", "tests.harness", *sys.argv[1:]])
 
 
 def main() -> int:
     parser = _parser()
     options = parser.parse_args()
-    workload = WORKLOADS[options.workload]
-    unshared = UNSHARED in os.environ
-    prefix = [] if unshared or not workload.namespaces else unshare(*workload.namespaces)
-    if "--net" in workload.namespaces and not (unshared or prefix):
-        parser.error("this machine gives a process no namespaces of its own (unshare, ip)")
     try:
+        if UNSHARED not in os.environ:
+            _restart_in_namespaces(parser)
         find_binary()
-        if not unshared:
-            workload.prepare()
-        if prefix:
-            os.environ[UNSHARED] = "1"
-            os.execvp(prefix[0], [*prefix, sys.executable, "-m", "tests.harness", *sys.argv[1:]])
-        directory = options.directory or Path(
-            tempfile.mkdtemp(prefix=f"torpor-{options.workload}-")
-        )
+        directory = options.directory or Path(tempfile.mkdtemp(prefix="torpor-chaos-"))
         directory.mkdir(parents=True, exist_ok=options.directory is None)
     except (RqlitedMissing, CheckerMissing) as missing:
         parser.error(str(missing))
     except OSError as error:
         parser.error(f"{error.filename}: {error.strerror}")
-    run = Run(directory.resolve(), options, may_mount=unshared)
-    code = trio.run(run.play, workload)
-    if options.directory is None and not run.journal.failures:
+
+    with closing(Journal(directory / "journal.jsonl")) as journal:
+        journal.log(f"seed {options.seed}, {options.minutes:g} minutes, {directory}")
+        seconds, delay = 60 * options.minutes, options.delay / 1000
+        run = Run(directory.resolve(), journal, options.seed, seconds, delay)
+        try:
+            trio.run(until_interrupted, run.play)
+        finally:
+            sys.stdout.write(journal.report())
+    if journal.failures:
+        again = f"--minutes {options.minutes:g} --delay {options.delay:g} --seed {options.seed}"
+        sys.stdout.write(f"kept: {directory}\nagain: python -m tests.harness {again}\n")
+        return 1
+    if options.directory is None:
         shutil.rmtree(directory)
-    return code
+    sys.stdout.write("all checks passed\n" if run.finished else "interrupted\n")
+    return 0 if run.finished else 130
 
 
 if __name__ == "__main__":

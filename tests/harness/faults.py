@@ -6,23 +6,18 @@ cancellation. Only killed processes are left for the service manager and the nod
 
 from __future__ import annotations
 
-import random
-import resource
-import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Generator, Iterable, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from itertools import product
-from pathlib import Path
 from typing import Final, Literal, TypeAlias
 
 import psutil
 import trio
 
-from tests.harness.cluster import APP, RQLITED, WORKER, Machine, send
-from tests.harness.network import Cable
+from tests.harness.machines import Machine
 
 Target: TypeAlias = Literal["machine", "node", "worker", "rqlited"]
 
@@ -47,53 +42,54 @@ def record(machine: Machine, kind: str, description: str) -> None:
     machine.journal.log(f"node {machine.number}: {description}")
 
 
-def _select(machine: Machine, target: Target, chance: random.Random | None) -> list[psutil.Process]:
-    """With ``chance``, one random worker or rqlited. Otherwise all workers, or the oldest rqlited."""
-    if target in ("machine", "node"):
-        return machine.processes()[: 1 if target == "node" else None]
-    found = machine.processes(WORKER if target == "worker" else RQLITED)
-    if chance is not None and found:
-        return [chance.choice(found)]
-    return found if target == "worker" else found[:1]
+def _send(processes: Iterable[psutil.Process], number: int) -> None:
+    """Send a signal to those of the processes that still exist."""
+    for process in processes:
+        with suppress(psutil.Error):
+            process.send_signal(number)
 
 
-def kill(
-    machine: Machine, target: Target, restart_delay: float, chance: random.Random | None = None
-) -> None:
+def _select(machine: Machine, target: Target) -> list[psutil.Process]:
+    """All processes of the machine, its node, all its workers, or its oldest rqlited."""
+    match target:
+        case "machine":
+            return machine.processes()
+        case "node":
+            return machine.processes()[:1]
+        case "worker":
+            return machine.processes("runtime.gateway.worker")
+        case "rqlited":
+            return machine.processes("rqlited")[:1]
+
+
+def kill(machine: Machine, target: Target, restart_delay: float) -> None:
     machine.restart_delay = restart_delay
-    if processes := _select(machine, target, chance):
+    if processes := _select(machine, target):
         record(machine, "kill", f"SIGKILL to the {target}")
-        send(processes, signal.SIGKILL)
+        _send(processes, signal.SIGKILL)
 
 
-async def freeze(
-    machine: Machine, target: Target, seconds: float, chance: random.Random | None = None
-) -> None:
-    if processes := _select(machine, target, chance):
+async def freeze(machine: Machine, target: Target, seconds: float) -> None:
+    if processes := _select(machine, target):
         record(machine, "freeze", f"SIGSTOP to the {target} for {seconds:.1f} s")
         try:
-            send(processes, signal.SIGSTOP)
+            _send(processes, signal.SIGSTOP)
             await trio.sleep(seconds)
         finally:
-            send(processes, signal.SIGCONT)
+            _send(processes, signal.SIGCONT)
 
 
 def restart(machine: Machine, restart_delay: float) -> None:
-    if machine.node is not None:
+    if machine.node.running:
         record(machine, "restart", "SIGTERM to the node")
         machine.restart_delay = restart_delay
         machine.node.process.terminate()
 
 
-def _cable(machine: Machine) -> Cable:
-    assert machine.cable is not None, "this fault needs Cluster.start_on_network"
-    return machine.cable
-
-
 def _power_off(machine: Machine) -> None:
     """The cable goes first, so that no peer sees its connections close."""
-    _cable(machine).pull()
-    send(_cable(machine).processes(), signal.SIGKILL)
+    machine.cable.pull()
+    _send(machine.cable.processes(), signal.SIGKILL)
 
 
 async def cut_power(machine: Machine, seconds: float) -> None:
@@ -103,7 +99,7 @@ async def cut_power(machine: Machine, seconds: float) -> None:
         _power_off(machine)
         await trio.sleep(seconds)
     finally:
-        _cable(machine).plug()
+        machine.cable.plug()
 
 
 def lose_machine(machine: Machine) -> None:
@@ -129,18 +125,21 @@ def _numbers(machines: Iterable[Machine]) -> str:
 async def _drop_packets(links: list[tuple[Machine, Machine]], seconds: float) -> None:
     try:
         for sender, receiver in links:
-            _cable(sender).lose(_cable(receiver))
+            sender.cable.lose(receiver.cable)
         await trio.sleep(seconds)
     finally:
         for sender, receiver in links:
-            _cable(sender).reach(_cable(receiver))
+            sender.cable.reach(receiver.cable)
 
 
 async def take_ports(machine: Machine, seconds: float) -> None:
     record(machine, "ports", f"half of its Raft ports are taken for {seconds:.1f} s")
-    program = [sys.executable, "-c", _TAKE_PORTS, *map(str, machine.ports.raft)]
+    ports = [
+        machine.node.settings["database"][f"port_range_raft_{end}"] for end in ("start", "end")
+    ]
+    program = [sys.executable, "-c", _TAKE_PORTS, *map(str, ports)]
     process = await trio.lowlevel.open_process(
-        [*_cable(machine).inside, *program], stdin=subprocess.PIPE
+        [*machine.cable.inside, *program], stdin=subprocess.PIPE
     )
     try:
         await trio.sleep(seconds)
@@ -159,39 +158,3 @@ async def fill_disk(machine: Machine, *steps: tuple[int, float]) -> None:
             await trio.sleep(seconds)
     finally:
         machine.empty_disk()
-
-
-def database_of(rqlited: psutil.Process) -> str:
-    """Its name, or "" if the process has exited."""
-    with suppress(psutil.Error):
-        return " ".join(rqlited.cmdline()).partition(f"/data/{APP}_")[2].partition("/")[0]
-    return ""
-
-
-async def lose_replica(machine: Machine, database: str) -> None:
-    """Delete a replica's files and kill its rqlited. The other members have to rebuild it."""
-    record(machine, "lose", f"its replica of {database} is deleted")
-    trash = machine.data / f".lost-{database}"
-    machine.replicas(database)[0].parents[1].rename(trash)
-    its = [one for one in machine.processes(RQLITED) if database_of(one) == database]
-    send(its, signal.SIGKILL)
-    await trio.to_thread.run_sync(shutil.rmtree, trash)
-
-
-@contextmanager
-def limited_memory(machine: Machine, rqlited: psutil.Process, megabytes: int) -> Generator[None]:
-    """Let an rqlited allocate only so much more. It may exit at any time."""
-    pid, limits = rqlited.pid, None
-    with suppress(ProcessLookupError, FileNotFoundError):
-        for line in Path(f"/proc/{pid}/status").read_text().splitlines():
-            if line.startswith("VmData"):  # what RLIMIT_DATA counts, in KiB
-                limits = resource.prlimit(pid, resource.RLIMIT_DATA)
-                soft = (int(line.split()[1]) << 10) + (megabytes << 20)
-                resource.prlimit(pid, resource.RLIMIT_DATA, (soft, limits[1]))
-                record(machine, "memory", f"{database_of(rqlited)} has {megabytes} MB left")
-    try:
-        yield
-    finally:
-        if limits is not None:
-            with suppress(ProcessLookupError):
-                resource.prlimit(pid, resource.RLIMIT_DATA, limits)

@@ -8,7 +8,10 @@ import sys
 import time
 from collections import Counter
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
+
+SHOWN: Final = 20
+"""The most failures or operations that are printed in one place."""
 
 
 class Journal:
@@ -45,6 +48,15 @@ class Journal:
     def waited(self, database: str, seconds: float) -> None:
         """Record for how long a database had requests and no success."""
         self.gap = max(self.gap, (seconds, f"{database}, until {self.now:.0f} s"))
+
+    def report(self) -> str:
+        """The counters and the failures, as lines of text."""
+        lines = [f"\nafter {self.now / 60:.1f} minutes:"]
+        lines += [f"  {what:44}{count:>10,}" for what, count in sorted(self.counts.items())]
+        if self.gap[1]:
+            lines.append("  longest wait for a success: {:.1f} s ({})".format(*self.gap))
+        lines += [f"FAILED: {what}" for what in self.failures[:SHOWN]]
+        return "\n".join(lines) + "\n"
 
     def close(self) -> None:
         self._file.close()

@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import os
 import shutil
+import statistics
 import subprocess
+import sys
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -18,12 +20,26 @@ from typing import Final, Literal, TypeAlias
 import psutil
 from attrs import define
 
+from tests.harness import delay_line
+
 Namespace: TypeAlias = Literal["--net", "--mount"]
 
 _SWITCH: Final = "switch"
 _NETWORK: Final = "10.83.0"
 _NOBODY: Final = "02:00:00:00:00:00"
 """A hardware address that no machine has."""
+_JUMBO_MTU: Final = "9000"
+"""The delay line copies each frame, so fewer of them leave more CPU time to the nodes."""
+_ROUND_TRIPS: Final = """
+import socket, sys, time
+for _ in range(15):
+    with socket.socket() as probe:
+        probe.settimeout(5)
+        began = time.perf_counter()
+        probe.connect_ex((sys.argv[1], 1))
+        print(time.perf_counter() - began)
+"""
+"""Connects to a closed port, which the other kernel rejects after one round trip."""
 _PROOFS: Final[Mapping[Namespace, Sequence[str]]] = {
     "--net": ("ip", "link", "add", _SWITCH, "type", "bridge"),
     "--mount": ("mount", "-t", "tmpfs", "tmpfs", "/tmp"),
@@ -61,7 +77,7 @@ def switch(network: str = _NETWORK) -> None:
 
 @define(eq=False)
 class Cable:
-    """``number`` counts from 1. ``keeper``: a process that only keeps the namespace."""
+    """``number`` counts from 1. ``keeper``: the process that keeps the namespace."""
 
     number: int
     keeper: int
@@ -92,6 +108,11 @@ class Cable:
         forget = [*self.inside, "ip", "neighbour", "del", other.host, "dev", "eth0"]
         subprocess.run(forget, capture_output=True, check=False)
 
+    def round_trip(self, other: Cable) -> float:
+        """The median time of a round trip to the other machine, in seconds."""
+        probe = [*self.inside, sys.executable, "-I", "-S", "-c", _ROUND_TRIPS, other.host]
+        return statistics.median(map(float, subprocess.check_output(probe).split()))
+
     def processes(self) -> list[psutil.Process]:
         """All that run on this machine, orphans included."""
         its = Path(f"/proc/{self.keeper}/ns/net").readlink()
@@ -104,19 +125,32 @@ class Cable:
 
 
 @contextmanager
-def cable(number: int, network: str = _NETWORK) -> Generator[Cable]:
-    """Connect a new machine to the switch, until the block ends."""
-    # The keeper ends when its pipe does.
-    reading, writing = os.pipe()
-    keeper = subprocess.Popen(["unshare", "--net", "cat"], stdin=reading, stdout=subprocess.PIPE)
-    os.close(reading)
+def cable(number: int, network: str = _NETWORK, *, delay: float = 0.0) -> Generator[Cable]:
+    """Connect a new machine to the switch, until the block ends. ``delay``: seconds for which each
+    packet that it sends is held back."""
+    name, program, taps = f"cable{number}", ["sh", "-c", "printf ready; exec cat"], list[int]()
+    if delay:
+        taps.append(delay_line.open_tap(name))
+        program = [sys.executable, "-I", "-S", delay_line.__file__, str(taps[0]), str(delay)]
+    # The keeper ends when its input does. Ctrl-C must not take the network from stopping nodes.
+    keeper = subprocess.Popen(
+        ["unshare", "--net", *program],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        pass_fds=taps,
+        start_new_session=True,
+    )
     try:
-        os.write(writing, b"ready")
         assert keeper.stdout is not None
         assert keeper.stdout.read(5) == b"ready"
         made = Cable(number, keeper.pid, network)
-        name = f"cable{number}"
-        _ip("link", "add", name, "type", "veth", "peer", "name", "eth0", "netns", str(keeper.pid))
+        if delay:
+            os.close(taps[0])
+            _ip("link", "set", name, "mtu", _JUMBO_MTU)
+            _ip("link", "set", "eth0", "mtu", _JUMBO_MTU, inside=made.inside)
+        else:
+            peer = ("peer", "name", "eth0", "netns", str(keeper.pid))
+            _ip("link", "add", name, "type", "veth", *peer)
         _ip("link", "set", name, "master", _SWITCH, "up")
         _ip("link", "set", "lo", "up", inside=made.inside)
         _ip("address", "add", f"{made.host}/24", "dev", "eth0", inside=made.inside)
@@ -124,7 +158,6 @@ def cable(number: int, network: str = _NETWORK) -> Generator[Cable]:
         _ip("route", "add", "default", "via", f"{network}.254", inside=made.inside)
         yield made
     finally:
-        os.close(writing)
         keeper.communicate()
 
 

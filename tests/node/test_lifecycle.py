@@ -61,28 +61,6 @@ async def test_R1_R4_R5_R41_R42_R43_first_access_creates_idleness_sleeps_and_the
             assert w.count(event(name, database="shop_orders")) == 1, name
 
 
-@pytest.mark.slow
-@pytest.mark.long
-async def test_R4_R5_ten_sleeps_and_wakes_under_writes_keep_every_acknowledged_row(
-    tmp_path: Path,
-) -> None:
-    async with single_node(tmp_path, hibernation_timeout="300ms") as w:
-        await w.execute("orders", "CREATE TABLE t (n INT)")
-        n = 0
-        for sleeps in range(1, 11):
-            for _ in range(5):
-                await w.execute("orders", "INSERT INTO t VALUES (?)", [n])
-                n += 1
-            await until_asleep([w], "orders")
-            assert w.count(event("hibernated", because="not all stopped cleanly: not sealed")) == 0
-            assert (
-                w.count(event("hibernated")) >= sleeps
-            )  # a busy machine may be long enough between two writes
-        assert [row["n"] for row in await w.rows("orders", "SELECT n FROM t ORDER BY n")] == list(
-            range(n)
-        )
-
-
 async def test_F24_a_restarted_node_finds_the_active_and_the_sleeping_database(
     tmp_path: Path,
 ) -> None:

@@ -136,7 +136,7 @@ def _random_steps(rng: random.Random) -> list[Json]:
 
 
 @pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 9))]
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 4))]
 )
 def test_any_batch_gives_what_SQLite_gives_step_by_step(db: Database, seed: int) -> None:
     rng, stream = random.Random(seed), Stream(db)

@@ -5,15 +5,16 @@ from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Final
 
 import trio
 from attrs import define, evolve
 
-from tests.harness.chaos.history import ACCOUNTS, History, Operation, Read, Write
-from tests.harness.clients import Outcome
-from tests.harness.cluster import APP, Cluster, Machine
+from tests.harness.chaos.history import ACCOUNTS, History, Operation, Outcome, Read, Write
 from tests.harness.journal import Journal
+from tests.harness.machines import Machine, Machines
+from tests.launcher import APP
 from torpor import (
     AsyncClient,
     AsyncDatabase,
@@ -42,11 +43,19 @@ LIST: Final = 20.0
 """Seconds after which clients go on with a new list, so that each is soon read and judged."""
 PAGE: Final = 5_000
 """Rows of one answer."""
+LOAD_INTERVAL: Final = (5.0, 40.0)
+LOAD_ROWS: Final = 16
+LOAD_ROW_BYTES: Final = 300_000
+"""A load writes more than the 4 MB of WAL after which rqlited takes a snapshot."""
+LONG_READ: Final = 18.0
+"""The most seconds for which a reader keeps its state. rqlited checks every ten whether a snapshot
+is due, and a snapshot waits five for its readers."""
 
 TABLES: Final = (
     "CREATE TABLE IF NOT EXISTS appends (id INTEGER PRIMARY KEY, list INTEGER, value INTEGER)",
     "CREATE TABLE IF NOT EXISTS moves (id INTEGER PRIMARY KEY, value INTEGER)",
     "CREATE TABLE IF NOT EXISTS accounts (id INTEGER PRIMARY KEY, amount INTEGER)",
+    "CREATE TABLE IF NOT EXISTS ballast (id INTEGER PRIMARY KEY, filler TEXT)",
     "INSERT OR IGNORE INTO accounts VALUES (1, 0), (2, 0), (3, 0), (4, 0), (5, 0)",
 )
 """Each may run twice, since the outcome of a try may be unknown."""
@@ -59,16 +68,16 @@ BALANCES: Final = (
 class Gateways:
     """A client for each single gateway, and one that fails over between all of them."""
 
-    def __init__(self, cluster: Cluster, key: str) -> None:
-        self._cluster, self._key = cluster, key
+    def __init__(self, machines: Machines, key: str) -> None:
+        self._machines, self._key = machines, key
         self._clients: dict[tuple[str, ...], AsyncClient] = {}
 
     def any(self, chance: random.Random) -> AsyncClient:
         """A client of one random machine that is not lost."""
-        return self.of([chance.choice(self._cluster.present)])
+        return self.of([chance.choice(self._machines.present)])
 
     def all(self) -> AsyncClient:
-        return self.of(self._cluster.present)
+        return self.of(self._machines.present)
 
     def of(self, machines: Sequence[Machine]) -> AsyncClient:
         peers = tuple(machine.gateway for machine in machines)
@@ -119,6 +128,36 @@ class Database:
             with trio.move_on_after(self.chance.uniform(*QUIET)):
                 await over.wait()
 
+    async def load(self, over: trio.Event) -> None:
+        """Until ``over`` is set, write megabytes now and then while a transaction reads. So faults
+        also meet rqlited's snapshots, where rows have been lost before."""
+        while True:
+            with trio.move_on_after(self.chance.uniform(*LOAD_INTERVAL)):
+                await over.wait()
+                return
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._read_for_long, over)
+                for slot in range(LOAD_ROWS):
+                    if not over.is_set():
+                        await self._append(CLIENTS, ballast=slot)
+            self.journal.counts["loads"] += 1
+
+    async def _read_for_long(self, over: trio.Event) -> None:
+        """A transaction that only reads has to see the same rows at its end as at its beginning."""
+
+        async def work(transaction: AsyncTransaction) -> None:
+            select = "SELECT id, substr(filler, 1, 8), length(filler) FROM ballast ORDER BY id"
+            before = await transaction.query(select)
+            with trio.move_on_after(self.chance.uniform(0, LONG_READ)):
+                await over.wait()
+            if (await transaction.query(select)).rows != before.rows:
+                self.journal.fail(f"{self.name}: a transaction has read two different states")
+            self.journal.counts["long reads"] += 1
+
+        with suppress(TorporError):
+            database = self.gateways.any(self.chance).database(self.name)
+            await database.atomically(work, immediate=False)
+
     async def insist(self, seconds: float) -> float:
         """Send requests for ``seconds``, and longer until one succeeds. Returns the longest time
         without a success, in seconds."""
@@ -150,13 +189,20 @@ class Database:
 
     # Each of these records one operation, and returns whether it succeeded.
 
-    async def _append(self, client: int) -> bool:
+    async def _append(self, client: int, ballast: int | None = None) -> bool:
+        """``ballast``: the id of a large row that the same transaction overwrites."""
         number = self.lists
         write = self._write()
 
         async def send(database: AsyncDatabase, key: bool) -> Write:
             insert = "INSERT INTO appends (list, value) VALUES (?, ?)"
-            await database.execute(insert, [number, write.value], idempotency_key=key)
+            if ballast is None:
+                await database.execute(insert, [number, write.value], idempotency_key=key)
+            else:
+                filler = f"{write.value:08}" * (LOAD_ROW_BYTES // 8)
+                overwrite = "REPLACE INTO ballast VALUES (?, ?)", [ballast, filler]
+                steps = [(insert, [number, write.value]), overwrite]
+                await database.transaction(steps, idempotency_key=key)
             return write
 
         return await self._sent("append", f"{self.name}, list {number}", client, write, send)

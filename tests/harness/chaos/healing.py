@@ -12,16 +12,17 @@ from typing import Any, Final
 from runtime.node.rpc import Rejected, Unreachable
 from runtime.spawned_cluster import node_rpc
 from tests.harness.chaos.clients import Database
-from tests.harness.cluster import APP, Cluster, until
 from tests.harness.journal import Journal
+from tests.harness.machines import Machines, until
+from tests.launcher import APP
 
 REPLICAS: Final = 3
 TIMEOUT: Final = 180.0
 """Seconds for each condition."""
-_TABLES: Final = ("appends", "moves", "accounts")
+_TABLES: Final = ("appends", "moves", "accounts", "ballast")
 
 
-async def heal(cluster: Cluster, databases: Sequence[Database], journal: Journal) -> None:
+async def heal(machines: Machines, databases: Sequence[Database], journal: Journal) -> None:
     """The final reads also go into the history, where they show a lost row to the checker."""
 
     async def expect(what: str, holds: Callable[[], Awaitable[bool]]) -> None:
@@ -32,9 +33,11 @@ async def heal(cluster: Cluster, databases: Sequence[Database], journal: Journal
             journal.log(f"{what}, after {took:.0f} s")
 
     async def asleep() -> bool:
-        return not cluster.running()
+        return not machines.awake()
 
-    await expect("all databases have their replicas", partial(fully_replicated, cluster, databases))
+    await expect(
+        "all databases have their replicas", partial(fully_replicated, machines, databases)
+    )
     await expect("all databases hibernate", asleep)
     for database in databases:
         reads = [partial(database.read_list, number) for number in range(database.lists + 1)]
@@ -44,7 +47,7 @@ async def heal(cluster: Cluster, databases: Sequence[Database], journal: Journal
                 break
     await expect("all databases were read, and hibernate again", asleep)
     for database in databases:
-        replicas = _rows_by_node(cluster, database.name)
+        replicas = _rows_by_node(machines, database.name)
         journal.counts["replicas compared"] += len(replicas)
         for number, rows in replicas.items():
             if rows != next(iter(replicas.values())):
@@ -53,18 +56,18 @@ async def heal(cluster: Cluster, databases: Sequence[Database], journal: Journal
                 )
 
 
-async def fully_replicated(cluster: Cluster, databases: Sequence[Database]) -> bool:
+async def fully_replicated(machines: Machines, databases: Sequence[Database]) -> bool:
     """Whether every database has all its members, none on a lost machine, and each with its data.
     Only a member knows whether it has its data, so every node has to respond."""
-    nodes = [machine.node for machine in cluster.present if machine.node is not None]
-    if len(nodes) < len(cluster.present):
+    nodes = [machine.node for machine in machines.present if machine.node.running]
+    if len(nodes) < len(machines.present):
         return False
     try:
         found = await node_rpc(nodes[0], "databases", app=APP)
         lacking = [(await node_rpc(node, "status"))["lacking"] for node in nodes]
     except (Rejected, Unreachable):
         return False
-    peers = {machine.peer for machine in cluster.present}
+    peers = {machine.node.peer for machine in machines.present}
     members: dict[str, list[Any]] = {one["name"]: one["members"] for one in found}
     return not any(lacking) and all(
         len(its := members.get(database.name, [])) == REPLICAS
@@ -73,11 +76,11 @@ async def fully_replicated(cluster: Cluster, databases: Sequence[Database]) -> b
     )
 
 
-def _rows_by_node(cluster: Cluster, name: str) -> dict[int, list[list[Any]]]:
+def _rows_by_node(machines: Machines, name: str) -> dict[int, list[list[Any]]]:
     """The rows of each replica that stopped cleanly. Another may have rows only in its WAL."""
     found: dict[int, list[list[Any]]] = {}
-    for machine in cluster.present:
-        for replica in machine.replicas(name):
+    for machine in machines.present:
+        for replica in machine.node.data.glob(f"{APP}_{name}/*/rqlite"):
             file, wal = replica / "db.sqlite", replica / "db.sqlite-wal"
             if not file.exists() or (wal.exists() and wal.stat().st_size):
                 continue

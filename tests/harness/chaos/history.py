@@ -11,12 +11,13 @@ import json
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, Literal, TypeAlias
 
 import attrs
 from attrs import define, evolve, field, frozen
 
-from tests.harness.clients import Outcome
+Outcome: TypeAlias = Literal["acknowledged", "rejected", "unknown"]
+"""A write has happened, has certainly not happened, or may happen now or later."""
 
 ACCOUNTS: Final = 5
 """Of each bank. All begin with 0, and may be overdrawn."""

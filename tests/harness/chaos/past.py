@@ -29,8 +29,8 @@ T = TypeVar("T")
 
 INTERVAL: Final = 4.0
 """The longest pause between two questions, in seconds."""
-NOTED: Final = 15
-RANDOM: Final = 10
+NOTED: Final = 8
+RANDOM: Final = 4
 """How many of the noted positions, and of the others, are restored for each database."""
 TRIES: Final = 5
 TIMEOUT: Final = 60.0

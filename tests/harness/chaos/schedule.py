@@ -17,17 +17,18 @@ from attrs import define, field, frozen
 from runtime.node.rpc import Rejected, Unreachable
 from runtime.spawned_cluster import node_rpc
 from tests.harness import faults
-from tests.harness.cluster import Machine, until
 from tests.harness.faults import Target
 from tests.harness.journal import Journal
+from tests.harness.machines import Machine, until
 
 Kind: TypeAlias = Literal[
-    "kill", "freeze", "power", "one-way", "partition", "disk", "ports", "loss", "join"
+    "kill", "restart", "freeze", "power", "one-way", "partition", "disk", "ports", "loss", "join"
 ]
 
 
 WEIGHTS: Final[dict[Kind, int]] = {
     "kill": 5,
+    "restart": 2,
     "freeze": 3,
     "power": 3,
     "one-way": 3,
@@ -155,6 +156,8 @@ class Injector:
         match fault.kind:
             case "kill":
                 faults.kill(machine, fault.target, seconds)
+            case "restart":
+                faults.restart(machine, seconds)
             case "freeze":
                 await faults.freeze(machine, fault.target, seconds)
             case "power":
@@ -164,7 +167,7 @@ class Injector:
             case "partition":
                 others = [one for one in self.machines.values() if one not in affected]
                 await faults.partition(affected, others, seconds)
-            case "disk" if machine.node is None:
+            case "disk" if not machine.node.running:
                 # Its node could not start then.
                 self.journal.log(f"node {machine.number} is down, so its disk is not filled")
             case "disk":
@@ -190,8 +193,8 @@ class Injector:
         """Retire all lost machines on every running node. Returns whether that succeeded."""
         try:
             for lost, other in product(self.machines.values(), repeat=2):
-                if lost.lost and not other.lost and other.node is not None:
-                    await node_rpc(other.node, "retire", peer=lost.peer)
+                if lost.lost and not other.lost and other.node.running:
+                    await node_rpc(other.node, "retire", peer=lost.node.peer)
         except (Rejected, Unreachable):
             return False
         return True

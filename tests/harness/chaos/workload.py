@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import tempfile
+import random
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 import trio
+from attrs import define, field
 
 from tests.harness.chaos.checker import Checker, build
 from tests.harness.chaos.clients import Database, Gateways
@@ -15,54 +16,117 @@ from tests.harness.chaos.healing import REPLICAS, fully_replicated, heal
 from tests.harness.chaos.history import History
 from tests.harness.chaos.past import Past
 from tests.harness.chaos.schedule import Injector, schedule
-from tests.harness.cluster import APP, FAST_DISCOVERY, Cluster, Settings
-from tests.harness.journal import Journal
-from tests.harness.run import SHOWN, Run, Workload
+from tests.harness.journal import SHOWN, Journal
+from tests.harness.machines import Machines
+from tests.launcher import Settings
 
 NODES: Final = 5
 DATABASES: Final = ("ledger", "orders", "stock", "users")
+LOADED: Final = "stock"
+"""This database also gets large writes."""
 SETTINGS: Final[Settings] = {
     "database": {
         "replication_factor": REPLICAS,
         "replace_after": "8s",
         "hibernation_timeout": "2s",
     },
-    "discovery": FAST_DISCOVERY,
-    "gateway": {"query_timeout": "10s", "transaction_timeout": "10s"},
+    "logging": {"level": "info"},
 }
+"""Only schedules are shorter than by default, so that a run of minutes has hibernations and
+replacements."""
 AT_ONCE: Final = 8
 """Databases that are queried together after the faults. All nodes share this machine's CPUs."""
-AFTER_FAULTS: Final = 15.0
+AFTER_FAULTS: Final = 5.0
 """Seconds for which clients continue after the last fault."""
 CREATION_INTERVAL: Final = (20.0, 60.0)
 
 
-async def play(run: Run, cluster: Cluster) -> None:
-    journal, checker = run.journal, build(run.directory)
-    history = History(run.directory / "history.jsonl")
-    join = await cluster.start_on_network(NODES, SETTINGS)
-    gateways = Gateways(cluster, cluster.keys[APP])
-    databases: list[Database] = []
-    past = Past(databases, history, run.chance("past"), journal)
-    over, limiter = trio.Event(), trio.CapacityLimiter(AT_ONCE)
+@define
+class Run:
+    """All its files go into ``directory``. ``seconds``: of faults. ``delay``: seconds for which a
+    packet travels between two nodes. Failed checks go to ``journal``."""
 
-    async def create(name: str) -> Database | None:
-        database = Database(name, gateways, history, run.chance(name), journal)
+    directory: Path
+    journal: Journal
+    seed: int
+    seconds: float
+    delay: float
+    finished: bool = field(init=False, default=False)
+    _databases: list[Database] = field(init=False, factory=list[Database])
+    _history: History = field(init=False)
+    _gateways: Gateways = field(init=False)
+
+    async def play(self) -> None:
+        journal, checker = self.journal, build(self.directory)
+        machines = Machines(self.directory, journal, SETTINGS, self.delay)
+        self._history = History(self.directory / "history.jsonl")
+        past = Past(self._databases, self._history, self._chance("past"), journal)
+        async with machines.started(NODES), trio.open_nursery() as counting:
+            self._gateways = Gateways(machines, machines.present[0].node.key)
+            self._check_round_trip(machines)
+            for name in DATABASES:
+                await self._create(name)
+            journal.log(f"{NODES} nodes, {len(DATABASES)} databases")
+            counting.start_soon(machines.count_sleeps)
+            await self._inject_faults(machines, past)
+            limiter = trio.CapacityLimiter(AT_ONCE)
+            async with trio.open_nursery() as clients:
+                for database in self._databases:
+                    clients.start_soon(self._insist, database, limiter)
+            await heal(machines, self._databases, journal)
+            self._check_round_trip(machines)
+            await past.restore()
+            await self._gateways.close()
+            self._judge(checker)
+            counting.cancel_scope.cancel()
+        self.finished = True
+
+    def _chance(self, purpose: str) -> random.Random:
+        """A generator for one purpose, so that the order of tasks does not change its draws."""
+        return random.Random(f"{purpose} of {self.seed}")
+
+    def _check_round_trip(self, machines: Machines) -> None:
+        """A run that claims a delay must have it. A busy machine can only add to it."""
+        first, *_, last = machines.present
+        took, wanted = first.cable.round_trip(last.cable) * 1e3, 2 * self.delay * 1e3
+        self.journal.log(
+            f"a round trip between nodes {first.number} and {last.number}: {took:.1f} ms"
+        )
+        if not wanted <= took <= 1.5 * wanted + 5:
+            self.journal.fail(f"a round trip takes {took:.1f} ms, and should take {wanted:g} ms")
+
+    async def _create(self, name: str) -> Database | None:
+        database = Database(name, self._gateways, self._history, self._chance(name), self.journal)
         if not await database.create():
             return None
-        databases.append(database)
+        self._databases.append(database)
         return database
 
-    async def create_more() -> None:
+    async def _inject_faults(self, machines: Machines, past: Past) -> None:
+        over = trio.Event()
+        async with trio.open_nursery() as clients:
+            for database in self._databases:
+                clients.start_soon(database.use, over)
+                if database.name == LOADED:
+                    clients.start_soon(database.load, over)
+            clients.start_soon(self._create_more, over)
+            clients.start_soon(past.note_positions, over)
+            replicated = partial(fully_replicated, machines, self._databases)
+            injector = Injector(machines.by_number, self.journal, machines.join, replicated)
+            await injector.play(schedule(self.seed, self.seconds, NODES))
+            self.journal.log("no more faults")
+            over.set()
+
+    async def _create_more(self, over: trio.Event) -> None:
         """Create a database now and then, use it briefly, and leave it to hibernate."""
-        chance, number = run.chance("creations"), 0
+        chance, number = self._chance("creations"), 0
         while not over.is_set():
             with trio.move_on_after(chance.uniform(*CREATION_INTERVAL)):
                 await over.wait()
                 return
             number += 1
-            if database := await create(f"new{number}"):
-                journal.log(f"{database.name} was created")
+            if database := await self._create(f"new{number}"):
+                self.journal.log(f"{database.name} was created")
                 abandoned = trio.Event()
                 async with trio.open_nursery() as clients:
                     clients.start_soon(database.use, abandoned)
@@ -70,55 +134,18 @@ async def play(run: Run, cluster: Cluster) -> None:
                         await over.wait()
                     abandoned.set()
 
-    async def insist(database: Database) -> None:
+    async def _insist(self, database: Database, limiter: trio.CapacityLimiter) -> None:
         async with limiter:
-            journal.waited(database.name, await database.insist(AFTER_FAULTS))
+            self.journal.waited(database.name, await database.insist(AFTER_FAULTS))
 
-    for name in DATABASES:
-        await create(name)
-    journal.log(f"{NODES} nodes, {len(DATABASES)} databases")
-    cluster.nursery.start_soon(cluster.count_sleeps)
-    async with trio.open_nursery() as clients:
-        for database in databases:
-            clients.start_soon(database.use, over)
-        clients.start_soon(create_more)
-        clients.start_soon(past.note_positions, over)
-        replicated = partial(fully_replicated, cluster, databases)
-        injector = Injector(cluster.machines, journal, join, replicated)
-        await injector.play(schedule(run.seed, run.seconds, NODES))
-        journal.log("no more faults")
-        over.set()
-    async with trio.open_nursery() as clients:
-        for database in databases:
-            clients.start_soon(insist, database)
-    await heal(cluster, databases, journal)
-    await past.restore()
-    await gateways.close()
-    _judge(checker, history, journal)
-
-
-def _judge(checker: Checker, history: History, journal: Journal) -> None:
-    objects = history.judged()
-    for name, verdict in checker.verdicts(objects).items():
-        if verdict != "Ok":
-            journal.fail(f"{name}: the history is not shown to be linearizable ({verdict})")
-        if verdict == "Illegal":
-            for operation in checker.shortest(objects[name])[:SHOWN]:
-                journal.log(f"  {operation}")
-    journal.log(f"porcupine checked {len(objects)} lists and banks")
-
-
-def _fetch_checker() -> None:
-    """Fill Go's module cache, which needs the network. Raises ``CheckerMissing``."""
-    with tempfile.TemporaryDirectory() as directory:
-        build(Path(directory))
-
-
-WORKLOAD: Final = Workload(
-    "machines, networks and disks fail; porcupine checks what clients saw",
-    play,
-    minutes=10,
-    least_minutes=0.5,
-    namespaces=("--net", "--mount"),
-    prepare=_fetch_checker,
-)
+    def _judge(self, checker: Checker) -> None:
+        objects = self._history.judged()
+        for name, verdict in checker.verdicts(objects).items():
+            if verdict != "Ok":
+                self.journal.fail(
+                    f"{name}: the history is not shown to be linearizable ({verdict})"
+                )
+            if verdict == "Illegal":
+                for operation in checker.shortest(objects[name])[:SHOWN]:
+                    self.journal.log(f"  {operation}")
+        self.journal.log(f"porcupine checked {len(objects)} lists and banks")

@@ -1,10 +1,10 @@
-"""The cluster that a benchmark measures, and an HTTP client for it. An unexpected response ends the
+"""An HTTP client for the nodes that a benchmark measures. An unexpected response ends the
 benchmark, so that a failure is never timed as a success."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
@@ -15,13 +15,10 @@ from attrs import define
 from rich.console import Console
 
 from runtime.demo.baseline import CREATE
-from runtime.gateway.callers.key_ring import new_key
-from runtime.spawned import PortBlock, SpawnedNode
-from runtime.spawned_cluster import node_rpc, spawned_cluster
+from runtime.spawned_cluster import node_rpc
 from tests.bench.figures import BenchFailed
+from tests.launcher import APP, Node, cluster
 
-APP: Final = "bench"
-HEARTBEAT: Final = "1s"
 TRIES: Final = 5
 _POLL_INTERVAL: Final = 0.05
 
@@ -35,7 +32,7 @@ def name_of(number: int) -> str:
 class Measured:
     """Nodes, and a client for their gateways."""
 
-    nodes: list[SpawnedNode]
+    nodes: list[Node]
     client: httpx.AsyncClient
 
     @property
@@ -129,35 +126,17 @@ async def until(holds: Callable[[], bool], within: float, otherwise: str) -> Non
 
 @asynccontextmanager
 async def measured(
-    directory: Path,
-    size: int,
-    *,
-    replicas: int,
-    hibernation_timeout: str,
-    database: Mapping[str, Any] | None = None,
-    history: Mapping[str, Any] | None = None,
-    blocks: Sequence[PortBlock] = (),
+    directory: Path, size: int, *, replicas: int, **options: Any
 ) -> AsyncGenerator[Measured]:
-    """Start ``size`` nodes, and wait until their gateways respond. Raises
+    """A client for the launcher's :func:`cluster`, which takes ``options``. Raises
     :class:`runtime.spawned.NodeDidNotStart`."""
-    key, digest = new_key()
-    settings = {
-        "database": {"replication_factor": replicas} | dict(database or {}),
-        "discovery": {"health_check_interval": HEARTBEAT},
-        "history": dict(history or {}),
-    }
-    cluster = spawned_cluster(
-        directory,
-        size,
-        {digest: APP},
-        settings,
-        hibernation_timeout=hibernation_timeout,
-        blocks=blocks,
-    )
-    async with cluster as nodes:
-        client = httpx.AsyncClient(timeout=60.0, verify=False)
-        client.headers["Authorization"] = f"Bearer {key}"
-        async with client:
-            for node in nodes:
-                await client.get(f"{node.gateway}/healthz")
-            yield Measured(nodes, client)
+    database = {"replication_factor": replicas} | options.pop("database", {})
+    # At the level "debug", logging would take much of the nodes' CPU time.
+    options |= {"database": database, "logging": {"level": "info"}}
+    async with (
+        cluster(directory, size, replayed=False, **options) as nodes,
+        nodes[0].client(timeout=60.0) as client,
+    ):
+        for node in nodes:
+            await client.get(f"{node.gateway}/healthz")
+        yield Measured([*nodes], client)
