@@ -160,10 +160,10 @@ class Retire(Arguments, frozen=True, kw_only=True):
 
 
 class RotateSecret(Arguments, frozen=True, kw_only=True):
-    """`keep_tokens`: seconds for which the tokens that were issued so far stay valid. `trust`: the
-    nodes that have joined after a retirement, and shall get the new secret."""
+    """`end_tokens`: seconds after which the tokens that were issued so far end; null: they stay
+    valid. `trust`: the nodes that have joined after a retirement, and shall get the new secret."""
 
-    keep_tokens: Annotated[float, Meta(ge=0, le=LONGEST_GRACE)] = 86400
+    end_tokens: Annotated[float, Meta(ge=0, le=LONGEST_GRACE)] | None = None
     trust: tuple[Text, ...] = ()
 
 
@@ -472,7 +472,8 @@ class Backup(Struct, frozen=True):
 class Rotation(Changed, frozen=True):
     """The cluster secret was rotated `number` times. The nodes in `lacking` do not have the current
     one yet, and `awake` databases still run with an older one. `tokens_until`: Unix seconds at
-    which older tokens end, or null if they have. `remaining`: what an older secret still opens."""
+    which older tokens end, or null if no end is pending. `remaining`: what an older secret still
+    opens."""
 
     number: int
     lacking: list[str]
@@ -736,7 +737,7 @@ OPERATIONS: Final = {one.name: one for one in (
               summary="Accept that the cluster has no backup", example={"undo": True}),
     Operation("secret rotate", RotateSecret, True, "operator", "secret/rotate", Rotation,
               summary="Replace the cluster secret, so that retired machines cannot come back",
-              example={"keep_tokens": 86400}),
+              example={"end_tokens": 86400}),
     Operation("secret", Arguments, False, "operator", "secret/status", Rotation,
               summary="How far the last rotation is, and what an older secret still opens"),
     Operation("restart-gateway", Arguments, True, "operator", "gateway/restart", Restarted,

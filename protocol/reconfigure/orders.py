@@ -15,6 +15,7 @@ from protocol.effects import Problem
 from protocol.ids import Peer
 from protocol.inputs import Recover, Restore
 from protocol.reconfigure import coordinator, successor
+from protocol.state.node import NodeState
 from protocol.state.rounds import Restoring
 from protocol.turn import Turn
 from protocol.wire.messages import Goal, RecordUpdate, RestoreCheck, RestoreFailed, RestoreRequest
@@ -67,16 +68,21 @@ def _objection(turn: Turn, record: Record, goal: Goal) -> tuple[Problem, str] | 
     internal = record.creation.internal
     if record.phase == "quarantined":
         return "bad-request", f"{internal} is quarantined: export or drop it"
-    needed = {*coordinator.survivors(turn, record), _recoverer(turn, record)}
+    if not (record.members or goal.recovers):
+        return "busy", f"{internal} is still being restored from the backup: retry later"
+    needed = {*coordinator.survivors(turn, record), recoverer(turn.state, record)}
     if goal.recovers and (down := sorted(needed - {*epochs.live(turn, needed)})):
         return "members-unheard", f"nothing was changed: first start or retire {', '.join(down)}"
     return None
 
 
-def _recoverer(turn: Turn, record: Record) -> Peer:
+def recoverer(state: NodeState, record: Record) -> Peer:
     """The only node that may recover the database, so that two operators cannot begin two
-    successors. It changes only when a node is retired, or joins (P68)."""
-    return min(coordinator.survivors(turn, record) or turn.state.known)
+    successors. It changes only when a node is retired, or joins (P68). Nodes do join while a
+    cluster is restored, so there it is the founder."""
+    if not record.members and record.version.writer not in state.retired:
+        return record.version.writer
+    return min({member.peer for member in record.joined} - state.retired or state.known)
 
 
 def _result(receipt: Receipt, goal: Goal) -> str:
@@ -91,11 +97,11 @@ def _send_request(turn: Turn, record: Record, name: str, restoring: Restoring) -
     """A member may be down without anybody knowing yet, so move on if one does not respond."""
     joined = tuple(one.peer for one in record.joined)
     members = epochs.candidates(turn, joined) or joined
+    members = (recoverer(turn.state, record),) if restoring.goal.recovers else members
     member = members[restoring.attempts // limits.DROP_TRIES % len(members)]
     restoring.attempts += 1
     turn.after("restore", name, limits.DROP_REPEAT)
-    request = RestoreRequest(record.incarnation, restoring.goal)
-    turn.send(_recoverer(turn, record) if restoring.goal.recovers else member, request)
+    turn.send(member, RestoreRequest(record.incarnation, restoring.goal))
 
 
 def on_check(turn: Turn, sender: Peer, message: RestoreCheck) -> None:
@@ -178,7 +184,7 @@ def on_request(turn: Turn, sender: Peer, message: RestoreRequest) -> None:
     elif work is not None and same:
         work.until = max(work.until, message.until)
     elif goal.recovers:
-        if _recoverer(turn, record) == turn.me and not (work and work.goal.recovers):
+        if recoverer(turn.state, record) == turn.me and not (work and work.goal.recovers):
             coordinator.begin_recovery(turn, record, goal, sender, message.until)
     elif incarnation in state.replicas:
         coordinator.begin(turn, state.replicas[incarnation], goal, sender, message.until)

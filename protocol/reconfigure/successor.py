@@ -101,8 +101,22 @@ def recover(
             end = LogEnd(bucket.generation, 0, bucket.index)
         if end is None:
             return None
-        generation = _after(record, end, None, number)
+        # The databases of a restored cluster serve before all of them are downloaded.
+        evicted = record.generation.evicted and not record.members
+        generation = evolve(_after(record, end, None, number), evicted=evicted)
     return _first_record(record, goal, offers, generation, version._replace(generation=number))
+
+
+def unplaced(record: Record, generation: Generation, founder: Peer, replicas: int) -> Record:
+    """The record with which a restored cluster begins: it has no members, until ``founder``
+    recovers it from the start of ``generation`` (F420). ``replicas``: the new cluster's replication
+    factor, which applies unless an operator has chosen a number for this database."""
+    preference = record.preference
+    if not preference.replicas and replicas != record.wanted:
+        preference = preference._replace(change=preference.change + 1, replicas=replicas)
+    version = Version(generation.number, 1, 0, founder)
+    empty = evolve(record, members=(), preference=preference)
+    return _first_record(empty, Goal(), {}, generation, version)
 
 
 def _after(record: Record, end: LogEnd, origin: Origin | None, number: int) -> Generation:

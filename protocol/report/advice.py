@@ -103,8 +103,14 @@ def of_node(turn: Turn) -> list[Finding]:
 
 
 def _lost(state: NodeState) -> Iterator[Finding]:
-    """Databases that only an operator can bring back (F67)."""
-    if lost := [group for group in state.catalog.groups() if quorum_lost(state, group.example)]:
+    """Databases that only a recovery can bring back (F67). A restored cluster runs it by itself."""
+    lost = [group for group in state.catalog.groups() if quorum_lost(state, group.example)]
+    if count := size_of(group for group in lost if not group.example.members):
+        summary = f"The cluster is being restored: {_have(count)} no replicas yet"
+        nodes = state.config.replication_factor
+        then = f"That needs the first node, and at least {nodes} nodes in all."
+        yield Finding("warning", "restoring", summary, then, databases=count)
+    if lost := [group for group in lost if group.example.members]:
         first = max((one.example for one in lost), key=lambda it: bool({*it.peers} - state.retired))
         left, count = {*first.peers} - state.retired, size_of(lost)
         summary = f"{_have(count)} lost {'most' if left else 'all'} replicas for good"

@@ -78,7 +78,7 @@ def _members(turn: Turn, record: Record) -> str:
         else:
             closed = f"{peer} (live, but its gateway takes no queries of other nodes)"
             members.append(peer if view.gateway else closed)
-    return ", ".join(members)
+    return ", ".join(members) or "none yet, because the cluster is still being restored"
 
 
 # Waiting until a member is awake and reachable.

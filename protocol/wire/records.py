@@ -100,7 +100,8 @@ FIRST_GENERATION: Final = Generation()
 
 class Version(NamedTuple):
     """A record's version, compared field by field (P5). ``generation`` is the number of the Raft
-    group, ``sequence`` counts the writes within an epoch. ``writer`` is a store id."""
+    group, ``sequence`` counts the writes within an epoch. ``writer`` is a store id, or the
+    founder's peer id in a record that a restored cluster has not given members yet."""
 
     generation: int
     epoch: int

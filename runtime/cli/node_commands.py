@@ -12,7 +12,7 @@ from runtime.cli.progress import progress
 
 _NOT_REDUNDANT: Final = (
     *("node-down", "node-unhealthy", "raft-port-blocked", "unresponsive", "no-majority", "syncing"),
-    *("under-replicated", "rebuilding", "address-changed"),
+    *("under-replicated", "rebuilding", "restoring", "address-changed"),
 )
 """While there is a finding of these kinds, stopping a node can cost a database its quorum."""
 

@@ -23,11 +23,9 @@ def secret() -> None:
 
 @secret.command()
 @click.option(
-    "--keep-tokens",
-    default="24h",
-    show_default=True,
+    "--end-tokens",
     metavar="DURATION",
-    help="How long the tokens that were issued so far stay valid; 0s ends them now.",
+    help="Also end all tenants' tokens that were issued so far, after this time; 0s: at once.",
 )
 @click.option(
     "--trust", metavar="NODE", multiple=True, help="A node that joined after a retirement."
@@ -35,16 +33,18 @@ def secret() -> None:
 @click.option("--yes", is_flag=True, help="Do not prompt.")
 @json_too
 @pass_admin
-def rotate(admin: Admin, keep_tokens: str, trust: tuple[str, ...], *, yes: bool) -> None:
+def rotate(admin: Admin, end_tokens: str | None, trust: tuple[str, ...], *, yes: bool) -> None:
     """Replace the secret while the cluster serves, so that retired machines cannot come back.
 
-    Awake databases pause for one restart each. Tenants need new tokens; API keys stay valid."""
-    keep = seconds_of("--keep-tokens", keep_tokens, 0, LONGEST_GRACE)
+    Awake databases pause for one restart each. API keys stay valid, and so do tenants' tokens
+    unless you end them."""
+    end = None if end_tokens is None else seconds_of("--end-tokens", end_tokens, 0, LONGEST_GRACE)
     if not yes:
         names = ", ".join(one["name"] for one in admin.request("nodes"))
-        question = f"{names} get the new secret, and tenants' tokens end in {keep_tokens}."
+        tokens = "stay valid" if end is None else f"end in {end_tokens}"
+        question = f"{names} get the new secret, and tenants' tokens {tokens}."
         click.confirm(f"{question} Rotate it{admin.place}?", abort=True)
-    answer = admin.request("secret rotate", keep_tokens=keep, trust=list(trust))
+    answer = admin.request("secret rotate", end_tokens=end, trust=list(trust))
     with progress("Restarting awake databases", answer["awake"], unit="items") as advance:
         until = time.monotonic() + _STALLED_S
         while answer["awake"] and time.monotonic() < until:

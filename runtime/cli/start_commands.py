@@ -7,15 +7,12 @@ import os
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
 
 import click
 
 from runtime.cli.admin import HOME
 from runtime.cli.progress import progress
-
-if TYPE_CHECKING:
-    from runtime.settings.load import Settings
 
 
 @click.command()
@@ -76,43 +73,49 @@ def _of_new_node(command: Any) -> Any:
 @click.command()
 @_of_new_node
 @click.option(
-    "--from",
-    "backup",
+    "--bucket",
     metavar="URL",
-    help="Restore the cluster whose history.url this was. Append its id if there are several.",
+    help="Back the cluster up to s3://BUCKET/PREFIX, or to a directory that all nodes share.",
 )
 @click.option(
     "--secret-file",
     type=click.Path(path_type=Path),
-    help="That cluster's history secret. Default: history.secret_file.",
+    help="The secret that encrypts the bucket. A new cluster creates the file if it is missing.",
+)
+@click.option("--no-backup", is_flag=True, help="Run without a backup, as for a rehearsal.")
+@click.option(
+    "--from",
+    "source",
+    metavar="URL",
+    help="Restore the cluster that had this bucket. Append its id if there are several.",
+)
+@click.option(
+    "--at",
+    metavar="TIME",
+    help="Restore the rows of this time: 10m ago, or 2026-01-31T12:00:00Z. Default: the newest.",
 )
 @click.option("--partial", is_flag=True, help="Restore what is there, even if some is missing.")
-def init(backup: str | None, secret_file: Path | None, *, partial: bool, **options: Any) -> None:
+def init(**options: Any) -> None:
     """Found a new cluster, print the command with which other machines join it, and run its first
     node. Do this once, on one machine. Later, `torpor start` starts the node again.
 
-    With --config, only that file's settings apply, and the node is not started."""
-    if backup is None and (secret_file or partial):
-        raise click.UsageError("--secret-file and --partial need --from")
-    from runtime.node import rebuild, setup  # the other commands do not wait for them to load
-    from runtime.node.command import NotFounded
+    With --from, the cluster goes on backing up to the same bucket with the same secret, unless you
+    give --bucket or --no-backup. With --config, the node is not started."""
+    from runtime.node import setup  # the other commands do not wait for it to load
 
-    def prepare(settings: Settings) -> None:
-        data_dir, secret = settings.node.data_dir, secret_file or settings.history.secret_file
-        if backup is None:
-            rebuild.abandon(data_dir)
-            return
-        if secret is None:
-            raise NotFounded("--from needs --secret-file, the old cluster's history.secret_file")
-        try:
-            with progress("Reading the backup", unit="items") as advance:
-                found = rebuild.prepare(data_dir, backup, secret, partial, advance)
-        except OSError as error:
-            raise NotFounded(f"the backup cannot be read into {data_dir}: {error}") from None
-        click.echo(found, nl=False)
+    names = "bucket", "secret_file", "no_backup", "source", "at", "partial"
+    backup = setup.BackupOptions(**{name: options.pop(name) for name in names})
+    if backup.source is None and (backup.at is not None or backup.partial):
+        raise click.UsageError("--at and --partial need --from")
+    if backup.secret_file and not (backup.source or backup.bucket):
+        raise click.UsageError("--secret-file needs --bucket or --from")
+    if backup.bucket and backup.no_backup:
+        raise click.UsageError("give --bucket or --no-backup, not both")
 
     def do(config: Path | None, changes: Sequence[str]) -> str:
-        return setup.init(config, changes, prepare, starts=not (config or options["no_start"]))
+        starts = not (config or options["no_start"])
+        with progress("Restoring" if backup.source else "Founding", unit="items") as advance:
+            return setup.init(config, changes, backup, advance, starts=starts)
 
     _set_up(do, ["--invite"], **options)
 

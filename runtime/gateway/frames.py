@@ -15,7 +15,8 @@ from attrs import field, frozen
 
 from protocol.wire import structure
 from protocol.wire.versions import OLDEST
-from runtime.gateway.worker_config import TokenKey, WorkerConfig
+from runtime.credentials import TokenKey
+from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.quota import AppLimits, Full
 
 Request = NewType("Request", int)

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 
 from attrs import field, frozen
 
+from runtime.credentials import TokenKey
 from runtime.gateway.sql.messages import Limits
 from runtime.machine.quota import AppLimits, Full
 
@@ -31,17 +32,6 @@ class Issuer:
     """The claim that limits it to some databases."""
     require_database_claim: bool = False
     """Whether a token without that claim is rejected. Otherwise it opens all databases."""
-
-
-@frozen
-class TokenKey:
-    """Signs and verifies the tokens that the cluster issues itself. Each secret has one."""
-
-    secret: str
-    """The id of that secret, which tokens carry. Empty for the founding one."""
-    key: bytes = field(repr=False)
-    until: int = 0
-    """Unix seconds at which its tokens end; 0 while it is current."""
 
 
 @frozen

@@ -15,6 +15,10 @@ class Expired(Gap):
     """It is older than all that is kept."""
 
 
+class NotCreated(Gap):
+    """The time is before the creation of the database."""
+
+
 class NotYet(Gap):
     """The database has not reached it."""
 

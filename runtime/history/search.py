@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Protocol, TypeVar
 
 import trio
 from attrs import frozen
@@ -14,13 +14,23 @@ from attrs import frozen
 from protocol.wire.records import Origin, Position
 from runtime.history import commands
 from runtime.history.directory import History
-from runtime.history.errors import Expired, Gap
+from runtime.history.errors import Expired, Gap, NotCreated
 from runtime.history.segment import Segment
 from runtime.history.timeline import Step, Timeline, ended
 from runtime.history.transfer import Transfer
 
 SEARCH_S: Final = 5.0
 """After this time a search returns what it has found, with a cursor."""
+
+T = TypeVar("T")
+
+
+class Readable(Protocol):
+    """Segments that can be planned and read, as by a :class:`Transfer`."""
+
+    def timeline(self, history: str) -> Timeline: ...
+
+    async def read(self, segment: Segment, reader: Callable[[History], T], /) -> T | None: ...
 
 
 @frozen
@@ -136,7 +146,7 @@ def _texts(origin: dict[str, Any]) -> list[str]:
     return origin["sql"] if "sql" in origin else [f"-- {origin.get('endpoint', 'a write')}"]
 
 
-async def at_time(transfer: Transfer, history: str, time: int) -> tuple[Position, bool]:
+async def at_time(transfer: Readable, history: str, time: int) -> tuple[Position, bool]:
     """The position of the last write before the first one that is later than ``time``, so a clock
     that goes back does no harm. Also whether a later write or generation was seen. Raises
     :class:`Gap` if history cannot tell."""
@@ -151,12 +161,12 @@ async def at_time(transfer: Transfer, history: str, time: int) -> tuple[Position
         except _Vanished:
             continue
         if generations[:1] == [1] and timeline.link(1) is not None:
-            raise Gap(f"the database did not exist at {_shown(time)}")
+            raise NotCreated(f"the database did not exist at {_shown(time)}")
         raise _expired(timeline, time)
 
 
 async def _in_generation(
-    transfer: Transfer, timeline: Timeline, generation: int, time: int
+    transfer: Readable, timeline: Timeline, generation: int, time: int
 ) -> tuple[int | None, bool]:
     """None: the generation began later."""
     link = timeline.link(generation)

@@ -489,21 +489,24 @@ class Histories:
                     self._incomplete.setdefault(history, trio.current_time() + _FILL_AGAIN_S)
 
     async def fill(self, incarnation: str) -> None:
-        """Copy what the other members have within the window, and this member lacks."""
+        """Copy what the other members have within the window, and this member lacks. In a cluster
+        that evicts nothing, an evicted generation is a restored one, which the bucket has."""
         history, archiver = self.history(incarnation), self.archiver
+        record = self._state.records.get(incarnation)
+        restored = bool(record and record.generation.evicted and not self._state.config.evict_after)
 
         def unwanted() -> bool:
             """The members evict one after another, so the first would get all of it back."""
             replica = self._state.replicas.get(incarnation)
             evicted = replica and replica.record.generation.evicted and bootstrap.pending(replica)
-            return bool(replica is None or evicted) or not history.path.exists()
+            return bool(replica is None or (evicted and not restored)) or not history.path.exists()
 
         if unwanted():
             self._givers.pop(incarnation, None)
             return
         transfer, givers = Transfer(archiver, history), self._givers.get(incarnation, ())
         await transfer.list_local()
-        await self._list_all(transfer, incarnation, givers, bucket=False)
+        await self._list_all(transfer, incarnation, givers, bucket=restored)
         cutoff, bookmarks = (
             self.retention.cutoff(incarnation),
             self.retention.bookmarks(incarnation),

@@ -23,7 +23,8 @@ from runtime.operations import Backup, NodeBackup, Rejected, WaiveBackup
 from runtime.transport.network import Network
 
 MISSING: Final = "no-backup"
-"""The kind of the finding."""
+SUPERSEDED: Final = "superseded"
+"""The kinds of findings that every node of a cluster makes alike."""
 WAIVER: Final = AppLimit(SYSTEM_APP, "backup-waived", 1, "", 1)
 """The register of a cluster that is founded without the need for a backup."""
 _POLL_S: Final = 1.0

@@ -237,8 +237,8 @@ class Monitor:
         others = self.live() - {self._state.config.peer}
         reported = await self._problems.send(others)
         unresponsive = [Finding("warning", "unresponsive", "does not respond just now")]
-        # One line is enough for a cluster without a backup.
-        shared = [finding for finding in self.problems() if finding.kind == backups.MISSING]
+        alike = backups.MISSING, backups.SUPERSEDED  # one line is enough for the whole cluster
+        shared = [finding for finding in self.problems() if finding.kind in alike]
         return [
             attrs.evolve(one, summary=f"{peer}: {one.summary}", node=peer)
             for peer in sorted(others)

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import os
 import socket
+import time
 from collections.abc import Callable, Mapping
 from contextlib import AsyncExitStack
 from functools import partial
@@ -46,6 +47,7 @@ from runtime.gateway.node_side.cluster_ca import ClusterCa, IssuedTls
 from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.gateway.node_side.settings import worker_config
 from runtime.gateway.node_side.workers import GatewayHost
+from runtime.history.bucket.catalog import Profile
 from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.service import DIRECTORY as BUCKET
@@ -76,13 +78,13 @@ from runtime.node.metrics import MetricsHost
 from runtime.node.migrations import Migrations
 from runtime.node.origins import Origins
 from runtime.node.past import Past
-from runtime.node.rebuild import Rebuild
+from runtime.node.rebuild import Successors
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.node.recorder import Recorder
 from runtime.node.recovery import Recovery
 from runtime.node.rehearsals import Rehearsals
 from runtime.node.rollouts import Rollouts
-from runtime.node.rotation import Rotation, token_keys
+from runtime.node.rotation import Rotation, credentials
 from runtime.node.store import Store
 from runtime.node_names import name_of
 from runtime.operations import Identity as Caller
@@ -191,7 +193,8 @@ class Parts:
     rollouts: Rollouts
     bucket: Bucket | None
     backups: Backups
-    rebuild: Rebuild
+    successors: Successors | None
+    """None without a bucket."""
     ca: ClusterCa
     joins: JoinServer | None
     """None without ``node.join_listen``."""
@@ -252,7 +255,8 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         config, gateway=reached_at(internal, config.host), fingerprint=certificate.fingerprint
     )
     engine = Node(config)
-    ca = ClusterCa(means.identity.secret, means.cluster)
+    keys = credentials(means.identity.keyring)
+    ca = ClusterCa(keys.ca_key, keys.ca_cluster)
 
     # The driver gives effects to parts whose outcomes come back to the driver. These functions
     # close the ring.
@@ -309,7 +313,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
             authority=certificate.authority,
             uploads=str(data_dir / uploads.DIRECTORY),
             peer=means.identity.peer,
-            token_keys=token_keys(means.identity.keyring),
+            token_keys=keys.token_keys,
             awaits_sets=True,
         ),
         deliver=deliver,
@@ -433,7 +437,8 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     monitor.findings.append(histories.cut_off.problems)
     monitor.gauges["cut_off_files"] = lambda: len(histories.cut_off.files())
     audit = AuditLog(data_dir, network, config.peer, monitor.names.shown, monitor.live)
-    bucket = None
+    started, inherited = time.time(), tuple(saved.inherited(settings))
+    bucket = successors = None
     if means.history_secret is not None:
         history = settings.history
         bucket = Bucket(
@@ -445,8 +450,11 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
             leading=partial(_leading, engine, supervisor),
             live=monitor.live,
             spare=reserve.spare,
+            profile=lambda: Profile(rotation.credentials, inherited, started),
             tasks=processes,
         )
+        successors = Successors(Objects(history.url, means.cluster, means.history_secret))
+        monitor.findings.append(successors.problems)
         histories.sources.append(bucket.source)
         erasures.elsewhere.append(bucket.erase)
         monitor.findings.append(bucket.problems)
@@ -504,12 +512,6 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     histories.wake = control.wake
     monitor.findings.append(histories.retention.problems)
     monitor.findings.append(erasures.problems)
-    rebuild = Rebuild(
-        engine.state, data_dir, histories, network, monitor.live, control.operate, feed, bucket
-    )
-    histories.sources.append(rebuild)
-    erasures.elsewhere.append(rebuild.erase)
-    monitor.findings.append(rebuild.problems)
     gateway.managed = control.from_gateway
     executor = Executor(
         feed=feed,
@@ -576,7 +578,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         rollouts,
         bucket,
         backups,
-        rebuild,
+        successors,
         ca,
         joins,
         metrics,

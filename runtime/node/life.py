@@ -32,6 +32,7 @@ from runtime.node import housekeeping
 from runtime.node.assembly import Parts, Prerequisites, assemble
 from runtime.node.collector import short_pauses
 from runtime.node.execute import Halted
+from runtime.node.rebuild import place_all
 from runtime.rqlited.supervisor import Supervisor
 from runtime.settings.kinds import Address
 
@@ -143,11 +144,13 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         control.start_soon(parts.rotation.run)
         control.start_soon(parts.histories.run)
         control.start_soon(parts.control.past.run)
-        control.start_soon(parts.rebuild.run)
+        control.start_soon(place_all, parts.engine.state, parts.control.operate, parts.monitor.live)
         control.start_soon(parts.rollouts.run)
         control.start_soon(parts.backups.run)
         if parts.bucket is not None:
             control.start_soon(parts.bucket.run)
+        if parts.successors is not None:
+            control.start_soon(parts.successors.run)
         if parts.metrics is not None:
             control.start_soon(parts.metrics.run)
         _publish(means, parts)

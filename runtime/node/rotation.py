@@ -4,7 +4,8 @@ The node that gets the command only adds a secret to its keyring. Everything els
 keyring, on every node, so a rotation needs no coordinator and outlives any restart:
 
 - A node exchanges keyrings with each connected peer that is entitled to the current secret (P77).
-- Its gateway gets the new token key, and stops trusting the gateways of all other peers.
+- Its gateway stops trusting the gateways of all other peers. It gets a new token key only if the
+  operator has chosen to end the tokens.
 - Each rqlited that has started with an older secret is restarted, with all members of its database.
   Their gates pause before that, so no query is cut off (F481).
 """
@@ -28,10 +29,11 @@ from protocol.cluster.known_nodes import majority
 from protocol.report.advice import Finding
 from protocol.state.node import NodeState
 from runtime import operations
+from runtime.credentials import Credentials, TokenKey
 from runtime.gateway import frames
 from runtime.gateway.callers.tokens import signing_key
+from runtime.gateway.node_side.cluster_ca import ca_key
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.gateway.worker_config import TokenKey
 from runtime.monitoring import state_files
 from runtime.monitoring.peer_query import PeerQuery
 from runtime.node_names import with_names
@@ -58,6 +60,10 @@ _STOP_S: Final = limits.HURRY / limits.SECOND
 _STARTED_S: Final = 10.0
 """How long the next restart waits for this one to serve."""
 _AT_ONCE: Final = 2
+_TOKENS_KEPT: Final = (
+    "tenants' tokens stay valid, so whoever had the older secret can still forge one. If that "
+    "machine was stolen or broken into, run: torpor secret rotate --end-tokens 24h"
+)
 _FOR_EVER: Final = (
     (
         "a retired machine keeps the data on its disk, the history secret, and the key of the "
@@ -89,12 +95,18 @@ class _Report(msgspec.Struct):
     rotations: tuple[Secret, ...] = ()
 
 
-def token_keys(keyring: Keyring) -> tuple[TokenKey, ...]:
-    """The keys of tenants' tokens, with the current one last."""
-    return tuple(
-        TokenKey(one.id if one.number else "", signing_key(one.key), keyring.tokens_until(one) or 0)
-        for one in keyring.secrets
+def credentials(keyring: Keyring) -> Credentials:
+    """The keys by which clients know the cluster now."""
+    founding = keyring.founding
+    first = keyring.inherited or Credentials(
+        identity.cluster_id(founding), ca_key(founding), (TokenKey("", signing_key(founding)),)
     )
+    keys = first.token_keys
+    for secret in keyring.rotations:
+        if secret.tokens_until:
+            ending = (key.ending(secret.tokens_until) for key in keys)
+            keys = (*ending, TokenKey(secret.id, signing_key(secret.key)))
+    return Credentials(first.ca_cluster, first.ca_key, keys)
 
 
 class Rotation:
@@ -113,6 +125,7 @@ class Rotation:
     ) -> None:
         self._state, self._me, self._data_dir = state, state.config.peer, data_dir
         self._keyring, self._network = keyring, network
+        self.credentials = credentials(keyring)
         self._supervisor, self._gateway = supervisor, gateway
         self._live, self._shown = live, shown
         self.halt: Callable[[str], None] = lambda _because: None
@@ -159,7 +172,7 @@ class Rotation:
         secret = Secret(
             self._keyring.current.number + 1,
             secrets.token_bytes(32),
-            int(time.time() + given.keep_tokens),
+            0 if given.end_tokens is None else int(time.time() + given.end_tokens),
             tuple(sorted(members)),
             tuple(sorted(retired)),
         )
@@ -174,7 +187,7 @@ class Rotation:
         """How far the last rotation is, by the reports of the live nodes."""
         await self._exchange(self._live())
         keyring, known = self._keyring, set(self._state.known)
-        ends = [keyring.tokens_until(one) or 0 for one in keyring.secrets]
+        ends = [key.until for key in self.credentials.token_keys]
         until = max((at for at in ends if at > time.time()), default=None)
         opens = [str(one) for one in self._findings() if one.kind != "secret-untrusted"]
         if until:
@@ -182,6 +195,8 @@ class Rotation:
                 "tokens that an older secret has signed, real or forged, are valid until "
                 f"{time.strftime('%Y-%m-%d %H:%M:%S UTC', time.gmtime(until))}. Issue new ones."
             )
+        if keyring.rotations and not keyring.current.tokens_until:
+            opens.append(_TOKENS_KEPT)
         if keyring.rotations:
             opens += _FOR_EVER
         number, have = keyring.current.number, self._names(known & keyring.holders)
@@ -343,7 +358,8 @@ class Rotation:
             if keyring.current.id != before.id:
                 keyring.holders, self._trusted = {self._me}, {self._me, *keyring.current.members}
                 log.info("cluster secret rotated", number=keyring.current.number)
-            self._gateway.use_token_keys(token_keys(keyring))
+            self.credentials = credentials(keyring)
+            self._gateway.use_token_keys(self.credentials.token_keys)
             self._changed.set()
 
     def _on_greeted(self, peer: str) -> None:

@@ -7,23 +7,36 @@ founding is the last step (P60), so after a crash the same command can be repeat
 
 from __future__ import annotations
 
+import secrets
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
+from attrs import Factory, define, evolve, frozen
+
 from protocol.state.founding import Founding
 from runtime.gateway.node_side.cluster_ca import ClusterCa
+from runtime.history.bucket import backup
+from runtime.history.bucket.catalog import Catalog, Profile
+from runtime.history.bucket.encryption import Secret
+from runtime.history.bucket.objects import Objects
+from runtime.history.bucket.prefix import Prefix
+from runtime.history.errors import HistoryError
 from runtime.join import client
 from runtime.join.client import NotJoined
 from runtime.join.server import NEW_TOKEN, instructions, invitation
 from runtime.join.tokens import Token
 from runtime.machine.directories import write_atomic
-from runtime.node import command
+from runtime.monitoring.backups import WAIVER
+from runtime.node import command, rebuild
 from runtime.node.command import NotFounded
+from runtime.node.past import moment
+from runtime.node.rotation import credentials
 from runtime.node.store import FILE
+from runtime.operations import Rejected
 from runtime.settings import saved
-from runtime.settings.kinds import Address
+from runtime.settings.kinds import Address, InvalidValue, bucket_url
 from runtime.settings.load import SAVED, Settings, load
 from runtime.transport import identity
 from runtime.transport.addresses import advertised_host, parse
@@ -35,10 +48,23 @@ PORTS: Final = {"gateway.listen": 9443, "gateway.internal_listen": 8443, "node.j
 HISTORY_SECRET: Final = "history.secret"
 
 
+@frozen
+class BackupOptions:
+    """The options of ``torpor init`` that concern the backup, as its help describes them."""
+
+    bucket: str | None = None
+    secret_file: Path | None = None
+    no_backup: bool = False
+    source: str | None = None
+    at: str | None = None
+    partial: bool = False
+
+
 def init(
     config: Path | None,
     changes: Sequence[str],
-    prepare: Callable[[Settings], None],
+    options: BackupOptions,
+    advance: Callable[[int], object],
     *,
     starts: bool,
 ) -> str:
@@ -48,7 +74,8 @@ def init(
         config: The operator's settings. Without them, the node listens on :data:`PORTS`, and its
             settings are saved.
         changes: Strings ``section.key=value``.
-        prepare: Is called before the founding, in the locked data directory.
+        options: Where the cluster backs itself up, and which backup it restores.
+        advance: Is called with 1 for each step of a restore.
         starts: The node runs next, and prints how to join it once that works.
 
     Returns:
@@ -66,16 +93,10 @@ def init(
             "--address, or use `torpor up` for a cluster on this machine alone"
         )
 
-    def before() -> Founding:
-        prepare(settings)
-        if config is None:
-            _save(settings)
-        else:
-            (data_dir / SAVED).unlink(missing_ok=True)  # of an attempt that was cut off
-        return Founding()
-
-    command.found(settings, before)
-    text = f"torpor: founded a cluster in {data_dir}\n"
+    founder = _Founder(config, changes, options, advance, settings)
+    command.found(settings, founder.prepare)
+    settings, lines = founder.settings, [*founder.report, f"founded a cluster in {data_dir}"]
+    text = "".join(f"torpor: {line}\n" for line in lines)
     if starts:
         return text
     who, at = identity.load(data_dir), settings.node.join_listen
@@ -85,6 +106,101 @@ def init(
     return text + instructions(settings, ca, made, Address(host, settings.gateway.listen.port))
 
 
+@define
+class _Founder:
+    """Prepares the founding in the locked data directory. ``settings`` are at first those that the
+    operator gave, and afterwards those with which the node will start."""
+
+    config: Path | None
+    changes: Sequence[str]
+    options: BackupOptions
+    advance: Callable[[int], object]
+    settings: Settings
+    report: list[str] = Factory(list[str])
+
+    def prepare(self) -> Founding:
+        """Raises :class:`NotFounded` and OSError."""
+        try:
+            if self.options.source is not None:
+                founding = self._restore(bucket_url(self.options.source))
+            else:
+                founding = Founding()
+                prefix = self._settle([], "")
+                if prefix is not None and self.options.bucket:
+                    prefix.update(Catalog())  # so that a wrong URL or credential shows now
+        except (HistoryError, InvalidValue) as error:
+            raise NotFounded(str(error)) from None
+        if self.options.no_backup:
+            return evolve(founding, limits=(*founding.limits, WAIVER))
+        return founding
+
+    def _restore(self, url: str) -> Founding:
+        options, data_dir = self.options, self.settings.node.data_dir
+        if (file := options.secret_file or self.settings.history.secret_file) is None:
+            raise NotFounded("--from needs --secret-file, the old cluster's history secret")
+        try:
+            at = None if options.at is None else moment(options.at, time.time_ns())
+        except Rejected:
+            forms = "a duration (10m), or a past time with its zone (2026-01-31T12:00:00Z)"
+            raise NotFounded(f"--at takes {forms}") from None
+        source, who = backup.locate(url, Secret.read(file)), identity.load(data_dir)
+
+        def settle(profile: Profile | None) -> rebuild.Successor:
+            old = () if profile is None else profile.settings
+            inherited = [change for change in old if not change.startswith("history.url=")]
+            if inherited:
+                self.report.append(f"its settings, unless you gave others: {' '.join(inherited)}")
+            prefix = self._settle(inherited, source.url)
+            return rebuild.Successor(who.peer, self.settings.database.replication_factor, prefix)
+
+        request = rebuild.Request(source.open(), at, options.partial, self.advance)
+        prepared = rebuild.prepare(data_dir, request, settle)
+        if prepared.profile is not None:
+            identity.store(data_dir, evolve(who.keyring, inherited=prepared.profile.credentials))
+        self.report[:0] = prepared.report
+        self.report.append("the old backup is not needed any more; keep the old machines stopped")
+        if options.no_backup:
+            self.report[-1] = "the old backup is unchanged, and its cluster may go on running"
+        return prepared.founding
+
+    def _settle(self, inherited: list[str], old_url: str) -> Prefix | None:
+        """Choose the bucket, and save the settings. Returns the new cluster's prefix, if any."""
+        options, history = self.options, self.settings.history
+        data_dir = self.settings.node.data_dir
+        url = bucket_url(options.bucket) if options.bucket else history.url or old_url
+        if history.url and (options.no_backup or url != history.url):
+            raise NotFounded(f"the settings have history.url: {history.url}, against your options")
+        learned, prefix = [*inherited], None
+        if options.no_backup or not url:
+            self.report.append("this cluster has no backup")
+        else:
+            file = history.secret_file or options.secret_file
+            if file is None:
+                raise NotFounded("--bucket needs --secret-file, which is created if it is missing")
+            if not old_url and not file.exists():
+                _write_secret(file, secrets.token_bytes(32))
+            secret, cluster = Secret.read(file), identity.cluster_id(identity.load(data_dir).secret)
+            prefix = Prefix(Objects(url, cluster, secret))
+            self.report.append(f"this cluster backs itself up to {url}/{cluster}")
+            self.report.append(f"only {file} decrypts that, so keep a copy on another machine")
+            if history.secret_file is None:  # the operator may move that file to a safe place
+                _write_secret(file := data_dir / identity.DIRECTORY / HISTORY_SECRET, secret.key)
+            if old_url or options.bucket:
+                learned += [f"history.url={url}", f"history.secret_file={file}"]
+        if self.config is None:
+            _save(_settings(None, [*learned, *self.changes]))
+        elif learned:
+            _save(load(None, learned), data_dir)
+        else:
+            (data_dir / SAVED).unlink(missing_ok=True)  # of an attempt that was cut off
+        self.settings = load(self.config, self.changes, saved=True)
+        return prefix
+
+
+def _write_secret(file: Path, key: bytes) -> None:
+    write_atomic(file, f"{key.hex()}\n".encode(), durable=True, private=True)
+
+
 def join(config: Path | None, changes: Sequence[str], url: str, text: str) -> str:
     """Join the cluster of the node at ``url`` with the token ``text``. If this machine has done so
     before, the token may be empty or expired. Otherwise as :func:`init`."""
@@ -92,9 +208,7 @@ def join(config: Path | None, changes: Sequence[str], url: str, text: str) -> st
     data_dir = settings.node.data_dir
     if (token or not text) and _has_cluster(data_dir):
         if token and _ca(identity.load(data_dir)).hash != token.ca_hash:
-            raise NotJoined(
-                f"{data_dir} belongs to another cluster than the token; use an empty data directory"
-            )
+            raise _of_another_cluster(data_dir)
         return f"torpor: {data_dir} has joined its cluster already\n" + _catch_up(
             data_dir, url, token
         )
@@ -118,8 +232,7 @@ def join(config: Path | None, changes: Sequence[str], url: str, text: str) -> st
         keys.mkdir(mode=0o700, exist_ok=True)
         write_atomic(keys / identity.SECRET, welcome.secret, durable=True, private=True)
         if welcome.history_secret:
-            secret = f"{welcome.history_secret.hex()}\n".encode()
-            write_atomic(keys / HISTORY_SECRET, secret, durable=True, private=True)
+            _write_secret(keys / HISTORY_SECRET, welcome.history_secret)
         _save(settings, data_dir)
         command.join_cluster(data_dir, None)
     taken = "".join(f"  {one}\n" for one in welcome.settings)
@@ -138,8 +251,17 @@ def _catch_up(data_dir: Path, url: str, token: Token | None) -> str:
     except NotJoined as error:
         return f"torpor: it keeps its cluster secret, because {error}\n"
     with command.locked(data_dir):
-        identity.store(data_dir, identity.load(data_dir).keyring.merged(theirs.rotations))
+        ours = identity.load(data_dir).keyring
+        if ours.founding != theirs.founding:  # a restored cluster has the CA of the old one
+            raise _of_another_cluster(data_dir)
+        identity.store(data_dir, ours.merged(theirs.rotations))
     return ""
+
+
+def _of_another_cluster(data_dir: Path) -> NotJoined:
+    return NotJoined(
+        f"{data_dir} belongs to another cluster than the token; use an empty data directory"
+    )
 
 
 def _has_cluster(data_dir: Path) -> bool:
@@ -165,7 +287,8 @@ def _host(settings: Settings) -> str:
 
 
 def _ca(who: identity.Identity) -> ClusterCa:
-    return ClusterCa(who.secret, identity.cluster_id(who.secret))
+    keys = credentials(who.keyring)
+    return ClusterCa(keys.ca_key, keys.ca_cluster)
 
 
 def _save(settings: Settings, data_dir: Path | None = None) -> None:

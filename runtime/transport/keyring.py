@@ -25,11 +25,14 @@ from typing import Annotated, Final
 import msgspec
 from attrs import define, field
 
+from runtime.credentials import Credentials
+
 KEPT: Final = 32
-"""So many secrets are kept. A member that has missed more rotations needs a copy of the file."""
+"""So many secrets are proved. A member that has missed more rotations needs a copy of the file."""
 PROOF_BYTES: Final = 16
 
 _HEAD: Final = "/key/swarm/psk/1.0.0/\n/base16/\n"
+_INHERITED: Final = "inherited="
 _ADMITTED, _UNKNOWN, _RETIRED = range(3)
 
 
@@ -39,7 +42,8 @@ class Secret(msgspec.Struct, frozen=True, omit_defaults=True):
     number: Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
     key: Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
     tokens_until: int = 0
-    """Unix seconds at which the tokens of all earlier secrets end."""
+    """Unix seconds at which all earlier tokens end; this secret then signs the new ones. 0: the
+    rotation leaves tokens as they are."""
     members: tuple[str, ...] = ()
     """The peers that may fetch it."""
     retired: tuple[str, ...] = ()
@@ -61,6 +65,8 @@ class Keyring:
 
     founding: bytes = field(repr=False)
     rotations: tuple[Secret, ...] = ()
+    inherited: Credentials | None = None
+    """Those of the cluster from which this one was restored. It derives none of its own then."""
     holders: set[str] = field(factory=set[str], eq=False)
     """The peers that are known to have the current secret."""
     retired: Callable[[], Collection[str]] = field(default=tuple, eq=False)
@@ -79,18 +85,26 @@ class Keyring:
         if len(founding := bytes.fromhex(digits)) != 32:
             raise ValueError("the key has another length than 32 bytes")
         try:
-            return cls(founding).merged(msgspec.json.decode(line, type=Secret) for line in lines)
+            inherited = None
+            if lines and lines[0].startswith(_INHERITED):
+                line = lines.pop(0).removeprefix(_INHERITED)
+                inherited = msgspec.json.decode(line, type=Credentials)
+            rotations = [msgspec.json.decode(line, type=Secret) for line in lines]
+            return cls(founding, (), inherited).merged(rotations)
         except msgspec.MsgspecError:
             raise ValueError("a rotation is damaged") from None
 
     def text(self) -> bytes:
-        """The founding secret as libp2p's swarm key, then one line of JSON for each rotation."""
+        """The founding secret as libp2p's swarm key, then a line of JSON for inherited credentials,
+        and one for each rotation."""
         lines = [msgspec.json.encode(one) + b"\n" for one in self.rotations]
+        if self.inherited is not None:
+            lines.insert(0, _INHERITED.encode() + msgspec.json.encode(self.inherited) + b"\n")
         return f"{_HEAD}{self.founding.hex()}\n".encode() + b"".join(lines)
 
     @property
     def secrets(self) -> tuple[Secret, ...]:
-        """Those that are kept, oldest first."""
+        """Those that a greeting proves, oldest first."""
         return (Secret(0, self.founding), *self.rotations)[-KEPT:]
 
     @property
@@ -99,16 +113,13 @@ class Keyring:
 
     def merged(self, others: Iterable[Secret]) -> Keyring:
         """A keyring that has these rotations too. Only the newest keeps its lists of peers: an
-        older one never becomes current again."""
+        older one never becomes current again. One that has ended tokens is kept for ever, or those
+        would be valid again."""
         every = {one.id: one for one in (*others, *self.rotations) if one.number}
-        ordered = sorted(every.values(), key=lambda one: (one.number, one.id))[-KEPT:]
-        older = [Secret(one.number, one.key, one.tokens_until) for one in ordered[:-1]]
-        return Keyring(self.founding, (*older, *ordered[-1:]))
-
-    def tokens_until(self, secret: Secret) -> int | None:
-        """Unix seconds at which the tokens of this secret end. None: it is current."""
-        later = self.secrets[[one.id for one in self.secrets].index(secret.id) + 1 :]
-        return min((one.tokens_until for one in later), default=None)
+        ordered = sorted(every.values(), key=lambda one: (one.number, one.id))
+        kept = [secret for secret in ordered[:-KEPT] if secret.tokens_until] + ordered[-KEPT:]
+        older = [Secret(one.number, one.key, one.tokens_until) for one in kept[:-1]]
+        return Keyring(self.founding, (*older, *kept[-1:]), self.inherited)
 
     def entitled(self, peer: str) -> bool:
         """Whether this peer may have the current secret."""

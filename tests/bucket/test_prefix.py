@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import shutil
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -42,9 +43,11 @@ def prefix(directory: str) -> Prefix:
     return Prefix(Objects(directory, CLUSTER, SECRET))
 
 
-def database(name: str, attempt: int = 1, generation: int = 1, change: int = 0) -> Database:
+def database(
+    name: str, attempt: int = 1, generation: int = 1, change: int = 0, key: str = ONE
+) -> Database:
     start, preference = Position(generation, 1), Preference(change, "aa", change)
-    creation = Creation(ONE, "shop", name, 3, (), Attempt(attempt, "peer"))
+    creation = Creation(key, "shop", name, 3, (), Attempt(attempt, "peer"))
     record = initial_record(creation)
     return Database("shop", name, creation.attempt, 0, start, preference, (), record)
 
@@ -78,6 +81,14 @@ def stored(prefix: Prefix, place: Path, history: str = ONE) -> list[int]:
 def survey(prefix: Prefix, place: Path) -> tuple[dict[str, str], list[str]]:
     found = backup.survey(Prefix(prefix.objects), place / "spool", lambda _: None)
     return {one.name: str(origin.position) for one, origin in found.databases}, found.losses
+
+
+def restore(prefix: Prefix, place: Path, new: str = "d" * 32, **how: Any) -> rebuild.Prepared:
+    """What ``torpor init --from`` does, for the cluster ``new`` in the same bucket."""
+    (place / "data").mkdir(exist_ok=True)
+    successor = rebuild.Successor("peer", 3, Prefix(Objects(prefix.objects.url, new, SECRET)))
+    request = rebuild.Request(Prefix(prefix.objects), **how)
+    return rebuild.prepare(place / "data", request, lambda _profile: successor)
 
 
 def damage(directory: str, name: str) -> None:
@@ -228,21 +239,17 @@ def test_F418_init_names_all_that_is_missing_and_goes_on_only_if_the_operator_ac
 ) -> None:
     names = {
         ONE: database("gap"),
-        TWO: database("restored", generation=2),
+        TWO: database("restored", generation=2, key=TWO),
         "aa-3-x": database("no"),
     }
     prefix.update(Catalog(names, keys={KEY.digest: REVOKED}))
     put(prefix, tmp_path, link(), writes(1, 4), writes(6, 8), link(TWO), writes(1, 2, TWO))
     prefix.append("a", Entry([writes(4, 6)]))
     damage(directory, broken := prefix.journal()[0].name)
-    secret, data = tmp_path / "secret", tmp_path / "data"
-    secret.touch(0o600)
-    secret.write_text(SECRET.key.hex())
-    data.mkdir()
     with pytest.raises(BucketError) as error:
-        rebuild.prepare(data, directory, secret, False, lambda _: None)
-    assert not [*data.iterdir()]
-    report = rebuild.prepare(data, directory, secret, True, lambda _: None)
+        restore(prefix, tmp_path)
+    assert not [*(tmp_path / "data").iterdir()]
+    report = "\n".join(restore(prefix, tmp_path, partial=True).report)
     assert "2 databases and 0 API keys" in report
     for text in (
         f"{broken} is damaged",
@@ -252,6 +259,61 @@ def test_F418_init_names_all_that_is_missing_and_goes_on_only_if_the_operator_ac
     ):
         assert text in str(error.value)
         assert text in report
+
+
+def test_damaged_segment_stops_a_restore_and_the_attempt_is_no_backup(
+    prefix: Prefix, directory: str, tmp_path: Path
+) -> None:
+    prefix.update(Catalog({ONE: database("a")}))
+    put(prefix, tmp_path, link(), writes(1, 4), writes(4, 8))
+    damage(directory, prefix.listing(ONE)[span(4, 8)][0].name)
+    with pytest.raises(
+        BucketError, match=r"is damaged.*had reached 1\.8, but has a gap after 1\.4"
+    ):
+        restore(prefix, tmp_path)
+    assert backup.locate(directory, SECRET).cluster == CLUSTER
+    assert backup.successors(prefix.objects) == []
+    restore(prefix, tmp_path, partial=True)
+    assert survey(Prefix(Objects(directory, "d" * 32, SECRET)), tmp_path) == ({"a": "2.4"}, [])
+    assert backup.successors(prefix.objects) == ["d" * 32]
+
+
+def test_restore_never_writes_into_an_existing_backup(prefix: Prefix, tmp_path: Path) -> None:
+    """A data directory that has kept a cluster's secret leads to that cluster's prefix."""
+    prefix.update(Catalog({ONE: database("a")}))
+    put(prefix, tmp_path, link(), writes(1, 4))
+    restore(prefix, tmp_path)
+    files = sorted(Path(prefix.objects.url).rglob("*"))
+    for cluster in (CLUSTER, "d" * 32):
+        with pytest.raises(BucketError, match="use an empty data directory"):
+            restore(prefix, tmp_path, cluster)
+    assert sorted(Path(prefix.objects.url).rglob("*")) == files
+
+
+def test_restore_to_a_time_names_each_database_that_cannot_have_its_rows(
+    prefix: Prefix, tmp_path: Path
+) -> None:
+    young, expired, dropped = "aa-2-x", "aa-3-x", "aa-4-x"
+    names = {ONE: "a", young: "young", expired: "expired"}
+    databases = {key: database(name, key=key) for key, name in names.items()}
+    prefix.update(Catalog(databases, {dropped: 1.0}))
+    # A link is made some time after the first write, so its time does not tell a database's age.
+    put(prefix, tmp_path, Segment(ONE, 1, 1, 1, "link", 7), writes(1, 8))
+    put(prefix, tmp_path, link(dropped), link(expired))
+    put(prefix, tmp_path, Segment(young, 1, 1, 1, "link", 6))
+    (file := tmp_path / "empty.sqlite").touch()
+    pages = History(tmp_path / expired)
+    stored = pages.store(file, Position(1, 9), 9)
+    prefix.put(expired, stored, pages.file(stored))
+    with pytest.raises(BucketError, match=f"{dropped} was dropped"):
+        restore(prefix, tmp_path, at=5)
+    prepared = restore(prefix, tmp_path, at=5, partial=True)
+    (record,) = prepared.founding.records
+    assert (record.generation.origin, record.generation.end.index) == (Origin(ONE, (1, 5)), 8)
+    assert any(
+        "created after that time, and left out: shop/young" in line for line in prepared.report
+    )
+    assert any("shop/expired" in line and "left out" in line for line in prepared.report)
 
 
 def test_F418_a_wrong_secret_opens_nothing_and_writes_nothing(

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import os
 import secrets
+import shlex
 import shutil
 import signal
+import ssl
 import sys
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, closing, suppress
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -17,21 +20,25 @@ import httpx
 import pytest
 import trio
 import zstandard
+from attrs import Factory, define
 
 from protocol.wire.records import Origin
+from runtime.gateway.callers.key_ring import new_key
 from runtime.history.bucket import backup, objects
 from runtime.history.bucket.encryption import BucketError, Secret
 from runtime.history.bucket.prefix import Prefix
 from runtime.history.directory import History
 from runtime.history.timeline import Timeline
+from runtime.machine.directories import Directories
 from runtime.spawned import sections, write_settings
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned_cluster import formed, node_rpc
 from tests.bucket.conftest import S3
 from tests.bucket.seaweed import Seaweed
 from tests.cli.command import torpor
 from tests.cluster.actions import die
 from tests.launcher import APP, Node, cluster, event, is_live, joining, merged, single_node
 from tests.pages.blocks import BUCKET_PAGE, ROOT, blocks
+from tests.ports import free_port
 from tests.waits import inspected, until_asleep, until_leader, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -141,11 +148,73 @@ async def shell(text: str, directory: Path, data: Path) -> str:
     return done.stdout.decode()
 
 
-async def request(node: Node, key: str, database: str) -> httpx.Response:
-    async with httpx.AsyncClient(base_url=node.gateway, timeout=35, verify=False) as client:
-        body = {"database": database, "sql": ROWS}
+async def request(node: Node, key: str, database: str, ca: str, **more: str) -> httpx.Response:
+    """Read as a client that trusts only this CA."""
+    url, tls = node.gateway.replace("0.0.0.0", "127.0.0.1"), ssl.create_default_context(cadata=ca)
+    async with httpx.AsyncClient(base_url=url, timeout=35, verify=tls) as client:
+        body = {"database": database, "sql": ROWS, **more}
         headers = {"Authorization": f"Bearer {key}"}
         return await client.post("/v1/database/query", json=body, headers=headers)
+
+
+@define
+class Site:
+    """Machines that are set up by ``torpor init`` and ``join``, without a file of settings. Only
+    their ports differ from the guide's. All share the static API key ``keys``."""
+
+    directory: Path
+    stack: AsyncExitStack
+    keys: dict[str, tuple[str, str]] = Factory(lambda: {APP: new_key()})
+
+    async def machine(self, name: str, command: str) -> tuple[Node, str]:
+        """Run the command on a new machine, and start its node. Also returns what it printed."""
+        ports = {
+            "node.listen_addresses": f"[/ip4/127.0.0.1/tcp/{free_port()}]",
+            "node.join_listen": f"127.0.0.1:{free_port()}",
+            "gateway.listen": f"0.0.0.0:{free_port()}",
+            "gateway.internal_listen": f"127.0.0.1:{free_port()}",
+        }
+        node = Node.of(self.directory / name, self.keys)
+        # What the command has saved must apply, so the launcher's file must not override it.
+        del node.settings["gateway"], node.settings["node"]["listen_addresses"]
+        del node.settings["database"]["replication_factor"]
+        node.configure(discovery={"health_check_interval": "1s", "discovery_interval": "2s"})
+        words = shlex.split(command.replace("history.secret", f"{self.directory}/history.secret"))
+        words += [
+            "--no-start",
+            "--address=127.0.0.1",
+            *(f"--set={k}={v}" for k, v in ports.items()),
+        ]
+        code, printed = await torpor(node, *words[1:])
+        assert code == 0, printed
+        self.stack.push_async_callback(node.close)
+        await node.start()
+        return node, printed
+
+    async def join(self, first: Node) -> list[Node]:
+        """Add two machines."""
+        command, nodes = (await node_rpc(first, "join token", lifetime=600))["command"], [first]
+
+        async def add(number: int) -> None:
+            nodes.append((await self.machine(f"{first.directory.name}{number}", command))[0])
+
+        async with trio.open_nursery() as nursery:
+            for number in (2, 3):
+                nursery.start_soon(add, number)
+        await formed(nodes)
+        return nodes
+
+
+def guide(url: str) -> list[str]:
+    """The commands of the guide's page, for this bucket."""
+    page = [block.text for block in blocks("sh") if block.page == BUCKET_PAGE]
+    return [text.replace("s3://backups/torpor", url) for text in page]
+
+
+async def lose(*nodes: Node) -> None:
+    await die(*nodes)
+    for node in nodes:
+        shutil.rmtree(node.data)
 
 
 @pytest.mark.parametrize(
@@ -153,76 +222,127 @@ async def request(node: Node, key: str, database: str) -> httpx.Response:
     [pytest.param("directory", marks=pytest.mark.long), pytest.param("s3", marks=S3)],
     indirect=True,
 )
-async def test_F420_all_three_nodes_are_lost_and_the_guide_brings_the_cluster_back(
+async def test_F420_cluster_that_is_lost_twice_stays_the_same_to_its_clients(
     tmp_path: Path, url: str
 ) -> None:
-    make_secret, status, init = (one.text for one in blocks("sh") if one.page == BUCKET_PAGE)
-    old, new = tmp_path / "old", tmp_path / "new"
-    old.mkdir()
-    await shell(make_secret, tmp_path, old)
-    history = settings(tmp_path, url)
-    async with cluster(old, history=history) as nodes:
-        first = nodes[0]
+    init, status, _, restore = guide(url)
+    async with AsyncExitStack() as stack:
+        site = Site(tmp_path, stack)
+        first, _ = await site.machine("a", f"{init} --set history.keep=30d")
+        nodes, ca = await site.join(first), (await node_rpc(first, "status"))["ca"]
+        assert (await torpor(first, *status.split()[1:]))[1].count(url) == 3
         for name in ("asleep", "dropped"):
-            await fill(first, name, 1, 2)
+            await fill(first, name, 1)
+        await node_rpc(first, "bookmark", app=APP, name="asleep", bookmark="one")
+        early = datetime.now(UTC).isoformat()
+        await fill(first, "asleep", 2)
         await sleep(nodes, "asleep")
         await node_rpc(first, "drop", app=APP, name="dropped")
         await node_rpc(first, "set", app=APP, name="asleep", sleep_after=77.0)
         await node_rpc(first, "app set", app=APP, databases=9)
-        key, revoked, narrow = [
-            await node_rpc(first, "key create", app=APP, scope="read", databases=pattern)
-            for pattern in ("*", "*", "asleep")
+        key, revoked_key = [
+            await node_rpc(first, "key create", app=APP, scope="admin") for _ in range(2)
         ]
-        await node_rpc(first, "key revoke", id=revoked["id"])
-        await fill(first, "awake", 3)
-        await sleep(nodes, "awake")
-        await fill(nodes[1], "awake", 4, 5)  # only the journal has these
-        assert url in await shell(status, tmp_path, first.data)
+        await node_rpc(first, "key revoke", id=revoked_key["id"])
         async with first.client() as client:
-            issued = await client.post("/v1/database/create-token", json={"database": "asleep"})
-        token = issued.json()["token"]
-        assert (await request(first, token, "asleep")).status_code == 200
-        await until_backed_up(tmp_path, url, asleep=[1, 2], awake=[3, 4, 5])
-        await die(*nodes)
-    shutil.rmtree(old)
+            body = {"database": "asleep"}
+            revoked = (await client.post("/v1/database/create-token", json=body)).json()["token"]
+            (await client.post("/v1/database/revoke-tokens", json=body)).raise_for_status()
+            token = (await client.post("/v1/database/create-token", json=body)).json()["token"]
+        await fill(nodes[1], "crashed", 3, 4)
+        await until_backed_up(tmp_path, url, asleep=[1, 2], crashed=[3, 4])
+        await lose(*nodes)
 
-    prefix = opened(tmp_path, url)
-    before = [prefix.objects.list(folder) for folder in ("catalog", "db", "journal")]
-    newest = dict[str, int]()  # how many objects a node has written depends on the bucket's speed
-    for one in sorted({one for _, its in prefix.batches(prefix.journal()) for one in its.serials}):
-        assert one.previous == newest.get(one.node, 0)
-        newest[one.node] = one.number
-    (place := new / "node0").mkdir(parents=True)
-    write_settings(tmp_path / "node.yaml", sections(place, {}))
-    printed = await shell(init.replace("s3://backups/torpor", url), tmp_path, place / "data")
-    assert "2 databases and 2 API keys" in printed
-    async with cluster(new, founded=True, history=history) as nodes:
+        old = opened(tmp_path, url).objects
+        before = old.list("")
+        first, printed = await site.machine("b", restore)
+        assert "2 databases and 1 API keys" in printed
+        assert "history.keep=30d" in printed
+        assert await problems(first, "restoring")
+        own = (await about(first))["url"]
+        assert f"backs itself up to {own}" in printed
+        assert old.list("") == before
+        old.delete(stored.name for stored in before)  # as the guide allows now
+        nodes = await site.join(first)
         last = nodes[2]
 
-        async def accepted() -> bool:
-            """The first answer that is not a rejection has the rows."""
-            reply = await request(last, key["key"], "awake")
-            if reply.status_code != 401:
-                assert reply.json().get("items") == [{"n": 3}, {"n": 4}, {"n": 5}], reply.text
-            return reply.status_code == 200
+        async def read(text: str, database: str, **more: str) -> list[int] | int:
+            reply = await request(last, text, database, ca, **more)
+            return (
+                [row["n"] for row in reply.json()["items"]]
+                if reply.is_success
+                else reply.status_code
+            )
 
-        await eventually(accepted)
-        await nodes[0].until(event("cluster restored", databases=2))
-        for text, name, code in (
-            (narrow["key"], "asleep", 200),
-            (narrow["key"], "awake", 403),
-            (revoked["key"], "asleep", 401),
-            (token, "asleep", 401),
-        ):
-            assert (await request(nodes[0], text, name)).status_code == code
-        assert await numbers(last, "asleep") == [1, 2]
+        await first.until(event("cluster restored", databases=2))
+        assert await read(key["key"], "crashed") == [3, 4]
+        assert await read(token, "asleep") == [1, 2]
+        assert (
+            await read(key["key"], "asleep", at="one")
+            == await read(key["key"], "asleep", at=early)
+            == [1]
+        )
+        assert await read(revoked, "asleep") == await read(revoked_key["key"], "asleep") == 401
         assert (await inspected(last, "asleep"))["sleep_after"] == 77.0
         assert await inspected(last, "dropped") == {}
-        assert [one["max_databases"] for one in await node_rpc(last, "apps")] == [9]
-        await fill(last, "awake", 6)
-        own = (await about(last))["url"]
-        await until_backed_up(tmp_path, own, asleep=[1, 2], awake=[3, 4, 5, 6])
-    assert [prefix.objects.list(folder) for folder in ("catalog", "db", "journal")] == before
+        assert [app["max_databases"] for app in await node_rpc(last, "apps")] == [9]
+        page = await node_rpc(last, "history", app=APP, name="asleep", grep="INSERT")
+        undo = page["entries"][0]["position"]
+        await node_rpc(last, "fork", app=APP, name="asleep", fork="fork", at=early)
+        await node_rpc(last, "restore", app=APP, name="asleep", before=undo)
+        await fill(last, "asleep", 5)
+        await until_backed_up(tmp_path, url, asleep=[1, 5], crashed=[3, 4], fork=[1])
+        assert (await node_rpc(first, "cluster status"))["problems"] == []
+        await lose(*nodes)
+
+        last, _ = await site.machine("c", f"{restore} --set database.replication_factor=1")
+        await last.until(event("cluster restored", databases=3))
+        assert await read(token, "asleep") == [1, 5]
+        assert await read(key["key"], "asleep", at="one") == [1]
+        assert await read(key["key"], "crashed") == [3, 4]
+
+
+async def test_rehearsal_leaves_the_bucket_alone_and_a_restore_warns_the_old_cluster(
+    tmp_path: Path, directory: str
+) -> None:
+    init, _, waive, restore = guide(directory)
+    async with AsyncExitStack() as stack:
+        site = Site(tmp_path, stack)
+        old, _ = await site.machine("old", f"{init} --set database.replication_factor=1")
+        code, printed = await torpor(old, *waive.split()[1:])
+        assert (code, "has a bucket" in printed) == (1, True), printed
+        await fill(old, "users", 1)
+        early = datetime.now(UTC).isoformat()
+        await fill(old, "users", 2)
+        await until_backed_up(tmp_path, directory, users=[1, 2])
+        await old.stop()
+
+        files = sorted(Path(directory).rglob("*"))  # noqa: ASYNC240
+        copy, _ = await site.machine("copy", f"{restore} --no-backup --at {early}")
+        assert await numbers(copy, "users") == [1]
+        page = await node_rpc(copy, "history", app=APP, name="users", grep="restored to")
+        await node_rpc(
+            copy, "restore", app=APP, name="users", before=page["entries"][0]["position"]
+        )
+        assert await numbers(copy, "users") == [1, 2]
+        assert (await node_rpc(copy, "status"))["problems"] == []
+        assert sorted(Path(directory).rglob("*")) == files  # noqa: ASYNC240
+        await copy.stop()
+
+        new, _ = await site.machine("new", restore)
+        users = (await inspected(new))["incarnation"]
+
+        async def downloaded() -> bool:
+            """Without a query, so that the bucket does not stay the only copy."""
+            return History(Directories(new.data).histories / users).timeline().head() is not None
+
+        await eventually(downloaded)
+        await fill(new, "users", 3)
+        await until_backed_up(tmp_path, (await about(new))["url"], users=[1, 2, 3])
+        assert len([*await trio.Path(directory).iterdir()]) == 2
+        await old.start()
+        await eventually(lambda: problems(old, "superseded"))
+        assert (await node_rpc(new, "status"))["problems"] == []
 
 
 async def test_F418_a_bucket_that_is_down_stops_no_write_and_an_idle_database_costs_no_request(
@@ -449,12 +569,7 @@ async def test_H7_an_evicted_database_is_used_like_any_other_and_outlasts_its_cl
         await until_evicted("users")
         own = (await about(first))["url"]
         await until_backed_up(tmp_path, own, users=[1, 3], fork=[1, 2], dropped=[7])
-
-        async def restored() -> bool:
-            return not [one for node in nodes for one in await problems(node, "rebuilding")]
-
-        await eventually(restored)
-        shutil.rmtree(before)  # as the guide allows now
+        shutil.rmtree(before)  # as the guide allows
         for name, rows in (("users", [1, 3]), ("fork", [1, 2]), ("dropped", [7])):
             await until_evicted(name)
             assert await numbers(first, name) == rows

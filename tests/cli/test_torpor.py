@@ -16,6 +16,7 @@ from click.testing import CliRunner
 from runtime.cli.torpor import main
 from runtime.node.control import LINE
 from runtime.node.rpc import SOCKET, short
+from runtime.spawned_cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.launcher import APP, Node, cluster, event, single_node
 from tests.waits import until_named
@@ -175,6 +176,29 @@ async def test_P64_F33_a_node_that_is_gone_for_good_is_retired_and_ends_should_i
         again = [sys.executable, "-m", "runtime.node", "--config", second.config]
         ended = await trio.run_process(again, capture_stderr=True, check=False)
         assert (ended.returncode, b"retired this node" in ended.stderr) == (1, True)
+
+
+@pytest.mark.real
+async def test_waiver_of_the_backup_holds_for_all_nodes_and_outlasts_a_restart(
+    three: list[Node],
+) -> None:
+    first, second, third = three
+
+    async def until_missing(count: int) -> None:
+        with trio.fail_after(20):
+            for node in three:
+                while (await node_rpc(node, "figures"))["backup_missing"] != count:  # noqa: ASYNC110
+                    await trio.sleep(0.05)
+
+    await answer(second, "backup", "waive", "--undo")
+    await until_missing(1)
+    problems = (await answer(first, "status"))["problems"]
+    assert [problem["kind"] for problem in problems].count("no-backup") == 1
+    await answer(third, "backup", "waive")
+    await until_missing(0)
+    await first.stop()
+    await first.start()
+    assert (await answer(first, "backup", "status"))["waived"]
 
 
 async def until_advised(w: Node, text: str) -> None:

@@ -209,9 +209,9 @@ async def test_P77_F479_F481_F482_two_rotations_under_load_lock_a_retired_machin
         assert kinds(await node_rpc(first, "cluster status")) == set()
 
         code, text = await torpor(second, "secret", "status")
-        assert (code, "real or forged, are valid until" in text) == (0, True), text
+        assert (code, "tokens stay valid" in text) == (0, True), text
         assert await rejections(nodes, token) == [None] * 3
-        code, text = await torpor(second, "secret", "rotate", "--yes", "--keep-tokens", "0s")
+        code, text = await torpor(second, "secret", "rotate", "--yes", "--end-tokens", "0s")
         assert (code, "is on node0, node1, node2\n" in text) == (0, True), text
         assert "tokens" not in text
         assert await rejections(nodes, forged) == await rejections(nodes, token) == [ENDED] * 3

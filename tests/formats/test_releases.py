@@ -109,8 +109,5 @@ async def test_F470_a_cluster_is_rebuilt_from_the_bucket(release: Path, tmp_path
         directory.running(tmp_path) as node,
         AsyncClient(APP, [node.gateway], key, retry_timeout=30) as client,
     ):
-        with trio.fail_after(60):
-            while len(await node_rpc(node, "databases")) < 3:  # noqa: ASYNC110
-                await trio.sleep(0.1)
         assert await rows(client, "asleep") == await rows(client, "awake") == ROWS
         assert await rows(client, "fork") == ROWS[:1]

@@ -22,6 +22,7 @@ import psutil
 import trio
 from attrs import define, evolve, field, frozen
 
+from runtime.credentials import TokenKey
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.openapi import KEYED
 from runtime.gateway.api.past import Past
@@ -58,7 +59,7 @@ from runtime.gateway.node_side.bind import bound, reached_at
 from runtime.gateway.node_side.certificates import Certificate
 from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.gateway.worker_config import TokenKey, WorkerConfig
+from runtime.gateway.worker_config import WorkerConfig
 from runtime.rqlited.binary import find_binary
 from runtime.spawned import children
 from tests.ports import free_port

@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives.asymmetric.ec import SECP256R1, generate_pri
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from runtime.credentials import TokenKey
 from runtime.gateway.callers.authentication import Callers, check_application, presented
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.callers.rate_limits import RateLimits
@@ -30,7 +31,7 @@ from runtime.gateway.frames import Described, Key, Keys
 from runtime.gateway.node_side import settings as issuers
 from runtime.gateway.node_side.bind import GatewayFailed
 from runtime.gateway.problems import ApiError
-from runtime.gateway.worker_config import Issuer, TokenKey, WorkerConfig
+from runtime.gateway.worker_config import Issuer, WorkerConfig
 from runtime.settings.load import JwtIssuer
 from tests.gateway.gateway_world import gateway, kind_of, post, rqliteds
 

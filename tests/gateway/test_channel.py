@@ -11,6 +11,7 @@ import orjson
 import pytest
 from hypothesis import given
 
+from runtime.credentials import TokenKey
 from runtime.gateway import frames, problems
 from runtime.gateway.callers.key_ring import KeyRing, digest_of, id_of, new_key
 from runtime.gateway.frames import (
@@ -23,7 +24,7 @@ from runtime.gateway.frames import (
     request_of,
     worker_of,
 )
-from runtime.gateway.worker_config import Issuer, TokenKey
+from runtime.gateway.worker_config import Issuer
 
 NUMBERS = st.integers(0, 2**31)
 TEXTS = st.text(max_size=20)

@@ -25,7 +25,7 @@ from protocol.wire.versions import NEWEST, UNKNOWN, Versions
 from runtime.cli import profiles
 from runtime.cli.torpor import main
 from runtime.gateway.node_side import cluster_ca
-from runtime.gateway.node_side.cluster_ca import ClusterCa, IssuedTls, der
+from runtime.gateway.node_side.cluster_ca import ClusterCa, IssuedTls, ca_key, der
 from runtime.join import client
 from runtime.join.client import NotJoined
 from runtime.join.server import PROOF, JoinServer, Welcome
@@ -69,7 +69,7 @@ async def cluster(place: Path, *settings: str) -> AsyncGenerator[Cluster]:
         its = load(None, settings)
         history = b"h" * 32 if its.history.url else b""
         welcome = Welcome(file.read_bytes(), [address], saved.inherited(its), history, UNKNOWN)
-        made = Cluster(ClusterCa(secret, identity.cluster_id(secret)), secret, welcome)
+        made = Cluster(ClusterCa(ca_key(secret), identity.cluster_id(secret)), secret, welcome)
         server = JoinServer(
             socket.create_server(("127.0.0.1", 0)),
             "127.0.0.1",
@@ -258,6 +258,13 @@ async def test_F477_a_node_inherits_the_settings_and_the_bucket_and_needs_its_to
         assert identity.load(data) == before[1]
         await join(data, its.url, its.token().text)
         assert identity.load(data) == evolve(before[1], keyring=rotated)
+
+        # A cluster that was restored from this one has the same CA, and another secret.
+        restored = evolve(rotated, founding=b"r" * 32).merged([Secret(2, b"m" * 32)])
+        its.welcome = msgspec.structs.replace(its.welcome, secret=restored.text())
+        with pytest.raises(NotJoined, match="belongs to another cluster"):
+            await join(data, its.url, its.token().text)
+        assert identity.load(data).keyring == rotated
 
 
 @pytest.mark.parametrize(

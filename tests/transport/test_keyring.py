@@ -9,13 +9,14 @@ from pathlib import Path
 import pytest
 import trio
 
+from runtime.node.rotation import credentials
 from runtime.transport import identity
 from runtime.transport.keyring import KEPT, Keyring, Secret
 from runtime.transport.network import PeerUnreachable
 from tests.transport.transport_world import SECRET, beat, hostile, station, stations
 
 
-def rotated(keyring: Keyring, *members: str, tokens_until: int = 1) -> Keyring:
+def rotated(keyring: Keyring, *members: str, tokens_until: int = 0) -> Keyring:
     secret = Secret(keyring.current.number + 1, os.urandom(32), tokens_until, members)
     return keyring.merged([secret])
 
@@ -58,8 +59,26 @@ def test_F479_rotations_merge_in_any_order_and_the_earliest_end_of_tokens_counts
             merged = merged.merged(one.rotations)
         texts.add(merged.text())
         assert merged.current == rings[2].current
-        assert [merged.tokens_until(merged.secrets[at]) for at in (0, -2, -1)] == [20, 90, None]
+        ends = [key.until for key in credentials(merged).token_keys]
+        assert (ends[0], ends[-2], ends[-1]) == (20, 90, 0)
     assert len(texts) == 1
+
+
+def test_tokens_neither_end_nor_come_back_by_rotations_that_leave_them_alone() -> None:
+    keyring = rotated(Keyring(SECRET), tokens_until=50)
+    before = credentials(keyring)
+    for _ in range(2 * KEPT):
+        keyring = rotated(keyring)
+    assert credentials(keyring) == before
+
+
+def test_restored_cluster_has_the_old_credentials_until_it_ends_the_tokens() -> None:
+    old = credentials(rotated(Keyring(SECRET), tokens_until=50))
+    keyring = Keyring.parse(Keyring(os.urandom(32), inherited=old).text())
+    assert credentials(rotated(keyring)) == old
+    new = credentials(rotated(keyring, tokens_until=70))
+    assert (new.ca_key, [key.until for key in new.token_keys]) == (old.ca_key, [50, 70, 0])
+    assert old.join(new) == new.join(old) == new
 
 
 def test_P77_the_file_is_bounded_and_an_older_copy_never_replaces_it(tmp_path: Path) -> None:

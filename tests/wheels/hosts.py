@@ -137,7 +137,8 @@ def guide(root: Path) -> None:
     inits, joins, creates_key, logs_in, exports, curl, python, node, go, starts, invites = page
     addresses = {name: f"10.0.0.{n}" for n, name in enumerate(("db1", "db2", "db3", "laptop"), 1)}
     with hosts(root, addresses) as (one, two, three, laptop):
-        one.start(inits)
+        (bucket := root / "bucket").mkdir()
+        one.start(inits.replace("s3://backups/torpor", str(bucket)))
         printed = one.printed("torpor login")
         for host in (two, three):
             host.start(filled_in(joins, printed))

@@ -533,16 +533,18 @@ class Admin:
         """
         return self._client.request(managed.change("backup/waive", undo=undo))
 
-    def rotate_secret(self, *, keep_tokens: float = 86400, trust: Sequence[str] = ()) -> Rotation:
+    def rotate_secret(
+        self, *, end_tokens: float | None = None, trust: Sequence[str] = ()
+    ) -> Rotation:
         """Replace the cluster secret, so that retired machines cannot come back. For operators.
 
         Awake databases are restarted afterwards; :meth:`secret_status` shows how many are left.
 
         Args:
-            keep_tokens: Seconds for which the tokens that were issued so far stay valid.
+            end_tokens: Seconds after which all tokens that were issued so far end. None: never.
             trust: The nodes that have joined after a retirement, and shall get the new secret.
         """
-        return self._client.request(managed.rotate(keep_tokens=keep_tokens, trust=list(trust)))
+        return self._client.request(managed.rotate(end_tokens=end_tokens, trust=list(trust)))
 
     def secret_status(self) -> Rotation:
         """Show how far the last rotation is, and what an older secret opens. For operators."""
@@ -1071,19 +1073,17 @@ class AsyncAdmin:
         return await self._client.request(managed.change("backup/waive", undo=undo))
 
     async def rotate_secret(
-        self, *, keep_tokens: float = 86400, trust: Sequence[str] = ()
+        self, *, end_tokens: float | None = None, trust: Sequence[str] = ()
     ) -> Rotation:
         """Replace the cluster secret, so that retired machines cannot come back. For operators.
 
         Awake databases are restarted afterwards; :meth:`secret_status` shows how many are left.
 
         Args:
-            keep_tokens: Seconds for which the tokens that were issued so far stay valid.
+            end_tokens: Seconds after which all tokens that were issued so far end. None: never.
             trust: The nodes that have joined after a retirement, and shall get the new secret.
         """
-        return await self._client.request(
-            managed.rotate(keep_tokens=keep_tokens, trust=list(trust))
-        )
+        return await self._client.request(managed.rotate(end_tokens=end_tokens, trust=list(trust)))
 
     async def secret_status(self) -> Rotation:
         """Show how far the last rotation is, and what an older secret opens. For operators."""

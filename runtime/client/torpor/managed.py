@@ -253,7 +253,7 @@ class Backup:
 class Rotation:
     """The cluster secret was rotated ``number`` times. The nodes in ``lacking`` do not have the
     current one yet, and ``awake`` databases still run with an older one. ``tokens_until``: when
-    older tokens end, or None if they have. ``remaining``: what an older secret still opens."""
+    older tokens end, or None if no end is pending. ``remaining``: what an older secret opens."""
 
     detail: str
     number: int

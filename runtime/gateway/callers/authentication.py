@@ -19,6 +19,7 @@ from contextlib import suppress
 from typing import Final
 
 from protocol.ids import DatabaseName, InvalidName
+from runtime.credentials import TokenKey
 from runtime.gateway.callers.key_ring import KeyRing, id_of
 from runtime.gateway.callers.tokens import (
     DROPPED,
@@ -32,7 +33,7 @@ from runtime.gateway.calls import APPLICATION, NO_APP, ByName, Caller
 from runtime.gateway.frames import Described, Key, Keys
 from runtime.gateway.problems import ApiError
 from runtime.gateway.sql.sets import SYSTEM_APP
-from runtime.gateway.worker_config import TokenKey, WorkerConfig
+from runtime.gateway.worker_config import WorkerConfig
 from runtime.operations import LOCAL
 
 KEYS_WITHIN_S: Final = 5.0

@@ -6,7 +6,7 @@
 - The cluster is an issuer too, with a key derived from its secret. Its tokens name an incarnation
   and a token generation, by which they are revoked (P24). Nothing revokes those of other issuers,
   so they must have an expiry.
-- The cluster's tokens name their secret, and end some time after its rotation (F482).
+- The cluster's tokens name their secret, and end only if a rotation says so (F482).
 
 jwt and cryptography are loaded at the start only where the settings name an issuer. Without them a
 worker starts a tenth faster.
@@ -25,10 +25,11 @@ from attrs import evolve, frozen
 
 from protocol.ids import DatabaseName, InvalidName, check_pattern
 from protocol.wire.records import SCOPES
+from runtime.credentials import TokenKey
 from runtime.gateway.calls import Caller
 from runtime.gateway.frames import Described
 from runtime.gateway.problems import ApiError
-from runtime.gateway.worker_config import Issuer, TokenKey
+from runtime.gateway.worker_config import Issuer
 
 if TYPE_CHECKING:
     import jwt

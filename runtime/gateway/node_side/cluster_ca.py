@@ -1,8 +1,10 @@
 """The cluster's own certificate authority, and the certificate for clients that it issues.
 
-Every node derives the CA's key from the cluster's founding secret, so it is the same on all, is
-never stored, and never expires. A gateway's certificate exists only in memory. It is issued at
-each start, and again after a month or when the machine's addresses change (F476).
+Every node derives the CA's key from the cluster's founding secret, or has inherited it from the
+cluster that this one was restored from. So it is the same on all, and it never expires.
+
+A gateway's certificate exists only in memory. It is issued at each start, and again after a month
+or when the machine's addresses change (F476).
 """
 
 from __future__ import annotations
@@ -41,12 +43,18 @@ def _now() -> dt.datetime:
     return dt.datetime.now(dt.UTC)
 
 
+def ca_key(secret: bytes) -> bytes:
+    """The CA's private key for a founding secret, 32 bytes. It reveals nothing of the secret."""
+    key = certificates.derived_key(secret, b"torpor cluster ca 1")
+    return key.private_numbers().private_value.to_bytes(32)
+
+
 class ClusterCa:
-    """The CA of the cluster with this founding ``secret`` and id. ``pem`` is its certificate, the
+    """The CA with this :func:`ca_key`, named after ``cluster``. ``pem`` is its certificate, the
     same bytes on every node, and ``hash`` is what tokens and ``torpor login`` pin."""
 
-    def __init__(self, secret: bytes, cluster: str) -> None:
-        self._key = certificates.derived_key(secret, b"torpor cluster ca 1")
+    def __init__(self, key: bytes, cluster: str) -> None:
+        self._key = ec.derive_private_key(int.from_bytes(key), ec.SECP256R1())
         self._name = _name(f"Torpor cluster {cluster}")
         self.pem: Final = (
             certificates.builder(self._name, self._key.public_key(), self._name, self._key)

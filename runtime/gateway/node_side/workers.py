@@ -26,6 +26,7 @@ import trio
 from attrs import define, field
 
 from protocol.wire.versions import OLDEST
+from runtime.credentials import TokenKey
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.frames import (
     SNAPSHOT_WAIT_S,
@@ -67,7 +68,7 @@ from runtime.gateway.node_side.process import (
 )
 from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.gateway.problems import ApiError
-from runtime.gateway.worker_config import TokenKey, WorkerConfig
+from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.quota import AppLimits, Full
 from runtime.settings.load import Address
 from runtime.settings.tls_pair import Pair

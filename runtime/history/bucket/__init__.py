@@ -3,6 +3,7 @@
     CLUSTER/db/INCARNATION/SEGMENT~RANDOM   the files of ``history/INCARNATION/``
     CLUSTER/journal/TIME~RANDOM             the newest writes of all databases that one node leads
     CLUSTER/catalog/TIME~RANDOM             names, generations, settings, keys, limits and drops
+    CLUSTER/restored/CLUSTER~RANDOM         names the cluster from which this one was restored
 
 No object is ever overwritten, and one is deleted only when others that the deleting node has seen
 there make it needless (H8). So nodes need no lease and no conditional put.

@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from protocol.wire.records import ApiKey, AppLimit, Origin
-from runtime.history.bucket.catalog import Catalog, Database
+from runtime.history.bucket.catalog import Catalog, Database, Profile
 from runtime.history.bucket.encryption import BucketError, Secret
 from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.prefix import Prefix, Serial, by_history, merged
@@ -23,6 +23,7 @@ from runtime.history.timeline import Timeline
 
 _WITH_CLUSTER: Final = re.compile(r"(.+)/([0-9a-f]{32})")
 _LISTERS: Final = 8
+_RESTORED: Final = "restored"
 
 
 class Address(msgspec.Struct, frozen=True):
@@ -47,6 +48,9 @@ class Survey(msgspec.Struct):
     keys: list[ApiKey] = []
     """Those that are not revoked."""
     limits: list[AppLimit] = []
+    profile: Profile | None = None
+    dropped: dict[str, float] = {}
+    """Incarnation → when it was dropped, in Unix seconds."""
     newest: float = 0.0
     """The time of the last write, in Unix seconds."""
     losses: list[str] = []
@@ -56,7 +60,7 @@ class Survey(msgspec.Struct):
 def locate(url: str, secret: Secret) -> Address:
     """The cluster at ``url``, which ends with its id unless it is the only one there. Raises
     :class:`BucketError`."""
-    clusters = Objects(url, "", secret).clusters()
+    clusters = _backups(url, secret)
     if not clusters and (named := _WITH_CLUSTER.fullmatch(url)):
         return Address(named[1], named[2], secret.key)
     if len(clusters) == 1:
@@ -67,9 +71,28 @@ def locate(url: str, secret: Secret) -> Address:
     def shown(cluster: str) -> str:
         objects = Objects(url, cluster, secret)
         times = [one.time for folder in ("catalog", "journal") for one in objects.list(folder)]
-        return f"{url}/{cluster} (last changed {utc(max(times, default=0))})"
+        origin = "".join(f", restored from {old.stem}" for old in objects.list(_RESTORED))
+        return f"{url}/{cluster} (last changed {utc(max(times, default=0))}{origin})"
 
     raise BucketError(f"choose one of these clusters: {', '.join(map(shown, clusters))}")
+
+
+def _backups(url: str, secret: Secret) -> list[str]:
+    """The clusters at ``url``. The prefix of a restore that was cut off has no catalog."""
+    clusters = Objects(url, "", secret).clusters()
+    return [cluster for cluster in clusters if Objects(url, cluster, secret).list("catalog")]
+
+
+def mark_restored(new: Objects, old: str) -> None:
+    """Note in a cluster's prefix that it was restored from the cluster ``old``."""
+    new.put(f"{_RESTORED}/{old}", [])
+
+
+def successors(old: Objects) -> list[str]:
+    """The clusters in the same bucket that were restored from this one. It reads only names, so
+    their secrets may differ. Raises :class:`BucketError`."""
+    others = (Objects(old.url, cluster, old.secret) for cluster in _backups(old.url, old.secret))
+    return [new.cluster for new in others if old.cluster in {m.stem for m in new.list(_RESTORED)}]
 
 
 def utc(seconds: float) -> str:
@@ -116,6 +139,8 @@ def survey(prefix: Prefix, scratch: Path, advance: Callable[[int], object]) -> S
     found = Survey(
         keys=[one for one in catalog.keys.values() if not one.revoked],
         limits=[*catalog.limits.values()],
+        profile=next(iter(catalog.profiles.values()), None),
+        dropped=catalog.dropped,
         losses=[
             f"{because}, so writes, databases, keys or revocations may be missing"
             for because in (*prefix.unreadable.values(), *_missing(serials, catalog.compacted))

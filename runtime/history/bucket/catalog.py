@@ -28,6 +28,7 @@ from protocol.wire.records import (
     join_keys,
     join_limits,
 )
+from runtime.credentials import Credentials
 
 T = TypeVar("T")
 
@@ -81,6 +82,21 @@ def _lasting(record: Record) -> object:
     return record.stamp, record.token_generation, record.phase == "quarantined"
 
 
+class Profile(msgspec.Struct, frozen=True):
+    """What makes a restored cluster the same one to its clients, beside its directory."""
+
+    credentials: Credentials
+    settings: tuple[str, ...]
+    """Those that a joining node would inherit, as ``--set`` takes them."""
+    since: float
+    """When the node with these settings started, in Unix seconds. The latest start counts."""
+
+    def join(self, other: Profile) -> Profile:
+        newer = other.since > self.since and other.settings != self.settings
+        credentials = self.credentials.join(other.credentials)
+        return msgspec.structs.replace(other if newer else self, credentials=credentials)
+
+
 class Catalog(msgspec.Struct):
     databases: dict[str, Database] = {}
     """By incarnation."""
@@ -92,9 +108,11 @@ class Catalog(msgspec.Struct):
     """By ``app/kind``."""
     compacted: dict[str, int] = {}
     """Node → the highest number of its journal objects that a compaction has deleted."""
+    profiles: dict[str, Profile] = {}
+    """By the id in the CA's name, so there is one. Version 0.2.0 has stored none."""
 
     def __bool__(self) -> bool:
-        return bool(self.databases or self.dropped or self.keys or self.limits or self.compacted)
+        return any(msgspec.structs.astuple(self))
 
     def copy(self) -> Catalog:
         return Catalog(*map(dict, msgspec.structs.astuple(self)))
@@ -111,6 +129,7 @@ class Catalog(msgspec.Struct):
             _merge(self.keys, other.keys, join_keys),
             _merge(self.limits, other.limits, join_limits),
             _merge(self.compacted, other.compacted, max),
+            _merge(self.profiles, other.profiles, Profile.join),
         )
 
     def named(self) -> dict[str, Database]:
@@ -131,6 +150,7 @@ class Changes:
 
     def __init__(self, state: NodeState, known: Catalog) -> None:
         self._state, self.known = state, known
+        self.profile: Callable[[], Profile] | None = None
         self._records: dict[str, Record] = {}
         self._digest: tuple[dict[int, int], dict[int, int]] | None = None
 
@@ -142,6 +162,14 @@ class Changes:
 
     def take(self, now: float) -> Catalog:
         """What has changed since the last call. ``now``: Unix seconds."""
+        changed = self._of_directory(now)
+        if self.profile is not None:
+            profile = self.profile()
+            own = Catalog(profiles={profile.credentials.ca_cluster: profile})
+            changed.merge(self.known.merge(own))
+        return changed
+
+    def _of_directory(self, now: float) -> Catalog:
         state = self._state
         # A node that syncs may still have databases that were dropped long ago (P61).
         if state.syncing or self._digest == (state.leaves, state.key_leaves):

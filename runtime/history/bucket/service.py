@@ -26,7 +26,7 @@ from protocol.report.advice import Finding
 from protocol.state.node import NodeState
 from protocol.wire.records import Origin, Position
 from runtime.history.bucket import restore_test
-from runtime.history.bucket.catalog import Catalog
+from runtime.history.bucket.catalog import Catalog, Profile
 from runtime.history.bucket.encryption import BucketError
 from runtime.history.bucket.journal import Journal
 from runtime.history.bucket.objects import Objects
@@ -91,6 +91,7 @@ class Bucket:
         leading: The generation of each database that this node leads now, by incarnation.
         live: The nodes that are live.
         spare: Bytes that may be written to the disk.
+        profile: The cluster's present credentials, and this node's settings.
         tasks: A nursery that outlives all callers.
     """
 
@@ -105,6 +106,7 @@ class Bucket:
         leading: Callable[[], Mapping[str, int]],
         live: Callable[[], set[str]],
         spare: Callable[[], int],
+        profile: Callable[[], Profile],
         tasks: trio.Nursery,
     ) -> None:
         self._prefix, self._schedule, self._state = Prefix(objects), schedule, state
@@ -114,6 +116,7 @@ class Bucket:
         self._journal = Journal(
             state, histories, self._prefix, leading, self._require, partial(self._try, "journal")
         )
+        self._journal.changes.profile = profile
         self._age = min(JOURNAL_S, max(schedule.keep, schedule.lag))
         self._started, self._tried, self._open = time.time(), trio.Event(), False
         self._errors: dict[str, str] = {}
