@@ -62,7 +62,7 @@ test-slow: dev ## The other tests that only compute: scenarios, ablations, the e
 test-real: dev test-tools ## The other tests with real processes: clusters, other projects' clients, the browser
 	$(REAL) --tier real $(ARGS)
 
-long: dev test-tools django-tests ## What is too long for CI: more seeds, crash sweeps, Django's and SQLAlchemy's suites, chaos (half an hour)
+long: dev test-tools django-tests ## What is too long for CI: more seeds, crash sweeps, Django's and SQLAlchemy's suites, chaos (at most 75 minutes)
 	$(COMPUTE) --tier long-slow --timeout 1200
 	$(MAKE) seeds SEEDS=500
 	$(REAL) --tier long-real --timeout 1200

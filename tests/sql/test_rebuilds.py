@@ -121,6 +121,8 @@ def test_copy_in_a_temporary_table_counts(tmp_path: Path) -> None:
         """CREATE TABLE teams (id INTEGER PRIMARY KEY, name); INSERT INTO teams VALUES (1, 'red');
         CREATE TABLE users_teams (user REFERENCES users ON DELETE CASCADE, team);
         INSERT INTO users_teams VALUES (1, 1); DROP TABLE users""",
+        """CREATE VIRTUAL TABLE search USING fts5(name, email, age);
+        INSERT INTO search SELECT name, email, age FROM users; DROP TABLE users""",
         "DROP TABLE users; DROP TABLE posts; CREATE TABLE users (a); CREATE TABLE posts (a)",
         "BEGIN; DROP TABLE users; ROLLBACK; CREATE TABLE other (a)",
         "CREATE TEMP TABLE users AS SELECT * FROM users; DROP TABLE users",

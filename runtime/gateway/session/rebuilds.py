@@ -134,12 +134,13 @@ class Rebuilds:
     # Finding the copy.
 
     def _copy_of(self, table: str) -> str | None:
-        for schema in ("main", "temp"):
-            for other in self._tables(schema).values():
-                if (schema, other) == ("main", table):
-                    continue
-                if _named_as_copies(table, other) or self._has_same_rows(table, schema, other):
-                    return other
+        # A full-text index has the table's values too, but in tables of the kind "shadow".
+        for schema, name, kind, *_ in self._query("PRAGMA table_list"):
+            other = _lower(name)
+            if kind != "table" or other.startswith("sqlite_") or (schema, other) == ("main", table):
+                continue
+            if _named_as_copies(table, other) or self._has_same_rows(table, schema, other):
+                return other
         return None
 
     def _columns(self, schema: str, table: str, parent: str) -> tuple[list[str], list[str]]:
