@@ -53,8 +53,8 @@ class Config:
     """The failure domain of this node, or empty (``protocol.cluster.placement``)."""
     room_deadline: int = limits.ROOM_DEADLINE
     """How long a request waits for a slot of ``max_databases`` (F49)."""
-    bucket: bool = False
-    """Whether histories are uploaded to a bucket."""
+    bucket: str = ""
+    """Names the bucket to which histories are uploaded. Empty: there is none."""
     evict_after: int = 0
     """How long a database sleeps before only the bucket keeps its files (H7). 0: for ever."""
     release: str = ""

@@ -170,13 +170,15 @@ class BeginGeneration:
 @frozen
 class Archive:
     """Copy the log's writes up to index ``through``, which is known to be committed (H1), into the
-    history, perhaps with a ``checkpoint``. → Archived, always."""
+    history, perhaps with a ``checkpoint``. With a ``request``, also copy those that the replica's
+    snapshot includes, and find the last write of the log. → Archived, always."""
 
     internal: str
     incarnation: str
     generation: int
     through: int
     checkpoint: bool
+    request: int = 0
 
 
 @frozen
@@ -193,7 +195,8 @@ class ReadLogEnd:
 @frozen
 class Upload:
     """Put what the bucket lacks of this node's history of the incarnation. If nothing is new, that
-    costs no request. → Uploaded, always. Success means that the bucket can restore ``through``."""
+    costs no request. → Uploaded, always. Success means that the bucket has all writes up to
+    ``through``."""
 
     internal: str
     incarnation: str
@@ -201,6 +204,8 @@ class Upload:
     verify: bool = False
     """Also read back all that ``through`` needs (H7). If this node has no files of the history, it
     succeeds at once, and is not ``verified``."""
+    listed: bool = False
+    """Find out how far the bucket reaches, even if nothing is new."""
 
 
 @frozen

@@ -584,6 +584,9 @@ class Archived:
     incarnation: str
     position: Position
     error: str = ""
+    request: int = 0
+    last_write: int = 0
+    """With a ``request``: no later entry of the log is a write, committed or not."""
 
 
 @frozen
@@ -606,6 +609,8 @@ class Uploaded:
     through: Position
     verified: bool = False
     error: str = ""
+    reached: Position | None = None
+    """The bucket has all writes up to here. None: an error, or there were no files to verify."""
 
 
 Input = (

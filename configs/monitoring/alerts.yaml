@@ -119,12 +119,22 @@ groups:
             The cluster has no backup, or one of its nodes takes no part in it. Set `history.url` on
             all nodes, or accept that with `torpor backup waive`.
       - alert: TorporBucketBehind
-        expr: torpor_bucket_lag_seconds > 300
+        expr: torpor_bucket_lag_seconds > 240
+        for: 1m
         labels: {severity: critical}
         annotations:
           summary: >-
-            The backup lacks the writes of the last {{ $value | humanizeDuration }}. `torpor status`
+            The backup may lack the writes of the last {{ $value | humanizeDuration }}. `torpor status`
             on {{ $labels.instance }} says why.
+      - alert: TorporBucketLagUnknown
+        # Only NaN differs from itself.
+        expr: torpor_bucket_lag_seconds != torpor_bucket_lag_seconds
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} does not know whether the backup has all writes. `torpor status`
+            says why.
       - alert: TorporBucketDamaged
         expr: torpor_bucket_faults > 0
         for: 15m

@@ -1,7 +1,8 @@
 title: A sleep after writes costs one request to the bucket, and a sleeper none (F433)
 story: |
-  One member uploads, and notifies the others. A wake without a write, and a restart of all nodes,
-  add no request. At the end, the bucket alone can restore every write.
+  The creation costs one request too. One member uploads, and notifies the others. A wake without a
+  write, and a restart of all nodes, add no request. At the end, the bucket alone can restore every
+  write.
 lasts: 80s
 nodes: {count: 3, replication_factor: 3, hibernation_timeout: 2s, health_interval: 2s, bucket: true}
 workload:
@@ -11,6 +12,7 @@ faults:
   - {stop: node, node: all, at: 50s}
 expect:
   - {acknowledged: 4}
-  - {requests: 1, at: 14s}
-  - {requests: 1}
+  - {requests: 1, at: 6s}
+  - {requests: 2, at: 14s}
+  - {requests: 2}
   - {never: upload failed}

@@ -1,36 +1,78 @@
-"""Archives a replica's log at each sleep, and sees to it that the bucket gets the history.
+"""Archives the log of each stopped replica, and makes sure that the bucket has all of its writes.
 
-    sleep, new generation → Archive → wait by rank → Upload → notify the members
-                               ↑ backoff ← error ←────┘
+    boot, stop, new generation → Archive → wait by rank → Upload → notify the members
+                                    ↑ backoff ← error ←──────┘
 
-Every member stores that an upload is due, so it survives the loss of any of them. The first live
-member uploads at once. The others upload too if no notification arrives in time. That needs no
-lease: a position has one content (H1) and nothing is overwritten (H8), so a second upload only
-wastes bytes. Afterwards no row and no timer is left, and a sleeper costs no request."""
+A member never stores that it owes an upload, because a crash can come before that row. It stores
+the opposite: a receipt that says that the bucket has every write of its stopped log. The receipt is
+withdrawn before rqlited starts. A stopped replica without one compares its log with the bucket,
+however it came to stop (F433). An acknowledged write is in the logs of a majority, and each of
+these members does so. While rqlited runs, the node's journal sends what it applies.
+
+The first live member uploads at once. The others upload too if no notification arrives in time.
+That needs no lease: a position has one content (H1) and nothing is overwritten (H8), so a second
+upload only wastes bytes. With the receipt, a sleeper has no timer and costs no request.
+
+Only committed entries are uploaded. :mod:`protocol.history.tail` deals with the rest of a log."""
 
 from __future__ import annotations
+
+from typing import Final
 
 from protocol import limits
 from protocol.cluster import epochs
 from protocol.effects import Archive, BeginGeneration, Upload
 from protocol.ids import Peer
 from protocol.inputs import Archived, Uploaded
+from protocol.replica import bootstrap
 from protocol.state.replica import Replica
 from protocol.state.rounds import UploadRound
 from protocol.turn import Turn
 from protocol.wire.messages import HistoryUploaded
 from protocol.wire.records import Position
-from protocol.wire.rows import UploadDue
+from protocol.wire.rows import UploadReceipt
+
+_NOTHING: Final = Position(0, 0)
+
+
+def resume(turn: Turn, receipts: list[UploadReceipt]) -> None:
+    """Compare each replica that has no complete receipt for this bucket. It runs at a boot, before
+    any replica starts."""
+    state = turn.state
+    for receipt in receipts:
+        if receipt.incarnation in state.replicas and receipt.bucket == state.config.bucket:
+            state.receipts[receipt.incarnation] = receipt
+        else:
+            turn.erase(f"uploaded/{receipt.incarnation}")
+    for incarnation, replica in state.replicas.items():
+        restart_clock(turn, incarnation)
+        if state.config.bucket and not _receipt(turn, replica).complete:
+            _compare(turn, replica)
+
+
+def on_process_started(turn: Turn, replica: Replica) -> None:
+    """The log may grow from now on, so what was read of its end no longer counts."""
+    _store(turn, replica, complete=False)
+    if (work := turn.state.uploads.get(replica.incarnation)) is not None:
+        work.end, work.request, work.unsettled = None, 0, False
+        _schedule(turn, replica)
+
+
+def on_process_ended(turn: Turn, replica: Replica) -> None:
+    """The process is gone, for whatever reason."""
+    if turn.state.config.bucket:
+        _compare(turn, replica)
 
 
 def on_stopped(turn: Turn, replica: Replica, clean: bool) -> None:
     """The process has exited for a sleep. What it has applied is committed (H1). Only a ``clean``
     stop leaves a snapshot that equals the other members', and so may be a checkpoint (P38)."""
     note_use(turn, replica.incarnation)
+    if (work := turn.state.uploads.get(replica.incarnation)) is not None:
+        work.backoff = 0
+        turn.cancel("upload", replica.incarnation)
     applied = max(replica.sleep.snapshot_index, replica.process.applied)
-    position = Position(replica.record.generation.number, applied)
-    _owe(turn, replica, position)
-    _archive(turn, replica, position, checkpoint=clean)
+    _archive(turn, replica, Position(replica.record.generation.number, applied), checkpoint=clean)
 
 
 def begin(turn: Turn, replica: Replica) -> None:
@@ -44,57 +86,44 @@ def begin(turn: Turn, replica: Replica) -> None:
 
 def upload_origin(turn: Turn, replica: Replica) -> None:
     if turn.state.config.bucket:
-        _owe(turn, replica, replica.record.generation.start)
-        _schedule(turn, replica)
-
-
-def resume(turn: Turn, rows: list[UploadDue]) -> None:
-    """After a boot. The node may have ended before it had archived what a row names."""
-    for incarnation in turn.state.replicas:
-        restart_clock(turn, incarnation)
-    for row in rows:
-        replica = turn.state.replicas.get(row.incarnation)
-        if replica is None or not turn.state.config.bucket:
-            turn.erase(f"upload/{row.incarnation}")
-        else:
-            turn.state.uploads[row.incarnation] = UploadRound(row.through)
-            _archive(turn, replica, row.through)
+        work = _compare(turn, replica)
+        work.through = max(work.through, replica.record.generation.start)
 
 
 def forget(turn: Turn, incarnation: str) -> None:
     """The replica is removed."""
     _finish(turn, incarnation)
-    turn.state.evict_at.pop(incarnation, None)
-    turn.state.evicting.discard(incarnation)
+    if turn.state.receipts.pop(incarnation, None) is not None:
+        turn.erase(f"uploaded/{incarnation}")
+    stop_clock(turn, incarnation)
 
 
-def _archive(turn: Turn, replica: Replica, through: Position, checkpoint: bool = False) -> None:
-    turn.act(Archive(replica.internal, replica.incarnation, *through, checkpoint))
+# --- receipts -------------------------------------------------------------------------------------
 
 
-def on_archived(turn: Turn, archived: Archived) -> None:
-    """Also arrives for the segments that the node makes while the database is awake. After an
-    error, the log still has the entries (H2), and the next attempt archives them."""
-    replica = turn.state.replicas.get(archived.incarnation)
-    if replica is None:
-        return
-    if archived.error:
-        turn.decide("history not archived", replica, archived.error, "H2")
-    else:
-        _owe(turn, replica, archived.position)
+def _receipt(turn: Turn, replica: Replica) -> UploadReceipt:
+    blank = UploadReceipt(replica.incarnation, turn.state.config.bucket, _NOTHING, False)
+    return turn.state.receipts.get(replica.incarnation, blank)
+
+
+def _store(turn: Turn, replica: Replica, through: Position = _NOTHING, *, complete: bool) -> None:
+    before = _receipt(turn, replica)
+    after = UploadReceipt(before.incarnation, before.bucket, max(before.through, through), complete)
+    if after != before:
+        turn.state.receipts[replica.incarnation] = after
+        turn.write(f"uploaded/{replica.incarnation}", after)
+
+
+# --- comparing a log with the bucket --------------------------------------------------------------
+
+
+def _compare(turn: Turn, replica: Replica) -> UploadRound:
+    """Begin to compare, or begin again with a new reading of the log."""
+    _store(turn, replica, complete=False)
+    work = turn.state.uploads.setdefault(replica.incarnation, UploadRound(_NOTHING))
+    work.end, work.request, work.unsettled = None, 0, False
     _schedule(turn, replica)
-
-
-# --- uploads --------------------------------------------------------------------------------------
-
-
-def _owe(turn: Turn, replica: Replica, through: Position) -> None:
-    """Store that the bucket must be able to restore this position."""
-    incarnation, uploads = replica.incarnation, turn.state.uploads
-    work = uploads.get(incarnation)
-    if turn.state.config.bucket and (work is None or work.through < through):
-        uploads.setdefault(incarnation, UploadRound(through)).through = through
-        turn.write(f"upload/{incarnation}", UploadDue(incarnation, through))
+    return work
 
 
 def _schedule(turn: Turn, replica: Replica) -> None:
@@ -105,6 +134,65 @@ def _schedule(turn: Turn, replica: Replica) -> None:
     turn.after("upload", replica.incarnation, delay)
 
 
+def retry(turn: Turn, replica: Replica) -> None:
+    """Compare again after a pause, which doubles each time."""
+    work = turn.state.uploads[replica.incarnation]
+    work.backoff = min(2 * work.backoff or limits.UPLOAD_BACKOFF, limits.UPLOAD_BACKOFF_MAX)
+    _compare(turn, replica)
+
+
+def on_timer(turn: Turn, replica: Replica) -> None:
+    work, generation = turn.state.uploads[replica.incarnation], replica.record.generation
+    if replica.membership.lost in ("missing", "stale"):
+        retry(turn, replica)  # it has no log, or one that may hold a second past (P71)
+    elif bootstrap.pending(replica) and generation.origin.history:
+        work.through = work.end = generation.start  # it has no log yet, only the origin
+        _upload(turn, replica)
+    elif work.end is not None:
+        _upload(turn, replica)
+    elif not work.request:
+        work.due = True
+        _archive(turn, replica, max(work.through, generation.start))
+
+
+def _archive(turn: Turn, replica: Replica, through: Position, checkpoint: bool = False) -> None:
+    request = 0
+    if (work := turn.state.uploads.get(replica.incarnation)) is not None:
+        turn.state.probes += 1
+        request = work.request = turn.state.probes
+    turn.act(Archive(replica.internal, replica.incarnation, *through, checkpoint, request))
+
+
+def on_archived(turn: Turn, archived: Archived) -> None:
+    """Also arrives for the segments that the node makes by itself, as at a snapshot. After an
+    error, the log still has the entries (H2), and the next attempt archives them."""
+    replica = turn.state.replicas.get(archived.incarnation)
+    if replica is None:
+        return
+    if archived.error:
+        turn.decide("history not archived", replica, archived.error, "H2")
+    if not turn.state.config.bucket:
+        return
+    work = turn.state.uploads.get(archived.incarnation) or _compare(turn, replica)
+    if not archived.error:
+        work.through = max(work.through, archived.position)
+    if not archived.request or archived.request != work.request:
+        return
+    due, work.request, work.due = work.due, 0, False
+    if archived.error:
+        retry(turn, replica)
+        return
+    # The end of a running log is the journal's concern, and is read again when it stops.
+    stopped = replica.process.state == "none"
+    work.end = Position(archived.position.generation, archived.last_write if stopped else 0)
+    if _is_covered(turn, replica):
+        _conclude(turn, replica)
+    elif due and not work.running:
+        _upload(turn, replica)
+    else:
+        _schedule(turn, replica)
+
+
 def _verifies(turn: Turn, replica: Replica, work: UploadRound) -> bool:
     """Whether an eviction depends on this upload, so that no other member's can replace it."""
     generation = replica.record.generation
@@ -112,11 +200,24 @@ def _verifies(turn: Turn, replica: Replica, work: UploadRound) -> bool:
     return evicts and work.through == generation.start
 
 
-def on_timer(turn: Turn, replica: Replica) -> None:
+def _is_covered(turn: Turn, replica: Replica) -> bool:
+    """Whether the receipt reaches all that this member has, so that it need not upload."""
     work = turn.state.uploads[replica.incarnation]
+    if work.end is None or work.running or _verifies(turn, replica, work):
+        return False
+    return _receipt(turn, replica).through >= max(work.through, work.end)
+
+
+def _upload(turn: Turn, replica: Replica) -> None:
+    work = turn.state.uploads[replica.incarnation]
+    if _is_covered(turn, replica):
+        _conclude(turn, replica)
+        return
+    assert work.end is not None
+    turn.cancel("upload", replica.incarnation)
     work.running = True
-    verify = _verifies(turn, replica, work)
-    turn.act(Upload(replica.internal, replica.incarnation, work.through, verify))
+    verify, has_tail = _verifies(turn, replica, work), work.end > work.through
+    turn.act(Upload(replica.internal, replica.incarnation, work.through, verify, has_tail))
 
 
 def on_uploaded(turn: Turn, uploaded: Uploaded) -> None:
@@ -128,32 +229,38 @@ def on_uploaded(turn: Turn, uploaded: Uploaded) -> None:
     if uploaded.error:
         if not work.backoff:
             turn.decide("upload failed", replica, uploaded.error, "F433")
-        work.backoff = min(2 * work.backoff or limits.UPLOAD_BACKOFF, limits.UPLOAD_BACKOFF_MAX)
-        _archive(turn, replica, work.through)  # this member's history may be what is lacking
+        retry(turn, replica)
         return
-    work.backoff = 0
-    if uploaded.through < work.through:
-        _schedule(turn, replica)
-        return
-    # A member without the files of an evicted generation has uploaded nothing.
-    if uploaded.verified or not _verifies(turn, replica, work):
+    reached = uploaded.reached or _NOTHING
+    if uploaded.reached is not None:
         for peer in replica.record.peers:
             if peer != turn.me:
-                turn.send(peer, HistoryUploaded(incarnation, uploaded.through))
-    _finish(turn, incarnation)
+                turn.send(peer, HistoryUploaded(incarnation, reached))
+    current = work.end is not None and uploaded.through == work.through
+    if current and work.end is not None and work.end <= max(work.through, reached):
+        _conclude(turn, replica, reached)
+        return
+    _store(turn, replica, reached, complete=False)
+    work.unsettled = current
+    _schedule(turn, replica)
 
 
 def on_notified(turn: Turn, _sender: Peer, message: HistoryUploaded) -> None:
-    work = turn.state.uploads.get(message.incarnation)
-    if work is None or work.running or message.through < work.through:
+    replica = turn.state.replicas.get(message.incarnation)
+    if replica is None or not turn.state.config.bucket:
         return
-    if not _verifies(turn, turn.state.replicas[message.incarnation], work):
-        _finish(turn, message.incarnation)
+    _store(turn, replica, message.through, complete=_receipt(turn, replica).complete)
+    if message.incarnation in turn.state.uploads and _is_covered(turn, replica):
+        _conclude(turn, replica)
+
+
+def _conclude(turn: Turn, replica: Replica, reached: Position = _NOTHING) -> None:
+    _store(turn, replica, reached, complete=replica.process.state == "none")
+    _finish(turn, replica.incarnation)
 
 
 def _finish(turn: Turn, incarnation: str) -> None:
     if turn.state.uploads.pop(incarnation, None) is not None:
-        turn.erase(f"upload/{incarnation}")
         turn.cancel("upload", incarnation)
 
 
@@ -164,6 +271,12 @@ def note_use(turn: Turn, incarnation: str) -> None:
     """A client has used the database, perhaps only its sealed copy."""
     turn.state.evicting.discard(incarnation)
     restart_clock(turn, incarnation)
+
+
+def stop_clock(turn: Turn, incarnation: str) -> None:
+    """This node has no files of the database any more."""
+    turn.state.evict_at.pop(incarnation, None)
+    turn.state.evicting.discard(incarnation)
 
 
 def restart_clock(turn: Turn, incarnation: str) -> None:

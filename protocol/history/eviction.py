@@ -79,6 +79,6 @@ def on_uploaded(turn: Turn, uploaded: Uploaded) -> None:
     if generation.evicted:
         turn.decide("evicted", replica, f"the bucket has {uploaded.through}", "H7")
         turn.act(Evict(replica.internal, replica.incarnation, generation.number))
-        archive.forget(turn, replica.incarnation)
+        archive.stop_clock(turn, replica.incarnation)
     elif replica.incarnation in turn.state.evicting:
         coordinator.begin(turn, replica, Goal(evict=True))

@@ -56,7 +56,7 @@ from protocol.wire.rows import (
     RolledBack,
     Seen,
     Unstarted,
-    UploadDue,
+    UploadReceipt,
 )
 from protocol.wire.versions import ClusterVersion
 
@@ -92,7 +92,6 @@ def on_boot(turn: Turn, boot: Boot) -> None:
     keys.load(state, loaded.get(ApiKey, []))
     quotas.load(turn, loaded.get(AppLimit, []))
     _resume(turn, records, loaded)
-    archive.resume(turn, loaded.get(UploadDue, []))
     if state.forgotten:
         rollback.request_lost_promises(turn)
     stale.notify_suspects(turn)
@@ -172,6 +171,7 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
         if replica.process.raft:
             turn.act(HoldPort(ticket, replica.process.raft))
         found.append(replica)
+    archive.resume(turn, loaded.get(UploadReceipt, []))
     # Only once every port is held: a start must not take the port of another database (F84).
     for replica in found:
         stale.keep_aside(turn, replica)

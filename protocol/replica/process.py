@@ -48,12 +48,16 @@ _WHILE_SERVED: Final = "only while a majority of the members serves the database
 def fire(turn: Turn, replica: Replica, event: str) -> None:
     """Send an event to :mod:`protocol.charts.process`, and end what belonged to the old state."""
     state, incarnation = turn.state, replica.incarnation
-    replica.process.state = turn.advance(PROCESS, replica.process.state, event)
+    before = replica.process.state
+    replica.process.state = turn.advance(PROCESS, before, event)
+    if before == "none":
+        archive.on_process_started(turn, replica)
     if replica.process.state != "none":
         state.vanished.discard(incarnation)
     else:
         replica.process.election = None
         turn.cancel("election", incarnation)
+        archive.on_process_ended(turn, replica)
     if replica.process.state != "starting":
         replica.process.queued = None
         state.queued_starts.discard(incarnation)

@@ -18,7 +18,6 @@ from protocol.wire.rows import (
     PreparedDrop,
     ReplicaPorts,
     Retired,
-    UploadDue,
 )
 from protocol.wire.versions import ClusterVersion
 
@@ -52,8 +51,7 @@ def _rows(state: NodeState) -> Iterator[tuple[str, Any]]:
     yield from (
         (f"forgotten/{incarnation}", Forgotten(incarnation)) for incarnation in state.forgotten
     )
-    for incarnation, work in state.uploads.items():
-        yield f"upload/{incarnation}", UploadDue(incarnation, work.through)
+    yield from ((f"uploaded/{key}", receipt) for key, receipt in state.receipts.items())
     for replica in state.replicas.values():
         yield from _of_replica(replica)
 

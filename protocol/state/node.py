@@ -30,7 +30,7 @@ from protocol.state.rounds import (
 from protocol.timers import Timers
 from protocol.wire.messages import SYNC_START, Condition, SyncCursor
 from protocol.wire.records import ApiKey, AppLimit, Attempt, Membership, Record, Stamp
-from protocol.wire.rows import Identity, Known, NamePromise, ProcessMark
+from protocol.wire.rows import Identity, Known, NamePromise, ProcessMark, UploadReceipt
 from protocol.wire.versions import UNKNOWN, Versions
 
 
@@ -282,7 +282,8 @@ class NodeState:
     unreplicated: dict[str, Backoff] = Factory(dict[str, Backoff])
     """Sleeping databases of which this node is a member without data → when it next says so."""
     uploads: dict[str, UploadRound] = Factory(dict[str, UploadRound])
-    """By incarnation."""
+    receipts: dict[str, UploadReceipt] = Factory(dict[str, UploadReceipt])
+    """Both by incarnation. The receipts are durable."""
     evict_at: dict[str, int] = Factory(dict[str, int])
     """Incarnation → when it has been unused for ``evict_after``. The earliest comes first."""
     evicting: set[str] = Factory(set[str])

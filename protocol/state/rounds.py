@@ -147,10 +147,20 @@ class Backoff:
 
 @define
 class UploadRound:
-    """A position that the bucket is not known to have (F433). ``through`` is durable."""
+    """The comparison of one replica's log with the bucket (F433)."""
 
     through: Position
+    """This node's history reaches it, so it is committed."""
+    end: Position | None = None
+    """The log has no later write. None: it has not been read since rqlited started or stopped."""
+    request: int = 0
+    """Identifies the reading that is under way, or 0."""
+    due: bool = False
+    """It has waited for the members before it, so the upload follows that reading at once."""
     running: bool = False
+    """An upload is under way."""
+    unsettled: bool = False
+    """The bucket has ``through``, and does not reach ``end``."""
     backoff: int = 0
     """The pause after the last failure (µs), or 0."""
 

@@ -128,7 +128,7 @@ TAGS: Final[dict[int, type]] = {
     78: rows.Identity,
     80: rows.PreparedDrop,
     105: rows.Accepted,
-    120: rows.UploadDue,
+    126: rows.UploadReceipt,
     83: records.ApiKey,
     90: records.AppLimit,
     91: records.Record,

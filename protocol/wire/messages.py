@@ -790,7 +790,7 @@ class SleepReport:
 
 @frozen
 class HistoryUploaded:
-    """Direct, to each member: the bucket can restore this position, so nobody need upload it."""
+    """Direct, to each member: the bucket has all writes up to here, so nobody need upload them."""
 
     incarnation: str
     through: Position

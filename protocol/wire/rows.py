@@ -140,11 +140,14 @@ class Known:
 
 
 @frozen
-class UploadDue:
-    """The bucket may not be able to restore this position of a replica's history yet (F433)."""
+class UploadReceipt:
+    """What ``bucket`` is known to have of a replica: all writes up to ``through``, and if
+    ``complete``, every write of its log. That is withdrawn before rqlited starts (F433)."""
 
     incarnation: str
+    bucket: str
     through: Position
+    complete: bool
 
 
 @frozen

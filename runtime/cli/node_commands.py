@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from typing import Final
+from typing import Any, Final
 
 import click
 
@@ -42,12 +42,7 @@ def status(admin: Admin) -> None:
         ("nodes", f"{live} of {len(answer['peers'])} are up"),
         ("databases", f"{answer['databases']} known, {answer['replicas']} here"),
         ("awake here", f"{answer['awake']} of at most {answer['max_databases']}"),
-        (
-            "backup",
-            "{url}, {lag_seconds:.0f} s behind".format(**answer["bucket"])
-            if answer["bucket"]
-            else "(history.url is not set)",
-        ),
+        ("backup", _backup(answer["bucket"]) if answer["bucket"] else "(history.url is not set)"),
         ("broadcast", _counted(answer["sent"]["broadcast"])),
         ("sent directly", _counted(answer["sent"]["direct"])),
     ):
@@ -213,6 +208,12 @@ def restart(admin: Admin) -> None:
         f"{answer['workers']} of {answer['workers']} workers are new; those before "
         "them end what they have begun",
     )
+
+
+def _backup(bucket: dict[str, Any]) -> str:
+    if bucket["lag_seconds"] is None:
+        return "{url}, lag unknown: {lag_unknown}".format(**bucket)
+    return "{url}, {lag_seconds:.0f} s behind".format(**bucket)
 
 
 def _counted(types: dict[str, int]) -> str:

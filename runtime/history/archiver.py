@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import shutil
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from typing import Final, TypeVar
@@ -20,12 +20,14 @@ import structlog
 import trio
 
 from protocol.state.node import NodeState
+from protocol.state.replica import Replica
 from protocol.wire.records import Generation, LogEnd, Origin, Position
 from runtime.history import commands
 from runtime.history.directory import History, last_entry, log_writes
 from runtime.history.errors import Damaged, Gap, HistoryError
 from runtime.history.locks import Locks
 from runtime.history.segment import HISTORY_ID, Segment, Write
+from runtime.history.timeline import Step
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.reserve import DiskReserve
 from runtime.rqlited import boltdb, raft_log
@@ -198,6 +200,53 @@ class Archiver:
             await self._checkpoint(files, generation)
         return new
 
+    async def archive_committed(
+        self, internal: str, incarnation: str, generation: int, through: int, checkpoint: bool
+    ) -> tuple[int, int]:
+        """Archive up to ``through``, or further if the files show that more is committed. Returns
+        that index, and one after which the log has no write."""
+        files = self._files(internal, incarnation, generation)
+        timeline = await self.thread(self.history(incarnation).timeline)
+        through = max(through, timeline.archived(generation), snapshot_index(files) if files else 0)
+        await self.archive(internal, incarnation, generation, through, checkpoint)
+        if files is None or not files.raft_log_bytes:
+            return through, through
+        if (last_write := await self.thread(_last_write, files, through)) is None:
+            raise HistoryError(f"the Raft log of {files.name} cannot be read")
+        return through, last_write
+
+    async def first_write_time(self, replica: Replica, after: Position) -> float | None:
+        """When the first change after a position was made, in Unix seconds: a write in the history
+        or the log, committed or not, or the beginning of a generation. None: there is none."""
+        history, generation = self.history(replica.incarnation), replica.record.generation.number
+
+        def find() -> int | None:
+            timeline = history.timeline()
+            for segment in timeline.published():
+                if segment.history != history.id or segment.position <= after:
+                    continue
+                first = after.index if segment.generation == after.generation else 0
+                if segment.kind in ("writes", "tail"):
+                    for write in history.writes(Step(segment, first, segment.through)):
+                        return write.time
+                elif segment.kind == "link" or (
+                    segment.kind == "checkpoint"
+                    and not timeline.covers(segment.generation, first, segment.through)
+                ):
+                    return segment.time
+            files = self._files(replica.internal, replica.incarnation, generation)
+            if files is None or not files.raft_log_bytes or after.generation > generation:
+                return None
+            known = after.index if after.generation == generation else 0
+            entry = next(_write_entries(files, max(known, timeline.archived(generation))), None)
+            return None if entry is None else entry.time()
+
+        try:
+            found = await self.thread(find)
+        except boltdb.Unreadable as error:
+            raise HistoryError(str(error)) from None
+        return None if found is None else found / 1e9
+
     async def _checkpoint(self, files: ReplicaFiles, generation: int) -> None:
         if self._reserve.spare() < files.file_bytes:
             return  # the room is for writes
@@ -355,11 +404,15 @@ def _checkpoint_due(history: History, position: Position) -> bool:
     )
 
 
+def _write_entries(files: ReplicaFiles, after: int) -> Iterator[boltdb.Entry]:
+    """The log's writes after an index, committed or not."""
+    for entry in boltdb.between(files.raft_log, after + 1, 1 << 62):
+        if (command := entry.command()) is not None and commands.is_write(command):
+            yield entry
+
+
 def _last_write(files: ReplicaFiles, after: int) -> int | None:
     try:
-        for entry in boltdb.between(files.raft_log, after + 1, 1 << 62):
-            if (command := entry.command()) is not None and commands.is_write(command):
-                after = entry.index
+        return max((entry.index for entry in _write_entries(files, after)), default=after)
     except (OSError, boltdb.Unreadable):
         return None
-    return after

@@ -6,6 +6,7 @@ applications, and the metrics name none of them.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping
 from itertools import accumulate
 from typing import Any, Final
@@ -45,8 +46,8 @@ GAUGES: Final = {
     "rqlited_resident_memory_bytes": "Memory of all rqlited processes of this node.",
     "certificate_expiry_timestamp_seconds": "When the certificate for clients ends.",
     "backup_missing": "1 while this node has no bucket, and no operator has waived the backup.",
-    "bucket_lag_seconds": "The age of the oldest write that this node has yet to upload.",
-    "bucket_faults": "Failed restore tests and unreadable objects that are not repaired yet.",
+    "bucket_lag_seconds": "The age of the oldest write that the bucket may lack. NaN: unknown.",
+    "bucket_faults": "Failed restore tests, gaps and unreadable objects that remain.",
 }
 COUNTERS: Final = {
     "request_bytes": "Bodies of the requests of clients.",
@@ -76,7 +77,9 @@ class _Figures(Collector):
         self._figures = figures
 
     def collect(self) -> Iterator[Metric]:
-        figures = self._figures
+        figures = dict(self._figures)
+        if figures["bucket_requests"] is not None and figures["bucket_lag_seconds"] is None:
+            figures["bucket_lag_seconds"] = math.nan  # JSON has no NaN
         about = {"version": __version__, "node": figures["name"]}
         yield InfoMetricFamily("torpor_node", "The name and the version of this node.", about)
         for family, table in ((GaugeMetricFamily, GAUGES), (CounterMetricFamily, COUNTERS)):

@@ -51,7 +51,7 @@ from runtime.history.bucket.catalog import Profile
 from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.service import DIRECTORY as BUCKET
-from runtime.history.bucket.service import Bucket, Schedule
+from runtime.history.bucket.service import Bucket, Schedule, place
 from runtime.history.segment import Segment
 from runtime.history.service import Histories
 from runtime.join.server import JoinServer, Welcome
@@ -232,7 +232,7 @@ def engine_config(means: Prerequisites) -> Config:
         stop_timeout=round(settings.rqlite.stop_timeout * 1e6),
         leader_lease=round(Timers(settings.rqlite.heartbeat_timeout).lease * 1e6),
         wake_deadline=round(wake * 1e6),
-        bucket=bool(settings.history.url),
+        bucket=settings.history.url and place(settings.history.url, means.cluster),
         evict_after=round(settings.history.evict_after * 1e6),
         room_deadline=round(max(query - wake, query / 2) * 1e6),
     )
@@ -447,7 +447,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
             engine.state,
             histories,
             data_dir / BUCKET,
-            leading=partial(_leading, engine, supervisor),
+            applying=partial(_applying, engine, supervisor),
             live=monitor.live,
             spare=reserve.spare,
             profile=lambda: Profile(rotation.credentials, inherited, started),
@@ -587,14 +587,14 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     )
 
 
-def _leading(engine: Node, supervisor: Supervisor) -> dict[str, int]:
-    """The generation of each database whose Raft leader runs here, by incarnation."""
+def _applying(engine: Node, supervisor: Supervisor) -> dict[str, int]:
+    """The generation of each database whose rqlited follows or leads here, by incarnation."""
     replicas = engine.state.replicas
     return {
         key: replicas[key].record.generation.number
         for run in supervisor.running()
-        if run.ready and run.leader == run.spec.node_id
-        if (key := run.spec.incarnation) in replicas
+        if run.ready and (key := run.spec.incarnation) in replicas
+        if replicas[key].membership.lost in ("", "unhealthy")
     }
 
 

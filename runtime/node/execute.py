@@ -492,13 +492,18 @@ class Executor:
     # History.
 
     async def _archive(self, action: effects.Archive) -> None:
-        who, error = (action.internal, action.incarnation, action.generation), ""
+        who = (action.internal, action.incarnation, action.generation)
+        through, last_write, error = action.through, 0, ""
         try:
-            await self._histories.archive(*who, action.through, action.checkpoint)
+            if action.request:
+                archive = self._histories.archiver.archive_committed
+                through, last_write = await archive(*who, through, action.checkpoint)
+            else:
+                await self._histories.archive(*who, through, action.checkpoint)
         except (HistoryError, OSError) as failure:
             error = str(failure)
-        position = Position(action.generation, action.through)
-        self._report(inputs.Archived(0, action.incarnation, position, error))
+        outcome = Position(action.generation, through), error, action.request, last_write
+        self._report(inputs.Archived(0, action.incarnation, *outcome))
 
     async def _fetch(self, action: effects.Fetch) -> None:
         error = ""
@@ -528,12 +533,14 @@ class Executor:
 
     async def _upload(self, action: effects.Upload) -> None:
         assert self._bucket is not None, "only with Config.bucket"
-        verified, error = False, ""
+        reached, error = None, ""
         try:
-            verified = await self._bucket.upload(action.incarnation, action.through, action.verify)
+            reached = await self._bucket.upload(action)
         except (HistoryError, OSError) as failure:
             error = str(failure)
-        self._report(inputs.Uploaded(0, action.incarnation, action.through, verified, error))
+        verified = action.verify and reached is not None
+        outcome = action.through, verified, error, reached
+        self._report(inputs.Uploaded(0, action.incarnation, *outcome))
 
     async def _evict(self, action: effects.Evict) -> None:
         assert self._bucket is not None, "only with Config.bucket"

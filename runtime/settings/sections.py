@@ -537,7 +537,8 @@ class HistorySettings:
     test_every: float = setting(
         duration(1.0, 365 * 86400.0, zero="never"),
         8 * 3600.0,
-        "How often a node restores a random database from the bucket, to see that it can.",
+        "How often a node checks that the bucket has every database, and restores a random one "
+        "from it. The first of these also happens at each start.",
     )
     evict_after: float = setting(
         duration(1.0, 3650 * 86400.0, zero="never"),

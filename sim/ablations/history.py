@@ -14,12 +14,12 @@ from unittest.mock import patch
 from protocol import limits
 from protocol.create import coordinator as creation
 from protocol.effects import Upload
-from protocol.history import archive, eviction
+from protocol.history import archive, eviction, tail
 from protocol.inputs import Uploaded
 from protocol.state.replica import Replica
 from protocol.wire.records import LogEnd, Position
 from sim.ablations.ablation import Ablation
-from sim.ablations.switches import always, nothing, replaced
+from sim.ablations.switches import always, never, nothing, replaced
 from sim.rqlite import disk, history
 from sim.rqlite.history import History, Tail
 
@@ -37,8 +37,10 @@ def without_reading_back() -> Generator[None]:
     def believed(_replica: Replica, uploaded: Uploaded) -> bool:
         return not uploaded.error
 
-    def unverified(internal: str, incarnation: str, through: Position, _verify: bool) -> Upload:
-        return Upload(internal, incarnation, through)
+    def unverified(
+        internal: str, incarnation: str, through: Position, _verify: bool, listed: bool
+    ) -> Upload:
+        return Upload(internal, incarnation, through, False, listed)
 
     with (
         patch.object(eviction, "_read_back", believed),
@@ -92,15 +94,27 @@ HISTORY: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "F433",
-        "a sleep archives and uploads nothing",
-        replaced(archive, "on_stopped", nothing),
+        "a replica is not compared with the bucket when it stops",
+        replaced(archive, "on_process_ended", nothing),
+        "upload_once",
+    ),
+    Ablation(
+        "F433",
+        "a restart compares nothing with the bucket",
+        replaced(archive, "resume", nothing),
         "bucket_down",
     ),
     Ablation(
         "F433",
-        "a restart forgets the uploads that are due",
-        replaced(archive, "resume", nothing),
-        "bucket_down",
+        "a receipt outlives the start of rqlited",
+        replaced(archive, "on_process_started", nothing),
+        "bucket_after_lone_crash",
+    ),
+    Ablation(
+        "F433",
+        "the end of a log is never settled by a wake",
+        replaced(tail, "_can_wake", never),
+        "bucket_after_power_cut",
     ),
     Ablation(
         "F433",

@@ -65,13 +65,7 @@ def check_forked(machine: Site, internal: str, origin: Origin) -> None:
 
 def check_rest(world: World, cluster: list[Machine]) -> None:
     """At the end of a run: no archive contradicts a ledger, no log is cut beyond its archive, and
-    every committed write can be restored; those of a sealed sleeper also from the bucket alone."""
-    records = {
-        incarnation: record
-        for machine in cluster
-        if machine.node is not None and machine.node.alive
-        for incarnation, record in machine.node.engine.state.records.items()
-    }
+    every committed write can be restored."""
     # A single replica that is rolled back uses its indexes again.
     reused = any(machine.disk.rolled_back for machine in cluster)
     for machine in () if reused else cluster:
@@ -80,9 +74,50 @@ def check_rest(world: World, cluster: list[Machine]) -> None:
         _check_cuts(machine)
     for incarnation, history in () if reused else world.bucket.histories.items():
         _check_contents(world, "the bucket", incarnation, history)
-    for record in records.values():
-        if record.phase != "quarantined" and not any(one.lost_data for one in cluster):
-            _check_restorable(world, cluster, record)
+    for record in _promised(cluster):
+        _check_restorable(world, cluster, record)
+
+
+def bucket_lacks(world: World) -> str:
+    """Names a database that the bucket alone cannot restore with all committed writes, or is empty.
+
+    The journal is not modelled. It counts as having sent what a ready rqlited has applied, if the
+    database never sleeps and so never uploads its log."""
+    for cluster in world.clusters.values():
+        for record in _promised(cluster):
+            generation, stored = record.generation, world.bucket.history(record.incarnation).copy()
+            ledger = world.groups.ledgers.get((record.incarnation, generation.number), {})
+            if generation.evicted and not ledger:
+                continue  # :func:`check_evicted` has checked its origin
+            for machine in cluster:
+                rqlited = machine.running(record.creation.internal)
+                if (
+                    rqlited
+                    and rqlited.replayed
+                    and not machine.settings.config.sleeps_after(record)
+                ):
+                    stored.merge(machine.disk.history(record.incarnation))
+                    directory = rqlited.directory
+                    log = stored.log(directory.generation)
+                    log.add(directory.cut, rqlited.applied, directory.writes(0))
+            newest = Position(generation.number, max(ledger, default=generation.index))
+            try:
+                _restored(stored, record, newest, "not the bucket")
+            except Violation as violation:
+                return violation.what
+    return ""
+
+
+def _promised(cluster: list[Machine]) -> list[Record]:
+    """The databases whose committed writes must all be restorable."""
+    records = {
+        incarnation: record
+        for machine in cluster
+        if machine.node is not None and machine.node.alive
+        for incarnation, record in machine.node.engine.state.records.items()
+    }
+    intact = not any(machine.lost_data for machine in cluster)
+    return [record for record in records.values() if intact and record.phase != "quarantined"]
 
 
 def _check_contents(world: World, place: str, incarnation: str, history: History) -> None:
@@ -124,9 +159,6 @@ def _check_restorable(world: World, cluster: list[Machine], record: Record) -> N
         written = tuple(row for index in sorted(ledger) for row in ledger[index])
         if rows != _restored(places, record, generation.start, "no node") + written:
             raise Violation("H3", f"{record.creation.internal} at {newest} has other rows: {rows}")
-        due = record.seal is not None or not ledger
-        if cluster[0].settings.config.bucket and due and not generation.evicted:
-            _restored(world.bucket.history(incarnation), record, newest, "not the bucket")
 
 
 def _restored(history: History, record: Record, position: Position, who: str) -> Rows:

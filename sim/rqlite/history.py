@@ -111,6 +111,15 @@ class History:
             return False
         return True
 
+    def head(self) -> Position | None:
+        """The newest position that can be restored."""
+        ends = [
+            Position(number, log.reach(index))
+            for number, log in self.logs.items()
+            for index in log.checkpoints
+        ]
+        return max(ends, default=None)
+
     def origin_rows(self, origin: Origin) -> Rows | None:
         """The rows of an origin that was fetched, or with which a generation here begins."""
         if origin in self.origins:

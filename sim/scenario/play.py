@@ -131,7 +131,7 @@ def settings(machines: Machines, name: str, rng: Random | None = None) -> Settin
         rebalance_after=machines.rebalance_after,
         maintenance=machines.maintenance,
         wake_behind=machines.wake_behind,
-        bucket=machines.bucket,
+        bucket="bucket" if machines.bucket else "",
         evict_after=machines.evict_after,
         starts=STARTS_PER_CORE * (machines.cores or 2),
     )
@@ -209,6 +209,8 @@ def play(
             _heal(world, scenario, faults)
             nothing_left = quiescence.quiet(world)
             world.on_decision = quiet.check_decision if nothing_left else None
+            if scenario.machines.bucket:
+                _check_bucket(world, scenario.machines)
             _check_liveness(world, checks, scenario)
             rollbacks.check(world, checks.quorums)
             upgrades.check(world)
@@ -357,6 +359,17 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
                 )
 
 
+def _check_bucket(world: World, machines: Machines) -> None:
+    """Check that the bucket gets every committed write. This comes before the last reads, because
+    it must not depend on a query."""
+    rest = RECOVERY + 6 * machines.hibernation_timeout
+    deadline = world.schedule.now + 3 * UPLOAD_BACKOFF_MAX + rest
+    while (lacks := histories.bucket_lacks(world)) and world.schedule.now < deadline:
+        _run(world, world.schedule.now + SCAN_EVERY)
+    if lacks:
+        raise Violation("restorable", lacks)
+
+
 def _await_uploads(world: World, machines: Machines) -> None:
     """Check that all uploads and evictions come to an end."""
     bound = 2 * UPLOAD_BACKOFF_MAX + 3 * machines.evict_after
@@ -365,6 +378,8 @@ def _await_uploads(world: World, machines: Machines) -> None:
     intact = not any(one.lost_data for one in world.machines.values())
     if intact and not quiescence.uploaded(world):
         raise Violation("liveness", "the bucket responds, and uploads or evictions do not end")
+    if lacks := histories.bucket_lacks(world):
+        raise Violation("restorable", lacks)
 
 
 def _check_eligible(world: World) -> None:

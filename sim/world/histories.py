@@ -128,16 +128,29 @@ class Histories:
         self._later(timings.ARCHIVE, self._archive, action)
 
     def _archive(self, action: effects.Archive) -> None:
-        disk, position = self._disk, Position(action.generation, action.through)
-        directory, error = disk.directory(action.incarnation), FULL if disk.full else ""
+        disk, incarnation, through = self._disk, action.incarnation, action.through
+        directory, error, last_write = disk.directory(incarnation), FULL if disk.full else "", 0
         if not error:
+            if action.request:
+                self._link(incarnation)
             if directory is not None and directory.generation == action.generation:
-                disk.archive(directory, action.through, action.checkpoint)
+                if action.request:
+                    log = disk.history(incarnation).log(action.generation)
+                    through = max(through, directory.snapshot_index, log.reach(directory.cut))
+                    last_write = max(directory.writes(through), default=0)
+                disk.archive(directory, through, action.checkpoint)
                 if directory.received:
-                    self._fill_gap(action.incarnation)
-            if not disk.history(action.incarnation).holds(position):
-                error = f"history lacks {position}"
-        self._node.feed(inputs.Archived, action.incarnation, position, error)
+                    self._fill_gap(incarnation)
+            if not disk.history(incarnation).holds(Position(action.generation, through)):
+                error = f"history lacks {Position(action.generation, through)}"
+        position = Position(action.generation, through)
+        self._node.feed(inputs.Archived, incarnation, position, error, action.request, last_write)
+
+    def _link(self, incarnation: str) -> None:
+        """A member that has joined an empty database, or not started it yet, lacks its link."""
+        record = self._node.engine.state.records.get(incarnation)
+        if record is not None and not record.generation.origin.history:
+            self._disk.history(incarnation).begin(record.generation)
 
     def _fill_gap(self, incarnation: str) -> None:
         """This member was sent a snapshot instead of entries. Others have archived them (H2)."""
@@ -161,18 +174,20 @@ class Histories:
 
     def _upload(self, action: effects.Upload) -> None:
         own, verify = self._disk.history(action.incarnation), action.verify
+        error, reached = "", None
         if verify and not any(log.checkpoints for log in own.logs.values()):
-            error, verify = "", False
-        else:
-            error = self._put(action, own)
-        verified = verify and not error
-        self._node.feed(inputs.Uploaded, action.incarnation, action.through, verified, error)
+            verify = False
+        elif not (error := self._put(action, own)):
+            head = self._bucket.history(action.incarnation).head() if action.listed else None
+            reached = max(action.through, head or action.through)
+        outcome = action.through, verify and not error, error, reached
+        self._node.feed(inputs.Uploaded, action.incarnation, *outcome)
 
     def _put(self, action: effects.Upload, own: History) -> str:
         """Returns the error. Without ``verify``, an acknowledged put is believed."""
         bucket = self._bucket
         stored = bucket.history(action.incarnation)
-        if stored.covers(own) and not action.verify:
+        if stored.covers(own) and not (action.verify or action.listed):
             stored.merge(own)  # ranges without writes, which need no object
         else:
             bucket.requests += 1

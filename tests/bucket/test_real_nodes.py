@@ -21,10 +21,12 @@ import pytest
 import trio
 import zstandard
 from attrs import Factory, define
+from msgspec.structs import replace
 
 from protocol.wire.records import Origin
 from runtime.gateway.callers.key_ring import new_key
 from runtime.history.bucket import backup, objects
+from runtime.history.bucket.catalog import Catalog
 from runtime.history.bucket.encryption import BucketError, Secret
 from runtime.history.bucket.prefix import Prefix
 from runtime.history.directory import History
@@ -366,7 +368,7 @@ async def test_F418_a_bucket_that_is_down_stops_no_write_and_an_idle_database_co
         async def quiet() -> bool:
             before = await about(node)
             await trio.sleep(1)
-            return before == await about(node) and not before["lag_seconds"]
+            return before == await about(node) and before["lag_seconds"] == 0
 
         await eventually(quiet)
         assert not await problems(node, "bucket-behind")
@@ -409,7 +411,7 @@ async def test_F418_a_bucket_that_hangs_delays_neither_a_write_nor_a_wake_nor_th
                 await fill(node, "users", 3)
 
                 async def behind() -> bool:
-                    return (await about(node))["lag_seconds"] > 0.5
+                    return ((await about(node))["lag_seconds"] or 0) > 0.5
 
                 await eventually(behind)
                 await node.stop()
@@ -418,6 +420,60 @@ async def test_F418_a_bucket_that_hangs_delays_neither_a_write_nor_a_wake_nor_th
         finally:
             server.process.send_signal(signal.SIGCONT)
         await until_backed_up(tmp_path, s3, users=[1, 2, 3])
+
+
+async def test_the_bucket_gets_every_write_and_drop_after_an_outage_a_crash_and_a_hung_node(
+    tmp_path: Path, directory: str
+) -> None:
+    """Each fault has a database of its own, which no client uses afterwards."""
+    bucket, away = trio.Path(directory), trio.Path(tmp_path / "away")
+    async with cluster(tmp_path, history=settings(tmp_path, directory)) as nodes:
+        first = nodes[0]
+
+        async def start_all() -> None:
+            async with trio.open_nursery() as nursery:
+                for node in nodes:
+                    nursery.start_soon(node.start)
+
+        async def has_no_lag() -> bool:
+            return all([(await about(node))["lag_seconds"] == 0 for node in nodes])
+
+        for name in ("outage", "dropped"):
+            await fill(first, name, 1)
+        await until_backed_up(tmp_path, directory, outage=[1], dropped=[1])
+        await bucket.rename(away)
+        await fill(first, "outage", 2, 3)
+        await node_rpc(first, "drop", app=APP, name="dropped")  # only the journal names it
+        async with trio.open_nursery() as nursery:
+            for node in nodes:
+                nursery.start_soon(node.stop)
+        await start_all()
+        await eventually(lambda: problems(first, "bucket-behind"))
+        assert "It is unknown whether" in (await problems(first, "bucket-behind"))[0]
+        assert [(await about(node))["lag_seconds"] for node in nodes] == [None] * 3
+        assert "lag unknown" in (await torpor(first, "status"))[1]
+        await away.rename(bucket)
+        await until_backed_up(tmp_path, directory, outage=[1, 2, 3])
+
+        await fill(first, "crash", 1)
+        await bucket.rename(away)  # or the journal would mostly win the race against SIGKILL
+        await fill(first, "crash", 2, 3)
+        await die(*nodes)
+        await away.rename(bucket)
+        await start_all()
+        await eventually(has_no_lag)
+        assert restorable(tmp_path, directory) == {"outage": [1, 2, 3], "crash": [1, 2, 3]}
+
+        await fill(first, "hung", 1)
+        leader = await until_leader(nodes, "hung")
+        other = next(node for node in nodes if node is not leader)
+        os.kill(leader.pid, signal.SIGSTOP)
+        try:
+            await fill(other, "hung", 2, 3)
+            rows = {name: [1, 2, 3] for name in ("outage", "crash", "hung")}
+            await until_backed_up(tmp_path, directory, **rows)
+        finally:
+            os.kill(leader.pid, signal.SIGCONT)
 
 
 def contents(prefix: Prefix) -> bytes:
@@ -461,6 +517,11 @@ async def test_F421_a_node_finds_and_repairs_damage_and_F425_erases_a_tenant(
             assert restorable(tmp_path, directory) == {"users": [1, 2]}
             assert (await about(node))["faults"] == 0
 
+        # Nothing but the catalog names a database, so only a comparison can put that back.
+        for folder in ("catalog", "journal"):
+            shutil.rmtree(Path(directory, prefix.objects.cluster, folder))
+        await until_backed_up(tmp_path, directory, users=[1, 2])
+
         await fill(node, "tenant", "a secret")
         await sleep([node], "tenant")
         await fill(node, "tenant", "b secret")
@@ -474,6 +535,21 @@ async def test_F421_a_node_finds_and_repairs_damage_and_F425_erases_a_tenant(
         journal = [one for _, entry in prefix.batches(prefix.journal()) for one in entry.ranges]
         assert {one.history for one in journal} <= {users}
         assert restorable(tmp_path, directory) == {"users": [1, 2, 3]}
+
+        # No member has this database, so nobody can repair its backup.
+        ((known, _),) = backup.survey(prefix, tmp_path / "spool", lambda _: None).databases
+        prefix.update(Catalog({"f" * 16 + "-1-00000000": replace(known, name="orphan")}))
+        (loss,) = [
+            loss
+            for loss in backup.survey(prefix, tmp_path / "spool", lambda _: None).losses
+            if "orphan" in loss
+        ]
+
+        async def is_reported() -> bool:
+            return any(loss in text for text in await problems(node, "backup-incomplete"))
+
+        await eventually(is_reported)
+        assert (await about(node))["faults"]
 
 
 async def test_H7_H8_the_bucket_keeps_only_the_window_and_an_evicted_database_comes_back(

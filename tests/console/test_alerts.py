@@ -33,6 +33,7 @@ STORIES: dict[str, tuple[int, dict[str, Any], dict[str, Any]]] = {
     "WokenOften": (2, {"torpor_database_hourly_wakes_max": "19+1"}, {"torpor_database_hourly_wakes_max": 20}),
     "NoBackup": (10, {"torpor_backup_missing": 1}, {"torpor_backup_missing": 0}),
     "BucketBehind": (6, {"torpor_bucket_lag_seconds": "0+60"}, {"torpor_bucket_lag_seconds": 1}),
+    "BucketLagUnknown": (5, {"torpor_bucket_lag_seconds": "NaN"}, {"torpor_bucket_lag_seconds": 0}),
     "BucketDamaged": (15, {"torpor_bucket_faults": 1}, {"torpor_bucket_faults": 0}),
 }  # fmt: skip
 """Alert → the minute in which it fires, for which values, and what has to differ so that it never
@@ -44,13 +45,19 @@ def labelled(series: str) -> str:
     return f'{name}{{job="torpor", instance="a"{comma}{labels}}}'
 
 
+def repeated(value: object) -> str:
+    """The samples of 20 minutes. promtool has no short form for NaN."""
+    return " ".join(["NaN"] * 21) if value == "NaN" else f"{value}x20"
+
+
 def story(alert: str, series: dict[str, Any], firing: dict[int, int]) -> dict[str, Any]:
     """``firing``: minute → how many such alerts fire then."""
     count = f'count(ALERTS{{alertname="Torpor{alert}", alertstate="firing"}}) or vector(0)'
     return {
         "interval": "1m",
         "input_series": [
-            {"series": labelled(name), "values": f"{values}x20"} for name, values in series.items()
+            {"series": labelled(name), "values": repeated(values)}
+            for name, values in series.items()
         ],
         "promql_expr_test": [
             {"expr": count, "eval_time": f"{at}m", "exp_samples": [{"labels": "{}", "value": many}]}

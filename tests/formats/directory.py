@@ -83,7 +83,7 @@ def _pack(place: Path, key: str, into: Path) -> None:
 async def _settled(node: SpawnedNode) -> bool:
     (asleep,) = await node_rpc(node, "inspect", app=APP, name="asleep")
     bucket = (await node_rpc(node, "status"))["bucket"]
-    return asleep["seal"] is not None and not bucket["lag_seconds"]
+    return asleep["seal"] is not None and bucket["lag_seconds"] == 0
 
 
 def statements(path: Path) -> list[list[object]]:

@@ -1,7 +1,7 @@
 """The bucket: an encrypted copy of all histories and of the directory, outside the cluster.
 
     CLUSTER/db/INCARNATION/SEGMENT~RANDOM   the files of ``history/INCARNATION/``
-    CLUSTER/journal/TIME~RANDOM             the newest writes of all databases that one node leads
+    CLUSTER/journal/TIME~RANDOM             the newest writes of all databases that run on one node
     CLUSTER/catalog/TIME~RANDOM             names, generations, settings, keys, limits and drops
     CLUSTER/restored/CLUSTER~RANDOM         names the cluster from which this one was restored
 

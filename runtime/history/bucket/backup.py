@@ -126,9 +126,12 @@ def _missing(serials: list[Serial], compacted: dict[str, int]) -> list[str]:
     ]
 
 
-def survey(prefix: Prefix, scratch: Path, advance: Callable[[int], object]) -> Survey:
+def survey(
+    prefix: Prefix, scratch: Path, advance: Callable[[int], object], *, parallel: bool = True
+) -> Survey:
     """Find the newest position of each database. ``advance(1)`` is called for each. ``scratch`` is
-    a directory to use. Raises :class:`BucketError` and OSError."""
+    a directory to use. With ``parallel`` it starts threads, for which the process's exit waits.
+    Raises :class:`BucketError` and OSError."""
     from concurrent.futures import ThreadPoolExecutor
 
     if not prefix.catalog()[1] and not prefix.unreadable:  # a wrong secret ends it here
@@ -151,7 +154,7 @@ def survey(prefix: Prefix, scratch: Path, advance: Callable[[int], object]) -> S
         other = catalog.databases[key]
         found.losses.append(f"{other.app}/{other.name} existed twice, and {key} is left out")
     with ThreadPoolExecutor(_LISTERS) as pool:
-        listings = pool.map(prefix.listing, named)
+        listings = (pool.map if parallel else map)(prefix.listing, named)
         for (key, database), listed in zip(named.items(), listings, strict=True):
             # A link is followed, never a number: after a recovery, the journal may also have
             # writes of the lost majority that are no part of the present (F419).

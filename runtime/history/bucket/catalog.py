@@ -153,12 +153,20 @@ class Changes:
         self.profile: Callable[[], Profile] | None = None
         self._records: dict[str, Record] = {}
         self._digest: tuple[dict[int, int], dict[int, int]] | None = None
+        self._lost = Catalog()
 
     def learn(self, stored: Catalog) -> None:
         """The bucket has this too. It may name a database that was dropped before this node's
         start."""
         if self.known.merge(stored):
             self._digest = None
+
+    def compare(self, stored: Catalog) -> None:
+        """This is all that the bucket has. Whatever it lacks is sent, even a second time."""
+        self._lost = stored.copy().merge(self.known)
+        self._lost.compacted = {}  # a wrong claim would hide a missing object of the journal
+        self.known.merge(stored)
+        self._digest = None
 
     def take(self, now: float) -> Catalog:
         """What has changed since the last call. ``now``: Unix seconds."""
@@ -183,4 +191,9 @@ class Changes:
         self._records = dict(state.records)
         absent = self.known.databases.keys() - state.records.keys()
         dropped = {key: now for key in absent if directory.dropped(state, key)}
-        return self.known.merge(Catalog(databases, dropped, state.keys, state.quotas))
+        changes = self.known.merge(Catalog(databases, dropped, state.keys, state.quotas))
+        lost, self._lost = self._lost, Catalog()
+        for key in lost.databases.keys() & self.known.dropped.keys():
+            del lost.databases[key]  # it may have been erased since
+        changes.merge(lost)
+        return changes

@@ -1,8 +1,11 @@
-"""Sends the newest writes of all databases that this node leads, and the changes of the directory.
+"""Sends the newest writes of all databases that run on this node, and the directory's changes.
 
 That is one object every ``history.lag``, and none if nothing is new: a request for each database
 would cost 13 dollars a month each at AWS. The Raft logs are only read, so a bucket that is down or
 slow delays no write, and takes no more memory than one object.
+
+Every member sends what it has applied, whether it leads or not. So no node has to notice that
+another one hangs, or cannot reach the bucket. The copies are equal (H1); a compaction keeps one.
 """
 
 from __future__ import annotations
@@ -10,7 +13,7 @@ from __future__ import annotations
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 import structlog
 import trio
@@ -34,12 +37,22 @@ log = structlog.stdlib.get_logger("bucket")
 
 @define
 class _Cursor:
-    """How far this leader has got in a database's log."""
+    """How far this node has got in a database's log."""
 
     generation: int
+    after: int
+    """Where it began: the end of this node's segments."""
     sent: int
     read: int
     """``(sent, read]`` has no write."""
+
+
+class Span(NamedTuple):
+    """The bucket's journal has all writes of ``(after, read]``. Its ranges end at ``sent``."""
+
+    after: Position
+    sent: Position
+    read: Position
 
 
 @define
@@ -54,7 +67,7 @@ class Journal:
     """Runs in the node's event loop.
 
     Args:
-        leading: The generation of each database that this node leads now, by incarnation.
+        applying: The generation of each database whose log this node applies, by incarnation.
         upload: Has the segments uploaded that a position needs. It does not wait.
         attempt: Runs a blocking call to the bucket, and reports its failure to the operator.
     """
@@ -64,29 +77,26 @@ class Journal:
         state: NodeState,
         histories: Histories,
         prefix: Prefix,
-        leading: Callable[[], Mapping[str, int]],
+        applying: Callable[[], Mapping[str, int]],
         upload: Callable[[str, Position], None],
         attempt: Callable[[Callable[[], None]], Awaitable[bool]],
     ) -> None:
         self._state, self._histories, self._prefix = state, histories, prefix
-        self._leading, self._upload, self._attempt = leading, upload, attempt
+        self._applying, self._upload, self._attempt = applying, upload, attempt
         self.changes = Changes(state, Catalog())
         self.lock = trio.Lock()
         """Held while writes are on their way to the bucket."""
         self.sent = 0
         """Objects so far."""
+        self.spans: dict[str, Span] = {}
+        """By incarnation. The reader deletes those that it needs no more."""
+        self.waiting_since = 0.0
+        """When it collected what it has not sent yet, in Unix seconds, or 0."""
         self._cursors: dict[str, _Cursor] = {}
         self._behind: dict[str, _Behind] = {}
         self._entry = Entry()
-        self._since = 0.0
         self._number = 0
         """That of the last object."""
-
-    @property
-    def behind_since(self) -> float:
-        """Unix seconds of the oldest write or change that it has seen and not sent, or 0."""
-        times = (self._since, *(one.since for one in self._behind.values()))
-        return min(filter(None, times), default=0.0)
 
     @property
     def errors(self) -> list[str]:
@@ -106,19 +116,30 @@ class Journal:
     async def flush(self) -> bool:
         """Send what is new, or what has failed before. Returns whether that has succeeded."""
         async with self.lock:
-            if not self._since:
+            if not self.waiting_since:
                 await self._collect()
-            if not self._since:
-                return True
-            node = self._state.config.peer[-8:]
-            if not self._entry.serials:
-                number = max(time.time_ns(), self._number + 1)
-                self._entry.serials, self._number = [Serial(node, number, self._number)], number
-            if not await self._attempt(partial(self._prefix.append, node, self._entry)):
+            if self.waiting_since and not await self._send():
                 return False
-            self._entry, self._since = Entry(), 0.0
-            self.sent += 1
+            for incarnation, cursor in self._cursors.items():
+                indexes = cursor.after, cursor.sent, cursor.read
+                self.spans[incarnation] = Span(*(Position(cursor.generation, at) for at in indexes))
             return True
+
+    async def _send(self) -> bool:
+        node = self._state.config.peer[-8:]
+        if not self._entry.serials:
+            number = max(time.time_ns(), self._number + 1)
+            self._entry.serials, self._number = [Serial(node, number, self._number)], number
+        if not await self._attempt(partial(self._prefix.append, node, self._entry)):
+            return False
+        self._entry, self.waiting_since = Entry(), 0.0
+        self.sent += 1
+        return True
+
+    def rewind(self, incarnation: str) -> None:
+        """Send a database's writes again, after its segments. The caller holds ``lock``."""
+        self._cursors.pop(incarnation, None)
+        self.spans.pop(incarnation, None)
 
     def omit(self, incarnation: str) -> None:
         """Send nothing more of a database that is erased. The caller holds ``lock``."""
@@ -126,25 +147,25 @@ class Journal:
         self._entry.catalog.databases.pop(incarnation, None)
 
     async def _collect(self) -> None:
-        leading, entry = self._leading(), self._entry
+        applying, entry = self._applying(), self._entry
         self._cursors = {
-            key: one for key, one in self._cursors.items() if leading.get(key) == one.generation
+            key: one for key, one in self._cursors.items() if applying.get(key) == one.generation
         }
-        self._behind = {key: one for key, one in self._behind.items() if key in leading}
+        self._behind = {key: one for key, one in self._behind.items() if key in applying}
         # If there is more than one object takes, those go first that have waited longest.
         waiting = {key: one.since for key, one in self._behind.items()}
-        queue = iter(sorted(leading, key=lambda key: waiting.get(key, time.time())))
+        queue = iter(sorted(applying, key=lambda key: waiting.get(key, time.time())))
 
         async def read() -> None:
             for incarnation in queue:
-                await self._read(incarnation, leading[incarnation])
+                await self._read(incarnation, applying[incarnation])
 
         async with trio.open_nursery() as nursery:
-            for _ in range(min(_READERS, len(leading))):
+            for _ in range(min(_READERS, len(applying))):
                 nursery.start_soon(read)
         entry.catalog.merge(self.changes.take(now := time.time()))
         if entry.ranges or entry.catalog:
-            self._since = min([now, *(one.writes[0].time / 1e9 for one in entry.ranges)])
+            self.waiting_since = now
 
     async def _read(self, incarnation: str, generation: int) -> None:
         """Whatever keeps it from the log's end leaves the database in ``_behind``."""
@@ -160,6 +181,8 @@ class Journal:
                     break
                 cursor.read = max(cursor.read, through.index)
                 if writes:
+                    if cursor.sent == cursor.after:  # these writes build on this node's segments
+                        self._upload(incarnation, Position(generation, cursor.after))
                     ranges.append(Range(incarnation, generation, cursor.sent, cursor.read, writes))
                     cursor.sent = cursor.read
                 if not writes or writes[-1].time / 1e9 >= began - RETRY_S / 10:
@@ -174,13 +197,14 @@ class Journal:
         self._behind.setdefault(incarnation, _Behind(began))
 
     async def _begin(self, incarnation: str, generation: int) -> _Cursor:
-        """A new leader does not know what its predecessor has sent. So it begins where its own
-        segments end, and makes sure that the bucket has those."""
+        """Begin where this node's segments end. Nothing says what was sent before a restart."""
         archiver = self._histories.archiver
         await archiver.link(incarnation)
         ours = await archiver.thread(archiver.history(incarnation).timeline)
         if not (sent := Timeline(incarnation, ours.published()).archived(generation)):
             raise Gap(f"its history lacks the generation {generation}")
-        self._upload(incarnation, Position(generation, sent))
-        self._cursors[incarnation] = _Cursor(generation, sent, ours.archived(generation))
+        receipt = self._state.receipts.get(incarnation)
+        if receipt is None or receipt.through < Position(generation, sent):
+            self._upload(incarnation, Position(generation, sent))  # or the lag would count them
+        self._cursors[incarnation] = _Cursor(generation, sent, sent, ours.archived(generation))
         return self._cursors[incarnation]

@@ -10,9 +10,10 @@ from __future__ import annotations
 import hashlib
 import math
 import random
+import re
 import shutil
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -22,13 +23,15 @@ import structlog
 import trio
 from attrs import define, frozen
 
+from protocol.effects import Upload
 from protocol.report.advice import Finding
 from protocol.state.node import NodeState
 from protocol.wire.records import Origin, Position
-from runtime.history.bucket import restore_test
+from runtime.history.bucket import backup, restore_test
 from runtime.history.bucket.catalog import Catalog, Profile
 from runtime.history.bucket.encryption import BucketError
 from runtime.history.bucket.journal import Journal
+from runtime.history.bucket.lag import NOTHING, Lag
 from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.prefix import Prefix, lacking
 from runtime.history.bucket.source import BucketSource, thread
@@ -43,12 +46,21 @@ DIRECTORY: Final = ".bucket"
 JOURNAL_S: Final = 600.0
 """The age at which the journal is compacted. By then the members have uploaded nearly all of it."""
 LATE_S: Final = 30.0
-"""The status warns when a write is so much later than ``history.lag``."""
+"""The status warns when a write is so much later than ``history.lag``, or when the lag has been
+unknown for so long."""
 _UPLOADS: Final = 4
 _SWEEP_S: Final = 3600.0
 _POLL_S: Final = 1.0
 _BACKOFF_MAX_S: Final = 30.0
 _SHOWN: Final = 3
+_RESURVEY_S: Final = 10.0
+"""A survey of a running cluster may find a loss that an upload is about to fix. So a loss counts
+only if a second survey, so much later, finds it too."""
+_SURVEY: Final = "survey"
+_TASKS: Final = ("catalog", "journal", "compaction", "retention", _SURVEY)
+_SPOOLED: Final = 2
+"""A survey copies the journal to the disk, and needs up to so many times its size."""
+_POSITION: Final = re.compile(r"\d+\.\d+")
 
 log = structlog.stdlib.get_logger("bucket")
 
@@ -82,13 +94,18 @@ class _Due:
     since: float
 
 
+def place(url: str, cluster: str) -> str:
+    """A short name for a cluster's prefix in a bucket. What is known of one is void for another."""
+    return hashlib.sha256(f"{url}/{cluster}".encode()).hexdigest()[:16]
+
+
 class Bucket:
     """Belongs to the node's event loop.
 
     Args:
         state: The engine's. It is only read.
         directory: For its own files.
-        leading: The generation of each database that this node leads now, by incarnation.
+        applying: The generation of each database whose log this node applies, by incarnation.
         live: The nodes that are live.
         spare: Bytes that may be written to the disk.
         profile: The cluster's present credentials, and this node's settings.
@@ -103,7 +120,7 @@ class Bucket:
         histories: Histories,
         directory: Path,
         *,
-        leading: Callable[[], Mapping[str, int]],
+        applying: Callable[[], Mapping[str, int]],
         live: Callable[[], set[str]],
         spare: Callable[[], int],
         profile: Callable[[], Profile],
@@ -114,29 +131,32 @@ class Bucket:
         self._live, self._spare, self._tasks = live, spare, tasks
         self.source: Final = BucketSource(self._prefix)
         self._journal = Journal(
-            state, histories, self._prefix, leading, self._require, partial(self._try, "journal")
+            state, histories, self._prefix, applying, self._require, partial(self._try, "journal")
         )
         self._journal.changes.profile = profile
+        self._lag = Lag(state, histories.archiver, self._journal, self._uploaded_through, live)
         self._age = min(JOURNAL_S, max(schedule.keep, schedule.lag))
-        self._started, self._tried, self._open = time.time(), trio.Event(), False
+        self._tried, self._open, self._compared = trio.Event(), False, False
+        self._unknown_since: float | None = time.time()
         self._errors: dict[str, str] = {}
         """What has failed last time → why. The key of an upload is its history."""
         self._due: dict[str, _Due] = {}
-        self._running: dict[object, float] = {}
-        """The engine's uploads → when they began."""
         self._uploaded: dict[str, _Uploaded] = {}
         self._saved = True
         self._verified: set[str] = set()
         self._erased: dict[str, bool] = {}
         """Incarnation → whether this node has finished its erasure."""
         self._failed_tests: dict[str, str] = {}
+        self._losses: list[str] = []
+        """What a restore of the whole cluster would report."""
+        self._suspected: set[str] = set()
+        """The losses of the last survey, without their positions, which move on."""
         self._tests = 0
         self._tested_at: float | None = None
         self._catalog_read = -math.inf
         self._locks, self._compacting = Locks(), trio.Lock()
         self._uploads = trio.CapacityLimiter(_UPLOADS)
-        place = hashlib.sha256(f"{objects.url}/{objects.cluster}".encode()).hexdigest()[:16]
-        self._file = directory / f"uploaded-{place}.json"
+        self._file = directory / f"uploaded-{place(objects.url, objects.cluster)}.json"
 
     async def run(self) -> None:
         """Until cancelled."""
@@ -148,13 +168,15 @@ class Bucket:
         self._tried.set()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._journal.run, self._schedule.lag)
+            nursery.start_soon(self._lag.run)
             nursery.start_soon(self._compact_journal)
             nursery.start_soon(self._sweep)
             nursery.start_soon(self._test_restores)
 
     def _begin(self) -> None:
         """Nothing is written before the secret is known to be that of the other nodes."""
-        shutil.rmtree(self._directory / restore_test.SCRATCH, ignore_errors=True)
+        for scratch in (restore_test.SCRATCH, _SURVEY):
+            shutil.rmtree(self._directory / scratch, ignore_errors=True)
         known = self._journal.changes.known = self._prefix.update(Catalog())
         try:
             stored = msgspec.json.decode(self._file.read_bytes(), type=dict[str, _Uploaded])
@@ -191,39 +213,49 @@ class Bucket:
 
     # What the operator sees.
 
+    def _uploaded_through(self, history: str) -> Position:
+        known = self._uploaded.get(history)
+        return NOTHING if known is None else known.through
+
+    def _unknown(self) -> str:
+        """Why the lag is not known, or an empty string."""
+        if not self._compared:
+            return "this node has not read the bucket since it started"
+        if self._state.syncing:
+            return "this node has not merged the directories of a majority"
+        return self._lag.unknown
+
     @property
-    def behind(self) -> float:
-        """An upper bound of the age of the oldest write that this node has yet to put into the
-        bucket, in seconds. Writes that wait for their regular turn do not count."""
-        times = (
-            0.0 if self._open else self._started,
-            self._journal.behind_since,
-            *self._running.values(),
-            *(one.since for one in self._due.values()),
-        )
+    def behind(self) -> float | None:
+        """The age in seconds of the oldest write or change on this node that the bucket is not
+        known to have. None: unknown."""
+        if self._unknown():
+            return None
+        due = (one.since for one in self._due.values())
+        times = (self._lag.oldest, self._journal.waiting_since, *due)
         return max(0.0, time.time() - min(filter(None, times), default=math.inf))
 
     def about(self) -> dict[str, Any]:
-        objects = self._prefix.objects
+        objects, behind = self._prefix.objects, self.behind
         return {
             "url": f"{objects.url}/{objects.cluster}",
-            "lag_seconds": round(self.behind, 3),
+            "lag_seconds": None if behind is None else round(behind, 3),
+            "lag_unknown": self._unknown(),
             "requests": objects.requests.total(),
             "restore_tests": self._tests,
             "tested_at": self._tested_at,
-            "passed": self._tested_at is not None and not self._failed_tests,
-            "faults": len(self._failed_tests) + len(self._prefix.unreadable),
+            "passed": self._tested_at is not None and not (self._failed_tests or self._losses),
+            "faults": len(self._failed_tests) + len(self._losses) + len(self._prefix.unreadable),
         }
 
     def problems(self) -> list[Finding]:
-        found, behind = list[Finding](), self.behind
-        if self._errors or behind > self._schedule.lag + LATE_S:
-            because = next(iter((*self._errors.values(), *self._journal.errors)), "it is slow")
-            summary, age = "The bucket is not maintained", None
-            if behind:
-                summary, age = "The bucket lacks writes", round(behind * 1e6)
-            detail = f"Databases keep working, and this node retries. The cause: {because}."
-            found.append(Finding("warning", "bucket-behind", summary, detail, age=age))
+        found = [*self._lag_problems()]
+        if self._losses:
+            more = len(self._losses) - _SHOWN
+            listed = "; ".join(self._losses[:_SHOWN]) + (f"; and {more} more" if more > 0 else "")
+            then = "The members upload again what they have. Until then a restore would lose data."
+            summary = f"The backup is incomplete: {listed}"
+            found.append(Finding("critical", "backup-incomplete", summary, then))
         for incarnation, because in [*self._failed_tests.items()][:_SHOWN]:
             if (record := self._state.records.get(incarnation)) is not None:
                 summary = f"{record.creation.app}/{record.creation.name} cannot be restored"
@@ -234,31 +266,41 @@ class Bucket:
             found.append(Finding("warning", "bucket-damaged", f"In the bucket, {because}", then))
         return found
 
+    def _lag_problems(self) -> Iterator[Finding]:
+        behind, errors = self.behind, [*self._errors.values()]
+        because = next(iter((*errors, *self._journal.errors)), self._unknown() or "it is slow")
+        detail = f"Databases keep working, and this node retries. The cause: {because}."
+        if behind is None:
+            if errors or time.time() > (self._unknown_since or math.inf) + LATE_S:
+                summary = "It is unknown whether the bucket has all writes"
+                yield Finding("warning", "bucket-behind", summary, detail)
+        elif behind and (errors or behind > self._schedule.lag + LATE_S):
+            summary, age = "The bucket may lack writes", round(behind * 1e6)
+            yield Finding("warning", "bucket-behind", summary, detail, age=age)
+        elif errors:
+            yield Finding("warning", "bucket-behind", "The bucket is not maintained", detail)
+
     # Uploads.
 
-    async def upload(self, incarnation: str, through: Position, verify: bool) -> bool:
-        """See :class:`protocol.effects.Upload`. Returns whether it was read back."""
-        self._running[token := object()] = began = time.time()
+    async def upload(self, action: Upload) -> Position | None:
+        """Returns the position up to which the bucket has all writes. None: there were no files to
+        verify."""
+        history, verify, listed = action.incarnation, action.verify, action.listed
         try:
-            return await self._upload(incarnation, through, checkpoints=True, verify=verify)
+            head = await self._upload(history, action.through, True, verify, listed)
         except (HistoryError, OSError) as error:
-            # The engine stops when another member succeeds. This node's warning must end too.
-            self._fail(incarnation, error)
-            self._require(incarnation, through, since=began)
+            self._fail(history, error)
             raise
-        finally:
-            del self._running[token]
+        self._errors.pop(history, None)
+        return head and max(head, action.through)
 
-    def _require(
-        self, history: str, through: Position | None, checkpoints: bool = False, since: float = 0
-    ) -> None:
+    def _require(self, history: str, through: Position | None, checkpoints: bool = False) -> None:
         """Upload in the background until it succeeds. None: through this node's newest position."""
-        known = self._uploaded.get(history)
         if (due := self._due.get(history)) is not None:
             due.through = due.through and through and max(due.through, through)
             due.checkpoints |= checkpoints
-        elif since or through is None or known is None or known.through < through:
-            self._due[history] = _Due(through, checkpoints, since or time.time())
+        elif through is None or self._uploaded_through(history) < through:
+            self._due[history] = _Due(through, checkpoints, time.time())
             self._tasks.start_soon(self._insist, history)
 
     async def _insist(self, history: str) -> None:
@@ -277,8 +319,14 @@ class Bucket:
         self._errors.pop(history, None)
 
     async def _upload(
-        self, history: str, through: Position | None, *, checkpoints: bool, verify: bool = False
-    ) -> bool:
+        self,
+        history: str,
+        through: Position | None,
+        checkpoints: bool,
+        verify: bool = False,
+        listed: bool = False,
+    ) -> Position | None:
+        """Returns how far the bucket is known to reach. None: there were no files to verify."""
         await self._opened()
         async with self._locks(history), self._uploads:
             if history not in self._state.records:
@@ -287,17 +335,17 @@ class Bucket:
             # Not the member's own cutoff, which a full disk advances.
             window = self._histories.archiver.cutoff(), retention.bookmarks(history)
             try:
-                known, verified = await thread(
-                    self._put, history, through, checkpoints, verify, *window
+                known, head = await thread(
+                    self._put, history, through, checkpoints, verify, listed, *window
                 )
             except Damaged as error:
                 self._histories.archiver.discard(self._histories.history(history), error)
                 raise
             if known is not None and known != self._uploaded.get(history):
                 self._uploaded[history], self._saved = known, False
-            if verified:
+            if verify and head is not None:
                 self._verified.add(history)
-            return verified
+            return head
 
     def _put(
         self,
@@ -305,15 +353,16 @@ class Bucket:
         through: Position | None,
         checkpoints: bool,
         verify: bool,
+        listed: bool,
         cutoff: int,
         bookmarks: list[Position],
-    ) -> tuple[_Uploaded | None, bool]:
+    ) -> tuple[_Uploaded | None, Position | None]:
         prefix, own = self._prefix, self._histories.history(history)
         known, whole = self._uploaded.get(history), own.timeline()
         ours = Timeline(history, whole.published())
         files, head = _digest(ours), ours.head()
         if verify and head is None and all(one.empty for one in ours.segments):
-            return known, False
+            return known, None
         if through is None:
             through = head
         elif not verify and whole.holds(Origin(history, through)):
@@ -322,22 +371,24 @@ class Bucket:
             through = min(through, last)
         current = known is not None and not 0 < known.expires < time.time()
         unchanged = known and known.files == files and known.through >= (through or known.through)
-        if current and unchanged and not verify:
-            return known, False
+        if known and current and unchanged and not (verify or listed):
+            return known, known.through
         theirs = Timeline(history, prefix.listing(history))
         wanted = [*filter(None, [through]), *(bookmarks if checkpoints else ())]
         new = lacking(ours, theirs, wanted, checkpoints=checkpoints)
         for segment in new:
             prefix.put(history, segment, own.file(segment))
         theirs = Timeline(history, (*theirs.segments, *new))
-        if through is not None:
+        their_head = theirs.head() or NOTHING
+        # A member that was away for long may name a position that has expired in the bucket.
+        if through is not None and (verify or their_head < through):
             try:
                 theirs.plan(Origin(history, through))
             except Gap as gap:
                 raise Gap(f"neither the bucket nor this member has it all: {gap}") from None
         reached = max(through or Position(0, 0), known.through if known else Position(0, 0))
         if not checkpoints:
-            return msgspec.structs.replace(known or _Uploaded(reached), through=reached), False
+            return msgspec.structs.replace(known or _Uploaded(reached), through=reached), their_head
         # A node that syncs may not know the newest bookmarks.
         if not self._state.syncing and theirs.needless(cutoff, bookmarks):
             theirs = prefix.prune(history, cutoff, bookmarks)
@@ -345,7 +396,7 @@ class Bucket:
             self._read_back(history, [one for one in wanted if one == through or _has(ours, one)])
         newest = max((one.time for one in theirs.segments), default=0)
         expires = newest / 1e9 + self._schedule.keep if newest > cutoff else 0.0
-        return _Uploaded(reached, files, expires), verify
+        return _Uploaded(reached, files, expires), their_head
 
     def _read_back(self, history: str, positions: Iterable[Position]) -> None:
         """H7. A put that was acknowledged is not believed: this is about to be the only copy."""
@@ -354,11 +405,6 @@ class Bucket:
         plans = (theirs.plan(Origin(history, one)) for one in positions)
         for segment in {one for plan in plans for one in plan.segments}:
             self._prefix.get(found[segment], None)
-
-    def has(self, incarnation: str) -> bool:
-        """Whether this node has seen that the bucket can restore the database."""
-        known = self._uploaded.get(incarnation)
-        return known is not None and known.through.generation > 0
 
     async def evict(self, incarnation: str, generation: int) -> bool:
         """See :class:`protocol.effects.Evict`. The links stay. Returns False if the database is in
@@ -417,20 +463,20 @@ class Bucket:
     async def catalog(self, max_age: float) -> Catalog:
         """The catalog with the journal's changes, read at most ``max_age`` seconds ago. The caller
         must not change it."""
-
-        def read() -> Catalog:
-            found = Catalog()
-            for _, entry in self._prefix.batches(self._prefix.journal()):
-                found.merge(entry.catalog)
-            found.merge(self._prefix.catalog()[0])  # after the journal, which is compacted into it
-            return found
-
         await self._opened()
         async with self._compacting:
             if (now := trio.current_time()) >= self._catalog_read + max_age:
-                self._journal.changes.learn(await thread(read))
+                self._journal.changes.compare(await thread(self._read_catalog))
                 self._catalog_read = now
         return self._journal.changes.known
+
+    def _read_catalog(self) -> Catalog:
+        found = Catalog()
+        for _, entry in self._prefix.batches(self._prefix.journal()):
+            found.merge(entry.catalog)
+        # After the journal, which is compacted into it. It also replaces a catalog that is gone.
+        found.merge(self._prefix.update(Catalog()))
+        return found
 
     async def newest(self, incarnation: str) -> Position | None:
         """The newest position that the bucket can restore, the journal included. Afterwards
@@ -479,6 +525,10 @@ class Bucket:
         due = 0.0
         while True:
             await trio.sleep(_POLL_S)
+            self._unknown_since = (self._unknown_since or time.time()) if self._unknown() else None
+            # The engine stops retrying when another member has uploaded, and so the warning ends.
+            for history in self._errors.keys() - {*_TASKS, *self._state.uploads, *self._due}:
+                del self._errors[history]
             if not self._state.syncing and trio.current_time() >= due:
                 due = trio.current_time() + min(_SWEEP_S, self._age * 6, self._schedule.keep or 60)
                 for history in self._own():
@@ -536,12 +586,65 @@ class Bucket:
     # Restore tests.
 
     async def _test_restores(self) -> None:
-        while every := self._schedule.test_every:
-            await trio.sleep(min(every, JOURNAL_S) if self._failed_tests else every)
-            own = [one for one in self._own() if one in self._uploaded]
-            self._failed_tests = {k: one for k, one in self._failed_tests.items() if k in own}
-            for history in {*self._failed_tests, *random.sample(own, min(1, len(own)))}:
-                await self._test_restore(history)
+        """Survey the bucket at the start and before each test, and sooner while it has losses."""
+        every = self._schedule.test_every or math.inf
+        due, backoff, pause = trio.current_time() + every, _POLL_S / 2, _RESURVEY_S
+        while True:
+            try:
+                await self._survey()
+            except (HistoryError, OSError) as error:
+                self._fail(_SURVEY, error)
+                await trio.sleep(backoff := min(2 * backoff, _BACKOFF_MAX_S))
+                continue
+            self._errors.pop(_SURVEY, None)
+            if trio.current_time() >= due:
+                own = [one for one in self._own() if one in self._uploaded]
+                self._failed_tests = {k: one for k, one in self._failed_tests.items() if k in own}
+                for history in {*self._failed_tests, *random.sample(own, min(1, len(own)))}:
+                    await self._test_restore(history)
+                due = trio.current_time() + (min(every, JOURNAL_S) if self._failed_tests else every)
+            again = trio.current_time() + pause if self._suspected else math.inf
+            backoff, pause = _POLL_S / 2, min(2 * pause, _SWEEP_S) if self._losses else _RESURVEY_S
+            await trio.sleep_until(min(due, again))
+
+    async def _survey(self) -> None:
+        """Compare the bucket's catalog with the directory, and then read the bucket as ``torpor
+        init --from`` does. This node also knows how far it has uploaded, so it notices if the
+        newest objects are gone, which that command cannot."""
+        await self.catalog(0)
+        await self._journal.flush()
+        self._compared = True
+        sent = {key: known.through for key, known in self._uploaded.items()}
+        for key, span in self._journal.spans.items():
+            sent[key] = max(
+                sent.get(key, NOTHING), span.sent if span.after < span.sent else NOTHING
+            )
+        found = await thread(self._read_survey, self._spare())
+        heads = {origin.history: origin.position for _, origin in found.databases}
+        incomplete = [
+            key for key in self._state.replicas if heads.get(key, NOTHING) < sent.get(key, NOTHING)
+        ]
+        losses = found.losses + [
+            f"{database.app}/{database.name} ends at {origin.position}, before its last writes"
+            for database, origin in found.databases
+            if origin.history in incomplete
+        ]
+        self._losses = [loss for loss in losses if _POSITION.sub("", loss) in self._suspected]
+        self._suspected = {_POSITION.sub("", loss) for loss in losses}
+        if self._losses:
+            log.warning("backup incomplete", losses=len(self._losses), because=self._losses[0])
+            for history in incomplete:
+                await self._upload_again(history)
+
+    def _read_survey(self, spare: int) -> backup.Survey:
+        if _SPOOLED * sum(stored.size for stored in self._prefix.journal()) > spare:
+            raise HistoryError("the disk is too short for a survey of the backup")
+        scratch = self._directory / _SURVEY
+        self._directory.mkdir(mode=0o700, exist_ok=True)
+        try:
+            return backup.survey(self._prefix, scratch, lambda _: None, parallel=False)
+        finally:
+            shutil.rmtree(scratch, ignore_errors=True)
 
     async def _test_restore(self, history: str) -> None:
         scratch = self._directory / restore_test.SCRATCH
@@ -557,14 +660,19 @@ class Bucket:
         except HistoryError as error:
             log.warning("restore test failed", incarnation=history, because=str(error))
             self._failed_tests[history] = str(error)
-            if (known := self._uploaded.get(history)) is not None:
-                known.files = ""  # so the bucket is listed, and gets what it has lost
-            self._require(history, None, checkpoints=True)
+            await self._upload_again(history)
         else:
             log.info("restore tested", incarnation=history, position=str(position))
             self._failed_tests.pop(history, None)
         self._tests += 1
         self._tested_at = time.time()
+
+    async def _upload_again(self, history: str) -> None:
+        if (known := self._uploaded.get(history)) is not None:
+            known.files = ""  # so the bucket is listed, and gets what it has lost
+        self._require(history, None, checkpoints=True)
+        async with self._journal.lock:
+            self._journal.rewind(history)
 
 
 def _has(timeline: Timeline, position: Position) -> bool:
