@@ -201,9 +201,9 @@ class ListMigrations(OfApp, frozen=True, kw_only=True):
 
 
 class CheckMigrations(OfSet, frozen=True, kw_only=True):
-    """`files`: the texts of a folder by their relative paths: every `.sql` file, and drizzle-kit's
-    `meta/_journal.json`. `baseline`: the last migration of the databases that have tables, and no
-    record of any."""
+    """`files`: all files of a folder by their relative paths. Only `.sql` files and drizzle-kit's
+    `meta/_journal.json` need their texts. `baseline`: the last migration of the databases that have
+    tables and no record of any, or `none` if all are to run; or the result of a squash."""
 
     files: dict[str, str]
     baseline: Text = ""
@@ -227,6 +227,14 @@ class UndoMigrations(OfSet, frozen=True, kw_only=True):
     """`force`: also restore databases that have writes after the migration."""
 
     force: bool = False
+
+
+class SetBaseline(OfApp, frozen=True, kw_only=True):
+    """`migration`: the last one that the database `name` has, or `none` if all are to run. It
+    counts while the database has tables and no record of the first migration."""
+
+    name: Text
+    migration: Text
 
 
 class MigrationFailed(OneDatabase, frozen=True, kw_only=True):
@@ -555,16 +563,17 @@ class SchemaCount(Struct, frozen=True):
 
 
 class MigrationStatus(Struct, frozen=True):
-    """A migration set. The number of a migration is its place in `migrations`, from 1. `previous`:
-    the schema before the last push. `target`: the one that a database gets before its next
-    statement. `current`: how many of the `databases` have all migrations. `unknown`: how many could
-    not be read. `failures` names at most 100."""
+    """A migration set. Its `migrations` are numbered from `first`, which is 1 unless they were
+    squashed. `previous`: the schema before the last push. `target`: the one that a database gets
+    before its next statement. `current`: how many of the `databases` have all migrations.
+    `unknown`: how many could not be read. `failures` names at most 100."""
 
     app: str
     match: str
     state: RolloutState
     wave: Wave
     migrations: list[str]
+    first: int
     previous: int
     target: int
     databases: int
@@ -699,6 +708,9 @@ OPERATIONS: Final = {one.name: one for one in (
               summary="Rehearse migrations, and begin to roll them out", example=_PUSH),
     Operation("migrate status", ListMigrations, False, "admin", "migration/list", MigrationStatus,
               many=True, summary="Migration sets, and how many databases have each schema"),
+    Operation("migrate baseline", SetBaseline, True, "admin", "migration/baseline", Changed,
+              summary="Say which migrations a database without a record has",
+              example={"name": "docs-tenant-1", "migration": "none"}),
     Operation("migrate pause", OfSet, True, "admin", "migration/pause", Changed,
               summary="Stop applying the last push", example=_SET),
     Operation("migrate resume", ResumeMigrations, True, "admin", "migration/resume", Changed,
@@ -777,7 +789,7 @@ def timeout_of(name: str) -> float:
     copies = name in ("import stage", "import", "undrop", "recover")
     if (
         copies
-        or name in ("migrate check", "migrate push")
+        or name in ("migrate check", "migrate push", "migrate baseline")
         or (name in OPERATIONS and OPERATIONS[name].access == "gateway")
     ):
         return 3600.0

@@ -48,7 +48,8 @@ _folder: Final = click.argument(
 _baseline: Final = click.option(
     "--baseline",
     metavar="NAME",
-    help="The last migration of the databases that have tables, and no record of any.",
+    help="The last migration of the databases that have tables and no record of any (`none` if "
+    "all are to run). Or the migration that is a squash of those that were pushed.",
 )
 _no_wait: Final = click.option("--no-wait", is_flag=True, help="Return as soon as it has begun.")
 
@@ -57,8 +58,8 @@ _no_wait: Final = click.option("--no-wait", is_flag=True, help="Return as soon a
 def migrate() -> None:
     """Change the schema of all databases that match a pattern.
 
-    DIR is the folder that drizzle-kit, Prisma or dbmate writes, or one of numbered .sql files, or
-    the file from `alembic upgrade head --sql`."""
+    DIR is the folder of drizzle-kit, Prisma, dbmate, goose, golang-migrate, sqlx, Diesel or
+    Wrangler, or one of numbered .sql files, or the file from `alembic upgrade head --sql`."""
 
 
 @migrate.command()
@@ -105,6 +106,22 @@ def status(admin: Admin, which: dict[str, str]) -> None:
     answer = admin.request("migrate status", **which)
     shown = [part for one in answer for part in _status(one)]
     admin.show(answer, *(shown or ["no migrations were pushed"]))
+
+
+@migrate.command()
+@click.argument("database", metavar="APP/NAME")
+@click.argument("migration")
+@json_too
+@pass_admin
+def baseline(admin: Admin, database: str, migration: str) -> None:
+    """Name the last migration that a database with tables and no record has, or `none` if all are
+    to run. The later ones are rehearsed now, and run before its next statement. For an import, give
+    the baseline first."""
+    app, slash, name = database.partition("/")
+    if not slash:
+        raise click.BadParameter(f"{database!r} is not APP/NAME, such as shop/t-1")
+    answer = admin.request("migrate baseline", app=app, name=name, migration=migration)
+    admin.show(answer, answer["detail"])
 
 
 @migrate.command()
@@ -218,9 +235,10 @@ def _rehearsal(found: Answered) -> list[str]:
 
 
 def _status(one: Answered) -> list[Any]:
-    table, names = new_table("schema", "migration", "databases"), ["(none)", *one["migrations"]]
+    table = new_table("schema", "migration", "databases")
+    names = dict(enumerate(list[str](one["migrations"]), int(one["first"])))
     for each in one["schemas"]:
-        name = names[each["number"]] if each["number"] < len(names) else "(not in the set)"
+        name = names.get(each["number"], "(none)")
         table.add_row(str(each["number"]), name, str(each["databases"]))
     failures = [f"! {each['database']}: {each['error']}" for each in one["failures"]]
     heading = f"{one['app']}/{one['match']} is {one['state']}: {one['detail']}"

@@ -46,7 +46,7 @@ function Rollout({ set, onChange }) {
   ].filter(([, , n]) => n);
   const [failed, pager] = usePage(failures, 10);
   const having = (number) => set.schemas.reduce((total, one) => total + (one.number >= number ? one.databases : 0), 0);
-  const newest = migrations.map((name, at) => [at + 1, name]).reverse().slice(0, 10);
+  const newest = migrations.map((name, at) => [at + set.first, name]).reverse().slice(0, 10);
   return html`
     <section class="card rollout" aria-label=${title}>
       <div class="setting">

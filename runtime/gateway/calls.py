@@ -33,7 +33,7 @@ INCARNATION: Final = b"x-torpor-incarnation"
 """Between gateways: :attr:`Caller.incarnation`."""
 SCHEMA: Final = b"x-torpor-schema"
 """From a client: the number of the migration that its database must have, or ``any``. Between
-gateways: the number, and perhaps its checksum."""
+gateways: the number, and perhaps its digest."""
 _SCHEMA: Final = re.compile(rb"([0-9]{1,9})(?: ([0-9a-f]{64}))?")
 REQUEST_ID: Final = b"x-request-id"
 IDEMPOTENCY_KEY: Final = b"idempotency-key"
@@ -159,8 +159,8 @@ class Call(msgspec.Struct, frozen=True):
     """If it was forwarded: the id of the key that the first gateway has checked."""
     schema: int = 0
     """Its statements run only if the database has the migration with this number."""
-    checksum: str = ""
-    """If not empty, that migration must have this checksum."""
+    schema_digest: str = ""
+    """If not empty, that migration must have this digest."""
     migrates: bool = True
     """A database that is behind its set is migrated first."""
 
@@ -206,8 +206,8 @@ class Call(msgspec.Struct, frozen=True):
             if (found := _SCHEMA.fullmatch(schema)) is None:
                 detail = "X-Torpor-Schema must be the number of a migration, such as 7, or any"
                 raise ApiError("bad-request", detail)
-            checksum = (found[2] or b"").decode()
-            call = msgspec.structs.replace(call, schema=int(found[1]), checksum=checksum)
+            digest = (found[2] or b"").decode()
+            call = msgspec.structs.replace(call, schema=int(found[1]), schema_digest=digest)
         if not call.caller.forwarded:
             return call
         _, key_id, flags = forwarded_with(headers)
@@ -226,7 +226,7 @@ class Call(msgspec.Struct, frozen=True):
         if self.caller.incarnation:
             headers += f"{INCARNATION.decode()}: {self.caller.incarnation}\r\n"
         if self.schema:
-            headers += f"{SCHEMA.decode()}: {self.schema} {self.checksum}".rstrip() + "\r\n"
+            headers += f"{SCHEMA.decode()}: {self.schema} {self.schema_digest}".rstrip() + "\r\n"
         return headers + (
             f"{IDEMPOTENCY_KEY.decode()}: {self.idempotency_key}\r\n"
             if self.idempotency_key

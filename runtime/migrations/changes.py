@@ -11,13 +11,14 @@ A set that is done can be paused too. ``undo`` leads from any state through undo
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
+from itertools import takewhile
 from typing import Final
 
 from msgspec.structs import replace
 
-from runtime.gateway.sql.messages import Migration
+from runtime.gateway.sql.plans import NO_MIGRATION, Migration, Plan, Squash, numbered
 from runtime.gateway.sql.sets import MigrationSet
 from runtime.operations import Rejected, Wave
 
@@ -25,8 +26,10 @@ SETS: Final = 32
 """Of one application."""
 FAILURES: Final = 100
 """A set remembers the last so many."""
-_ERROR: Final = 500
+_ERROR: Final = 600
 """Characters of each."""
+_NEWEST_ONLY: Final = frozenset({"alembic", "golang-migrate"})
+"""Tools whose tables have only the newest migration, and would hide one that sorts before it."""
 _NEXT: Final[dict[Wave, Wave]] = {"first": "ten", "ten": "awake", "awake": "rest"}
 
 Sets = tuple[MigrationSet, ...]
@@ -55,9 +58,27 @@ def overlap(left: str, right: str) -> bool:
 
 
 def pushed(
-    sets: Sets, match: str, migrations: tuple[Migration, ...], *, eager: bool, force: bool
+    sets: Sets,
+    match: str,
+    folder: Sequence[Migration],
+    *,
+    baseline: str = "",
+    squash: Squash | None = None,
+    eager: bool = False,
+    force: bool = False,
 ) -> MigrationSet:
-    """The set of ``match`` after a push. Its stored migrations have to be the first of these."""
+    """The set of ``match`` after a push.
+
+    Args:
+        sets: Those of the application.
+        match: The set's pattern.
+        folder: The migrations in the order of their folder. It has to contain the stored ones,
+            unless those through ``baseline`` replace them.
+        baseline: See :attr:`Plan.baseline`. If it is empty, the stored one stays.
+        squash: For a new set: what its databases have in place of the baseline.
+        eager: Also wake and migrate the hibernating databases.
+        force: Go on without the databases on which it fails.
+    """
     old = next((one for one in sets if one.match == match), None)
     for other in () if old else sets:
         if overlap(match, other.match):
@@ -68,13 +89,27 @@ def pushed(
             )
     if old is None and len(sets) >= SETS:
         raise Rejected(f"an application has at most {SETS} sets: forget one", "conflict")
-    old = old or MigrationSet(match)
+    old = old or MigrationSet(match, Plan(squash=squash))
     _check_not_undoing(old)
-    _check_extends(old, migrations)
-    if len(migrations) > len(old.migrations):
+    names = [migration.name for migration in folder]
+    _check_baseline(baseline, names)
+    if baseline in names and _is_squash(old.plan, folder):
+        old = _squashed(old, folder[: names.index(baseline) + 1], names)
+    plan = _extended(old, folder)
+    # A deployment may repeat the option of a squash, which is not about databases without a record.
+    if baseline and not (old.plan.migrations and plan.squash and plan.squash.through == baseline):
+        if plan.baseline not in ("", baseline):
+            raise Rejected(
+                f"nothing was pushed: the set's baseline is {plan.baseline}, and hibernating "
+                "databases may depend on it. Give a single database another one with "
+                "`torpor migrate baseline`",
+                "conflict",
+            )
+        plan = replace(plan, baseline=baseline)
+    if plan.last > old.plan.last:
         previous = old.target if old.released else old.previous
-        return MigrationSet(match, migrations, previous, "rolling", "first", False, eager, force)
-    new = replace(old, migrations=migrations)
+        return MigrationSet(match, plan, previous, "rolling", "first", False, eager, force)
+    new = replace(old, plan=plan)
     if old.state in ("rolling", "paused"):
         return resumed(replace(new, eager=eager or old.eager), force=force)
     if eager:  # it only wakes databases, so an undo still takes back the push that brought them
@@ -82,25 +117,77 @@ def pushed(
     return new
 
 
-def _check_extends(old: MigrationSet, migrations: tuple[Migration, ...]) -> None:
-    names = [one.name for one in migrations]
-    for index, stored in enumerate(old.migrations):
-        if stored.name not in names:
-            wrong = "is missing"
-        elif names[index : index + 1] != [stored.name]:
-            wrong = (
-                f"was migration {index + 1}, and is now migration {names.index(stored.name) + 1}"
-            )
-        elif migrations[index].checksum != stored.checksum:
-            wrong = "has changed since it was pushed"
-        else:
-            continue
-        undo = ", or take it back with `torpor migrate undo`" * (index >= old.previous)
-        raise Rejected(
-            f"nothing was pushed: {stored.name} {wrong}. Databases may have it already, so put it "
-            f"back as it was and add a new migration after the others{undo}",
-            "conflict",
-        )
+def _check_baseline(baseline: str, names: list[str]) -> None:
+    if baseline not in ("", NO_MIGRATION, *names):
+        raise Rejected(f"there is no migration {baseline}, only {', '.join(names)}", "bad-request")
+
+
+def _extended(old: MigrationSet, folder: Sequence[Migration]) -> Plan:
+    """The stored migrations keep their order, since databases have them in that order. New ones
+    follow, also those of a merged branch whose names sort earlier."""
+    new = {migration.name: migration for migration in folder}
+    kept: list[Migration] = []
+    for stored in old.plan.migrations:
+        if stored.name not in new:
+            raise _put_back(old, stored, "is missing")
+        if new[stored.name].checksum != stored.checksum:
+            raise _put_back(old, stored, "has changed since it was pushed")
+        kept.append(new.pop(stored.name))
+    for stored, migration in zip(old.plan.migrations, folder, strict=False):
+        if migration.name != stored.name and not _NEWEST_ONLY.isdisjoint(migration.keys):
+            raise _put_back(old, stored, f"now comes after {migration.name}")
+    first = old.plan.migrations[0].number if kept else 1
+    return replace(old.plan, migrations=numbered([*kept, *new.values()], first))
+
+
+def _put_back(old: MigrationSet, stored: Migration, wrong: str) -> Rejected:
+    undo = ", or take it back with `torpor migrate undo`" * (stored.number > old.previous)
+    squash = ". To squash migrations, name the new one with --baseline" * (wrong == "is missing")
+    return Rejected(
+        f"nothing was pushed: {stored.name} {wrong}. Databases may have it already, so put it back "
+        f"as it was and add a new migration after the others{undo}{squash}",
+        "conflict",
+    )
+
+
+def _is_squash(stored: Plan, folder: Sequence[Migration]) -> bool:
+    """A squash removes migrations, and rewrites the first one. An edit, or an older checkout, does
+    only one of these."""
+    present = {(migration.name, migration.checksum) for migration in folder}
+    if {*stored.names} <= {name for name, _ in present}:
+        return False
+    return (stored.migrations[0].name, stored.migrations[0].checksum) not in present
+
+
+def _squashed(old: MigrationSet, squash: Sequence[Migration], names: list[str]) -> MigrationSet:
+    """The set with ``squash`` in place of its first migrations. ``names``: those of the folder.
+
+    Schemas keep their numbers, because programs send them in ``X-Torpor-Schema``."""
+    following = names[len(squash) :]
+    replaced = [*takewhile(lambda stored: stored.name not in following, old.plan.migrations)]
+    if len(squash) > len(replaced):
+        detail = f"{len(squash)} migrations cannot be a squash of {len(replaced)}"
+        raise Rejected(f"nothing was pushed: {detail}", "conflict")
+    last = replaced[-1]
+    if last.number > old.target:
+        detail = f"{last.name} is not released yet: finish its rollout before you squash it"
+        raise Rejected(f"nothing was pushed: {detail}", "conflict")
+    remaining = old.plan.migrations[len(replaced) :]
+    plan = Plan(
+        numbered([*squash, *remaining], last.number - len(squash) + 1),
+        old.plan.baseline if old.plan.baseline in following else "",
+        {database: name for database, name in old.plan.baselines.items() if name in following},
+        Squash(squash[-1].name, last.digest),
+    )
+    return replace(old, plan=plan, previous=max(old.previous, last.number), withdrawn=())
+
+
+def with_baseline(one: MigrationSet, database: str, baseline: str) -> MigrationSet:
+    """The set with a baseline for the database of this name, which need not exist yet."""
+    _check_baseline(baseline, one.plan.names)
+    plan = replace(one.plan, baselines=one.plan.baselines | {database: baseline})
+    failures = {name: error for name, error in one.failures.items() if name != database}
+    return replace(one, plan=plan, failures=failures)
 
 
 def _check_not_undoing(one: MigrationSet) -> None:
@@ -122,13 +209,17 @@ def resumed(one: MigrationSet, *, force: bool) -> MigrationSet:
     return replace(one, force=one.force or force) if one.state == "rolling" else one
 
 
+def noted(one: MigrationSet, errors: Mapping[str, str]) -> MigrationSet:
+    """The set with these errors of its databases, which only a status shows."""
+    failures = one.failures | {name: error[:_ERROR] for name, error in errors.items()}
+    return replace(one, failures=dict([*failures.items()][-FAILURES:]))
+
+
 def failed(one: MigrationSet, errors: Mapping[str, str]) -> MigrationSet:
     """Once a schema is released, programs depend on it. One database must not take it from all
     that have yet to wake, so its failure then pauses nothing."""
-    failures = one.failures | {name: error[:_ERROR] for name, error in errors.items()}
     pauses = bool(errors) and one.state == "rolling" and not (one.force or one.released)
-    last = dict([*failures.items()][-FAILURES:])
-    return replace(one, state="paused" if pauses else one.state, failures=last)
+    return replace(noted(one, errors), state="paused" if pauses else one.state)
 
 
 def advanced(one: MigrationSet) -> MigrationSet:
@@ -143,6 +234,15 @@ def advanced(one: MigrationSet) -> MigrationSet:
 
 def withdrawn(one: MigrationSet, *, force: bool) -> MigrationSet:
     """Without the migrations of the last push. A second undo only repeats the restores."""
-    kept, removed = one.migrations[: one.previous], one.migrations[one.previous :]
-    names = tuple(each.name for each in removed) or one.withdrawn
-    return MigrationSet(one.match, kept, len(kept), "undoing", force=force, withdrawn=names)
+    kept = tuple(each for each in one.plan.migrations if each.number <= one.previous)
+    removed = one.plan.migrations[len(kept) :] or one.withdrawn
+    if not removed:
+        raise Rejected("nothing to undo: the last push was a squash", "conflict")
+    plan, valid = one.plan, (NO_MIGRATION, *(each.name for each in kept)) if kept else ()
+    plan = Plan(
+        kept,
+        plan.baseline if plan.baseline in valid else "",
+        {database: name for database, name in plan.baselines.items() if name in valid},
+        plan.squash if kept else None,
+    )
+    return MigrationSet(one.match, plan, one.previous, "undoing", force=force, withdrawn=removed)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from runtime.gateway.sql.messages import Finding
+from runtime.gateway.sql.plans import Finding
 
 __all__ = ["Finding", "Report"]
 

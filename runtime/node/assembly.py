@@ -477,6 +477,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     sets = SetStore(engine.state, gateway, network, monitor.live)
     rollouts = Rollouts(engine.state, sets, gateway, rehearsals, histories, operate, monitor.live)
     monitor.findings += [sets.problems, rollouts.problems]
+    migrations = Migrations(engine.state, sets, rehearsals)
     control = Control(
         engine,
         feed,
@@ -486,7 +487,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         monitor=monitor,
         dropped=dropped,
         erasures=erasures,
-        imports=Imports(data_dir, histories, origins),
+        imports=Imports(data_dir, histories, origins, migrations),
         recovery=Recovery(
             engine.state, operate, bucket, network, monitor.live, monitor.names.shown
         ),
@@ -494,7 +495,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         backups=backups,
         metrics=metrics,
         audit=audit,
-        migrations=Migrations(engine.state, sets, rehearsals),
+        migrations=migrations,
         past=partial(
             Past,
             engine.state,

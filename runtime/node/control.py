@@ -188,6 +188,7 @@ class Control:
             "migrate check": lambda request: migrations.check(request.given),
             "migrate push": lambda request: migrations.push(request.given),
             "migrate status": lambda request: migrations.status(request.given),
+            "migrate baseline": lambda request: migrations.baseline(request.given),
             "migrate pause": lambda request: migrations.pause(request.given),
             "migrate resume": lambda request: migrations.resume(request.given),
             "migrate undo": lambda request: migrations.undo(request.given),

@@ -7,11 +7,13 @@ from typing import Any
 
 from attrs import frozen
 
+from protocol.ids import DatabaseName
 from protocol.wire.records import Origin, Position
 from runtime import operations
 from runtime.history.service import Histories
 from runtime.machine import uploads
 from runtime.node.dropped import STAGED_FOR
+from runtime.node.migrations import Migrations
 from runtime.node.origins import Contents, Origins, explained, internal_of
 
 
@@ -22,10 +24,12 @@ class Imports:
     data_dir: Path
     histories: Histories
     origins: Origins
+    migrations: Migrations
 
     async def stage(self, given: operations.Stage) -> dict[str, Any]:
         """Make a built file an origin. Returns the members of :class:`operations.Import` for it."""
         file = self.data_dir / uploads.DIRECTORY / given.upload / uploads.BUILT
+        await self.migrations.check_import(DatabaseName(given.app, given.name), file)
         with explained():
             size = file.stat().st_size
             origin = await self.histories.stage(file)

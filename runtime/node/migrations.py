@@ -8,15 +8,17 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import trio
 
 from protocol.ids import DatabaseName, InvalidName, check_pattern
 from protocol.state.node import NodeState
+from protocol.wire.records import Record
 from runtime import operations
 from runtime.gateway.sql import sets
-from runtime.gateway.sql.messages import Migration
+from runtime.gateway.sql.plans import Migration, Plan, Squash, Task
 from runtime.gateway.sql.sets import MIGRATION_S, SYSTEM_APP, MigrationSet
 from runtime.migrations import changes, folders
 from runtime.migrations.store import Sets, SetStore
@@ -43,49 +45,68 @@ class Migrations:
         self._state, self._store, self._rehearsals = state, store, rehearsals
 
     async def check(self, given: operations.CheckMigrations) -> Rehearsal:
-        migrations = await _parsed(given)
-        await self._store.load()
-        stored = self._store.of_app.get(given.app, ())
-        changes.pushed(stored, given.match, migrations, eager=False, force=False)
-        return await self._rehearse(given, migrations)
+        folder = await _parsed(given)
+        pushed = await self._pushing(given, folder)
+        return await self._rehearse(given, pushed(self._stored(given)).plan, folder)
 
     async def push(self, given: operations.PushMigrations) -> operations.Pushed:
         """A deployment pushes its folder every time. If nothing is new, nothing is rehearsed."""
-        migrations = await _parsed(given)
-        pushed = partial(
-            changes.pushed,
-            match=given.match,
-            migrations=migrations,
-            eager=given.eager,
-            force=given.force,
+        folder = await _parsed(given)
+        pushed = partial(await self._pushing(given, folder), eager=given.eager, force=given.force)
+        new, rehearsal = pushed(stored := self._stored(given)), None
+        old = next((one.plan for one in stored if one.match == given.match), Plan())
+        is_same = (old.digest(old.last), old.baseline) == (
+            new.plan.digest(new.plan.last),
+            new.plan.baseline,
         )
-        await self._store.load()
-        rehearsal = None
-        if pushed(self._store.of_app.get(given.app, ())).state == "rolling":
-            rehearsal = await self._rehearse(given, migrations)
+        if new.state == "rolling" or not is_same:
+            rehearsal = await self._rehearse(given, new.plan, folder)
             if rehearsal.new_database or (rehearsal.failed and not given.force):
                 raise Rejected(_why_not(rehearsal), "migration-failed")
         stored = await self._store.change(given.app, lambda now: changes.put(now, pushed(now)))
         one = changes.find(stored, given.match)
-        what = "is being rolled out" if one.state == "rolling" else "was pushed before"
-        detail = f"schema {len(migrations)} ({migrations[-1].name}) of {_label(given)} {what}"
-        return operations.Pushed(detail, len(migrations), rehearsal)
+        what = "was pushed before" if is_same else "is stored"
+        what = "is being rolled out" if one.state == "rolling" else what
+        detail = f"schema {one.plan.last} ({one.plan.names[-1]}) of {_label(given)} {what}"
+        return operations.Pushed(detail, one.plan.last, rehearsal)
 
-    async def _rehearse(
-        self, given: operations.OfSet, migrations: tuple[Migration, ...]
-    ) -> Rehearsal:
+    def _stored(self, given: operations.OfApp) -> Sets:
+        return self._store.of_app.get(given.app, ())
+
+    async def _pushing(
+        self, given: operations.CheckMigrations, folder: list[Migration]
+    ) -> Callable[..., MigrationSet]:
+        """:func:`changes.pushed` for this request, as a function of the stored sets."""
+        await self._store.load()
+        pushed = partial(changes.pushed, match=given.match, folder=folder, baseline=given.baseline)
+        plan, stored = pushed(self._stored(given)).plan, self._stored(given)
+        if not plan.through(given.baseline) or any(one.match == given.match for one in stored):
+            return pushed
+        # After `migrate forget`, only the databases know which migrations a baseline replaces:
+        # those of the one that is furthest. Any that lags behind it then fails in the rehearsal.
+        report = await self._rehearsals.run(self._databases(given), Task(plan, runs=False))
+        _, digest = max((finding.unknown for finding in report.databases), default=(0, ""))
+        return partial(pushed, squash=Squash(given.baseline, digest)) if digest else pushed
+
+    def _databases(self, given: operations.OfSet) -> list[Record]:
         if self._state.syncing:  # it may not know all databases
             raise Rejected("this node is still syncing: try again, or on another", "busy")
-        records = databases(self._state, given.app, given.match)
-        report = await self._rehearsals.run(records, migrations, MIGRATION_S)
+        return databases(self._state, given.app, given.match)
+
+    async def _rehearse(
+        self, given: operations.OfSet, plan: Plan, folder: list[Migration]
+    ) -> Rehearsal:
+        order = [migration.name for migration in folder]
+        task = Task(plan, True, MIGRATION_S, order if order != plan.names else [])
+        report = await self._rehearsals.run(self._databases(given), task)
         slowest = max(report.databases, key=lambda one: one.seconds, default=None)
         failures = [DatabaseError(one.database, one.error) for one in report.failures]
         drift = [DatabaseError(one.database, "; ".join(one.drift)) for one in report.drifted]
         return Rehearsal(
-            number=len(migrations),
+            number=plan.last,
             databases=len(report.databases),
-            behind=sum(bool(one.runs or one.adopts or one.error) for one in report.databases),
-            adopted=sum(bool(one.adopts) for one in report.databases),
+            behind=sum(one.number != plan.last for one in report.databases),
+            adopted=sum((one.number or 0) > one.recorded for one in report.databases),
             failed=len(failures),
             failures=failures[:LISTED],
             new_database=report.on_empty,
@@ -95,6 +116,42 @@ class Migrations:
             slowest_seconds=slowest.seconds if slowest else 0.0,
             seconds=report.seconds,
         )
+
+    async def check_import(self, database: DatabaseName, file: Path) -> None:
+        """Rehearse what the next statement would do to this file, once it is the database."""
+        await self._store.load()
+        one = sets.set_of(self._store.of_app.get(database.app, ()), database.name)
+        if one is None or not one.plan.migrations:
+            return
+        finding = await self._rehearsals.of_file(database, file, Task(one.plan, True, MIGRATION_S))
+        if finding.error and finding.recorded < one.plan.last:
+            raise Rejected(
+                f"nothing was imported, because the migrations of {database.app}/{one.match} "
+                f"cannot be applied to the file: {finding.error}",
+                "migration-failed",
+            )
+
+    async def baseline(self, given: operations.SetBaseline) -> Changed:
+        """The baseline is checked against the database, if that exists already."""
+        await self._store.load()
+        label, one = f"{given.app}/{given.name}", sets.set_of(self._stored(given), given.name)
+        if one is None:
+            raise Rejected(f"{label} is in no migration set: push the folder first", "not-found")
+        of_set = operations.OfSet(app=given.app, match=one.match)
+        changed = partial(changes.with_baseline, database=given.name, baseline=given.migration)
+        plan = changed(one).plan
+        number = next((each.number for each in plan.migrations if each.name == given.migration), 0)
+        records = [each for each in self._databases(of_set) if each.creation.name == given.name]
+        report = await self._rehearsals.run(records, Task(plan, True, MIGRATION_S))
+        for finding in report.databases:
+            if finding.error:
+                raise Rejected(f"nothing was changed: {label}: {finding.error}", "migration-failed")
+        await self._change(of_set, changed)
+        for finding in report.databases:
+            if finding.number != number:
+                has = f"has schema {finding.number} by its own record, or is empty"
+                return Changed(f"{label} {has}, so the baseline counts only for a later import")
+        return Changed(f"{label} counts as having schema {number} ({given.migration})")
 
     async def _change(
         self, given: operations.OfSet, changed: Callable[[MigrationSet], MigrationSet]
@@ -112,11 +169,11 @@ class Migrations:
     async def resume(self, given: operations.ResumeMigrations) -> Changed:
         one = await self._change(given, partial(changes.resumed, force=given.force))
         what = "is being rolled out" if one.state == "rolling" else "was not paused"
-        return Changed(f"schema {len(one.migrations)} of {_label(given)} {what}")
+        return Changed(f"schema {one.plan.last} of {_label(given)} {what}")
 
     async def undo(self, given: operations.UndoMigrations) -> Changed:
         one = await self._change(given, partial(changes.withdrawn, force=given.force))
-        return Changed(f"withdrawn from {_label(given)}: {', '.join(one.withdrawn)}")
+        return Changed(f"withdrawn from {_label(given)}: {_withdrawn(one)}")
 
     async def forget(self, given: operations.OfSet) -> Changed:
         def without(now: Sets) -> Sets:
@@ -155,25 +212,24 @@ class Migrations:
         return [await self._status(app, one) for app, one in found]
 
     async def _status(self, app: str, one: MigrationSet) -> operations.MigrationStatus:
-        last = len(one.migrations)
-        found = (await self._rehearsals.run(databases(self._state, app, one.match), [])).databases
+        last, task = one.plan.last, Task(one.plan, runs=False)
+        found = (await self._rehearsals.run(databases(self._state, app, one.match), task)).databases
         numbers = Counter(each.number for each in found if each.number is not None)
         current, failures = 0, list[DatabaseError]()
         for each in found:
-            foreign = each.number is not None and each.checksum != one.checksum(each.number)
-            if each.number == last and not foreign:
+            # During an undo, it is no error to have a withdrawn migration.
+            error = "" if one.state == "undoing" and each.unknown[0] else each.error
+            if each.number == last and not each.error and (last or not each.unknown[0]):
                 current += 1
-            elif error := one.failures.get(each.database, each.error):
-                failures.append(DatabaseError(each.database, error))
-            elif foreign and one.state != "undoing":
-                error = f"its migration {each.number} is not one of the set"
+            elif error := one.failures.get(each.database, error):
                 failures.append(DatabaseError(each.database, error))
         return operations.MigrationStatus(
             app=app,
             match=one.match,
             state=one.state,
             wave=one.wave,
-            migrations=[each.name for each in one.migrations],
+            migrations=one.plan.names,
+            first=one.plan.migrations[0].number if last else 1,
             previous=one.previous,
             target=one.target,
             databases=len(found),
@@ -193,7 +249,11 @@ def _doing(one: MigrationSet) -> str:
     if one.state == "done":
         return "any other is migrated before its next statement"
     restored = "are being restored" if one.state == "undoing" else "were to be restored"
-    return f"those that had {', '.join(one.withdrawn)} {restored}"
+    return f"those that had {_withdrawn(one)} {restored}"
+
+
+def _withdrawn(one: MigrationSet) -> str:
+    return ", ".join(migration.name for migration in one.withdrawn)
 
 
 def _label(given: operations.OfSet) -> str:
@@ -210,10 +270,10 @@ def _check(given: operations.OfSet) -> None:
         raise Rejected(f"the databases of {SYSTEM_APP} are Torpor's own", "forbidden")
 
 
-async def _parsed(given: operations.CheckMigrations) -> tuple[Migration, ...]:
+async def _parsed(given: operations.CheckMigrations) -> list[Migration]:
     _check(given)
     try:
-        return tuple(await trio.to_thread.run_sync(folders.parse, given.files, given.baseline))
+        return await trio.to_thread.run_sync(folders.parse, given.files)
     except folders.FolderError as error:
         raise Rejected(str(error), "bad-request") from None
 

@@ -12,6 +12,7 @@ which ends when nobody does.
 from __future__ import annotations
 
 import array
+import hashlib
 import os
 import secrets
 import socket
@@ -21,6 +22,7 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -31,14 +33,15 @@ from attrs import define, field
 from msgspec import Struct
 from msgspec.structs import replace
 
-from protocol.ids import Peer
+from protocol.ids import DatabaseName, Peer
 from protocol.replica import bootstrap
 from protocol.state.node import NodeState
 from protocol.wire.records import Record, Version, initial_record
 from runtime.gateway.file_stat import is_sealed
 from runtime.gateway.sandbox.child import STARTS_S
 from runtime.gateway.sandbox.framing import LENGTH, framed
-from runtime.gateway.sql.messages import Finding, Limits, Migration, Plan, encode
+from runtime.gateway.sql.messages import Limits, encode
+from runtime.gateway.sql.plans import Finding, Task
 from runtime.history.errors import HistoryError
 from runtime.history.service import Histories
 from runtime.machine import priority
@@ -68,7 +71,7 @@ class _Order(Struct):
     """A job for one member."""
 
     app: str
-    plan: Plan
+    task: Task
     databases: dict[str, Version]
     """By incarnation, the requester's version of each record."""
     redirects: bool
@@ -138,11 +141,11 @@ class _Sandbox:
             return
         raise OSError(0, "the process that runs the migrations did not start")
 
-    async def run(self, message: bytes, files: Sequence[int], seconds: float) -> Finding:
-        """Send a plan, or no message and a database. Raises :class:`_Ended`."""
+    async def run(self, message: Task | str, files: Sequence[int], seconds: float) -> Finding:
+        """Send a task, or the name and the files of a database. Raises :class:`_Ended`."""
         with trio.move_on_after(seconds + _GRACE_S):
             try:
-                await self.channel.send_all(b"".join(framed(message)))
+                await self.channel.send_all(b"".join(framed(encode(message))))
                 if files:
                     rights = (socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", files))
                     await self.channel.socket.sendmsg([b"f"], [rights])
@@ -202,49 +205,61 @@ class Rehearsals:
         self._slots = defaultdict[tuple[str, bool], trio.CapacityLimiter](
             lambda: trio.CapacityLimiter(SANDBOXES)
         )
-        """By application, and by whether a job has migrations: a status does not wait for them."""
+        """By application, and by whether a job runs migrations: a status does not wait for them."""
         self._idle: dict[str, _Sandbox] = {}
         """By application."""
-        self._numbers: dict[str, tuple[Version, Finding]] = {}
-        """What each hibernating database had at this version of its record."""
+        self._known: dict[str, tuple[tuple[Version, bytes], Finding]] = {}
+        """Where each hibernating database stood, at a version of its record and in a plan."""
         network.serve("rehearse", self._serve)
 
     # The requester.
 
-    async def run(
-        self, records: Iterable[Record], migrations: Sequence[Migration], seconds: float = 60.0
-    ) -> Report:
-        """Find out what ``migrations`` would do to these databases of one application.
+    async def run(self, records: Iterable[Record], task: Task) -> Report:
+        """Do a task for these databases of one application.
 
-        Without migrations it only reads the number that each database has, which costs nothing for
-        one that has hibernated since the last call. ``seconds``: how long one database may take. A
-        database that cannot be read has a finding without a number. A database wakes only if all
-        its members have stopped uncleanly, since then no file is known to be current."""
-        began, plan = time.monotonic(), Plan([*migrations], seconds)
+        A task that runs no migrations costs nothing for a database that has hibernated since the
+        last such call. A database that cannot be read has a finding without a number. A database
+        wakes only if all its members have stopped uncleanly, since then no file is known to be
+        current."""
+        began, plan = time.monotonic(), hashlib.sha256(encode(task.plan)).digest()
         asked = {one.incarnation: one for one in records}
         found: dict[str, Finding] = {}
         for key, record in asked.items():
-            version, finding = self._numbers.get(key, (None, None))
-            if finding is not None and version == record.version and not migrations:
+            valid_for, finding = self._known.get(key, (None, None))
+            if finding is not None and valid_for == (record.version, plan) and not task.runs:
                 found[key] = finding
         report = Report([])
         await self._share(
-            [one for key, one in asked.items() if key not in found], plan, found, report
+            [one for key, one in asked.items() if key not in found], task, found, report
         )
-        for key in self._numbers.keys() - self._state.records.keys():
-            del self._numbers[key]
+        for key in self._known.keys() - self._state.records.keys():
+            del self._known[key]
         for key in asked.keys() & self._state.records.keys():
             record, finding = asked[key], found[key]
             report.databases.append(replace(finding, database=record.creation.name))
-            if record.phase == "hibernating" and finding.number is not None:
-                known = Finding(number=finding.number, checksum=finding.checksum)
-                self._numbers[key] = record.version, known
+            if record.phase == "hibernating" and finding.number is not None and not task.runs:
+                self._known[key] = (record.version, plan), finding
         report.databases.sort(key=lambda one: one.database)
         report.seconds = time.monotonic() - began
         return report
 
+    async def of_file(self, database: DatabaseName, path: Path, task: Task) -> Finding:
+        """Do a task for a file on this node that is about to become this database."""
+        async with self._slots[database.app, task.runs]:
+            sandbox = None
+            try:
+                sandbox = await _Sandbox.start(self._limits)
+                await sandbox.ready()
+                await sandbox.run(task, (), task.seconds)
+                return await _on(sandbox, f"{database.app}/{database.name}", task, path)
+            except (_Ended, OSError) as error:
+                return Finding(error=f"it could not be rehearsed: {error}")
+            finally:
+                if sandbox is not None:
+                    await sandbox.end()
+
     async def _share(
-        self, records: list[Record], plan: Plan, found: dict[str, Finding], report: Report
+        self, records: list[Record], task: Task, found: dict[str, Finding], report: Report
     ) -> None:
         """Fill in ``found`` and ``report.on_empty``."""
         me = self._state.config.peer
@@ -265,7 +280,7 @@ class Rehearsals:
         versions = {one.incarnation: one.version for one in records}
         leaders: dict[str, Peer] = {}
         first = True
-        while untried or (first and plan.migrations):
+        while untried or (first and task.runs):
             shares: dict[Peer, list[str]] = defaultdict(list) if untried else {me: []}
             load = Counter[Peer]()
             for key, peers in untried.items():
@@ -277,7 +292,7 @@ class Rehearsals:
             async with trio.open_nursery() as nursery:
                 for peer, keys in shares.items():
                     share = {key: versions[key] for key in keys}
-                    nursery.start_soon(job, peer, _Order(app, plan, share, first))
+                    nursery.start_soon(job, peer, _Order(app, task, share, first))
             for peer, keys in shares.items():
                 for key in (one for one in keys if one not in leaders):
                     untried[key].remove(peer)
@@ -335,7 +350,7 @@ class Rehearsals:
             await job.complete.wait()
             try:
                 order = msgspec.msgpack.decode(job.order, type=_Order)
-                count = min(SANDBOXES, len(order.databases)) if order.plan.migrations else 1
+                count = min(SANDBOXES, len(order.databases)) if order.task.runs else 1
                 async with trio.open_nursery() as nursery:
                     for _ in range(max(1, count)):
                         nursery.start_soon(self._work_in_slot, order, job.progress)
@@ -346,7 +361,7 @@ class Rehearsals:
         del self._jobs[key]
 
     async def _work_in_slot(self, order: _Order, progress: _Progress) -> None:
-        async with self._slots[order.app, bool(order.plan.migrations)]:
+        async with self._slots[order.app, order.task.runs]:
             await self._work(order, progress)
 
     async def _work(self, order: _Order, progress: _Progress) -> None:
@@ -358,7 +373,7 @@ class Rehearsals:
                 if sandbox is None:
                     sandbox = await _Sandbox.start(self._limits)
                     await sandbox.ready()
-                empty = await sandbox.run(encode(order.plan), (), order.plan.seconds)
+                empty = await sandbox.run(order.task, (), order.task.seconds)
                 progress.on_empty = empty.error
                 while order.databases:
                     key, version = order.databases.popitem()
@@ -397,12 +412,7 @@ class Rehearsals:
         if record is None or record.creation.app != order.app or record.version < version:
             progress.findings[key] = Finding(error="its member is not up to date: try again")
             return
-
-        async def on(*paths: Path) -> Finding:
-            with ExitStack() as opened:
-                files = await trio.to_thread.run_sync(_open, paths, opened)
-                return await sandbox.run(b"", files, order.plan.seconds)
-
+        on = partial(_on, sandbox, f"{order.app}/{record.creation.name}", order.task)
         files = self._directories.replica(record.creation.internal, key)
         finding = Finding()
         with suppress(OSError):
@@ -443,6 +453,13 @@ class Rehearsals:
             position = await self._histories.resolve(record.incarnation)
         path.parent.mkdir(mode=0o700, exist_ok=True)
         await self._histories.materialize(record.incarnation, position, path)
+
+
+async def _on(sandbox: _Sandbox, database: str, task: Task, *paths: Path) -> Finding:
+    """Raises OSError and :class:`_Ended`."""
+    with ExitStack() as opened:
+        files = await trio.to_thread.run_sync(_open, paths, opened)
+        return await sandbox.run(database, files, task.seconds)
 
 
 def _open(paths: Iterable[Path], opened: ExitStack) -> list[int]:

@@ -15,6 +15,7 @@ from typing import Final
 import msgspec
 import structlog
 import trio
+from msgspec.structs import replace
 
 from protocol import limits
 from protocol.inputs import PutToSleep
@@ -25,6 +26,7 @@ from protocol.wire.records import Record
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.schema_gate import ENDPOINT, Migrate, Migrated
+from runtime.gateway.sql.plans import Task
 from runtime.gateway.sql.sets import MIGRATION_S, MigrationSet
 from runtime.history.service import Histories
 from runtime.migrations import changes
@@ -37,7 +39,8 @@ from runtime.operations import Rejected
 AT_A_TIME: Final = 4
 """Databases of one set. Clients' wakes compete with these."""
 UNAVAILABLE_S: Final = 120.0
-"""A database that cannot be reached for this long counts as a failure."""
+"""A database that cannot be reached for this long is listed and left behind. That pauses nothing,
+since its next statement migrates it."""
 _POLL_S: Final = 0.2
 _RETRY_S: Final = 1.0
 _FIRST: Final = {"first": slice(0, 1), "ten": slice(1, 11)}
@@ -57,7 +60,7 @@ def databases(state: NodeState, app: str, match: str) -> list[Record]:
 
 def _stage(one: MigrationSet) -> object:
     """While this is the same, the work that was begun for a set is still wanted."""
-    return one.match, one.state, one.wave, one.force, one.checksum(len(one.migrations))
+    return one.match, one.state, one.wave, one.force, one.plan.digest(one.plan.last)
 
 
 class Rollouts:
@@ -125,13 +128,18 @@ class Rollouts:
 
         async def work(records: Iterable[Record]) -> None:
             for record in records:
-                if error := await self._until_done(partial(do, one, record), wanted):
+                try:
+                    error = await self._until_done(partial(do, one, record), wanted)
+                except Rejected as rejected:
+                    unreached[record.creation.name] = str(rejected)
+                    continue
+                if error:
                     errors[record.creation.name] = error
                     if changes.failed(one, errors).state == "paused":
                         nursery.cancel_scope.cancel()
 
         do = self._restore if one.state == "undoing" else self._migrate
-        errors, given_up = dict[str, str](), False
+        errors, unreached, given_up = dict[str, str](), dict[str, str](), False
         try:
             await self._store.load()
             records = iter(await self._due(app, one))
@@ -139,7 +147,7 @@ class Rollouts:
                 for _ in range(AT_A_TIME):
                     nursery.start_soon(work, records)
             if wanted():
-                await change(partial(_after, errors=errors))
+                await change(partial(_after, errors=errors, unreached=unreached))
                 log.info("wave ended", app=app, match=one.match, wave=one.wave, failed=len(errors))
         except Rejected as rejected:
             log.warning("wave interrupted", app=app, match=one.match, because=str(rejected))
@@ -158,15 +166,20 @@ class Rollouts:
             return records[_FIRST[one.wave]]
         if one.wave == "awake":
             return [record for record in records if record.phase == "active"]
-        last, found = len(one.migrations), await self._rehearsals.run(records, [])
-        reached = range(last + 1) if one.state == "undoing" else (last,)
-        done = {each.database for each in found.databases if each.number in reached}
+        found = await self._rehearsals.run(records, _survey(one))
+        reached = range(one.previous + 1) if one.state == "undoing" else (one.plan.last,)
+        done = {
+            each.database
+            for each in found.databases
+            if each.number is not None and each.recorded in reached
+        }
         return [record for record in records if record.creation.name not in done]
 
     async def _until_done(
         self, do: Callable[[], Awaitable[str]], wanted: Callable[[], bool]
     ) -> str:
-        """What ``do`` returns. It is repeated after errors that may pass."""
+        """What ``do`` returns. It is repeated after errors that may pass, and raises
+        :class:`Rejected` if they do not."""
         until = trio.current_time() + UNAVAILABLE_S
         while wanted():
             try:
@@ -175,13 +188,13 @@ class Rollouts:
                 if rejected.problem == "no-such-database":
                     break
                 if trio.current_time() > until:
-                    return str(rejected)
+                    raise
             await trio.sleep(_RETRY_S)
         return ""
 
     async def _migrate(self, one: MigrationSet, record: Record) -> str:
         """A database that wakes for this hibernates again at once, unless a client comes."""
-        app, name, last = record.creation.app, record.creation.name, len(one.migrations)
+        app, name, last = record.creation.app, record.creation.name, one.plan.last
         woken = self._state.records.get(record.incarnation, record).phase == "hibernating"
         body = msgspec.json.encode(Migrate(name, last))
         try:
@@ -198,24 +211,28 @@ class Rollouts:
     async def _restore(self, one: MigrationSet, record: Record) -> str:
         """The schema is read anew: another node may have restored the database meanwhile."""
         record = self._state.records.get(record.incarnation, record)
-        found = next(iter((await self._rehearsals.run([record], [])).databases), None)
+        found = next(iter((await self._rehearsals.run([record], _survey(one))).databases), None)
         if found is None:  # it was dropped
             return ""
         if found.number is None:
             raise Rejected(found.error, "unavailable")
-        if found.number <= one.previous:
+        if found.recorded <= one.previous:
             return ""
         return await undo.restore_before(
             self._state,
             self._histories,
             self._operate,
             record.incarnation,
-            one.previous + 1,
             one.withdrawn,
             force=one.force,
         )
 
 
-def _after(one: MigrationSet, errors: dict[str, str]) -> MigrationSet:
-    one = changes.failed(one, errors)
+def _survey(one: MigrationSet) -> Task:
+    """Reads which of the set's migrations a database has, including those that are withdrawn."""
+    return Task(replace(one.plan, migrations=one.plan.migrations + one.withdrawn), runs=False)
+
+
+def _after(one: MigrationSet, errors: dict[str, str], unreached: dict[str, str]) -> MigrationSet:
+    one = changes.failed(changes.noted(one, unreached), errors)
     return one if one.state == "paused" else changes.advanced(one)

@@ -6,7 +6,7 @@ from typing import Final
 
 from protocol.state.node import NodeState
 from protocol.wire.records import Origin, Position
-from runtime.gateway.sql.messages import Migration
+from runtime.gateway.sql.plans import Migration, title
 from runtime.history.errors import HistoryError
 from runtime.history.service import Histories
 from runtime.node.reconfiguration import Operate, restore
@@ -26,12 +26,11 @@ async def restore_before(
     histories: Histories,
     operate: Operate,
     incarnation: str,
-    first: int,
-    names: tuple[str, ...],
+    migrations: tuple[Migration, ...],
     *,
     force: bool,
 ) -> str:
-    """Take back the migrations with these names, of which the first has the number ``first``.
+    """Take back these migrations, which are the last ones of a set.
 
     Without ``force`` no other write is lost: the engine restores only if the log still ends where
     it did when the history was searched (F122).
@@ -42,7 +41,7 @@ async def restore_before(
     Raises:
         Rejected: The cause may pass.
     """
-    texts = [Migration(name, "", ()).statement(n).sql for n, name in enumerate(names, first)]
+    texts = [*map(title, migrations)]
     for _ in range(_TRIES):
         try:
             end = await histories.resolve(incarnation)

@@ -354,6 +354,7 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: 
         of_set = {"match": "m-*", "app": "python"}
         assert not (await call("check_migrations", tmp_path, **of_set)).new_database
         assert (await call("push_migrations", tmp_path, **of_set)).number == 1
+        assert "schema 1" in await call("set_baseline", "m-1", "1_notes", app="python")
         await call("pause_migrations", **of_set)
         assert [one.state for one in await call("list_migrations", **of_set)] == ["paused"]
         await call("resume_migrations", **of_set)

@@ -5,6 +5,7 @@ The tests share one cluster, and each has an application of its own."""
 from __future__ import annotations
 
 import os
+import re
 import sqlite3
 import threading
 import time
@@ -25,6 +26,7 @@ from runtime.spawned_cluster import node_rpc
 from tests.cluster.actions import die
 from tests.gateway.gateway_world import NO_TLS, kind_of
 from tests.launcher import Node, blocking, blocking_cluster
+from tests.migrations.sandbox import script
 from tests.sql import hrana
 from tests.waits import until_asleep, until_live
 from torpor import (
@@ -117,8 +119,8 @@ class Fleet:
     def write(self, *scripts: str) -> Path:
         for file in self.folder.glob("*.sql"):
             file.unlink()
-        for number, script in enumerate(scripts, 1):
-            (self.folder / f"{number}_step.sql").write_text(script)
+        for number, text in enumerate(scripts, 1):
+            (self.folder / f"{number}_step.sql").write_text(text)
         return self.folder
 
     def torpor(self, command: str, *more: str, code: int = 0, node: int = 0) -> str:
@@ -126,7 +128,7 @@ class Fleet:
         arguments = ("migrate", command, *folder, "--match", f"{self.app}/t-*", *more)
         result = CliRunner().invoke(main, [*self.on(node), *arguments], catch_exceptions=False)
         assert result.exit_code == code, result.output
-        return result.output
+        return " ".join(result.output.split())
 
     def on(self, node: int) -> tuple[str, str]:
         return "--data-dir", str(self.cluster[node].data)
@@ -279,6 +281,58 @@ def test_P72_a_client_gets_no_older_schema_than_it_names(fleet: Fleet, tmp_path:
     assert (status.state, [one.database for one in status.failures]) == ("done", ["t-broken"])
 
 
+def test_database_without_a_record_is_not_migrated_however_it_enters_a_set(
+    fleet: Fleet, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    """If the first migration ran, the user would be gone."""
+    first = f"DROP TABLE IF EXISTS users; DROP TABLE IF EXISTS orders; {USERS}"
+    by_hand, users = (
+        f"{USERS} INSERT INTO users VALUES (7, 'eve@example.com');",
+        "SELECT id FROM users",
+    )
+    advice = f"no record of the first migration, 1_step: .* baseline {fleet.app}/t-"
+    file, admin = tmp_path_factory.mktemp("import") / "by-hand.sqlite", fleet.admin()
+    script(file, by_hand)
+    fleet.torpor("forget")
+    fleet.database("t-pushed").import_file(file)
+    fleet.write(first, PLANS)
+    assert re.search(advice, fleet.torpor("push", code=1))
+    assert re.search(advice, fleet.torpor("push", "--force"))
+
+    fleet.database("t-pushed", schema="any").fork("t-forked")
+    assert fleet.database("t-forked", 1).query(f"{users} ORDER BY id").rows == ((1,), (7,))
+    assert [failure.database for failure in fleet.status().failures] == ["t-forked", "t-pushed"]
+    with pytest.raises(TorporError, match=advice):
+        fleet.database("t-imported").import_file(file)
+    with pytest.raises(TorporError, match="behind the baseline 2_step"):
+        admin.set_baseline("t-forked", "2_step")
+    admin.set_baseline("t-forked", "1_step")
+    assert fleet.database("t-forked", 1).query(f"{users} WHERE plan = 'free' ORDER BY id").rows == (
+        (1,),
+        (7,),
+    )
+    command = [*fleet.on(0), "migrate", "baseline", f"{fleet.app}/t-imported", "1_step"]
+    assert CliRunner().invoke(main, command).exit_code == 0
+    fleet.database("t-imported").import_file(file)
+    assert fleet.schemas() == {0: 1, 1: 1, 2: 1}
+
+    # A squash waits until no database lacks a part of it.
+    admin.set_baseline("t-pushed", "1_step")
+    fleet.write(first + PLANS)
+    assert "fails on 2 of 3" in fleet.torpor("push", "--baseline", "1_step", code=1)
+    admin.drop("t-imported")
+    admin.drop("t-pushed")
+    assert "1 of 1 databases have schema 2" in fleet.torpor("push", "--baseline", "1_step")
+    assert fleet.database("t-forked", 2, schema=2).query(f"{users} ORDER BY id").rows == (
+        (1,),
+        (7,),
+    )
+    fleet.torpor("forget")
+    fleet.write(f"{first} {PLANS} SELECT 1", "UPDATE users SET id = id + 1 WHERE id > 1")
+    assert "1 of 1 databases have schema 2" in fleet.torpor("push", "--baseline", "1_step")
+    assert fleet.database("t-forked").query(f"{users} ORDER BY id").rows == ((1,), (8,))
+
+
 def test_R95_a_failure_pauses_the_rollout_and_an_undo_keeps_later_writes(fleet: Fleet) -> None:
     fleet.add("t-1", "t-2", "t-3")
     fleet.wake("t-1", "t-2", "t-3")
@@ -325,10 +379,7 @@ def test_P73_pushes_are_ordered_and_what_was_pushed_cannot_change(fleet: Fleet) 
     admin, folder = fleet.admin(), fleet.folder / str(winner)
     with pytest.raises(Conflict, match="overlaps"):
         admin.push_migrations(folder, "*-1")
-    (folder / "0_early.sql").write_text("SELECT 1")
-    with pytest.raises(Conflict, match="1_step was migration 1, and is now migration 2"):
-        admin.push_migrations(folder, "t-*")
-    (folder / "0_early.sql").rename(folder / "3_wrong.sql").write_text("DROP TABLE none")
+    (folder / "3_wrong.sql").write_text("DROP TABLE none")
     with pytest.raises(Refused, match="on a new database"):
         admin.push_migrations(folder, "t-*", force=True)
     (folder / "1_step.sql").write_text(USERS.replace("email", "mail"))
@@ -342,9 +393,8 @@ def test_P73_pushes_are_ordered_and_what_was_pushed_cannot_change(fleet: Fleet) 
         impostor.database("migrations").query("SELECT * FROM sets")
 
 
-@pytest.mark.parametrize(
-    "tenants", [14, pytest.param(1000, marks=[pytest.mark.long, pytest.mark.timeout(3600)])]
-)
+@pytest.mark.long
+@pytest.mark.parametrize("tenants", [14, pytest.param(1000, marks=pytest.mark.timeout(3600))])
 def test_R95_a_fleet_arrives_under_load_although_a_node_is_killed(
     fleet: Fleet, tenants: int
 ) -> None:

@@ -419,7 +419,9 @@ def test_R67_a_rollout_names_the_tenant_that_fails_and_is_undone(
     for name, rows in (("t-1", "(1)"), ("t-2", "(2)"), ("t-3", "(3), (3)")):
         site.execute(name, f"CREATE TABLE t (n); INSERT INTO t VALUES {rows}")
     files = {"0001_unique.sql": "CREATE TABLE IF NOT EXISTS t (n); CREATE UNIQUE INDEX u ON t (n);"}
-    site.rpc("migrate push", app=APP, match="t-*", files=files, force=True, eager=True)
+    site.rpc(
+        "migrate push", app=APP, match="t-*", files=files, baseline="none", force=True, eager=True
+    )
     with console(browser, site.url, site.key("admin"), **PHONE) as page:
         visit(page, "/migrations")
         expect(page.get_by_role("progressbar")).to_have_attribute("aria-valuenow", "2")

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import httpx
+import msgspec
 import psutil
 import pytest
 import trio
@@ -22,6 +23,7 @@ from runtime.gateway.frames import (
     DatabaseRequest,
     ExtendWake,
     GateAck,
+    MigrationSets,
     WorkerJoined,
     WorkerLeft,
 )
@@ -29,6 +31,9 @@ from runtime.gateway.node_side import bind as bind_module
 from runtime.gateway.node_side import process
 from runtime.gateway.node_side.bind import GatewayFailed
 from runtime.gateway.node_side.workers import GatewayHost
+from runtime.gateway.problems import ApiError
+from runtime.gateway.routing.schema_gate import Migrate
+from runtime.gateway.sql.sets import MigrationSet
 from runtime.gateway.worker_config import WorkerConfig
 from tests.gateway.gateway_world import (
     ENDLESS,
@@ -42,6 +47,7 @@ from tests.gateway.gateway_world import (
     rqliteds,
 )
 from tests.gateway.proxy import behind_proxy
+from tests.migrations.sandbox import numbered
 from tests.ports import free_port
 
 pytestmark = pytest.mark.real
@@ -412,6 +418,15 @@ async def test_F101_P37_a_node_whose_disk_is_nearly_full_reads_on_and_takes_no_w
             assert (await post(client, "query", sql="SELECT count(*) AS n FROM t")).json()[
                 "items"
             ] == [{"n": 0}]
+            # It is no failure of a migration, which would pause its rollout.
+            sets = [
+                MigrationSet("*", numbered("CREATE TABLE more (x)", baseline="none"), wave="first")
+            ]
+            w.host.publish(MigrationSets("one", msgspec.json.encode(sets)))
+            migrate = msgspec.json.encode(Migrate("users", 1))
+            with pytest.raises(ApiError) as raised:
+                await w.host.submit("one", "migrate", migrate, 30)
+            assert raised.value.type == "storage-low"
             await w.host.restart()
             assert (
                 kind_of(await post(client, "exec", sql="INSERT INTO t VALUES (2)")) == "storage-low"

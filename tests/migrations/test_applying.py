@@ -5,8 +5,6 @@ The expected database is the one that the tool itself has made, or plain SQLite.
 from __future__ import annotations
 
 import re
-import sqlite3
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -15,10 +13,24 @@ import pytest
 from runtime.gateway.sandbox import import_build
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.messages import Outcome, Statement
-from runtime.migrations.folders import FolderError, parse
-from tests.migrations.sandbox import FOLDERS, files_of, migrate, numbered, of, run, script
+from tests.migrations.sandbox import (
+    DATABASE,
+    FOLDERS,
+    TOOLS,
+    migrate,
+    numbered,
+    of,
+    plan_of,
+    ran,
+    rehearsed,
+    rejected,
+    rows,
+    run,
+    script,
+)
 
-TOOLS = ("drizzle", "prisma", "dbmate", "alembic")
+UNMARKED = ("golang-migrate", "sqlx")
+"""Their files do not show the tool, so its table is kept only where it exists."""
 ROWS = """INSERT INTO users VALUES (1, 'a@x'), (2, 'b@x');
     INSERT INTO orders VALUES (10, 1, 5), (11, 2, 6)"""
 MIGRATED_ORDERS = [(10, 1, 6), (11, 2, 7)]
@@ -29,21 +41,6 @@ TABLES = """CREATE TABLE users (id INTEGER PRIMARY KEY, email TEXT);
 @pytest.fixture
 def file(tmp_path: Path) -> Path:
     return tmp_path / "db.sqlite"
-
-
-def rows(file: Path, sql: str) -> list[Any]:
-    with closing(sqlite3.connect(file)) as db:
-        return db.execute(sql).fetchall()
-
-
-def dump(file: Path) -> list[str]:
-    with closing(sqlite3.connect(file)) as db:
-        return [*db.iterdump()]
-
-
-def ran(outcome: Outcome) -> list[bool]:
-    assert outcome.error is None
-    return [b'"rows_affected":1' in result.counts for result in outcome.results]
 
 
 def error(outcome: Outcome) -> str:
@@ -58,10 +55,18 @@ def as_the_tool_sees_it(file: Path) -> list[Any]:
         "_prisma_migrations": "checksum, migration_name, finished_at NOT NULL, rolled_back_at, logs",
         "schema_migrations": "*",
         "alembic_version": "*",
+        "goose_db_version": "id, version_id, is_applied",
+        "d1_migrations": "id, name",
+        "_sqlx_migrations": "version, description, success, checksum",
+        "__diesel_schema_migrations": "version",
     }
     schema = rows(file, "SELECT name, sql FROM sqlite_schema WHERE name NOT GLOB '_torpor_*'")
     (table,) = own.keys() & dict(schema)
-    definitions = sorted((name, [*lexer.tokens(sql or "")]) for name, sql in schema)
+    if "applied_at TEXT" in dict(schema)[table]:  # Drizzle 1
+        own[table] = "id, hash, created_at, name"
+    definitions = sorted(
+        (name, [*map(lexer.unquoted, lexer.tokens(sql or ""))]) for name, sql in schema
+    )
     return [definitions, rows(file, f"SELECT {own[table]} FROM {table} ORDER BY rowid")]
 
 
@@ -74,23 +79,23 @@ def by_the_tool(tool: str, directory: Path) -> list[Any]:
 def test_F458_a_folder_gives_what_its_tool_gives_and_a_rebuild_keeps_child_rows(
     tool: str, file: Path
 ) -> None:
-    assert ran(migrate(file, of(tool)[:1])) == [True]
+    assert ran(file, of(tool), 1) == 1
     script(file, ROWS)
-    assert ran(migrate(file, of(tool))) == [False, True, True]
-    assert ran(migrate(file, of(tool))) == [False] * 3
+    assert (ran(file, of(tool)), ran(file, of(tool))) == (2, 0)
     assert rows(file, "SELECT * FROM orders") == MIGRATED_ORDERS
-    assert as_the_tool_sees_it(file) == by_the_tool(tool, file.parent)
+    if tool not in UNMARKED:
+        assert as_the_tool_sees_it(file) == by_the_tool(tool, file.parent)
 
 
 @pytest.mark.parametrize("tool", TOOLS)
 def test_F459_what_the_tool_has_applied_is_not_applied_again(tool: str, tmp_path: Path) -> None:
     for stage, runs, orders in (
-        ("first", [False, True, True], MIGRATED_ORDERS),
-        ("last", [False] * 3, [(10, 1, 5), (11, 2, 6)]),
+        ("first", 2, MIGRATED_ORDERS),
+        ("last", 0, [(10, 1, 5), (11, 2, 6)]),
     ):
         file = tmp_path / stage
         script(file, (FOLDERS / f"{tool}.{stage}.sql").read_text(), ROWS)
-        assert ran(migrate(file, of(tool))) == runs
+        assert ran(file, of(tool)) == runs
         assert rows(file, "SELECT * FROM orders") == orders
     assert as_the_tool_sees_it(tmp_path / "first") == by_the_tool(tool, tmp_path)
 
@@ -99,33 +104,76 @@ def test_F459_what_the_tool_has_applied_is_not_applied_again(tool: str, tmp_path
 def test_F459_a_baseline_adopts_tables_without_a_record_and_creates_those_of_a_new_database(
     tool: str, file: Path
 ) -> None:
-    script(file, ";".join(of(tool)[0].statements), ROWS)
-    assert "already exists" in error(migrate(file, of(tool)))
-    migrations = of(tool, baseline=of(tool)[0].name)
-    assert ran(migrate(file, migrations)) == [False, True, True]
-    assert as_the_tool_sees_it(file) == by_the_tool(tool, file.parent)
-    assert ran(migrate(file.with_name("new"), migrations)) == [True] * 3
+    first = of(tool).migrations[0]
+    script(file, ";".join(first.statements), ROWS)
+    assert "no record of the first migration" in rejected(file, of(tool))
+    assert ran(file, of(tool, baseline=first.name)) == 2
+    if tool not in UNMARKED:
+        assert as_the_tool_sees_it(file) == by_the_tool(tool, file.parent)
+    assert ran(file.with_name("new"), of(tool, baseline=first.name)) == 3
 
 
 def test_F459_a_baseline_does_not_override_the_record_of_the_tool(file: Path) -> None:
     script(file, (FOLDERS / "dbmate.first.sql").read_text())
-    assert ran(migrate(file, of("dbmate", of("dbmate")[2].name))) == [False, True, True]
+    assert ran(file, of("dbmate", of("dbmate").names[2])) == 2
 
 
 @pytest.mark.parametrize(
     ("tool", "damage", "said"),
     [
         ("prisma", "UPDATE _prisma_migrations SET finished_at = NULL", "prisma migrate resolve"),
+        ("prisma", "UPDATE _prisma_migrations SET rolled_back_at = 1", "no record of the first"),
         ("alembic", "UPDATE alembic_version SET version_num = 'f00'", "revision f00, which is not"),
+        ("golang-migrate", "UPDATE schema_migrations SET dirty = 1", "version 1, which is dirty"),
+        ("golang-migrate", "UPDATE schema_migrations SET version = 77", "77, which is not in the"),
+        ("sqlx", "UPDATE _sqlx_migrations SET success = 0", "20260101000000 in part"),
+        ("sqlx", "UPDATE _sqlx_migrations SET checksum = x'00'", "another text"),
+        ("goose", "INSERT INTO goose_db_version VALUES (9, 1, 0, 0)", "no record of the first"),
+        ("diesel", "DELETE FROM __diesel_schema_migrations", "no record of the first"),
+        ("wrangler", "UPDATE d1_migrations SET name = 'other.sql'", "no record of the first"),
     ],
 )
-def test_F459_a_state_that_the_tool_would_stop_at_is_an_error(
+def test_F459_a_failed_or_reverted_migration_of_a_tool_does_not_count(
     tool: str, damage: str, said: str, file: Path
 ) -> None:
     script(file, (FOLDERS / f"{tool}.first.sql").read_text(), damage)
-    before = dump(file)
-    assert said in error(migrate(file, of(tool)))
-    assert dump(file) == before
+    assert said in rejected(file, of(tool))
+    assert said in rehearsed(file, of(tool), runs=False).error
+
+
+def test_migration_that_goose_has_rolled_back_runs_again(file: Path) -> None:
+    rolled_back = "INSERT INTO goose_db_version (version_id, is_applied) VALUES (2, 1), (2, 0)"
+    script(file, (FOLDERS / "goose.first.sql").read_text(), rolled_back)
+    assert ran(file, of("goose")) == 2
+
+
+def test_records_that_contradict_each_other_are_an_error(file: Path) -> None:
+    ran(file, of("goose"), 2)
+    script(file, "DROP INDEX users_email; DELETE FROM goose_db_version WHERE version_id = 2")
+    assert "goose_db_version does not list it" in rejected(file, of("goose"))
+
+
+def test_wranglers_table_counts_for_a_folder_of_drizzle(file: Path) -> None:
+    renamed = "UPDATE d1_migrations SET name = '0000_tables.sql'"
+    script(file, (FOLDERS / "wrangler.first.sql").read_text(), renamed)
+    assert ran(file, of("drizzle")) == 2
+    assert rows(file, "SELECT count(*) FROM d1_migrations") == [(3,)]
+
+
+def test_table_of_drizzle_0_counts_for_a_folder_of_drizzle_1(file: Path) -> None:
+    """``drizzle-kit up`` names each folder by the time in the journal, without milliseconds."""
+    script(file, (FOLDERS / "drizzle.first.sql").read_text())
+    ((name,),) = rows(
+        file,
+        "SELECT strftime('%Y%m%d%H%M%S', created_at / 1000, 'unixepoch') FROM __drizzle_migrations",
+    )
+    files = {
+        f"{name}_tables/migration.sql": TABLES,
+        f"{name}_tables/snapshot.json": "",
+        "29990101000000_more/migration.sql": "CREATE TABLE more (x)",
+    }
+    assert ran(file, plan_of(files)) == 1
+    assert rows(file, "SELECT count(*) FROM __drizzle_migrations") == [(2,)]
 
 
 def test_F459_the_branches_of_alembic_are_adopted_in_any_order(file: Path) -> None:
@@ -134,14 +182,14 @@ def test_F459_the_branches_of_alembic_are_adopted_in_any_order(file: Path) -> No
         f"-- Running upgrade {old} -> {new}\nCREATE TABLE {new} (x);\n" for old, new in steps
     )
     script(file, text.partition(";")[0], "INSERT INTO alembic_version VALUES ('c')")
-    migrations = parse({"up.sql": text})
-    assert ran(migrate(file, migrations[:3])) == [False, True, False]
+    plan = plan_of({"up.sql": text})
+    assert ran(file, plan, 3) == 1
     assert sorted(rows(file, "SELECT * FROM alembic_version")) == [("b",), ("c",)]
-    assert ran(migrate(file, migrations))[-1]
+    assert ran(file, plan) == 1
     assert rows(file, "SELECT * FROM alembic_version") == [("d",)]
 
 
-@pytest.mark.parametrize("tool", TOOLS)
+@pytest.mark.parametrize("tool", ["drizzle", "prisma", "dbmate", "alembic"])
 @pytest.mark.parametrize(
     ("bad", "said"),
     [
@@ -152,12 +200,10 @@ def test_F459_the_branches_of_alembic_are_adopted_in_any_order(file: Path) -> No
 def test_F460_a_failure_names_its_row_and_changes_nothing(
     tool: str, bad: str, said: str, file: Path
 ) -> None:
-    migrate(file, of(tool)[:1])
+    plan = of(tool)
+    ran(file, plan, 1)
     script(file, ROWS, f"INSERT INTO users VALUES {bad}, (8, 'c@x')")
-    before = dump(file)
-    outcome = migrate(file, of(tool))
-    assert re.match(rf"migration {of(tool)[1].name}: {said} \(statement \d: ", error(outcome))
-    assert (len(outcome.results), dump(file)) == (1, before)
+    assert re.match(rf"migration {plan.names[1]}: {said} \(statement \d+: ", rejected(file, plan))
 
 
 @pytest.mark.parametrize(
@@ -183,30 +229,76 @@ def test_F460_a_failure_names_its_row_and_changes_nothing(
     ],
 )
 def test_F460_a_migration_that_fails_late_changes_nothing(sql: str, said: str, file: Path) -> None:
-    migrations = numbered(f"{TABLES}; {ROWS}", f"CREATE TABLE early (x); COMMIT; {sql}")
-    migrate(file, migrations[:1])
-    before = dump(file)
-    assert said in error(migrate(file, migrations))
-    assert dump(file) == before
+    plan = numbered(f"{TABLES}; {ROWS}", f"CREATE TABLE early (x); COMMIT; {sql}")
+    ran(file, plan, 1)
+    assert said in rejected(file, plan)
 
 
 def test_F460_rows_that_had_no_parent_before_do_not_stop_a_migration(file: Path) -> None:
-    migrations = numbered(TABLES, "ALTER TABLE orders ADD note", "DELETE FROM users WHERE id = 2")
-    migrate(file, migrations[:1])
+    plan = numbered(TABLES, "ALTER TABLE orders ADD note", "DELETE FROM users WHERE id = 2")
+    ran(file, plan, 1)
     script(file, ROWS, "INSERT INTO orders VALUES (3, 99, 0)")
-    outcome = migrate(file, migrations)
-    assert (len(outcome.results), "the row (id = 11)" in error(outcome)) == (2, True)
+    assert "the row (id = 11)" in error(migrate(file, plan))
+    assert rehearsed(file, plan, runs=False).number == 2
 
 
-def test_F461_a_migration_needs_the_one_before_it_and_the_same_checksum(file: Path) -> None:
-    first, second = numbered("CREATE TABLE a (x)", "CREATE TABLE b (x)")
-    assert "lacks migration 1" in error(run(file, [second.statement(2)]))
-    migrate(file, [first])
-    assert "another migration 1" in error(run(file, [second.statement(1)]))
-    assert "another transaction" in error(
-        run(file, [Statement("BEGIN", "begin"), second.statement(2)])
-    )
-    assert rows(file, "SELECT number, name FROM _torpor_migrations") == [(1, "1")]
+ROLES = """CREATE TABLE roles (id INTEGER PRIMARY KEY, name);
+    CREATE TABLE grants (who, role REFERENCES roles ON DELETE CASCADE ON UPDATE CASCADE);
+    INSERT INTO roles (name) VALUES ('admin'), ('guest'); INSERT INTO grants VALUES ('eve', 2);"""
+NEW_ROLE = "DELETE FROM roles WHERE name = 'guest'; INSERT INTO roles (name) VALUES ('owner');"
+SWAP = "UPDATE roles SET id = id + 2; UPDATE roles SET id = 5 - id;"
+GRANTS = "SELECT who, name FROM grants LEFT JOIN roles ON id = role"
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        *(f"PRAGMA foreign_keys = {on}; {sql}" for on in ("ON", "OFF") for sql in (NEW_ROLE, SWAP)),
+        f"PRAGMA foreign_keys = 1; BEGIN; PRAGMA foreign_keys = OFF; {NEW_ROLE} COMMIT;",
+        "DELETE FROM roles WHERE id = 2; DELETE FROM grants WHERE role = 2;",
+        "DELETE FROM roles WHERE id = 1; UPDATE roles SET name = 'visitor';",
+    ],
+)
+def test_foreign_keys_act_as_in_sqlite(change: str, file: Path) -> None:
+    assert ran(file, numbered(ROLES, change)) == 2
+    script(plain := file.with_name("plain"), ROLES, change)
+    assert rows(file, GRANTS) == rows(plain, GRANTS)
+
+
+@pytest.mark.parametrize("change", [NEW_ROLE, SWAP, "REPLACE INTO roles VALUES (2, 'owner')"])
+def test_migration_that_depends_on_the_default_of_foreign_keys_is_rejected(
+    change: str, file: Path
+) -> None:
+    ran(file, plan := numbered(ROLES, change), 1)
+    assert "rows of grants only if foreign keys are on" in rejected(file, plan)
+
+
+@pytest.mark.parametrize(
+    "first", ["PRAGMA foreign_keys = ON", "ALTER TABLE orders ALTER COLUMN cents TO cents INT"]
+)
+def test_rebuild_keeps_child_rows_after_foreign_keys_were_on(first: str, file: Path) -> None:
+    rebuild = """CREATE TABLE u (id INTEGER PRIMARY KEY, email TEXT);
+        INSERT INTO u SELECT * FROM users; DROP TABLE users; ALTER TABLE u RENAME TO users"""
+    ran(file, numbered(f"{TABLES}; {ROWS}", f"{first}; {rebuild}"))
+    assert rows(file, "SELECT count(*) FROM orders") == [(2,)]
+
+
+def test_old_migration_may_call_a_function_of_its_application_for_no_row(file: Path) -> None:
+    texts = TABLES, "UPDATE users SET email = normalize(email, region())", "CREATE TABLE more (x)"
+    assert "no such function" in error(migrate(file.with_name("no baseline"), numbered(*texts)))
+    assert ran(file.with_name("new"), numbered(*texts, baseline="2")) == 3
+    script(file, TABLES, ROWS)
+    assert ran(file, numbered(*texts, baseline="2")) == 1
+    seeded = numbered(f"{TABLES}; {ROWS}", *texts[1:], baseline="2")
+    assert "a row needs it" in error(migrate(file.with_name("seeded"), seeded))
+
+
+def test_F461_a_migration_that_differs_from_the_recorded_one_is_an_error(file: Path) -> None:
+    ran(file, numbered("CREATE TABLE a (x)"))
+    other = numbered("CREATE TABLE b (x)", "CREATE TABLE c (x)")
+    assert "has other statements there" in rejected(file, other)
+    within = [Statement("BEGIN", "begin"), other.statement(2, DATABASE)]
+    assert "another transaction" in error(run(file, within))
 
 
 def test_F461_a_client_can_neither_forge_nor_change_the_record(file: Path) -> None:
@@ -220,57 +312,14 @@ def test_F461_a_client_can_neither_forge_nor_change_the_record(file: Path) -> No
 
 
 def test_F461_an_imported_database_keeps_its_migrations(file: Path) -> None:
-    migrate(file, migrations := numbered(TABLES))
+    ran(file, plan := numbered(TABLES))
     import_build.build(file, built := file.with_name("built"))
-    assert rows(built, "SELECT checksum FROM _torpor_migrations") == [(migrations[0].checksum,)]
+    assert rehearsed(built, plan, runs=False).recorded == 1
 
 
 def test_a_migration_leaves_no_setting_and_no_temporary_table_behind(file: Path) -> None:
     leaves = "PRAGMA legacy_alter_table = ON; CREATE TEMP TABLE t (x)"
-    migrations = numbered(f"{TABLES}; {ROWS}; {leaves}", f"ALTER TABLE users RENAME TO u; {leaves}")
+    plan = numbered(f"{TABLES}; {ROWS}; {leaves}", f"ALTER TABLE users RENAME TO u; {leaves}")
     delete = Statement("DELETE FROM u WHERE id = 1", "delete")
-    ran(run(file, [migrations[0].statement(1), migrations[1].statement(2), delete]))
+    assert run(file, [plan.statement(2, DATABASE), delete]).error is None
     assert rows(file, "SELECT id FROM orders") == [(11,)]
-
-
-def test_numbered_files_are_ordered_by_their_numbers() -> None:
-    names = ["V1__a", "V1.2__b", "2_c.up", "9-d", "10_e"]
-    files = dict.fromkeys([*(f"{name}.sql" for name in names), "2_c.down.sql", "README.md"], "")
-    assert [one.name for one in parse(files)] == ["V1__a", "V1.2__b", "2_c", "9-d", "10_e"]
-
-
-def test_a_byte_order_mark_does_not_hide_a_file_of_dbmate() -> None:
-    text = "\ufeff-- migrate:up\nCREATE TABLE t (x);\n-- migrate:down\nDROP TABLE t;"
-    (one,) = parse({"1_a.sql": text})
-    assert [sql for sql in one.statements if "TABLE t" in sql] == ["CREATE TABLE t (x)"]
-
-
-@pytest.mark.parametrize("tool", TOOLS)
-def test_a_checkout_with_other_line_endings_has_the_same_checksums(tool: str) -> None:
-    files = {name: text.replace("\n", "\r\n") for name, text in files_of(FOLDERS / tool).items()}
-    assert [one.checksum for one in parse(files)] == [one.checksum for one in of(tool)]
-
-
-JOURNAL = '{"dialect": "%s", "entries": [{"tag": "0000_a", "when": 1}]}'
-
-
-@pytest.mark.parametrize(
-    ("files", "said"),
-    [
-        ({}, "no migrations"),
-        ({"1_a.sql": "", "01_b.sql": ""}, "same number"),
-        ({"1_a.sql": "", "seed.sql": ""}, "seed.sql has no number"),
-        ({"1_a.sql": "CREATE TABLE t (x);\n-- +goose Down\nDROP TABLE t"}, "undoes it"),
-        ({"1_a.sql": "ROLLBACK"}, "cannot have ROLLBACK"),
-        ({"1_a.sql": "-- migrate:up", "2_b.sql": "SELECT 1"}, "2_b.sql has to begin with"),
-        ({"meta/_journal.json": JOURNAL % "sqlite"}, "not in the folder"),
-        ({"meta/_journal.json": JOURNAL % "sqlite", "1.sql": ""}, "not in the journal"),
-        ({"meta/_journal.json": JOURNAL % "postgresql"}, "is for postgresql"),
-        ({"meta/_journal.json": "<<<<<<< HEAD"}, "malformed"),
-        ({"1_a/migration.sql": "", "1_a/snapshot.json": ""}, "drizzle-kit 1"),
-        ({"up.sql": "-- Running upgrade a -> b\nSELECT 1;"}, "the whole output"),
-    ],
-)
-def test_a_folder_that_could_be_misread_is_rejected(files: dict[str, str], said: str) -> None:
-    with pytest.raises(FolderError, match=said):
-        parse(files)

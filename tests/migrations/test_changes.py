@@ -7,7 +7,7 @@ from itertools import product
 
 import pytest
 
-from runtime.gateway.sql.messages import Migration
+from runtime.gateway.sql.plans import Migration
 from runtime.gateway.sql.sets import MigrationSet
 from runtime.migrations import changes
 from runtime.operations import Rejected

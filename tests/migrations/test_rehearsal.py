@@ -11,9 +11,10 @@ import pytest
 from runtime.spawned_cluster import node_rpc
 from tests.cluster.actions import die
 from tests.launcher import APP, blocking, blocking_cluster
-from tests.migrations.sandbox import FOLDERS, files_of
+from tests.migrations.sandbox import FOLDERS
 from tests.sql.database import Database
 from tests.waits import until_asleep, until_leader
+from torpor.managed import migration_files
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -22,7 +23,7 @@ NO_EMAIL = "INSERT INTO users VALUES (7, NULL)"
 
 
 def test_F462_each_database_is_rehearsed_on_its_current_rows_and_none_wakes(tmp_path: Path) -> None:
-    files = files_of(FOLDERS / "drizzle")
+    files = migration_files(FOLDERS / "drizzle")
     files["0002_trigger.sql"] += f";\nSELECT '{'x' * 600_000}'"  # it travels in two pieces
     with blocking_cluster(tmp_path) as three:
         nodes = three

@@ -274,14 +274,15 @@ class Admin:
         """Rehearse migrations on the data of every database. This changes nothing, and wakes none.
 
         Args:
-            folder: What drizzle-kit, Prisma or dbmate writes, or numbered ``.sql`` files, or the
+            folder: The folder of a migration tool, or one of numbered ``.sql`` files, or the
                 file from ``alembic upgrade head --sql``.
             match: The names of the set's databases, as a pattern such as ``"t-*"``.
             app: The application. Defaults to the key's; an operator has to name one.
-            baseline: The last migration of the databases that have tables and no record of any.
+            baseline: The last migration of the databases that have tables and no record of any, or
+                the one that is a squash of those that were pushed.
 
         Raises:
-            Conflict: A migration that was pushed before has changed, has moved or is missing.
+            Conflict: A migration that was pushed before has changed or is missing.
             OSError: The folder cannot be read.
         """
         what = {"app": app, "match": match, "baseline": baseline}
@@ -303,17 +304,18 @@ class Admin:
         Programs can rely on the new schema once :meth:`list_migrations` shows the state ``done``.
 
         Args:
-            folder: What drizzle-kit, Prisma or dbmate writes, or numbered ``.sql`` files, or the
+            folder: The folder of a migration tool, or one of numbered ``.sql`` files, or the
                 file from ``alembic upgrade head --sql``.
             match: The names of the set's databases, as a pattern such as ``"t-*"``.
             app: The application. Defaults to the key's; an operator has to name one.
-            baseline: The last migration of the databases that have tables and no record of any.
+            baseline: The last migration of the databases that have tables and no record of any, or
+                the one that is a squash of those that were pushed.
             eager: Also wake the hibernating databases and migrate them.
             force: Go on without the databases on which it fails.
 
         Raises:
             Refused: The rehearsal has failed (``migration-failed``), and nothing has changed.
-            Conflict: A migration that was pushed before has changed, has moved or is missing.
+            Conflict: A migration that was pushed before has changed or is missing.
             OSError: The folder cannot be read.
         """
         what = {"app": app, "match": match, "baseline": baseline, "eager": eager, "force": force}
@@ -372,6 +374,20 @@ class Admin:
         """
         call = managed.change("migration/undo", app=app, match=match, force=force)
         return self._client.request(call, SET_S)
+
+    def set_baseline(self, name: str, migration: str, *, app: str | None = None) -> str:
+        """Say which migrations of its set a database with tables and no record has.
+
+        Args:
+            name: The database. For an import it need not exist yet.
+            migration: The last migration that it has, or ``"none"`` if all are to run.
+            app: The application. Defaults to the key's; an operator has to name one.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        call = managed.change("migration/baseline", app=app, name=name, migration=migration)
+        return self._client.request(call, COPY_S)
 
     def forget_migrations(self, match: str, *, app: str | None = None) -> str:
         """Remove a migration set. Its databases stay as they are.
@@ -807,14 +823,15 @@ class AsyncAdmin:
         """Rehearse migrations on the data of every database. This changes nothing, and wakes none.
 
         Args:
-            folder: What drizzle-kit, Prisma or dbmate writes, or numbered ``.sql`` files, or the
+            folder: The folder of a migration tool, or one of numbered ``.sql`` files, or the
                 file from ``alembic upgrade head --sql``.
             match: The names of the set's databases, as a pattern such as ``"t-*"``.
             app: The application. Defaults to the key's; an operator has to name one.
-            baseline: The last migration of the databases that have tables and no record of any.
+            baseline: The last migration of the databases that have tables and no record of any, or
+                the one that is a squash of those that were pushed.
 
         Raises:
-            Conflict: A migration that was pushed before has changed, has moved or is missing.
+            Conflict: A migration that was pushed before has changed or is missing.
             OSError: The folder cannot be read.
         """
         what = {"app": app, "match": match, "baseline": baseline}
@@ -836,17 +853,18 @@ class AsyncAdmin:
         Programs can rely on the new schema once :meth:`list_migrations` shows the state ``done``.
 
         Args:
-            folder: What drizzle-kit, Prisma or dbmate writes, or numbered ``.sql`` files, or the
+            folder: The folder of a migration tool, or one of numbered ``.sql`` files, or the
                 file from ``alembic upgrade head --sql``.
             match: The names of the set's databases, as a pattern such as ``"t-*"``.
             app: The application. Defaults to the key's; an operator has to name one.
-            baseline: The last migration of the databases that have tables and no record of any.
+            baseline: The last migration of the databases that have tables and no record of any, or
+                the one that is a squash of those that were pushed.
             eager: Also wake the hibernating databases and migrate them.
             force: Go on without the databases on which it fails.
 
         Raises:
             Refused: The rehearsal has failed (``migration-failed``), and nothing has changed.
-            Conflict: A migration that was pushed before has changed, has moved or is missing.
+            Conflict: A migration that was pushed before has changed or is missing.
             OSError: The folder cannot be read.
         """
         what = {"app": app, "match": match, "baseline": baseline, "eager": eager, "force": force}
@@ -909,6 +927,20 @@ class AsyncAdmin:
         """
         call = managed.change("migration/undo", app=app, match=match, force=force)
         return await self._client.request(call, SET_S)
+
+    async def set_baseline(self, name: str, migration: str, *, app: str | None = None) -> str:
+        """Say which migrations of its set a database with tables and no record has.
+
+        Args:
+            name: The database. For an import it need not exist yet.
+            migration: The last migration that it has, or ``"none"`` if all are to run.
+            app: The application. Defaults to the key's; an operator has to name one.
+
+        Returns:
+            What has happened or begun, for people.
+        """
+        call = managed.change("migration/baseline", app=app, name=name, migration=migration)
+        return await self._client.request(call, COPY_S)
 
     async def forget_migrations(self, match: str, *, app: str | None = None) -> str:
         """Remove a migration set. Its databases stay as they are.

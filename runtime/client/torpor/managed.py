@@ -3,8 +3,8 @@ them. Times are Unix seconds, and sizes are bytes."""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
-from os import PathLike
 from pathlib import Path
 from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
@@ -19,7 +19,7 @@ T = TypeVar("T")
 Scope: TypeAlias = Literal["read", "write", "admin", "operator"]
 Idle: TypeAlias = "float | Literal['never', 'default']"
 Limit: TypeAlias = "int | Literal['none', 'default'] | None"
-Folder: TypeAlias = "str | PathLike[str]"
+Folder: TypeAlias = "str | os.PathLike[str]"
 Force: TypeAlias = Literal["running", "lose-writes"]
 
 
@@ -316,7 +316,7 @@ class SchemaCount:
 
 @frozen
 class MigrationStatus:
-    """A migration set. The number of a migration is its place in ``migrations``, from 1.
+    """A migration set. ``migrations`` are numbered from ``first``, which a squash raises.
     ``previous``: the schema before the last push. ``target``: the one that a database gets before
     its next statement. ``current``: how many of the ``databases`` have all migrations. ``unknown``:
     how many could not be read. ``failures`` names at most 100."""
@@ -326,6 +326,7 @@ class MigrationStatus:
     state: Literal["rolling", "paused", "done", "undoing", "undone"]
     wave: Literal["", "first", "ten", "awake", "rest"]
     migrations: list[str]
+    first: int
     previous: int
     target: int
     databases: int
@@ -386,21 +387,29 @@ def create_key(**arguments: object) -> Call[NewKey]:
 
 
 def migration_files(folder: Folder) -> dict[str, str]:
-    """What a node needs of a tool's folder, or of one file, by relative paths. Raises OSError, and
-    ValueError for a file that is not UTF-8."""
+    """What a node needs of a tool's folder, or of one file, by relative paths. It gets the names of
+    all files, so that it can reject a folder that it would understand only in part. Raises OSError,
+    and ValueError for a file that is not UTF-8."""
     path = Path(folder)
     root, found = path.parent, [path]
     if path.is_dir():
-        patterns = ("*.sql", "*/*.sql", "meta/_journal.json", "*/snapshot.json")
-        root, found = path, [file for pattern in patterns for file in path.glob(pattern)]
+        root, found = path, list[Path]()
+        for directory, subfolders, names in os.walk(path, onerror=_raise, followlinks=True):
+            subfolders[:] = [name for name in subfolders if not name.startswith((".", "__"))]
+            found += [Path(directory, name) for name in names if not name.startswith(".")]
     files: dict[str, str] = {}
     for file in found:
-        try:  # of a snapshot, only its presence matters
-            text = "" if file.name == "snapshot.json" else file.read_bytes().decode()
+        try:  # of any other file, only its presence matters
+            has_text = file.suffix == ".sql" or file.name == "_journal.json"
+            text = file.read_bytes().decode() if has_text else ""
         except UnicodeDecodeError:
             raise ValueError(f"{file} is not UTF-8: save it in that encoding") from None
         files[file.relative_to(root).as_posix()] = text
     return files
+
+
+def _raise(error: OSError) -> None:
+    raise error
 
 
 def with_files(path: str, kind: type[T], folder: Folder, **arguments: object) -> Call[T]:

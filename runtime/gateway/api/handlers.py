@@ -103,7 +103,7 @@ class Handlers:
     async def _execute(
         self, call: Call, name: str, request: Request, render: Render, reading: Reading
     ) -> bytes:
-        request.schema = call.schema, call.checksum
+        request.schema = call.schema, call.schema_digest
         if statements.writes(request.statements):
             return await self._write(call, name, request, render)
         if call.writes:

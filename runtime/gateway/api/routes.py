@@ -210,6 +210,7 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
                 "may-have-committed",
                 "conflict",
                 "not-empty",
+                "migration-failed",
                 "file-too-large",
                 "invalid-file",
             ),

@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -30,7 +30,7 @@ from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.sandboxes import Crashed, Sandboxes, seconds_until
 from runtime.gateway.sql import sets
-from runtime.gateway.sql.messages import BEHIND, MIGRATIONS, Form, Request, Run, Statement
+from runtime.gateway.sql.messages import BEHIND, Request, Run, Statement
 from runtime.gateway.sql.sets import MIGRATION_S, MigrationSet
 from runtime.operations import LOCAL, OPERATIONS
 
@@ -41,10 +41,14 @@ RETRY_S: Final = 10.0
 """A worker tries a migration that has failed again after this time, or when the sets change."""
 _MARGIN_S: Final = 2.0
 """A migration ends this long before its call, so that its timeout is a failure with a name."""
-_LAST: Final = (
-    f"SELECT number, checksum FROM {MIGRATIONS} WHERE number <= ? ORDER BY 1 DESC LIMIT 1"  # noqa: S608
+_ITS_FAULT: Final = frozenset(
+    {
+        *("sql-error", "sql-refused", "sql-too-deep", "too-many-parameters", "internal-error"),
+        *("too-many-rows", "result-too-large", "value-not-exact"),
+        *("limit-exceeded", "query-timeout", "quota-reached"),
+    }
 )
-_ITS_FAULT: Final = ("sql-refused", "limit-exceeded", "query-timeout")
+"""The errors of a migration or of its database's data. Any other may pass, such as a full disk."""
 _NODE: Final = Caller("", key_id=LOCAL, operator=True)
 
 
@@ -56,7 +60,7 @@ class Migrate(msgspec.Struct, frozen=True):
 
 
 class Migrated(msgspec.Struct, frozen=True):
-    """The database has the migrations through ``number``. ``error``: why it lacks the next one."""
+    """The database has at least schema ``number``. ``error``: why it lacks a later one."""
 
     number: int
     error: str = ""
@@ -124,7 +128,7 @@ class SchemaGate:
 
         def needing(number: int) -> Call:
             number = max(number, call.schema)
-            return replace(call, schema=number, checksum=found.checksum(number))
+            return replace(call, schema=number, schema_digest=found.plan.digest(number))
 
         if not found.target or (call.app, name) in self._known.failed:
             return await attempt(needing(0))
@@ -184,33 +188,33 @@ class SchemaGate:
     async def _apply(self, call: Call, local: Local, permit: Permit, wanted: Migrate) -> Migrated:
         """The set is looked up for each migration, so that a pause or an undo stops the rest."""
         call = replace(call, deadline=call.deadline - _MARGIN_S)
+        has = 0
         while (found := self._known.of(call.app, wanted.database)) is not None:
-            last = min(wanted.number, found.allowed)
-            has, checksum = await self._last(call, local, permit, last)
-            if checksum != found.checksum(has):
-                then = "restore it to before that, import a copy from before, or drop it"
-                return Migrated(0, f"it has another migration {has} than the set: {then}")
-            if has == last:
-                return Migrated(has)
+            plan, last = found.plan, min(wanted.number, found.allowed)
             # A new database gets many in one commit. An undo needs a position after `previous`.
-            through = min(last, max(found.previous, 1)) if not has else has + 1
-            numbers = range(has + 1, through + 1)
-            request = Request([found.migrations[n - 1].statement(n) for n in numbers])
-            try:
-                outcome = await local.writer.submit(call, permit, request, "", alone=True)
-            except ApiError as problem:
-                if problem.type not in _ITS_FAULT or problem.may_have_committed:
-                    raise
-                return Migrated(has, f"migration {found.migrations[has].name}: {problem.detail}")
-            if outcome.error is not None:
-                return Migrated(has, outcome.error.detail)
-        return Migrated(0)
+            number = max(has + 1, min(found.previous, last))
+            if number > last or plan.at(number) is None:
+                break
+            if not await self._has(call, local, permit, (number, plan.digest(number))):
+                request = Request([plan.statement(number, f"{call.app}/{wanted.database}")])
+                try:
+                    error = (await local.writer.submit(call, permit, request, "", alone=True)).error
+                except ApiError as problem:
+                    if problem.type not in _ITS_FAULT or problem.may_have_committed:
+                        raise
+                    return Migrated(has, f"migration to schema {number}: {problem.detail}")
+                if error is not None and error.type not in _ITS_FAULT:
+                    raise ApiError(error.type, error.detail)
+                if error is not None:
+                    return Migrated(has, error.detail)
+            has = number
+        return Migrated(has)
 
-    async def _last(self, call: Call, local: Local, permit: Permit, most: int) -> tuple[int, str]:
-        """The number and checksum of the database's last migration up to ``most``, or (0, "")."""
+    async def _has(self, call: Call, local: Local, permit: Permit, schema: tuple[int, str]) -> bool:
+        """Whether the database has the schema with this number and digest."""
         replica = local.replica
         batches = await replica.confirm(call, permit)
-        request = Request([Statement(_LAST, "select", [most])], Form(rows=True))
+        request = Request([Statement("SELECT 1", "select")], schema=schema)
         request.seconds = seconds_until(call.deadline)
         run, tenant = Run(replica.source.name, [request], None, batches), (call.app, ENDPOINT)
         try:
@@ -222,7 +226,6 @@ class SchemaGate:
         except Crashed as crashed:
             raise crashed.problem(call) from None
         (outcome,) = reply.outcomes
-        if outcome.error is not None and "no such table" not in outcome.error.detail:
+        if outcome.error is not None and not outcome.behind:
             raise ApiError(outcome.error.type, outcome.error.detail)
-        rows: list[Any] = orjson.loads(outcome.results[0].json())["rows"] if outcome.results else []
-        return (rows[0][0], rows[0][1]) if rows else (0, "")
+        return not outcome.behind

@@ -227,7 +227,7 @@ class Sessions:
             outcome.error = self._services.storage.failure(gate.app, gate.incarnation, growth)
         while outcome.error is None:
             part = msgspec.structs.replace(request, statements=rest, key=key)
-            part.schema = call.schema, call.checksum
+            part.schema = call.schema, call.schema_digest
             reply = await self._run(call, session, part, consistency)
             (ran,) = reply.outcomes
             if ran.stored is not None:

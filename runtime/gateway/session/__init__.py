@@ -5,8 +5,9 @@ go to the worker, which replicates them through rqlited (decision 0048).
 
 - ``process``: the sandbox's main loop. ``runner``: requests, and the steps of a session.
 - ``connection``: one statement, and what it may not do. ``pragmas``, ``errors``: its rules.
-- ``migration``: one migration of a fleet, as a single statement. ``rehearsal``: a sandbox that
-  tries migrations and discards the result.
+- ``standing``: which migrations of its set a database has, by ``migration_record`` and
+  ``tool_tables``. ``migration``: applies the others. ``rehearsal``: a sandbox that tries them and
+  discards the result.
 - ``snapshot``: the file as one connection sees it. ``recorder``: its change set.
 - ``results``, ``rqlite_values``: rows as JSON. ``export``: copies a database for an export.
 """

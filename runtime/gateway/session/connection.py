@@ -11,15 +11,17 @@ import importlib.util
 import math
 import re
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import apsw
+import msgspec
 import orjson
 from msgspec.structs import astuple
 
-from runtime.gateway.session import pragmas
+from runtime.gateway.session import migration_record, pragmas
 from runtime.gateway.session.alter_column import AlterColumn
 from runtime.gateway.session.errors import Aborted, Failed, NeedsLock, failed
 from runtime.gateway.session.migration import Migrator
@@ -33,7 +35,6 @@ from runtime.gateway.sql.lexer import literal
 from runtime.gateway.sql.messages import (
     BEHIND,
     KEYS,
-    MIGRATIONS,
     MISSED,
     RESERVED,
     STATE,
@@ -45,6 +46,7 @@ from runtime.gateway.sql.messages import (
     Statement,
     Vacuum,
 )
+from runtime.gateway.sql.plans import Plan
 
 T = TypeVar("T")
 
@@ -240,17 +242,14 @@ class Connection:
         :class:`Failed`."""
         if schema == self._has_schema:
             return None
-        sql = f"SELECT number, checksum FROM main.{MIGRATIONS} WHERE number <= ? ORDER BY 1 DESC"
         try:
-            exists = self._query("SELECT 1 FROM main.sqlite_schema WHERE name = ?", (MIGRATIONS,))
-            found = self._query(f"{sql} LIMIT 1", schema[:1]) if exists else []
+            number, found = migration_record.schema(self._db, schema[1])
         except apsw.Error as error:
             raise failed(error) from None
-        number, checksum = found[0] if found else (0, "")
-        if number == schema[0] and schema[1] in ("", checksum):
+        if found if schema[1] else number >= schema[0]:
             self._has_schema = schema
             return None
-        has = f"another migration {number}" if number == schema[0] else f"schema {number}"
+        has = "other migrations" if number >= schema[0] else f"schema {number}"
         detail = f"the request needs schema {schema[0]}, and the database has {has}"
         return Failure(BEHIND, f"{detail}: see `torpor migrate status`")
 
@@ -453,25 +452,38 @@ class Connection:
             db.set_last_insert_rowid(last_id)
         run("RELEASE alter_column")
 
-    def _migrate(self, statement: Statement) -> bool:
-        """Apply a migration, with errors as in :meth:`run`. Returns whether its statements ran."""
-        db, limits = self._db, self._limits
+    def _migrate(self, statement: Statement) -> int:
+        """Run a :meth:`Plan.statement`, with errors as in :meth:`run`."""
         if not self.snapshot.writable:
             raise NeedsLock
-        if db.in_transaction:
+        if self._db.in_transaction:
             raise Failed("sql-refused", "a migration cannot be part of another transaction")
+        plan, number, database = msgspec.convert(statement.args, tuple[Plan, int, str])
+        return self.migrator().apply(plan, number, database)
 
-        def run(sql: str) -> None:
-            self.run(Statement(sql, lexer.verb(sql)), Form(), limits.rows, limits.result_bytes)
+    def migrator(self) -> Migrator:
+        limits = self._limits
 
-        migrator = Migrator(db, self.recorder, run, statement)
-        db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, 0)
-        try:
-            return migrator.apply()
-        finally:
+        def run(sql: str, args: Any = None) -> None:
+            self.run(
+                Statement(sql, lexer.verb(sql), args), Form(), limits.rows, limits.result_bytes
+            )
+
+        def reset() -> None:
             self.rollback()
             self.adopt(self._state)  # the next migration does not inherit its pragmas
             self._apply_foreign_keys()
+
+        @contextmanager
+        def on_empty() -> Generator[Migrator]:
+            with closing(Connection((), limits)) as empty:
+                empty.deadline = self.deadline
+                empty.refresh()
+                empty.adopt(None)
+                empty.snapshot.writable = True
+                yield empty.migrator()
+
+        return Migrator(self._db, self.recorder, run, reset, on_empty)
 
     def open(self, statement: Statement, form: Form, sql: str = "") -> Cursor | None:
         """Begin a statement. None: it has no columns, and is done. Raises :class:`Failed`."""

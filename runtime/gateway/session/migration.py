@@ -1,26 +1,28 @@
-"""Applies one migration in one transaction, exactly once (decision 0066).
+"""Applies each migration that a database lacks in one transaction, exactly once (decision 0066).
 
 It follows steps 1, 2, 10 and 11 of https://sqlite.org/lang_altertable.html#otheralter: foreign keys
 are off, so that dropping a rebuilt table deletes no child rows, and are checked before the commit.
-The row in ``_torpor_migrations`` is part of the same transaction, so a repeat finds it.
+The migration's record is part of the same transaction, so a repeat finds it.
 """
 
 from __future__ import annotations
 
 import re
 from collections import Counter, deque
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Generator, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Any, Final
 
 import apsw
-import msgspec
+from msgspec.structs import replace
 
+from runtime.gateway.session import migration_record, pragmas, tool_tables
 from runtime.gateway.session.errors import Aborted, Failed, failed
 from runtime.gateway.session.recorder import Recorder
+from runtime.gateway.session.standing import Schema, Standing, schema_of, standing_of
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.lexer import literal, quoted
-from runtime.gateway.sql.messages import MIGRATIONS, MIGRATIONS_SQL, Migration, Statement
+from runtime.gateway.sql.plans import Migration, Plan, numbered
 
 _SHOWN: Final = 80
 """The most characters of a statement or a key in an error."""
@@ -32,56 +34,94 @@ _BY_ROW: Final = tuple(
     f"SQLITE_CONSTRAINT_{kind}" for kind in ("NOTNULL", "CHECK", "UNIQUE", "PRIMARYKEY")
 )
 _NOTE: Final = "_torpor_note"
+_NO_FUNCTION: Final = "no such function: "
 
 Orphan = tuple[str, int | None, str]
 """The table and the row id of a row without a parent, and the table that should have the parent."""
 
 
 class Migrator:
-    """``db``: a connection with the write lock, without foreign keys and outside a transaction.
-    ``run`` runs and records a statement on it as a client's. ``statement``: from
-    :meth:`Migration.statement`."""
+    """Reads and migrates one database. Public methods raise :class:`Failed` or :class:`Aborted`.
+
+    Args:
+        db: A connection outside a transaction. To migrate, it needs the write lock.
+        recorder: The connection's.
+        run: Runs and records a statement as a client's, with optional arguments.
+        reset: Rolls back, and resets the connection's pragmas.
+        on_empty: Gives the migrator of a new database that is discarded afterwards.
+    """
 
     def __init__(
-        self, db: Any, recorder: Recorder, run: Callable[[str], None], statement: Statement
+        self,
+        db: Any,
+        recorder: Recorder,
+        run: Callable[..., None],
+        reset: Callable[[], None],
+        on_empty: Callable[[], AbstractContextManager[Migrator]],
     ) -> None:
         self._db, self._recorder, self._run = db, recorder, run
-        number, migration = [*(statement.args or ())]
-        self._number, self._migration = int(number), msgspec.convert(migration, Migration)
+        self._reset, self._on_empty = reset, on_empty
+        self.schemas: dict[tuple[str, ...], Schema] = {}
+        """The results of :meth:`expected`. Migrators of one plan may share this."""
 
-    def apply(self) -> bool:
-        """Returns whether the migration's statements have run. Raises :class:`Failed` or
-        :class:`Aborted`, with the migration's name; the caller then has to roll back."""
+    def standing(self, plan: Plan, database: str) -> Standing:
+        with _named(""):
+            return standing_of(self._db, plan, database, lambda names: self.expected(plan, names))
+
+    def schema(self, plan: Plan) -> Schema:
+        with _named(""):
+            return schema_of(self._db, plan)
+
+    def expected(self, plan: Plan, names: Sequence[str]) -> Schema:
+        """The schema that these migrations of a plan give in this order, on an empty database."""
+        if names and tuple(names) not in self.schemas:
+            by_name = {migration.name: migration for migration in plan.migrations}
+            old = set(plan.through(plan.baseline))
+            part = Plan(numbered(by_name[name] for name in names))
+            part = replace(part, baseline=next((n for n in reversed(names) if n in old), ""))
+            with self._on_empty() as migrator:
+                migrator.apply(part, part.last, "")
+                self.schemas[tuple(names)] = migrator.schema(part)
+        return self.schemas[tuple(names)] if names else {}
+
+    def apply(self, plan: Plan, number: int, database: str) -> int:
+        """See :meth:`Plan.statement`. Returns how many migrations have run."""
+        standing = self.standing(plan, database)
+        if standing.error:
+            raise Failed("sql-refused", standing.error)
+        if standing.recorded >= number:
+            return 0
+        wanted = [migration for migration in plan.migrations if migration.number <= number]
+        if standing.has or standing.replaced:
+            with _named(""), self._transaction():
+                self._adopt(plan, wanted, standing)
+        has, old = set(standing.has), plan.through(plan.baseline)
+        pending = [migration for migration in wanted if migration.name not in has]
+        is_new = not self.schema(plan)
+        for migration in pending:
+            with _named(f"migration {migration.name}: "), self._transaction():
+                tool_tables.create(self._run, plan)
+                # Only a DROP loses a column, and a new database has none that somebody has added.
+                drops = not is_new and "drop" in map(lexer.verb, migration.statements)
+                before = self.schema(plan) if drops else {}
+                self._migrate(migration, is_old=migration.name in old)
+                if drops:
+                    self._check_columns(plan, [name for name in plan.names if name in has], before)
+                for table in tool_tables.find(self._db, plan):
+                    table.add(self._run, migration)
+                self._record(plan, {migration.name: "torpor"})
+            has.add(migration.name)
+        return len(pending)
+
+    @contextmanager
+    def _transaction(self) -> Generator[None]:
         try:
-            try:
-                return self._apply()
-            except apsw.Error as error:
-                raise failed(error) from None
-        except Failed as error:
-            raise _reworded(error, f"migration {self._migration.name}: {error}") from None
-
-    def _apply(self) -> bool:
-        migration = self._migration
-        if self._is_recorded():
-            return False
-        self._run("BEGIN")
-        for sql in migration.prepare:
-            self._run(sql)
-        applied = self._value(migration.applied) if migration.applied else None
-        if isinstance(applied, str):
-            raise Failed("sql-error", applied, "SQLITE_ERROR")
-        by = "tool" if applied else "baseline" if self._is_in_baseline() else "torpor"
-        if by == "torpor":
-            before = self._orphans()
-            for n, sql in enumerate(migration.statements, 1):
-                self._statement(n, sql)
-            self._check_foreign_keys(*before)
-            self._drop_temporary()
-        for sql in () if applied else migration.record:
-            self._run(sql)
-        self._record(by)
-        self._run("COMMIT")
-        return by == "torpor"
+            self._enforce_keys(False)
+            self._run("BEGIN")
+            yield
+            self._run("COMMIT")
+        finally:
+            self._reset()
 
     def _value(self, sql: str, *args: Any) -> Any:
         rows = self._db.execute(sql, args).fetchall()
@@ -89,69 +129,124 @@ class Migrator:
 
     # Exactly once.
 
-    def _has_table(self) -> bool:
-        return bool(self._value("SELECT 1 FROM main.sqlite_schema WHERE name = ?", MIGRATIONS))
+    def _adopt(self, plan: Plan, wanted: list[Migration], standing: Standing) -> None:
+        """Make Torpor's record and the tools' tables list what the database has."""
+        tool_tables.create(self._run, plan)
+        for table in tool_tables.find(self._db, plan):
+            if standing.replaced:  # a later migration may get the version of a replaced one
+                table.clear(self._run)
+            for migration in plan.migrations:
+                if migration.name in standing.has:
+                    table.add(self._run, migration)
+        # A baseline counts only once, so all of it is recorded now. What a tool has applied waits
+        # for its own statement, which is the one that an undo looks for.
+        due = {migration.name for migration in wanted}
+        added = {name: by for name, by in standing.has.items() if by == "baseline" or name in due}
+        self._record(plan, added)
 
-    def _is_recorded(self) -> bool:
-        sql = f"SELECT number, name, checksum FROM main.{MIGRATIONS} WHERE number <= ? ORDER BY 1"
-        found: list[tuple[int, str, str]] = []
-        if self._has_table():
-            found = self._db.execute(f"{sql} DESC LIMIT 1", (self._number,)).fetchall()
-        last, name, checksum = found[0] if found else (0, "", "")
-        if last < self._number - 1:
-            raise Failed(
-                "sql-refused", f"the database lacks migration {last + 1}, which is earlier"
-            )
-        if last == self._number and checksum != self._migration.checksum:
-            raise Failed(
-                "sql-refused",
-                f"the database has another migration {last} ({name}, checksum {checksum[:12]})",
-            )
-        return last == self._number
-
-    def _is_in_baseline(self) -> bool:
-        """The first migration decides for a database, and the others follow it."""
-        if not self._migration.baseline:
-            return False
-        if self._number > 1:
-            sql = f"SELECT applied_by FROM main.{MIGRATIONS} WHERE number = 1"
-            return self._value(sql) == "baseline"
-        tables = "type = 'table' AND name NOT GLOB 'sqlite_*'"
-        count = self._value(f"SELECT count(*) FROM main.sqlite_schema WHERE {tables}")
-        return count > len(self._migration.prepare)
-
-    def _record(self, by: str) -> None:
-        name, checksum = literal(self._migration.name), literal(self._migration.checksum)
+    def _record(self, plan: Plan, added: dict[str, str]) -> None:
         self._recorder.privileged = True
         try:
-            if not self._has_table():
-                self._run(MIGRATIONS_SQL)
-            values = f"{self._number}, {name}, {checksum}, datetime(), '{by}'"
-            self._run(f"INSERT INTO main.{MIGRATIONS} VALUES ({values})")
+            migration_record.write(self._db, self._run, plan, added)
         finally:
             self._recorder.privileged = False
 
     # Statements.
 
-    def _statement(self, n: int, sql: str) -> None:
-        verb = lexer.verb(sql)
+    def _migrate(self, migration: Migration, *, is_old: bool) -> None:
+        orphans = self._orphans()
+        keys: bool | None = None  # as the migration has set them
+        neglected: set[str] = set()  # tables whose rows a foreign key would have changed
+        for n, sql in enumerate(migration.statements, 1):
+            verb = lexer.verb(sql)
+            if verb == "pragma" and (pragma := lexer.pragma(sql))[0] == "foreign_keys":
+                keys = pragmas.is_on(pragma[1] or "")
+                continue
+            with self._explained(n, sql), self._stand_ins(sql if is_old else ""):
+                undecided = keys is None and verb in lexer.DML
+                with_keys = self._changed_with_keys(sql) if undecided else set[str]()
+                self._enforce_keys(bool(keys) and verb in lexer.DML)
+                self._run(sql)
+            neglected |= with_keys - self._recorder.tables
+            if verb in ("delete", "update"):  # the migration looks after those rows itself
+                neglected -= self._recorder.tables
+        self._enforce_keys(False)
+        self._check_foreign_keys(*orphans)
+        for table in sorted(neglected):
+            if self._value("SELECT 1 FROM main.sqlite_schema WHERE name = ?", table):
+                raise Failed(
+                    "sql-refused",
+                    f"it changes rows of {table} only if foreign keys are on, and migration tools "
+                    "differ in that: begin it with PRAGMA foreign_keys = ON or OFF",
+                )
+        self._drop_temporary()
+
+    @contextmanager
+    def _explained(self, n: int, sql: str) -> Generator[None]:
+        """Add the statement and the row to an error."""
         # SQLite reads an unknown "column" as a string, and would fill the new table with its name.
         strings = self._db.config(apsw.SQLITE_DBCONFIG_DQS_DML, -1)
         self._db.config(apsw.SQLITE_DBCONFIG_DQS_DML, int(strings and not _COPY.match(sql)))
         try:
-            switches = verb == "pragma" and lexer.pragma(sql)[0] == "foreign_keys"
-            if verb in lexer.BEGINS | lexer.ENDS or switches:
-                raise Failed("sql-refused", "a migration is one transaction, without foreign keys")
-            self._run(sql)
+            yield
         except Failed as error:
             detail = str(error)
             if error.failure.code in _BY_ROW and self._db.in_transaction:
                 with suppress(apsw.Error, ValueError, IndexError):  # the constraint has to do then
-                    detail += self._duplicates(sql) if verb == "create" else self._failing_row(sql)
+                    creates = lexer.verb(sql) == "create"
+                    detail += self._duplicates(sql) if creates else self._failing_row(sql)
             shown = _short(" ".join(sql.split()))
             raise _reworded(error, f"{detail} (statement {n}: {shown})") from None
         finally:
             self._db.config(apsw.SQLITE_DBCONFIG_DQS_DML, int(strings))
+
+    @contextmanager
+    def _stand_ins(self, sql: str) -> Generator[None]:
+        """Define the application's functions that an old migration calls, so that it compiles.
+
+        A new database has to run it, but usually has no row to call them for. If it has, the
+        statement fails. A definition gets no stand-in, since it would need the function later."""
+        names: list[str] = []
+
+        def define(name: str) -> None:
+            def fail(*_: object) -> None:
+                detail = f"{_NO_FUNCTION}{name}, and a row needs it: squash the migrations"
+                raise Failed("sql-error", detail, "SQLITE_ERROR")
+
+            names.append(name)
+            self._db.create_scalar_function(name, fail)
+
+        try:
+            while lexer.verb(sql) in lexer.DML:
+                try:
+                    self._opcodes(sql)
+                except apsw.Error as error:
+                    _, missing, name = str(error).partition(_NO_FUNCTION)
+                    if missing and name not in names:
+                        define(name)
+                        continue
+                break
+            yield
+        finally:
+            for name in names:
+                self._db.create_scalar_function(name, None)
+
+    def _opcodes(self, sql: str) -> list[str]:
+        """Compile a statement without running it. Raises apsw.Error."""
+        return [row[1] for row in self._db.execute(f"EXPLAIN {sql}", can_cache=False)]
+
+    def _check_columns(self, plan: Plan, applied: list[str], before: Schema) -> None:
+        """A rebuild copies only the columns that its author knew of."""
+        after = self.schema(plan)
+        for key in sorted(before.keys() & after.keys()):
+            if lost := before[key].columns - after[key].columns:
+                known = self.expected(plan, applied).get(key, before[key]).columns
+                if lost - known:
+                    raise Failed(
+                        "sql-refused",
+                        f"it would delete the column {min(lost - known)} of the {key}, which no "
+                        "migration has created: drop it, or move its values elsewhere first",
+                    )
 
     def _drop_temporary(self) -> None:
         """The next migration must not depend on whether it runs in the same request."""
@@ -161,6 +256,37 @@ class Migrator:
                 self._run(f"DROP {kind} IF EXISTS temp.{quoted(name)}")
 
     # Foreign keys.
+
+    def _enforce_keys(self, on: bool) -> None:
+        """Unlike the pragma, this works within a transaction."""
+        self._db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, int(on))
+
+    def _changed_with_keys(self, sql: str) -> set[str]:
+        """The tables that a statement would change with foreign keys on, if it can fire an ON
+        DELETE or ON UPDATE action. It is tried and rolled back.
+
+        Without the actions, the children of a deleted row would belong to the next row that gets
+        its id. No row lacks a parent then, so the check at the end would not notice."""
+        try:
+            self._enforce_keys(False)
+            triggers = self._opcodes(sql).count("Program")  # SQLite compiles an action as a trigger
+            self._enforce_keys(True)
+            if self._opcodes(sql).count("Program") == triggers:
+                return set()
+        except apsw.Error:  # running it gives the error, unless only foreign keys cause it
+            return set()
+        last_id = self._db.last_insert_rowid()
+        self._run(f"SAVEPOINT {_NOTE}")
+        try:
+            self._run(sql)
+        except Failed as error:
+            if error.failure.type != "sql-error" or not self._db.in_transaction:
+                raise
+        tables = self._recorder.tables
+        self._run(f"ROLLBACK TO {_NOTE}")
+        self._run(f"RELEASE {_NOTE}")
+        self._db.set_last_insert_rowid(last_id)
+        return tables
 
     def _orphans(self, known: set[Orphan] | None = None) -> tuple[Counter[str], set[Orphan]]:
         """How many rows of each table have no parent, and some of them that are not ``known``. A
@@ -190,7 +316,7 @@ class Migrator:
             raise Failed(
                 "sql-error",
                 f"FOREIGN KEY constraint failed: {row} of {name} has no parent in {parent} "
-                f"({more} in all; ON DELETE and ON UPDATE do not act within a migration)",
+                f"({more} in all; ON DELETE and ON UPDATE act only after PRAGMA foreign_keys = ON)",
                 "SQLITE_CONSTRAINT_FOREIGNKEY",
             )
 
@@ -251,6 +377,18 @@ class Migrator:
             f"GROUP BY {', '.join(values)} HAVING count(*) > 1 LIMIT 1"
         ).fetchall()[0]
         return f", in the rows ({_short(first)}) and ({_short(last)})"
+
+
+@contextmanager
+def _named(prefix: str) -> Generator[None]:
+    """Raise all errors as :class:`Failed`, with this before their text."""
+    try:
+        try:
+            yield
+        except apsw.Error as error:
+            raise failed(error) from None
+    except Failed as error:
+        raise _reworded(error, f"{prefix}{error}") from None
 
 
 def _short(text: str) -> str:

@@ -101,6 +101,8 @@ class Recorder:
         self._before = (0, 0)
         self.rows = 0
         """How many rows the current statement has changed."""
+        self.tables: set[str] = set()
+        """The tables of these rows, once it has run."""
         self.nested = False
         """Some of them were changed by a trigger or a foreign key."""
         self.inserted: int | None = None
@@ -147,7 +149,7 @@ class Recorder:
     def after(self, statement: Statement, *, succeeded: bool, portable: bool) -> None:
         """It has run. ``portable``: no setting or temporary object of the connection can have
         influenced it. Raises :class:`Aborted`."""
-        verb = statement.verb
+        verb, self.tables = statement.verb, {*self._touched}
         if self._rolled_back:
             self._truncate(self._committed)
         elif verb == "rollback to" and succeeded:

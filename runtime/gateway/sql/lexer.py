@@ -21,6 +21,7 @@ _QUOTED: Final = r"""(?:'[^']*+'?)++|(?:"[^"]*+"?)++|(?:`[^`]*+`?)++|\[[^\]]*+\]
 _TOKEN: Final = re.compile(
     rf"{_SPACE.pattern}({_QUOTED}|[0-9]*+\.[0-9]++|[\w$\x80-\U0010ffff]++|.)", re.DOTALL
 )
+_COMMENTS: Final = re.compile(rf"{_QUOTED}|({_COMMENT})")
 _TO_SEMICOLON: Final = re.compile(rf"""(?:[^;'"`\[/-]++|{_QUOTED}|{_COMMENT}|[/-])*+""")
 _TO_PARENTHESIS: Final = re.compile(rf"""(?:[^()'"`\[/-]++|{_QUOTED}|{_COMMENT}|[/-])*+""")
 _PARAMETER: Final = re.compile(
@@ -34,7 +35,7 @@ _CACHED: Final = 2048
 DML: Final = frozenset({"insert", "update", "delete"})
 DDL: Final = frozenset({"create", "create temp", "alter", "drop", "analyze", "pragma optimize"})
 MIGRATE: Final = "apply migration"
-"""No text has this verb. See :meth:`runtime.gateway.sql.messages.Migration.statement`."""
+"""No text has this verb. See :meth:`runtime.gateway.sql.plans.Plan.statement`."""
 WRITES: Final = DML | DDL | {"reindex", "vacuum", "pragma header", "begin immediate", MIGRATE}
 """The verbs of statements that may need the write lock."""
 READS: Final = frozenset({"select", "explain"})
@@ -88,6 +89,11 @@ def spans(sql: str) -> Iterator[tuple[int, int]]:
     while found := _TOKEN.match(sql, at):
         at = found.end()
         yield found.span(1)
+
+
+def comments(sql: str) -> Iterator[tuple[int, int]]:
+    """Where each comment begins and ends."""
+    return (found.span() for found in _COMMENTS.finditer(sql) if found[1])
 
 
 def words(sql: str, count: int, at: int = 0) -> list[str]:

@@ -12,8 +12,6 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 from msgspec import Meta, Raw, Struct
 
-from runtime.gateway.sql.lexer import MIGRATE
-
 STATE: Final = "sqlite_torpor"
 """The table with the one row of a database's fencing token and settings. Schema tools skip names
 that begin with ``sqlite_``."""
@@ -22,13 +20,14 @@ MISSED: Final = -1
 KEYS: Final = "sqlite_torpor_keys"
 """The table of idempotency keys."""
 MIGRATIONS: Final = "_torpor_migrations"
-"""The table of the migrations that a database has. The first migration creates it."""
+"""The table of the migrations that a database has; see
+:mod:`runtime.gateway.session.migration_record`."""
 MIGRATIONS_SQL: Final = (
-    f"CREATE TABLE {MIGRATIONS} (number INTEGER PRIMARY KEY, name TEXT NOT NULL, "
-    "checksum TEXT NOT NULL, at TEXT NOT NULL, applied_by TEXT NOT NULL)"
+    f"CREATE TABLE {MIGRATIONS} (number INTEGER NOT NULL, name TEXT NOT NULL, "
+    "checksum TEXT NOT NULL, digest TEXT NOT NULL, at TEXT NOT NULL, applied_by TEXT NOT NULL)"
 )
-"""``number`` counts from 1, without gaps. ``at``: UTC. ``applied_by``: ``torpor``; or ``tool`` or
-``baseline``, if the database had it before, and its statements have not run."""
+"""``at``: UTC. ``applied_by``: ``torpor``; or ``tool`` or ``baseline``, if the database had the
+migration before, and its statements have not run."""
 RESERVED: Final = (STATE, "_torpor_")
 """Clients cannot create or write tables with these prefixes."""
 BEHIND: Final = "schema-behind"
@@ -60,35 +59,6 @@ class Statement(Struct, frozen=True, array_like=True):
     verb: str
     args: list[Any] | dict[str, Any] | None = None
     entry: int = -1
-
-
-class Migration(Struct, frozen=True, omit_defaults=True):
-    """One step of a schema, as :func:`runtime.migrations.folders.read` gives it. ``name`` and
-    ``checksum`` identify it. The other fields may change when its folder grows."""
-
-    name: str
-    checksum: str
-    """SHA-256, in hexadecimal."""
-    statements: tuple[str, ...]
-    """None of them begins or ends a transaction, or switches foreign keys."""
-    prepare: tuple[str, ...] = ()
-    """Statements that create the tool's own table, unless it exists."""
-    applied: str = ""
-    """A query for one value. 1: the tool has applied this migration. A text: the tool has left the
-    database in a state that a person must look at, and this is the error."""
-    record: tuple[str, ...] = ()
-    """Statements that note it in the tool's own table."""
-    baseline: bool = False
-    """A database that had tables before its first migration, and no record of that one in the
-    tool's table, is taken to have this migration."""
-
-    def statement(self, number: int) -> Statement:
-        """The statement that applies this as a database's migration ``number``, counted from 1.
-
-        It is a transaction of its own, and must not be sent within one. Its ``rows_affected`` is 1
-        if it has run the statements, and 0 if the database had the migration. It fails, and changes
-        nothing, if the migration before it is missing or the number stands for another checksum."""
-        return Statement(f"-- migration {number}: {self.name}", MIGRATE, [number, self], 0)
 
 
 class Form(Struct, frozen=True, array_like=True):
@@ -147,7 +117,7 @@ class Request(Struct, array_like=True):
     also runs if the key is stored with a lower number."""
     schema: tuple[int, str] = (0, "")
     """It fails with :data:`BEHIND` unless the database has the migration with this number, and with
-    this checksum if that is not empty."""
+    this digest if that is not empty."""
     closes: bool = False
     """The client discards its ``state`` after this request."""
     counters_known: bool = True
@@ -226,37 +196,6 @@ class Reply(Struct, array_like=True):
     cursor: bool = False
     temporary: bool = False
     """The session has temporary objects."""
-
-
-# Rehearsals, between a node and :mod:`runtime.gateway.session.rehearsal`.
-
-
-class Plan(Struct):
-    """All migrations of a folder, and how many seconds they may take on one database."""
-
-    migrations: list[Migration]
-    seconds: float
-
-
-class Finding(Struct):
-    """What a :class:`Plan` would do to one database."""
-
-    database: str = ""
-    """Its name within its application."""
-    number: int | None = None
-    """How many migrations it has. None: it could not be read, and ``error`` says why."""
-    checksum: str = ""
-    """Of the last of these."""
-    adopts: int = 0
-    """How many more its tool has applied."""
-    runs: int = 0
-    """How many more would run and succeed."""
-    seconds: float = 0.0
-    """How long they took, without replication."""
-    error: str = ""
-    """Why the next one would fail."""
-    drift: list[str] = []
-    """How its schema differs from what the migrations that it has give on an empty database."""
 
 
 # Change sets.

@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from runtime.gateway.sql.messages import Migration
+from runtime.gateway.sql.plans import Migration, Plan
 from runtime.operations import RolloutState, Wave
 
 SYSTEM_APP: Final = "torpor-system"
@@ -22,13 +22,11 @@ MIGRATION_S: Final = 300.0
 
 
 class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A migration's number is its index plus one."""
-
     match: str
     """The names of its databases. ``*`` stands for any characters."""
-    migrations: tuple[Migration, ...] = ()
+    plan: Plan = Plan()
     previous: int = 0
-    """How many of them were released before the last rollout. An undo goes back to this."""
+    """The schema that was released before the last rollout. An undo goes back to this."""
     state: RolloutState = "done"
     wave: Wave = ""
     released: bool = False
@@ -36,24 +34,20 @@ class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
     eager: bool = False
     force: bool = False
     """In a rollout: failures do not pause it. In an undo: later writes do not prevent it."""
-    withdrawn: tuple[str, ...] = ()
-    """The names of the migrations that an undo has removed."""
+    withdrawn: tuple[Migration, ...] = ()
+    """The migrations that an undo has removed."""
     failures: dict[str, str] = {}
     """Errors, by the name of their database."""
 
     @property
     def allowed(self) -> int:
         """The highest migration that may be applied now."""
-        return self.previous if self.state == "paused" else len(self.migrations)
+        return self.previous if self.state == "paused" else self.plan.last
 
     @property
     def target(self) -> int:
         """The migration that a database has to reach before its next statement."""
         return self.allowed if self.released or self.wave == "rest" else self.previous
-
-    def checksum(self, number: int) -> str:
-        """Empty if there is no such migration."""
-        return self.migrations[number - 1].checksum if 0 < number <= len(self.migrations) else ""
 
 
 def set_of(sets: Iterable[MigrationSet], name: str) -> MigrationSet | None:

@@ -1,0 +1,15 @@
+BEGIN TRANSACTION;
+CREATE TABLE __diesel_schema_migrations (
+       version VARCHAR(50) PRIMARY KEY NOT NULL,
+       run_on TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP
+);
+INSERT INTO "__diesel_schema_migrations" VALUES('202601010000000000','2026-12-29 18:34:20');
+INSERT INTO "__diesel_schema_migrations" VALUES('202601020000000000','2026-12-29 18:34:21');
+INSERT INTO "__diesel_schema_migrations" VALUES('202601030000000000','2026-12-29 18:34:21');
+CREATE TABLE orders (id INTEGER PRIMARY KEY, user_id INTEGER NOT NULL REFERENCES users ON DELETE CASCADE, cents INTEGER);
+CREATE TABLE "users" (id INTEGER PRIMARY KEY, email TEXT NOT NULL);
+CREATE UNIQUE INDEX users_email ON users (email);
+CREATE TRIGGER lower_email AFTER INSERT ON users BEGIN
+    UPDATE users SET email = CASE WHEN email = ';' THEN 'none' ELSE lower(email) END WHERE id = new.id;
+END;
+COMMIT;

@@ -1,0 +1,6 @@
+-- +goose Up
+CREATE TABLE users (id INTEGER PRIMARY KEY, email TEXT);
+CREATE TABLE orders (id INTEGER PRIMARY KEY, user_id INTEGER NOT NULL REFERENCES users ON DELETE CASCADE, cents INTEGER);
+
+-- +goose Down
+DROP TABLE orders; DROP TABLE users;
