@@ -14,8 +14,8 @@ expect:
   - {never: eviction begun, at: 34s}
   - {files: 3, database: myapp/users, at: 34s}
   - {files: 0, database: myapp/users, at: 57s}
-  - {requests: 5, at: 57s}
-  - {requests: 5, at: 69s}
+  - {requests: 6, at: 57s}
+  - {requests: 6, at: 69s}
   - {files: 0, database: myapp/users}
   - {starts: 6, database: myapp/users}
   - {answered: all}
