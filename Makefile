@@ -11,7 +11,6 @@ FIRST ?= 1
 SEED ?= 1
 JOBS ?= 2
 MINUTES ?= 4
-FAMILIES := durability members drops late lives healing operators calm apart replacements histories restores rollbacks upgrades unhealthy mixed
 
 # Packages come as wheels; the two pure source distributions are built by tools that are locked as well.
 INSTALL := $(UV) pip install --compile-bytecode --python $(PY) --no-deps --require-hashes --build-constraints $(LOCK)/build.txt
@@ -104,11 +103,8 @@ screenshot: dev test-tools ## Take the picture of the console that the README an
 fuzz: dev ## The property tests with the long profile (many minutes; a failure prints the command that replays it)
 	HYPOTHESIS_PROFILE=long $(PY) -m pytest --timeout=0 -m hypothesis $(ARGS)
 
-seeds: $(VENV)/.run ## Generated scenarios, as CI runs them (SEEDS=2000 FIRST=1 JOBS=2; failures/ gets what breaks)
-	$(PY) -m sim fuzz --profile creations --seeds $$(( ($(SEEDS) + 3) / 4 )) --first $(FIRST) --jobs $(JOBS)
-	$(PY) -m sim fuzz --profile cluster --seeds $(SEEDS) --first $(FIRST) --jobs $(JOBS) --coverage $(ARGS)
-	@for family in $(FAMILIES); do echo "$$family:"; \
-	  $(PY) -m sim fuzz --profile $$family --seeds $$(( $(SEEDS) / 10 + 1 )) --first $(FIRST) --jobs $(JOBS) $(ARGS) || exit 1; done
+seeds: $(VENV)/.run ## Generated scenarios of all kinds in turn (SEEDS=2000 FIRST=1 JOBS=2; failures/ gets what breaks, shrunk)
+	$(PY) -m sim fuzz --profile all --seeds $(SEEDS) --first $(FIRST) --jobs $(JOBS) $(ARGS)
 
 chaos: dev ## Real nodes, 20 ms apart, whose machines fail as a seed says; porcupine checks what clients saw (MINUTES=4 SEED=1)
 	$(PY) -m tests.harness --minutes $(MINUTES) --seed $(SEED) $(ARGS)

@@ -165,10 +165,10 @@ def _corpus(_arguments: argparse.Namespace) -> int:
     failures = 0
     for path in kept:
         outcome = play.play(loader.load(path))
-        if not outcome.held:
+        if outcome.surprise:
             failures += 1
             print(
-                f"{path.stem}: {outcome.failure}\n  replay: python -m sim scenario {path.stem}",
+                f"{path.stem}: {outcome.surprise}\n  replay: python -m sim scenario {path.stem}",
                 flush=True,
             )
     print(f"{len(kept)} stored scenarios, {failures} failures")

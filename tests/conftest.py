@@ -4,12 +4,15 @@ examples everywhere, and the check that a test run leaves no process behind (F61
 
 from __future__ import annotations
 
+import gc
 import os
+import re
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import ExitStack, closing, suppress
-from itertools import count
+from itertools import combinations, count
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import psutil
@@ -61,13 +64,52 @@ its leaders. So each tier has only one kind, and the Makefile runs one kind at a
 
 def tier(item: pytest.Item) -> str:
     """Each test belongs to exactly one tier, which its markers decide."""
-    marks = {mark.name for mark in item.iter_markers()}
+    return _tier_of({mark.name for mark in item.iter_markers()})
+
+
+def _tier_of(marks: set[str]) -> str:
     real = bool(marks & {"real", "tools"})
     if "long" in marks:
         return "long-real" if real else "long-slow"
     if real:
         return "smoke" if "smoke" in marks else "real"
     return "slow" if "slow" in marks else "quick"
+
+
+def possible_tiers(path: Path) -> set[str]:
+    """The tiers that the tests of a file may be in, by its text alone. Importing a file costs far
+    more than reading it, and each process of each tier would import them all."""
+    text = path.read_text(encoding="utf-8")
+    named = set(re.findall(r"\bmark\.(\w+)", text))
+    declaration = re.search(r"^pytestmark = (\[.*?\]$|[^\n]*)", text, re.MULTILINE | re.DOTALL)
+    common = set(re.findall(r"\bmark\.(\w+)", declaration[1] if declaration else ""))
+    further = sorted(named & {"real", "tools", "smoke", "slow", "long"})
+    return {
+        _tier_of(common.union(marks))
+        for size in range(len(further) + 1)
+        for marks in combinations(further, size)
+    }
+
+
+def _chosen_tiers(config: pytest.Config) -> set[str]:
+    return set(config.getoption("tier") or ("quick", "smoke", "slow", "real"))
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    if collection_path.match("test_*.py"):
+        return possible_tiers(collection_path).isdisjoint(_chosen_tiers(config)) or None
+    return None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """What is imported and collected stays until the end, so the garbage collector skips it."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -111,7 +153,10 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Selects the tiers. Files that use the shared cluster come last, so that it does not run beside
     the clusters of other files, and because they are short: no process waits long for the other."""
-    tiers = config.getoption("tier") or ("quick", "smoke", "slow", "real")
+    tiers = _chosen_tiers(config)
+    for path, found in {(item.path, tier(item)) for item in items}:
+        if found not in possible_tiers(path):  # its own tier would not even import it
+            raise pytest.UsageError(f"{path}: write the markers of its {found} tests in this file")
     config.hook.pytest_deselected(items=[item for item in items if tier(item) not in tiers])
     items[:] = [item for item in items if tier(item) in tiers]
     sharing = {item.path for item in items if "shared" in getattr(item, "fixturenames", ())}

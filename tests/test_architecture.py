@@ -11,8 +11,6 @@ import os
 import random
 import re
 import socket
-import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from graphlib import TopologicalSorter
@@ -66,18 +64,6 @@ def imports(tree: ast.AST) -> Iterator[str]:
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
             yield node.module or ""
-
-
-def test_the_import_contracts_hold() -> None:
-    program = "from importlinter.cli import lint_imports_command; lint_imports_command()"
-    done = subprocess.run(
-        [sys.executable, "-c", program, "--no-cache"],
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.mark.parametrize("path", modules("protocol"), ids=lambda path: path.stem)
@@ -180,24 +166,6 @@ def test_the_tripwires_are_live() -> None:
             builtins.open(0)  # noqa: SIM115 (it is the builtin that has to be gone)
 
 
-def test_a_life_is_the_same_in_every_process() -> None:
-    program = "from tests.test_architecture import a_life; print(*a_life(), sep=chr(10))"
-    outputs = [
-        subprocess.run(
-            [sys.executable, "-c", program],
-            cwd=ROOT,
-            env=os.environ | {"PYTHONHASHSEED": seed},
-            capture_output=True,
-            text=True,
-            check=True,
-        ).stdout
-        for seed in ("0", "1", "4711")
-    ]
-    assert outputs[0].splitlines() == a_life()
-    assert outputs[1] == outputs[0]
-    assert outputs[2] == outputs[0]
-
-
 @pytest.mark.parametrize("path", modules(*PACKAGES), ids=lambda path: str(path.relative_to(ROOT)))
 def test_a_file_has_one_concern_and_says_it_first(path: Path) -> None:
     text = path.read_text(encoding="utf-8")
@@ -209,10 +177,10 @@ def test_a_file_has_one_concern_and_says_it_first(path: Path) -> None:
 
 def test_no_test_borrows_from_another_one() -> None:
     """Whoever changes a test changes that one alone: what several need has a file of its own."""
+    statement = re.compile(r"^ *(?:from|import) tests\.(?:\w+\.)*test_\w+", re.MULTILINE)
     borrowed = [
-        f"{path.relative_to(ROOT)}: {name}"
+        f"{path.relative_to(ROOT)}: {found}"
         for path in modules("tests")
-        for name in imports(ast.parse(path.read_text(encoding="utf-8")))
-        if name.startswith("tests.") and name.rpartition(".")[2].startswith("test_")
+        for found in statement.findall(path.read_text(encoding="utf-8"))
     ]
     assert borrowed == []

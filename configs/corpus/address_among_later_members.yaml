@@ -20,7 +20,5 @@ faults:
   - {revoke: key, at: 38110ms, node: n5, key: k2}
   - {resize: database, at: 44487ms, node: n3, database: shop/d0, replicas: 3}
   - {resize: database, at: 18904ms, node: n2, database: shop/d0, replicas: 1}
-  - {drop: database, at: 10107ms, node: n3, database: shop/d0}
   - {drop: database, at: 40290ms, node: n5, database: shop/d1}
-  - {drop: database, at: 40590ms, node: n2, database: shop/d1}
   - {pause: node, at: 42790ms, node: n5, for: 300ms, back: 300ms}

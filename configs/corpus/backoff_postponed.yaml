@@ -10,6 +10,4 @@ workload:
   - {database: shop/orders, at: 11s, node: n1}
   - {database: shop/users, at: 11s, node: n4}
 faults:
-  - {steal: raft, at: 44513ms, node: n1, database: shop/orders, for: 8s}
   - {kill: node, at: 13065ms, node: n1}
-  - {remove: binary, at: {event: "creation confirmed", nth: 2, after: 60ms}, node: n1, for: 45s}

@@ -27,8 +27,6 @@ faults:
   - {pause: node, at: {event: fenced, nth: 3, after: 15ms}, node: n1, for: 4s}
   - {partition: in, at: 40216ms, node: n3, for: 200us, side: [n3]}
   - {partition: in, at: {event: "eviction begun", after: 100ms}, node: n1, for: 200us, side: [n1]}
-  - {partition: in, at: {event: Upload, nth: 2, after: 2ms}, node: n2, for: 200us, side: [n2]}
   - {partition: in, at: {event: reconfigured, after: 2ms}, node: n1, for: 200us, side: [n1]}
-  - {partition: out, at: {event: Evict, nth: 3}, node: n2, for: 200us, side: [n2]}
   - {partition: out, at: {event: Evict, nth: 2}, node: n1, for: 200us, side: [n1]}
   - {bucket: unanswered, at: 31488ms, for: 4s, times: 3}

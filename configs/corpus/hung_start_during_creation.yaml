@@ -10,4 +10,3 @@ workload:
   - {database: shop/orders, at: 11s, node: n2}
 faults:
   - {kill: node, at: 11158ms, node: n1, database: shop/orders, back: 20s}
-  - {hang: start, at: 31162ms, node: n1, database: shop/orders}

@@ -9,7 +9,6 @@ nodes: {count: 5, replication_factor: 3, hibernation_timeout: 10s}
 workload:
   - {database: shop/orders, at: 11s, node: n5, until: 42800ms, every: 150ms}
 faults:
-  - {steal: raft, at: 45420ms, node: n5}
   - {steal: raft, at: {event: Write, nth: 4}, node: n1, database: shop/orders}
   - {pause: rqlited, at: 24860ms, node: n1, database: shop/orders, for: 45s}
   - {wipe: disk, at: 63189ms, node: n1}

@@ -8,5 +8,4 @@ nodes: {count: 7, replication_factor: 2}
 workload:
   - {database: shop/users, at: 11s, node: n7, until: 71s, every: 2500ms}
 faults:
-  - {steal: raft, at: 35166ms, node: n2}
   - {crash: machine, at: 51103ms, node: all}

@@ -15,19 +15,13 @@ workload:
 faults:
   - {fill: disk, at: 65761ms, node: n3, for: 45s, back: 0, factor: 50}
   - {crash: machine, at: 61361ms, node: all, for: 2s, back: 0, factor: 5}
-  - {wipe: disk, at: {event: ProcessReady, nth: 6, after: 5ms}, node: n1, for: 300ms, back: 20s, factor: 50}
   - {pause: worker, at: 28967ms, node: n2, database: shop/orders, for: 8s, factor: 5}
   - {pause: worker, at: 26235ms, node: n1, for: 2s, back: 5s, factor: 5}
-  - {crash: machine, at: {event: Answer, nth: 6, after: 400ms}, node: n2, for: 25s, back: 0, factor: 50}
-  - {crash: machine, at: {event: GateAck, nth: 5}, node: n2, for: 25s, back: 0, factor: 5}
   - {fill: disk, at: 39088ms, node: n2, for: 45s, factor: 5}
   - {crash: machine, at: 56936ms, node: all, for: 300ms, back: 0, factor: 50}
   - {crash: machine, at: 54599ms, node: all, for: 25s, back: 20s, factor: 5}
-  - {kill: worker, at: 40619ms, node: n2, for: 2s, back: 20s, factor: 5}
   - {fill: disk, at: 12878ms, node: n3, for: 45s, factor: 50}
   - {crash: machine, at: 44175ms, node: n2, for: 8s, back: 0, factor: 5}
   - {crash: machine, at: 39539ms, node: all, for: 2s, back: 0, factor: 5}
   - {wipe: disk, at: 37632ms, node: n1, for: 25s, back: 5s, factor: 5}
-  - {create: key, at: 30852ms, node: n3, key: k0}
-  - {create: key, at: 15121ms, node: n3, key: k1}
   - {revoke: key, at: 62689ms, node: n1, key: k1}

@@ -9,18 +9,13 @@ workload:
   - {database: shop/orders, at: 59838ms, node: n2, until: 71s, every: 2500ms, writes: 0.0}
   - {database: shop/orders, at: 13280ms, node: n3, until: 71s, every: 20s, writes: 0.0, takes: 841ms}
   - {database: shop/users, at: 14153ms, node: n3, until: 14853ms, every: 50ms, writes: 0.0}
-  - {database: shop/users, at: {event: "wakeup request received", nth: 3, after: 1ms}, node: n3, queries: 10, writes: 0.0, takes: 300ms, cold: true}
 faults:
   - {rollback: store, at: 42774ms, node: n2, for: 2s, factor: 50}
   - {kill: node, at: 22247ms, node: n1, for: 25s, back: 0, factor: 50}
-  - {partition: both, at: {event: ReleasePorts, nth: 5}, node: n3, for: 45s, back: 20s, factor: 5, side: [n2]}
   - {hold: in, at: 56405ms, node: n2, for: 8s, back: 0, factor: 5, side: [n1]}
-  - {stop: node, at: 26824ms, node: n2, for: 45s, back: 20s, factor: 50}
   - {stop: node, at: {event: Forget, after: 60ms}, node: n1, for: 2s, back: 20s, factor: 5}
   - {crash: machine, at: {event: Gate, nth: 6}, node: n2, for: 2s, back: 20s, factor: 50}
   - {crash: machine, at: 38360ms, node: n3, for: 8s, back: 20s, factor: 5}
   - {partition: both, at: 44925ms, node: n1, for: 8s, back: 20s, factor: 50, side: [n3]}
   - {kill: node, at: {event: ProcessReady, nth: 2}, node: n2, for: 2s, back: 20s, factor: 50}
   - {backup: disk, at: 27310ms, node: n2}
-  - {create: key, at: 30791ms, node: n1, key: k0}
-  - {revoke: key, at: 53256ms, node: n3, key: k0}

@@ -13,8 +13,6 @@ workload:
   - {database: shop/orders, at: 14268ms, node: n2, queries: 3}
   - {database: shop/orders, at: 10402ms, node: n2, queries: 3}
   - {database: shop/orders, at: 16904ms, node: n4, queries: 3}
-  - {database: shop/orders, at: {event: "repair begun"}, node: n1}
-  - {database: shop/orders, at: {event: "sleep sealed", nth: 4}, node: n3}
   - {database: shop/orders, at: 22986ms, node: n4, writes: 0.0, cold: true}
   - {database: shop/orders, at: 11701ms, node: n4, cold: true}
   - {database: shop/orders, at: 21479ms, node: n1}

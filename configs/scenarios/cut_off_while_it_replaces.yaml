@@ -5,7 +5,7 @@ story: |
   replica, because no list of members may omit it before its voter is removed.
 seed: 44
 lasts: 60s
-nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 10s}
+nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 10s, leader: n1}
 workload:
   - {database: myapp/users, node: n2, at: 4s, until: 20s, every: 50ms, writes: 0.8}
   - {database: myapp/users, node: n2, at: 25s, until: 31s, every: 100ms, writes: 1}

@@ -10,6 +10,7 @@ nodes:
   health_interval: 1s
   hibernation_timeout: 5s
   replace_after: 10s
+  leader: n1
 workload:
   - {database: myapp/users, node: n2, at: 4s, until: 20s, every: 50ms, writes: 0.8}
   - {database: myapp/users, node: n2, at: 35s, until: 80s, every: 1s, writes: 1}

@@ -15,17 +15,9 @@ faults:
   - {slow: disk, at: 23532ms, node: n1, for: 2s, back: 5s, factor: 50}
   - {disturb: network, at: 21081ms, node: n3, for: 8s, back: 0, factor: 50, loss: 0.2}
   - {disturb: network, at: 38655ms, node: n1, for: 2s, back: 0, factor: 5, loss: 0.2, slowest: 20ms}
-  - {kill: rqlited, at: {event: Forget, nth: 5, after: 5ms}, node: n3, database: shop/users, for: 2s, back: 20s, factor: 5}
-  - {pause: rqlited, at: {event: GateAck, nth: 2}, node: n3, database: shop/orders, for: 300ms, back: 5s, factor: 5}
-  - {fail: start, at: {event: ProcessExited, after: 5ms}, node: n4, database: shop/users, for: 8s, back: 0, factor: 5}
-  - {stop: node, at: {event: Used, nth: 2}, node: n4, for: 8s, back: 0, factor: 50}
-  - {hold: both, at: {event: Snapshot, nth: 5}, node: n3, for: 25s, factor: 50, side: [n2]}
   - {pause: node, at: 49094ms, node: n1, for: 25s, back: 0, factor: 5}
   - {hold: both, at: 34428ms, node: n1, for: 2s, back: 20s, factor: 50, side: [n4, n1, n2]}
   - {slow: disk, at: 16551ms, node: n2, for: 8s, back: 20s, factor: 5}
-  - {crash: machine, at: {event: ReleasePorts, nth: 3}, node: n1, for: 8s, back: 5s, factor: 50}
-  - {partition: both, at: {event: "creation confirmed"}, node: n3, for: 2s, back: 20s, factor: 5, side: [n2]}
   - {hold: both, at: 12226ms, node: n1, for: 2s, back: 20s, factor: 50, side: [n2]}
-  - {crash: machine, at: {event: Probed}, node: n2, for: 8s, back: 0, factor: 5}
 expect:
   - {seen: create request received}

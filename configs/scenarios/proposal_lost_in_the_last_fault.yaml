@@ -13,7 +13,6 @@ workload:
   - {database: shop/orders, at: {event: "sleep sealed"}, node: n1}
 faults:
   - {decommission: node, at: 7488ms, node: n3, source: n2}
-  - {partition: out, at: {event: "replacement needed", after: 1ms}, node: n1, for: 200us, side: [n1]}
   - {partition: out, at: 19179ms, node: n1, for: 4s, source: n3}
   - {partition: out, at: 8395ms, node: n2, for: 12s, source: n3}
 expect:

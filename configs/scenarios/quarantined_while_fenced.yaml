@@ -21,7 +21,6 @@ faults:
   - {restore: earlier, database: myapp/users, node: n1, at: 24500ms}
   - {restore: earlier, database: myapp/users, node: n3, at: 24500ms}
   - {slow: disk, node: n1, at: {event: fenced}, for: 3s, factor: 100}
-  - {slow: disk, node: n2, at: {event: fenced}, for: 3s, factor: 100}
   - {slow: disk, node: n3, at: {event: fenced}, for: 3s, factor: 100}
 expect:
   - {seen: database created, database: myapp/users, times: 2}

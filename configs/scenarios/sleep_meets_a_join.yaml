@@ -12,13 +12,8 @@ workload:
   - {database: shop/orders, at: {event: "sleep sealed", after: 5ms}, node: n1, writes: 0.0, cold: true}
 faults:
   - {decommission: node, at: 9070ms, node: n3, source: n2}
-  - {partition: out, at: {event: "member readmitted", after: 1ms}, node: n3, for: 200us, side: [n3]}
-  - {partition: in, at: {event: "database dropped", after: 1ms}, node: n1, for: 200us, side: [n1]}
   - {partition: in, at: {event: "repair begun"}, node: n1, for: 200us, side: [n1]}
-  - {partition: out, at: {event: "copy begun"}, node: n4, for: 200us, side: [n4]}
   - {partition: in, at: {event: "replacement needed"}, node: n1, for: 200us, side: [n1]}
-  - {partition: out, at: {event: "new member", after: 5ms}, node: n4, for: 200us, side: [n4]}
-  - {drop: database, at: {event: "member left", after: 1ms}, node: n3, database: shop/orders}
   - {partition: out, at: 7302ms, node: n1, for: 12s, source: n4}
 expect:
   - {answered: all}

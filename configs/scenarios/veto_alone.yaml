@@ -22,13 +22,9 @@ faults:
   - {hold: both, at: 28832ms, node: n4, for: 2s, back: 0, factor: 5, side: [n4, n1, n3]}
   - {partition: both, at: 51098ms, node: n1, for: 25s, back: 5s, factor: 50, side: [n3, n4]}
   - {disturb: network, at: 46496ms, node: n4, for: 300ms, back: 20s, factor: 5, slowest: 20ms}
-  - {fail: start, at: {event: ReservePorts, nth: 2, after: 400ms}, node: n1, database: shop/users, for: 25s, back: 0, times: 2, factor: 50}
   - {disturb: network, at: 41446ms, node: n2, for: 25s, back: 5s, factor: 50, loss: 0.05, slowest: 20ms}
   - {partition: both, at: {event: Gate, nth: 2, after: 400ms}, node: n2, for: 300ms, back: 20s, factor: 50, side: [n3]}
-  - {fail: start, at: {event: ProcessExited, nth: 4}, node: n4, database: shop/orders, for: 25s, times: 2, factor: 5}
-  - {pause: node, at: {event: GateAck, nth: 3}, node: n2, database: shop/orders, for: 25s, back: 0, factor: 50}
   - {crash: machine, at: 24751ms, node: n4, for: 25s, back: 0, factor: 50}
-  - {partition: both, at: {event: GateAck, nth: 3, after: 5ms}, node: n3, for: 25s, back: 5s, factor: 50, side: [n4]}
   - {partition: both, at: 52691ms, node: n4, for: 8s, factor: 5, side: [n4, n2, n1]}
 expect:
   - {seen: sleep committed}

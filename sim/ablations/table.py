@@ -77,8 +77,10 @@ def forget_sleep(_turn: Turn, replica: Replica) -> None:
 
 
 def of(invariant: str) -> tuple[Ablation, ...]:
-    """The ablations of this invariant."""
-    return tuple(one for one in ABLATIONS if one.invariant == invariant)
+    """The ablations of this invariant, for the explorer. It does not model what only a unit test
+    reaches."""
+    modelled = [entry for entry in ABLATIONS if not isinstance(entry.proof, UnitTest)]
+    return tuple(entry for entry in modelled if entry.invariant == invariant)
 
 
 ABLATIONS: Final[tuple[Ablation, ...]] = (

@@ -85,4 +85,13 @@ def _has(world: World, machine: Machine, incarnation: str, original: bool) -> bo
     replica = (
         machine.node.engine.state.replicas.get(incarnation) if machine.node is not None else None
     )
-    return replica is not None and not replica.membership.lost
+    if replica is None or replica.membership.lost:
+        return False
+    # A fenced member never starts again, so it finds its files missing only when it reads its log.
+    return not (replica.fence.unreadable and _has_no_files(machine, incarnation))
+
+
+def _has_no_files(machine: Machine, incarnation: str) -> bool:
+    history = machine.disk.history(incarnation)
+    archived = history.origins or any(log.checkpoints for log in history.logs.values())
+    return machine.disk.directory(incarnation) is None and not archived

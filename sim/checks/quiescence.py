@@ -37,6 +37,12 @@ def asleep(world: World) -> bool:
     )
 
 
+def stay_asleep(world: World) -> bool:
+    """Whether all is :func:`asleep`, and no start waits for its next attempt."""
+    states = _states(list(world.machines.values()))
+    return asleep(world) and not any(state.awake for state in states)
+
+
 def none_hangs(world: World) -> bool:
     """Whether every start that a fault has made hang is over."""
     machines = world.machines.values()

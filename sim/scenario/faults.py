@@ -2,11 +2,15 @@
 
 A fault affects only the process, disk or link that it names. ``heal`` ends them all, so that
 liveness can be checked afterwards.
+
+A fault has *fired* when its time or moment has come, and it has found its target. One that waits
+for the next start, statement or put has fired when it has hit one.
 """
 
 from __future__ import annotations
 
 import hashlib
+from collections import Counter
 from collections.abc import Callable
 from typing import Any, Final, cast
 
@@ -67,6 +71,11 @@ def _up(machine: Machine) -> NodeProcess | None:
     return node if node is not None and node.alive and node.booted else None
 
 
+def _signal(machine: Machine, name: str) -> str:
+    """The reason shown for a signal to the machine's node."""
+    return name if machine.node is not None and machine.node.alive else NO_TARGET
+
+
 def _last_record(machine: Machine, database: str) -> Record | None:
     """The record that the machine's last node process had, even if that has ended."""
     engine = machine.node.engine if machine.node is not None else None
@@ -83,6 +92,12 @@ class Faults:
         self._ends: dict[tuple[str, str], int] = {}
         """(machine, kind of fault) → when the last fault of this kind ends."""
         self._commands = 0
+        self._faults = faults
+        self._fired: set[Fault] = set()
+        self._armed: list[tuple[Fault, Callable[[], bool]]] = []
+        """The faults that wait for a victim, each with a test of whether it has hit one."""
+        self._added: Counter[str] = Counter()
+        """The sum of the ``times`` that were added to each counter of failures."""
         for fault in faults:
             name = fault.node or next(iter(world.machines))
             for machine in world.machines.values() if name == ALL else (world.machines[name],):
@@ -109,8 +124,38 @@ class Faults:
 
     def _note(self, machine: Machine, fault: Fault, event: str, because: str = "") -> None:
         self._world.note(machine.name, internal_of(fault.database), event, because)
-        if self._world.paths is not None and because != NO_TARGET:
+        if because != NO_TARGET:
+            self._fire(fault)
+
+    def _fire(self, fault: Fault) -> None:
+        self._fired.add(fault)
+        if self._world.paths is not None:
             self._world.paths[paths.fault(fault.verb, fault.target)] += 1
+
+    def _arm(self, machine: Machine, fault: Fault, event: str, hit: Callable[[], bool]) -> None:
+        self._world.note(machine.name, internal_of(fault.database), event)
+        self._armed.append((fault, hit))
+
+    def _arm_counter(
+        self, machine: Machine, fault: Fault, event: str, counter: str, left: Callable[[], int]
+    ) -> None:
+        """The fault adds its ``times`` to a counter of failures, of which so many are ``left``.
+        Those of earlier faults are used up first."""
+        earlier = self._added[counter]
+        self._added[counter] += fault.times
+        self._arm(machine, fault, event, lambda: self._added[counter] - left() > earlier)
+
+    def _disarm(self) -> None:
+        for fault, hit in self._armed:
+            if hit():
+                self._fire(fault)
+        self._armed.clear()
+
+    def unfired(self) -> list[Fault]:
+        """The faults that have had no effect, once the run is over. With ``node: all``, an effect
+        on one node suffices."""
+        self._disarm()
+        return [fault for fault in self._faults if fault not in self._fired]
 
     def _after(self, delay: int, call: Callable[[], object]) -> None:
         self._world.schedule.after(delay, call)
@@ -131,6 +176,7 @@ class Faults:
         """End all faults: resume processes, repair disks and links, free ports, and start all
         nodes."""
         self._healed = True
+        self._disarm()
         self._world.network.heal()
         bucket = self._world.bucket
         bucket.down, bucket.slowness, bucket.lost_answers, bucket.lost_puts = False, 1, 0, 0
@@ -172,7 +218,7 @@ class Faults:
 
     def kill(self, machine: Machine, fault: Fault) -> None:
         if fault.target == "node":
-            self._note(machine, fault, "the node is killed", "SIGKILL")
+            self._note(machine, fault, "the node is killed", _signal(machine, "SIGKILL"))
             machine.kill_node()
             self._come_back(machine, fault)
         elif fault.target == "worker":
@@ -198,7 +244,7 @@ class Faults:
     def pause(self, machine: Machine, fault: Fault) -> None:
         event = f"{fault.target} stops for {duration(fault.lasts)}"
         if fault.target == "node":
-            self._note(machine, fault, event, "SIGSTOP")
+            self._note(machine, fault, event, _signal(machine, "SIGSTOP"))
             machine.pause_node()
             self._after(fault.lasts, machine.resume_node)
             return
@@ -247,10 +293,11 @@ class Faults:
         self._come_back(machine, fault)
 
     def damage(self, machine: Machine, fault: Fault) -> None:
-        self._note(machine, fault, "somebody overwrites the files of its hibernating databases")
-        for directory in machine.disk.directories.values():
-            if not directory.pid:
-                directory.opens, directory.torn = directory.opens + 1, True
+        closed = [directory for directory in machine.disk.directories.values() if not directory.pid]
+        event = "somebody overwrites the files of its hibernating databases"
+        self._note(machine, fault, event, "" if closed else NO_TARGET)
+        for directory in closed:
+            directory.opens, directory.torn = directory.opens + 1, True
 
     def clone(self, machine: Machine, fault: Fault) -> None:
         self._note(
@@ -264,11 +311,11 @@ class Faults:
 
     def start(self, machine: Machine, fault: Fault) -> None:
         up = machine.node is not None and machine.node.alive
-        self._note(machine, fault, "the node is started", "but it runs" if up else "")
+        self._note(machine, fault, "the node is started", NO_TARGET if up else "")
         machine.start_node()
 
     def stop(self, machine: Machine, fault: Fault) -> None:
-        self._note(machine, fault, "the node is stopped", "SIGTERM")
+        self._note(machine, fault, "the node is stopped", _signal(machine, "SIGTERM"))
         if machine.node is not None and machine.settings.config.maintenance:
             machine.node.feed(Stopping)
             self._after(GOODBYE, machine.stop_node)
@@ -290,11 +337,9 @@ class Faults:
         if fault.target == "start":
             self.start_fault(machine, fault)
             return
-        self._note(
-            machine,
-            fault,
-            f"the next {fault.times} statements that a follower applies here fail in SQLite",
-        )
+        event = f"the next {fault.times} statements that a follower applies here fail in SQLite"
+        host = machine.host
+        self._arm_counter(machine, fault, event, machine.name, lambda: host.failing_statements)
         machine.host.failing_statements += fault.times
 
     def start_fault(self, machine: Machine, fault: Fault) -> None:
@@ -306,11 +351,13 @@ class Faults:
             ("slow", "start"): ("slow", f"its next {fault.times} starts will restore for long"),
         }
         kind, event = kinds[fault.verb, fault.target]
-        self._note(machine, fault, event)
-        internal = internal_of(fault.database) or None
-        machine.host.start_faults += [
-            StartFault(kind, internal, fault.cause, fault.lasts)
-        ] * fault.times
+        waiting = StartFault(kind, internal_of(fault.database) or None, fault.cause, fault.lasts)
+        machine.host.start_faults += [waiting] * fault.times
+
+        def hit() -> bool:
+            return sum(other is waiting for other in machine.host.start_faults) < fault.times
+
+        self._arm(machine, fault, event, hit)
 
     def slow(self, machine: Machine, fault: Fault) -> None:
         if fault.target == "start":
@@ -373,10 +420,12 @@ class Faults:
     def bucket(self, machine: Machine, fault: Fault) -> None:
         bucket, first = self._world.bucket, next(iter(self._world.machines.values()))
         if fault.target == "unanswered":
-            self._note(machine, fault, f"the answers to the next {fault.times} puts are lost")
+            event = f"the answers to the next {fault.times} puts are lost"
+            self._arm_counter(machine, fault, event, "answers", lambda: bucket.lost_answers)
             bucket.lost_answers += fault.times
         elif fault.target == "lossy":
-            self._note(machine, fault, f"the next {fault.times} puts are acknowledged, and lost")
+            event = f"the next {fault.times} puts are acknowledged, and lost"
+            self._arm_counter(machine, fault, event, "puts", lambda: bucket.lost_puts)
             bucket.lost_puts += fault.times
         else:
             self._note(machine, fault, f"the bucket is {fault.target} for {duration(fault.lasts)}")

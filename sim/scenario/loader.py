@@ -23,6 +23,7 @@ from sim.scenario.scenario import (
     VERBS,
     Expect,
     Fault,
+    KnownFailure,
     Machines,
     Moment,
     Scenario,
@@ -34,6 +35,8 @@ SCENARIOS: Final = Path(__file__).resolve().parents[2] / "configs" / "scenarios"
 CORPUS: Final = SCENARIOS.parent / "corpus"
 """Regression scenarios that the fuzzer has found."""
 
+_LOADER: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+"""libyaml, if PyYAML was built with it, is ten times as fast."""
 _DURATION = re.compile(r"(\d+(?:\.\d+)?)(us|ms|s|m)")
 _UNITS: Final = {"us": 1, "ms": MILLISECOND, "s": SECOND, "m": 60 * SECOND}
 
@@ -71,7 +74,7 @@ def load(path: Path) -> Scenario:
 def loads(text: str, name: str = "scenario") -> Scenario:
     """Parse a YAML text. ``name`` is the file name for errors. Raises ScenarioError."""
     try:
-        root = yaml.compose(text, Loader=yaml.SafeLoader)
+        root = yaml.compose(text, Loader=_LOADER)
     except yaml.MarkedYAMLError as error:
         line = error.problem_mark.line + 1 if error.problem_mark else 1
         raise ScenarioError(f"{name}:{line}: not YAML: {error.problem}") from error
@@ -272,6 +275,7 @@ def _traffic(node: yaml.Node) -> Traffic:
             "direct": _flag,
             "max_stale": _duration,
             "cold": _flag,
+            "optional": _flag,
         },
     )
     for key in ("database", "at"):
@@ -293,6 +297,7 @@ def _fault(node: yaml.Node) -> Fault:
         "for": _duration,
         "times": _number,
         "factor": _number,
+        "optional": _flag,
     }
     keys |= {
         "side": _list(_text),
@@ -370,6 +375,13 @@ def _expect(node: yaml.Node) -> Expect:
     return Expect(kinds[0], **found)  # type: ignore[arg-type]
 
 
+def _known_failure(node: yaml.Node) -> KnownFailure:
+    found = _mapping(node, {"error": _text, "limitation": _text})
+    if not found.get("error") or not found.get("limitation"):
+        raise _Bad(node, "a known failure needs its `error`, and its entry as `limitation`")
+    return KnownFailure(**found)
+
+
 def _scenario(root: yaml.Node) -> Scenario:
     found = _mapping(
         root,
@@ -384,6 +396,7 @@ def _scenario(root: yaml.Node) -> Scenario:
             "expect": _list(_expect),
             "final_clients": _list(_text),
             "digest": _text,
+            "known_failure": _known_failure,
         },
     )
     if "title" not in found:

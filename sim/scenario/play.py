@@ -16,8 +16,10 @@ from attrs import define, evolve, field
 
 from protocol.cluster import liveness
 from protocol.limits import (
+    CANDIDATE_TIMEOUT,
     DRAIN_WINDOW,
     HEALTH_MISSES,
+    PROBATION,
     RESTART_BACKOFF_MAX,
     SECOND,
     SNAPSHOT_WINDOW,
@@ -27,12 +29,12 @@ from protocol.limits import (
 from protocol.node import Config
 from protocol.turn import Turn
 from sim import timings
-from sim.checks import data_loss, histories, quiescence, quiet, rollbacks, upgrades
+from sim.checks import data_loss, histories, quiescence, quiet, redundancy, rollbacks, upgrades
 from sim.checks.invariants import Checks
-from sim.scenario import preload
+from sim.scenario import preload, writer
 from sim.scenario.expect import Expectations, Finding
 from sim.scenario.faults import Faults
-from sim.scenario.scenario import NARROW, Machines, Scenario
+from sim.scenario.scenario import NARROW, Fault, Machines, Scenario, Traffic
 from sim.scenario.workload import Workload
 from sim.streams import Streams
 from sim.timings import QUERY_TIMEOUT
@@ -78,18 +80,45 @@ class Outcome:
     stopped_early: bool = False
     crashed: bool = False
     """Whether ``broken`` is an exception of the engine or the simulator, which no check raised."""
+    unfired: tuple[Fault | Traffic, ...] = ()
+    """The faults and clients that had no effect, including the optional ones."""
 
     @property
     def held(self) -> bool:
-        """Whether all expectations and invariants held."""
+        """Whether all expectations and invariants held, and every required fault fired."""
         return not self.failure
 
     @property
-    def failure(self) -> str:
+    def detected(self) -> str:
         """The violation, or else the first failed expectation, or an empty string."""
         return self.broken or next(
             (str(finding) for finding in self.findings if not finding.held), ""
         )
+
+    @property
+    def missed(self) -> list[str]:
+        """A line for each required fault or client that never fired. Without it, the scenario does
+        not test what it describes."""
+        required = [item for item in self.unfired if not item.optional]
+        return [f"✗ never fired: {writer.entry(item)}" for item in required]
+
+    @property
+    def failure(self) -> str:
+        """What a check has detected, or else the first fault that never fired, or empty."""
+        return self.detected or next(iter(self.missed), "")
+
+    @property
+    def surprise(self) -> str:
+        """How the run differs from what a stored scenario says, or empty. One with a known failure
+        has to fail in just that way, so that a fix and a change for the worse are both noticed."""
+        known = self.scenario.known_failure
+        if known is None:
+            return self.failure
+        if not self.detected:
+            return "its known failure is gone: remove known_failure, and update limitations.md"
+        if known.error not in self.detected:
+            return f"it fails differently than with “{known.error}”: {self.detected}"
+        return next(iter(self.missed), "")
 
 
 TWIN: Final = "-twin"
@@ -164,6 +193,8 @@ def play(
     until: int | None = None,
     paths: Counter[str] | None = None,
     on_step: OnStep | None = None,
+    *,
+    fail_fast: bool = False,
 ) -> Outcome:
     """Run a scenario, heal its faults, and check liveness.
 
@@ -172,6 +203,7 @@ def play(
         until: Stop at this time, in µs, without checking expectations or liveness.
         paths: Counts the rare paths taken (``sim.world.paths``).
         on_step: Called after each step of any engine.
+        fail_fast: Leave out the final checks if an expectation has failed already.
 
     Returns:
         The outcome. Violations and exceptions of the engine are reported in it, not raised.
@@ -202,8 +234,8 @@ def play(
     try:
         world.start()
         _run(world, until if early and until is not None else scenario.end)
-        if not early:
-            findings = expectations.findings()
+        findings = [] if early else expectations.findings()
+        if not early and (not fail_fast or all(finding.held for finding in findings)):
             length = len(world.story)
             workload.stopped = True
             _heal(world, scenario, faults)
@@ -212,6 +244,7 @@ def play(
             if scenario.machines.bucket:
                 _check_bucket(world, scenario.machines)
             _check_liveness(world, checks, scenario)
+            _check_redundancy(world, scenario)
             rollbacks.check(world, checks.quorums)
             upgrades.check(world)
             if nothing_left:  # checked last: by now the heartbeats have reached everybody
@@ -243,6 +276,7 @@ def play(
         world.trace,
         early,
         crashed,
+        () if early else (*faults.unfired(), *workload.unfired()),
     )
 
 
@@ -314,7 +348,7 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
         _run(
             world,
             world.schedule.now + rounds * (2 * timeout + DRAIN_WINDOW + SNAPSHOT_WINDOW),
-            quiescence.asleep,
+            quiescence.stay_asleep,
         )
         if scenario.machines.bucket:
             _await_uploads(world, scenario.machines)
@@ -380,6 +414,17 @@ def _await_uploads(world: World, machines: Machines) -> None:
         raise Violation("liveness", "the bucket responds, and uploads or evictions do not end")
     if lacks := histories.bucket_lacks(world):
         raise Violation("restorable", lacks)
+
+
+def _check_redundancy(world: World, scenario: Scenario) -> None:
+    """Check that every database gets all its replicas. A repair may wait for a node's probation,
+    for ``replace_after``, for a candidate, and for a backoff. That has doubled with each failure,
+    so it ends within the time that has passed."""
+    machines = scenario.machines
+    probation = PROBATION * machines.health_interval
+    bound = probation + machines.replace_after + CANDIDATE_TIMEOUT + world.schedule.now
+    _run(world, world.schedule.now + bound, redundancy.complete)
+    redundancy.check(world)
 
 
 def _check_eligible(world: World) -> None:

@@ -74,7 +74,10 @@ def lines(outcome: Outcome) -> Iterator[str]:
         yield f"stopped at {outcome.now / 1e6:.3f} s, as requested, without final checks"
     else:
         yield from (f"  {finding}" for finding in outcome.findings)
+        yield from (f"  {text}" for text in outcome.missed)
         passed = "no invariant was violated; every database recovered and hibernated"
         yield f"  ✗ {outcome.broken}" if outcome.broken else f"  ✓ {passed}"
         yield f"verdict: {'held' if outcome.held else 'FAILED'}"
+        if (known := scenario.known_failure) is not None:
+            yield f"known:   {outcome.surprise or known.limitation}"
     yield f"digest:  {outcome.digest}  ({outcome.events} events)"

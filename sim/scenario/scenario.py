@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final, Literal
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from protocol import limits
 from protocol.inputs import Cause
@@ -113,6 +113,8 @@ class Fault:
     slowest: int = 0
     into: str = ""
     """``app/name`` of a fork."""
+    optional: bool = False
+    """The scenario may pass although this fault never fires."""
 
 
 @frozen
@@ -143,6 +145,8 @@ class Traffic:
     among: int = 0
     """Each query is for one of so many databases, chosen at random. A number is added to the name.
     0: all are for this one."""
+    optional: bool = False
+    """The scenario may pass although these clients never begin."""
 
 
 @frozen
@@ -248,6 +252,16 @@ class Expect:
 
 
 @frozen
+class KnownFailure:
+    """A defect of the engine that is not fixed yet."""
+
+    error: str
+    """A part of the text with which the scenario fails."""
+    limitation: str
+    """The first words of its entry in specs/reference/limitations.md."""
+
+
+@frozen
 class Scenario:
     title: str
     story: str = ""
@@ -262,6 +276,17 @@ class Scenario:
     """The nodes that get the final reads after healing. Empty: all. ``nobody``: none."""
     digest: str = ""
     """The digest that the trace must have, or empty."""
+    known_failure: KnownFailure | None = None
+    """How the scenario must fail, until the engine is fixed."""
+
+    def all_optional(self) -> Scenario:
+        """The same scenario, in which no fault or client has to fire. That suits those that a
+        program has placed without knowing the run."""
+        return evolve(
+            self,
+            faults=tuple(evolve(fault, optional=True) for fault in self.faults),
+            workload=tuple(evolve(clients, optional=True) for clients in self.workload),
+        )
 
     @property
     def end(self) -> int:

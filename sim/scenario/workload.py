@@ -19,6 +19,8 @@ class Workload:
         self._world = world
         self._rng = world.streams["workload"]
         self.stopped = False
+        self._traffic = traffic
+        self._begun: set[Traffic] = set()
         for one in traffic:
             machine = world.machines[one.node or next(iter(world.machines))]
             client = self._client(machine, one)
@@ -26,6 +28,10 @@ class Workload:
                 self._await(machine, client, one, one.at)
             else:
                 world.schedule.at(one.at, self._fire, client, one)
+
+    def unfired(self) -> list[Traffic]:
+        """The clients whose time or moment has not come."""
+        return [traffic for traffic in self._traffic if traffic not in self._begun]
 
     def _client(self, machine: Machine, traffic: Traffic) -> Client:
         app, name = traffic.database.split("/", 1)
@@ -42,6 +48,7 @@ class Workload:
     def _fire(self, client: Client, traffic: Traffic) -> None:
         if self.stopped:
             return
+        self._begun.add(traffic)
         for _ in range(traffic.queries):
             if traffic.among:
                 client = self._client(client.machine, traffic)

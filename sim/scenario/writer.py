@@ -135,11 +135,20 @@ def _expect(expect: Expect) -> str:
     return _flow(parts)
 
 
+def entry(item: Fault | Traffic) -> str:
+    """The YAML of one fault, or of one entry of the workload."""
+    return _fault(item) if isinstance(item, Fault) else _traffic(item)
+
+
 def dumps(scenario: Scenario) -> str:
     """The YAML of a scenario."""
     lines = [f"title: {json.dumps(scenario.title)}"]
     if scenario.story:
         lines.append(f"story: {json.dumps(scenario.story)}")
+    if (known := scenario.known_failure) is not None:
+        lines.append("known_failure:")
+        lines.append(f"  error: {json.dumps(known.error)}")
+        lines.append(f"  limitation: {json.dumps(known.limitation)}")
     lines.append(f"seed: {scenario.seed}")
     if scenario.lasts:
         lines.append(f"lasts: {duration(scenario.lasts)}")

@@ -1,6 +1,7 @@
 """Runs generated scenarios in search of failures.
 
-Each failing scenario is saved as a file, so that it can be replayed after its generator changes.
+A seed's meaning changes with the generators and the engine, so a failure is never kept as a number.
+Its scenario is saved as a file, and shrunk when the search is over.
 """
 
 from __future__ import annotations
@@ -37,13 +38,15 @@ from sim.generators import (
 from sim.scenario import writer
 from sim.scenario.play import play
 from sim.scenario.scenario import Scenario
-from sim.search import workers
+from sim.search import shrink, workers
 from sim.search.workers import Verdict
 from sim.violation import place
 from sim.world.trace import NoTrace
 
 SHOWN_EVERY: Final = 2.0
 """Seconds between two lines of progress."""
+SHRUNK: Final = 5
+"""How many failures of one search are shrunk. Each takes minutes, and one bug may cause many."""
 
 
 GENERATORS: Final[dict[str, Callable[[int], Scenario]]] = {
@@ -63,16 +66,18 @@ GENERATORS: Final[dict[str, Callable[[int], Scenario]]] = {
     "upgrades": upgrades.scenario,
     "unhealthy": unhealthy.scenario,
 }
-"""The profiles that choose their own number of nodes. ``make seeds`` runs a share of each."""
+"""The profiles that choose their own number of nodes."""
 SIZED: Final = ("mixed", "cluster", "creations")
 """Profiles for which the command can choose the number of nodes."""
-PROFILES: Final = ("one", *SIZED, *GENERATORS)
+IN_TURN: Final = (*SIZED, *GENERATORS)
+"""The profiles through which the seeds of ``all`` go. ``make seeds`` runs that one."""
+PROFILES: Final = ("all", "one", *IN_TURN)
 
 
 def scenario(
     seed: int, profile: str = "mixed", nodes: int = 0, kinds: tuple[str, ...] = ()
 ) -> Scenario:
-    """The scenario of a seed.
+    """The scenario of a seed. A generator does not know the run, so its faults are optional.
 
     Args:
         profile: One of :data:`PROFILES`. Of four ``mixed`` seeds, one has a single node, two have
@@ -80,6 +85,13 @@ def scenario(
         nodes: Overrides the number of nodes, for the profiles in :data:`SIZED`.
         kinds: Overrides the kinds of faults of a ``cluster``.
     """
+    if profile == "all":
+        turn, place = divmod(seed - 1, len(IN_TURN))
+        seed, profile = turn + 1, IN_TURN[place]
+    return _generated(seed, profile, nodes, kinds).all_optional()
+
+
+def _generated(seed: int, profile: str, nodes: int, kinds: tuple[str, ...]) -> Scenario:
     if profile == "one" or (profile == "mixed" and seed % 4 == 0):
         return basic.scenario(seed)
     if profile == "mixed" and seed % 4 != 3:
@@ -155,8 +167,8 @@ def run(
     chosen: Chosen = scenario,
     covering: bool = False,
 ) -> Found:
-    """Run all seeds in ``jobs`` processes, and save failing scenarios in the folder ``save``.
-    Ctrl-C returns the result so far."""
+    """Run all seeds in ``jobs`` processes, and save failing scenarios in the folder ``save``,
+    the first :data:`SHRUNK` of them shrunk. Ctrl-C returns the result so far."""
     found = Found(len(seeds))
     shown = found.begun
     verdicts = workers.run_all(partial(run_seed, chosen=chosen, covering=covering), seeds, jobs)
@@ -168,12 +180,26 @@ def run(
             if time.monotonic() - shown > SHOWN_EVERY:
                 shown = time.monotonic()
                 echo(found.so_far())
+        # A run without events has hung or crashed the simulator, and would do so here too.
+        for verdict in [failure for failure in found.failures if failure.events][:SHRUNK]:
+            _shrink(verdict.seed, chosen, save, echo)
     except KeyboardInterrupt:
         found.interrupted = True
     finally:
         verdicts.close()
     echo(found.summary())
     return found
+
+
+def _file(save: Path, seed: int) -> Path:
+    return save / f"seed-{seed}.yaml"
+
+
+def _shrink(seed: int, chosen: Chosen, save: Path, echo: Callable[[str], None]) -> None:
+    """Replace the saved scenario of a failing seed by a smaller one."""
+    echo(f"shrinking seed {seed}")
+    _file(save, seed).write_text(writer.dumps(shrink.shrink(chosen(seed), echo)), encoding="utf-8")
+    echo(f"  shrunk: python -m sim scenario {_file(save, seed)}")
 
 
 def _replay(verdict: Verdict, chosen: Chosen, save: Path) -> str:
@@ -185,6 +211,6 @@ def _replay(verdict: Verdict, chosen: Chosen, save: Path) -> str:
     except Exception as error:  # noqa: BLE001 (a generator that fails has no scenario to keep: its seed is all there is)
         return f"{failure}\n  no scenario: {type(error).__name__}: {error} [{place(error)}]"
     save.mkdir(parents=True, exist_ok=True)
-    path = save / f"seed-{verdict.seed}.yaml"
+    path = _file(save, verdict.seed)
     path.write_text(text, encoding="utf-8")
     return f"{failure}\n  replay: python -m sim scenario {path}"

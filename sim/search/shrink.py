@@ -7,6 +7,7 @@ shrinking cannot drift to another bug.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
@@ -16,6 +17,7 @@ from attrs import define, evolve
 from protocol.limits import SECOND
 from sim.scenario.play import Outcome, play
 from sim.scenario.scenario import Fault, Machines, Scenario, Traffic
+from sim.world.trace import NoTrace
 
 PLAYS: Final = 500
 """The default budget of runs: a minute or two."""
@@ -23,16 +25,16 @@ PLAYS: Final = 500
 Echo = Callable[[str], None]
 
 
-ENDS: Final = ("does not answer", "does not sleep", "answers a strong read")
+ENDS: Final = re.compile(r"does not answer|does not sleep|answers a strong read[^:]*: [\w-]*")
 """Ways in which a healed world may fail to work. A database that does not sleep is another bug than
-one that does not answer."""
+one that does not answer, and so is each code of an error."""
 
 
 def kind_of(outcome: Outcome) -> str:
     """The invariant, exception or expectation that failed, without details. Empty if none did."""
     if outcome.broken:
         invariant, _, what = outcome.broken.partition(":")
-        return " ".join([invariant, *(end for end in ENDS if end in what)])
+        return " ".join([invariant, *ENDS.findall(what)])
     return next((finding.text for finding in outcome.findings if not finding.held), "")
 
 
@@ -54,14 +56,15 @@ class Shrinking:
         if smaller == self.best or self.left == 0:
             return False
         self.left -= 1
-        if kind_of(play(smaller)) != self.kind:
+        if kind_of(play(smaller, trace=NoTrace())) != self.kind:
             return False
         self.best = smaller
         return True
 
 
 def shrink(scenario: Scenario, echo: Echo, plays: int = PLAYS) -> Scenario:
-    """The smallest scenario that was found within ``plays`` runs. Raises NothingToShrink."""
+    """The smallest scenario that was found within ``plays`` runs. Every fault and client in it that
+    fires is required to. Raises NothingToShrink."""
     first = play(scenario)
     kind = kind_of(first)
     if not kind:
@@ -71,6 +74,7 @@ def shrink(scenario: Scenario, echo: Echo, plays: int = PLAYS) -> Scenario:
     expect = () if first.broken else scenario.expect
     work = Shrinking(evolve(scenario, digest="", lasts=scenario.end), kind, echo, plays)
     work.still(evolve(work.best, expect=expect))
+    work.still(_only_fired(work.best, first.unfired))
     before = None
     while before != work.best and work.left:
         before = work.best
@@ -79,7 +83,22 @@ def shrink(scenario: Scenario, echo: Echo, plays: int = PLAYS) -> Scenario:
         _plainer(work)
         _say_progress(work)
     title = f"{scenario.title}, shrunk: {kind}"
-    return evolve(work.best, title=title, story="")
+    unfired = play(work.best).unfired
+    return evolve(
+        work.best,
+        title=title,
+        story="",
+        faults=tuple(evolve(fault, optional=fault in unfired) for fault in work.best.faults),
+        workload=tuple(evolve(item, optional=item in unfired) for item in work.best.workload),
+    )
+
+
+def _only_fired(scenario: Scenario, unfired: tuple[Fault | Traffic, ...]) -> Scenario:
+    return evolve(
+        scenario,
+        faults=tuple(fault for fault in scenario.faults if fault not in unfired),
+        workload=tuple(clients for clients in scenario.workload if clients not in unfired),
+    )
 
 
 def _say_progress(work: Shrinking) -> None:
@@ -155,6 +174,7 @@ def _one_node_less(scenario: Scenario) -> Scenario | None:
 def _plain(item: Fault | Traffic) -> list[Callable[[Any], Any]]:
     """Ways to make one fault or client plainer: each sets one field back to its default."""
     kept = ("verb", "target", "at", "node", "database", "side", "source", "key", "replicas")
+    kept += ("into", "optional")
     fields = [field for field in attrs.fields(type(item)) if field.name not in kept]
     ways: list[Callable[[Any], Any]] = [
         _setting(field.name, field.default)

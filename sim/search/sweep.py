@@ -42,7 +42,8 @@ def effects(scenario: Scenario) -> list[str]:
 def with_kill(scenario: Scenario, victim: str, number: int) -> Scenario:
     """The same scenario, with ``victim`` killed at the ``number``-th effect (from 1)."""
     fault = Fault("kill", victim, Moment("", number), back=200 * MILLISECOND)
-    # The expectations of the undisturbed run need not hold; the invariants must.
+    # The expectations of the undisturbed run need not hold, nor need its moments come, and the
+    # victim may not run just then. The invariants must hold.
     title = f"{scenario.title}: {victim} killed at effect {number}"
     return evolve(
         scenario,
@@ -51,7 +52,7 @@ def with_kill(scenario: Scenario, victim: str, number: int) -> Scenario:
         expect=(),
         digest="",
         lasts=scenario.end,
-    )
+    ).all_optional()
 
 
 def sweep(scenario: Scenario) -> Iterator[tuple[str, int, str, Outcome]]:

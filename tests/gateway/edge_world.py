@@ -4,8 +4,10 @@ own, and clients that write bytes."""
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import socket
 import ssl
+import termios
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -21,12 +23,26 @@ from runtime.gateway.edge.server import Server
 from runtime.gateway.log import Log
 
 
+class Loop(uvloop.Loop):
+    """An event loop whose clock a test can stop, so that no timeout expires only because the test
+    was not scheduled in time. Timers still fire in real time."""
+
+    stopped_at: float | None = None
+    offset = 0.0
+
+    def time(self) -> float:
+        return super().time() + self.offset if self.stopped_at is None else self.stopped_at
+
+    def start_clock(self) -> None:
+        self.offset, self.stopped_at = self.time() - super().time(), None
+
+
 @define(eq=False)
 class Served:
     """``address``: where. ``call``: have something done in the server's thread."""
 
     address: tuple[str, int]
-    loop: asyncio.AbstractEventLoop
+    loop: Loop
     server: Server
 
     def call(self, what: Callable[..., Any], *given: Any) -> None:
@@ -37,10 +53,43 @@ class Served:
         with socket.create_connection(self.address, timeout=20) as connection:
             yield connection
 
+    def elapse(self, seconds: float) -> None:
+        """Once the server has read what the client has sent, move its stopped clock forward, and
+        let it check its timeouts."""
+
+        async def advance() -> None:
+            await self._until_read()
+            assert self.loop.stopped_at is not None
+            self.loop.stopped_at += seconds
+            for connection in list(self.server.server_state.connections):
+                connection.check_timeouts(self.loop.time())
+
+        asyncio.run_coroutine_threadsafe(advance(), self.loop).result(20)
+
+    def start_clock(self) -> None:
+        """Once the server has read what the client has sent, let its stopped clock run."""
+        asyncio.run_coroutine_threadsafe(self._until_read(), self.loop).result(20)
+        self.call(self.loop.start_clock)
+
+    async def _until_read(self) -> None:
+        connections = self.server.server_state.connections
+        while not connections or any(map(_has_input, connections)):  # noqa: ASYNC110 (no event)
+            await asyncio.sleep(0.001)
+
+
+def _has_input(connection: Any) -> bool:
+    descriptor = connection.transport.get_extra_info("socket").fileno()
+    return any(fcntl.ioctl(descriptor, termios.FIONREAD, bytes(4)))
+
 
 @contextmanager
 def serve(
-    app: Any, *, client_timeout: float = 20.0, limit: int = 1000, tls: ssl.SSLContext | None = None
+    app: Any,
+    *,
+    client_timeout: float = 20.0,
+    limit: int = 1000,
+    tls: ssl.SSLContext | None = None,
+    stopped_clock: bool = False,
 ) -> Iterator[Served]:
     listener = socket.socket()
     listener.setblocking(False)
@@ -48,6 +97,9 @@ def serve(
     listener.listen(64)
     ready = threading.Event()
     made: list[Served] = []
+
+    loop = Loop()
+    loop.stopped_at = loop.time() if stopped_clock else None
 
     async def run() -> None:
         config = Config(
@@ -62,18 +114,19 @@ def serve(
             return [Listener(listener, make, lambda: tls, limit, Log("error", 0))]
 
         server = Server(config, listen, serving)
-        made.append(Served(listener.getsockname(), asyncio.get_running_loop(), server))
+        made.append(Served(listener.getsockname(), loop, server))
         running = asyncio.create_task(server.serve())
         await serving.wait()
         ready.set()
         await running
 
-    thread = threading.Thread(target=lambda: uvloop.run(run()))
+    thread = threading.Thread(target=lambda: uvloop.run(run(), loop_factory=lambda: loop))
     thread.start()
     try:
         assert ready.wait(20)
         yield made[0]
     finally:
+        made[0].call(loop.start_clock)
         made[0].call(made[0].server.leave, 0.0, 0.0)
         thread.join(20)
         listener.close()

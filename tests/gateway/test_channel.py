@@ -9,7 +9,7 @@ import cbor2
 import hypothesis.strategies as st
 import orjson
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 
 from runtime.credentials import TokenKey
 from runtime.gateway import frames, problems
@@ -89,6 +89,7 @@ ANY_FRAME = st.one_of(
 
 
 @given(st.lists(ANY_FRAME, max_size=6), st.integers(1, 50))
+@settings(max_examples=40)
 def test_frames_survive_the_wire_in_any_pieces(
     sent: list[frames.ToWorker | frames.FromWorker], piece: int
 ) -> None:

@@ -81,25 +81,14 @@ def test_F85_bytes_that_are_no_HTTP_end_in_a_problem_document(garbage: bytes) ->
 def test_F85_a_head_that_does_not_come_to_its_end_is_not_waited_for(begin: bytes) -> None:
     """On a new connection, and on one that was used: there, one byte of the next request ends what
     bounds an idle one."""
-    with serve(ok, client_timeout=0.3) as served, served.client() as client:
+    with serve(ok, stopped_clock=True) as served, served.client() as client:
         client.sendall(begin)
-        stop = threading.Event()
-
-        def trickle() -> None:
-            while not stop.wait(0.05):
-                try:
-                    client.sendall(b"y")
-                except OSError:
-                    return
-
-        slow = threading.Thread(target=trickle)
-        slow.start()
-        said = rest(client)
-        stop.set()
-        slow.join()
         if begin.startswith(GET):
-            said = said[said.index(b"HTTP/1.1 408") :]
-        problem(said, 408, "request-timeout")
+            answer(client)
+        for _ in range(3):  # each pause is shorter than the timeout of 20 s
+            client.sendall(b"y")
+            served.elapse(7)
+        problem(rest(client), 408, "request-timeout")
 
 
 def test_F85_a_connection_without_a_request_is_ended() -> None:
@@ -131,19 +120,17 @@ def test_requests_that_do_not_wait_for_the_answer_before_are_answered_in_their_o
 def test_F85_a_body_that_trickles_is_ended_and_one_that_flows_takes_as_long_as_it_needs(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    with serve(ok, client_timeout=0.4) as served:
-        with served.client() as client:
-            client.sendall(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n\r\nabc")
-            problem(rest(client), 408, "request-timeout")
-        monkeypatch.setattr(connection_module, "RATE", 1000)
-        with served.client() as client:
-            client.sendall(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 2000\r\n\r\n")
-            began = time.monotonic()
-            for _ in range(20):
-                time.sleep(0.05)
-                client.sendall(bytes(100))
-            assert time.monotonic() - began > 0.8, "twice its timeout"
-            assert answer(client).endswith(b"\r\n\r\n2000")
+    with serve(ok, stopped_clock=True) as served, served.client() as client:
+        client.sendall(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n\r\nabc")
+        served.elapse(21)
+        problem(rest(client), 408, "request-timeout")
+    monkeypatch.setattr(connection_module, "RATE", 50)
+    with serve(ok, stopped_clock=True) as served, served.client() as client:
+        client.sendall(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 2000\r\n\r\n")
+        for _ in range(20):  # twice its timeout
+            served.elapse(2)
+            client.sendall(bytes(100))
+        assert answer(client).endswith(b"\r\n\r\n2000")
 
 
 def test_F85_an_endless_head_and_endless_trailers_are_ended() -> None:
@@ -192,8 +179,12 @@ def test_F85_an_answer_that_nobody_takes_does_not_stay() -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("tests.gateway.edge_world.Connection", Watching)
         patch.setattr(connection_module, "RATE", 1 << 30)
-        with serve(much, client_timeout=0.3) as served, served.client() as client:
+        with (
+            serve(much, client_timeout=0.3, stopped_clock=True) as served,
+            served.client() as client,
+        ):
             client.sendall(GET)
+            served.start_clock()
             assert gone.wait(20)
 
 
@@ -260,23 +251,23 @@ def test_F85_beyond_the_most_connections_the_idle_make_room_and_the_busy_do_not(
 @pytest.mark.parametrize(
     "half", [b"", b"GET / HTTP/1.1\r\nX-", b"POST / HTTP/1.1\r\nContent-Length: 9\r\n\r\n{"]
 )
-def test_F149_connections_without_a_whole_request_keep_nobody_out(
-    monkeypatch: pytest.MonkeyPatch, half: bytes
-) -> None:
-    monkeypatch.setattr(listening_module, "GRACE_S", 0.1)
-
+def test_F149_connections_without_a_whole_request_keep_nobody_out(half: bytes) -> None:
     async def refuse(_scope: Any, _receive: Any, send: Any) -> None:
         """As it is done without a key: the body is not waited for."""
         headers = [(b"content-length", b"0")]
         await send({"type": "http.response.start", "status": 401, "headers": headers})
         await send({"type": "http.response.body", "body": b""})
 
-    with serve(refuse, limit=2) as served, served.client() as one, served.client() as two:
+    with (
+        serve(refuse, limit=2, stopped_clock=True) as served,
+        served.client() as one,
+        served.client() as two,
+    ):
         one.sendall(half)
         two.sendall(half)
         with served.client() as new_client:
-            new_client.settimeout(10)  # far below the time for a head
             new_client.sendall(GET)
+            served.elapse(2 * listening_module.GRACE_S)  # far below the time for a head
             assert answer(new_client).startswith(b"HTTP/1.1 401")
 
 
@@ -350,8 +341,12 @@ def test_F108_all_whole_requests_are_answered_first_and_the_one_that_is_not_neve
         MALFORMED,
         WRITE.replace(b"exec", b"third")[:-1],
     ):  # the third lacks a byte of its body
-        with serve(works, client_timeout=0.1) as served, served.client() as client:
+        with (
+            serve(works, client_timeout=0.1, stopped_clock=True) as served,
+            served.client() as client,
+        ):
             client.sendall(WRITE + second + wrong)
+            served.start_clock()
             first, _, more = rest(client).partition(b"\r\n\r\n/exec")
             assert first.startswith(b"HTTP/1.1 200 ")
             assert b"connection: close" not in first
@@ -364,8 +359,9 @@ def test_F108_all_whole_requests_are_answered_first_and_the_one_that_is_not_neve
 def test_F108_a_next_request_that_comes_too_slowly_is_not_the_answer_to_the_write_before(
     behind: bytes,
 ) -> None:
-    with serve(works, client_timeout=0.05) as served, served.client() as client:
+    with serve(works, client_timeout=0.05, stopped_clock=True) as served, served.client() as client:
         client.sendall(WRITE + behind)
+        served.start_clock()
         said = rest(client)
         assert said.startswith(b"HTTP/1.1 200 ")
         assert b"\r\n\r\n/exec" in said
@@ -379,14 +375,16 @@ def test_F108_behind_an_answer_that_has_begun_the_error_is_a_response_of_its_own
         )
         await send({"type": "http.response.body", "body": b"be", "more_body": True})
         begun.set()
-        await asyncio.sleep(0.3)
+        await read.wait()
         await send({"type": "http.response.body", "body": b"gun"})
 
-    begun = threading.Event()
-    with serve(streams) as served, served.client() as client:
+    begun, read = threading.Event(), asyncio.Event()
+    with serve(streams, stopped_clock=True) as served, served.client() as client:
         client.sendall(WRITE)
         assert begun.wait(20)
         client.sendall(MALFORMED)
+        served.start_clock()
+        served.call(read.set)
         head, _, more = rest(client).partition(b"\r\n\r\n")
         assert head.startswith(b"HTTP/1.1 200 ")
         assert more.startswith(b"begun")

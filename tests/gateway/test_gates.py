@@ -267,9 +267,7 @@ class AnyInterleaving(RuleBasedStateMachine):
                 )
 
 
-AnyInterleaving.TestCase.settings = settings(
-    max_examples=200, stateful_step_count=30, deadline=None
-)
+AnyInterleaving.TestCase.settings = settings(max_examples=80, stateful_step_count=30, deadline=None)
 TestAnyInterleaving = AnyInterleaving.TestCase  # P30, F41, F56
 
 

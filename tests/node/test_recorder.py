@@ -8,8 +8,6 @@ import base64
 import hashlib
 import os
 import signal
-import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
 
@@ -30,22 +28,13 @@ from runtime.node.store import Store
 from runtime.transport import identity
 from tests.launcher import action, event, single_node
 from tests.protocol.rules.nodes.bench import replica_rows
+from tests.sim.command import command, in_new_process
 
-ROOT = Path(__file__).resolve().parents[2]
 KIB = 1024
 
 
-def replay(where: Path, *arguments: str) -> str:
-    """In a process of its own, as an operator would, under other hashes than those of the one that
-    recorded."""
-    done = subprocess.run(
-        [sys.executable, "-m", "sim", "replay", str(where), *arguments],
-        cwd=ROOT,
-        env=os.environ | {"PYTHONHASHSEED": "77"},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+def replay(where: Path) -> str:
+    done = command("replay", str(where))
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
@@ -131,6 +120,7 @@ async def test_R65_the_ring_keeps_its_bound_and_each_of_its_segments_replays(
     assert f"segments: {len(names)}," in said
     for path in fed.files:
         replay(path)
+    assert in_new_process("replay", str(fed.directory)).stdout == said
 
 
 async def test_a_new_process_goes_on_in_the_ring_of_the_old_one(tmp_path: Path) -> None:
@@ -176,29 +166,45 @@ async def test_what_was_recorded_is_on_the_disk_within_a_second(
 # --- a large state --------------------------------------------------------------------------------
 
 
+def stopping(checkpoint: Callable[[Node], bytes]) -> Callable[[Node], bytes]:
+    """The child stops before it encodes, so that it cannot end before the test has seen it."""
+    parent = os.getpid()
+
+    def stop_first(node: Node) -> bytes:
+        assert os.getpid() != parent, "it is encoded in the node's loop"
+        os.kill(os.getpid(), signal.SIGSTOP)
+        return checkpoint(node)
+
+    return stop_first
+
+
 def until_forked(fed: Fed) -> psutil.Process:
+    """The recorder's next child, once it has stopped."""
     before = set(psutil.Process().children())
     while not (new := set(psutil.Process().children()) - before):
         fed.ask(20)
-    return new.pop()
+    (child,) = new
+    os.waitid(os.P_PID, child.pid, os.WSTOPPED | os.WNOWAIT)
+    return child
 
 
+@pytest.mark.slow
 async def test_R65_a_state_larger_than_the_ring_is_recorded_and_encoded_outside_the_loop(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    fed, encoded_here = Fed(tmp_path / "recorder", segments=8), list[int]()
+    fed = Fed(tmp_path / "recorder", segments=8)
     checkpoint = recording.checkpoint
     async with fed.recorder.running():
-        monkeypatch.setattr(
-            recording, "checkpoint", lambda node: encoded_here.append(1) or checkpoint(node)
-        )
+        monkeypatch.setattr(recording, "checkpoint", stopping(checkpoint))
         fed.boot(1000)
         for _ in range(2):
-            until_forked(fed)
-            fed.ask(5)  # the state changes while the child encodes it
+            child = until_forked(fed)
+            fed.ask(5)  # the state changes before the child has encoded it
+            child.resume()
             fed.recorder.flush()
+    monkeypatch.undo()
     assert len(checkpoint(fed.engine)) > 8 * 64 * KIB
-    assert (fed.recorder.left_out, encoded_here, len(fed.files)) == (0, [], 3)
+    assert (fed.recorder.left_out, len(fed.files)) == (0, 3)
     assert f"{fed.recorder.steps:,}" in replay(fed.directory)
     replay(fed.files[-1])
 
@@ -209,13 +215,13 @@ async def test_R65_steps_that_wait_for_a_checkpoint_without_success_go_to_the_pr
 ) -> None:
     fed = Fed(tmp_path / "recorder", segments=8)
     async with fed.recorder.running():
-        monkeypatch.setattr(recording, "checkpoint", lambda _: os.kill(os.getpid(), sent))
+        monkeypatch.setattr(recording, "checkpoint", stopping(recording.checkpoint))
         fed.boot(300)
         child = until_forked(fed)
-        halted = os.WEXITED | os.WSTOPPED | os.WNOWAIT
-        await trio.to_thread.run_sync(os.waitid, os.P_PID, child.pid, halted)
-        if sent == signal.SIGSTOP:
-            assert child.num_fds() == 1, "it holds no port and no lock of the node"
+        assert child.num_fds() == 1, "it holds no port and no lock of the node"
+        if sent == signal.SIGKILL:
+            child.kill()
+            await trio.to_thread.run_sync(os.waitid, os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
         fed.ask(5)
     assert not child.is_running()
     (path,) = fed.files

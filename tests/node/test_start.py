@@ -3,12 +3,16 @@ that is not zero; and nothing is touched before (R13, R61, P60, F61)."""
 
 from __future__ import annotations
 
+import io
+import os
 import socket
 import sqlite3
 import subprocess
 from collections.abc import Iterator
+from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -56,13 +60,23 @@ def taken() -> Iterator[int]:
         yield listener.getsockname()[1]
 
 
+def in_process(
+    config: Path, *arguments: str, **environment: str
+) -> subprocess.CompletedProcess[str]:
+    """Like ``node``, for a command that ends before the node runs. It saves 1.5 s of imports."""
+    stdout, stderr = io.StringIO(), io.StringIO()
+    with patch.dict(os.environ, environment), redirect_stdout(stdout), redirect_stderr(stderr):
+        code = main(["--config", str(config), *arguments])
+    return subprocess.CompletedProcess(arguments, code, stdout.getvalue(), stderr.getvalue())
+
+
 @pytest.mark.parametrize(
     ("prepared", "active", "word"), [(NEWEST + 1, NEWEST, "old"), (OLDEST, OLDEST - 1, "new")]
 )
 def test_F469_a_data_directory_of_another_version_is_refused_and_not_touched(
     config: Path, prepared: int, active: int, word: str
 ) -> None:
-    assert node(config, "--init").returncode == 0
+    assert in_process(config, "--init").returncode == 0
     data, row = config.parent / "data", ClusterVersion(prepared, active, "7.0.0")
     with Store(data) as store:
         store.write([Write(upgrade.KEY, codec.encode(row))])
@@ -71,24 +85,24 @@ def test_F469_a_data_directory_of_another_version_is_refused_and_not_touched(
         return {path: path.stat().st_mtime_ns for path in (data, *data.rglob("*"))}
 
     before, words = files(), (f"too {word} for this data directory", "install Torpor 7.0.0")
-    refused(node(config), *words)
-    refused(node(config, "--check"), *words)
+    refused(in_process(config), *words)
+    refused(in_process(config, "--check"), *words)
     assert files() == before
     (data / version_file.FILE).unlink()
-    refused(node(config), *words)
+    refused(in_process(config), *words)
 
 
 def test_R13_a_bad_configuration_is_one_line_with_key_and_line_and_touches_nothing(
     config: Path,
 ) -> None:
     refused(
-        node(changed(config, database={"replication_factor": 0}), "--found"),
+        in_process(changed(config, database={"replication_factor": 0}), "--found"),
         "node.yaml:6",
         "replication_factor",
     )
-    refused(node(changed(config, database={"replicas": 3}), "--found"), "database.replicas")
+    refused(in_process(changed(config, database={"replicas": 3}), "--found"), "database.replicas")
     refused(
-        node(changed(config), "--found", "--set", "database.rqlite_port=4001"),
+        in_process(changed(config), "--found", "--set", "database.rqlite_port=4001"),
         "database.rqlite_port",
     )
     assert not (config.parent / "data").exists()
@@ -101,7 +115,7 @@ def test_R13_check_validates_and_touches_nothing(config: Path) -> None:
 
 
 def test_R61_a_missing_rqlited_is_reported_and_nothing_is_founded(config: Path) -> None:
-    refused(node(config, "--found", **{VARIABLE: "/nowhere/rqlited"}), "/nowhere/rqlited")
+    refused(in_process(config, "--found", **{VARIABLE: "/nowhere/rqlited"}), "/nowhere/rqlited")
     assert not (config.parent / "data").exists()
 
 
@@ -114,7 +128,7 @@ def test_F110_an_rqlited_of_another_major_is_reported_and_nothing_is_touched(
     newer.chmod(0o700)
     before = sorted(config.parent.rglob("*"))
     refused(
-        node(config, argument, **{VARIABLE: str(newer)}),
+        in_process(config, argument, **{VARIABLE: str(newer)}),
         str(newer),
         "rqlite 10.3.1",
         "rqlited 8.26.8",
@@ -124,7 +138,7 @@ def test_F110_an_rqlited_of_another_major_is_reported_and_nothing_is_touched(
 
 
 def test_P60_without_found_and_without_a_store_it_says_so_and_touches_nothing(config: Path) -> None:
-    refused(node(config), "torpor init", "no cluster in")
+    refused(in_process(config), "torpor init", "no cluster in")
     assert not (config.parent / "data").exists()
 
 
@@ -133,7 +147,7 @@ def test_R61_a_taken_gateway_port_is_reported_before_anything_is_founded(
     config: Path, taken: int, name: str
 ) -> None:
     refused(
-        node(changed(config, gateway={name: f"127.0.0.1:{taken}"}), "--found"),
+        in_process(changed(config, gateway={name: f"127.0.0.1:{taken}"}), "--found"),
         str(taken),
         f"gateway.{name}",
     )
@@ -179,7 +193,7 @@ def test_F141_an_address_that_this_machine_does_not_have_is_one_line_and_touches
 
 def test_R61_an_unwritable_data_directory_is_reported(config: Path) -> None:
     (config.parent / "data").write_text("a file is in the way")
-    refused(node(config, "--found"), str(config.parent / "data"), "node.data_dir")
+    refused(in_process(config, "--found"), str(config.parent / "data"), "node.data_dir")
 
 
 @pytest.mark.slow

@@ -22,6 +22,7 @@ from sim.ablations.table import ABLATIONS
 from sim.explore import command
 from sim.scenario import loader
 from sim.scenario.play import play
+from sim.world.trace import NoTrace
 
 TESTS = Path(__file__).parents[1]
 
@@ -44,10 +45,10 @@ def detection(ablation: Ablation) -> str:
 
 
 def _failure_of(scenario: str) -> str:
-    outcome = play(loader.load(loader.find(scenario)))
+    outcome = play(loader.load(loader.find(scenario)), NoTrace(), fail_fast=True)
     if outcome.crashed:
-        raise Crash(outcome.failure)
-    return outcome.failure
+        raise Crash(outcome.broken)
+    return outcome.detected  # that a fault no longer fires shows no harm
 
 
 def _failure_of_search(search: Search) -> str:

@@ -12,6 +12,7 @@ from protocol.cluster import keys, promises
 from protocol.drop import dropping
 from protocol.hibernate import voting, wake
 from protocol.limits import MILLISECOND, SECOND
+from protocol.membership import sleepers
 from protocol.replica import bootstrap, process
 from protocol.serve import gates
 from protocol.wire import codec, messages
@@ -21,7 +22,7 @@ from sim.rqlite.disk import Directory
 from sim.rqlite.rqlited import Rqlited
 from sim.scenario import loader
 from sim.scenario.play import Outcome, play, settings
-from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
+from sim.scenario.scenario import NOBODY, Fault, Machines, Moment, Scenario, Traffic
 from sim.scenario.workload import Workload
 from sim.violation import Violation
 from sim.world.execute import HANDLERS, Executor
@@ -293,3 +294,18 @@ def test_P5_two_writers_of_one_epoch_are_noticed() -> None:
     twin = evolve(record, version=record.version._replace(writer="another store"))
     with pytest.raises(Violation, match=r"P5: epoch .* has two writers"):
         world.checks.durable(machine, (effects.Write(key, codec.encode(twin)),))
+
+
+def test_database_that_stays_one_replica_short_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It serves and hibernates with two of three, so no other check objects."""
+    scenario = Scenario(
+        "a member of a hibernating database loses its disk",
+        lasts=12 * SECOND,
+        machines=Machines(("n1", "n2", "n3"), 3, 3, health_interval=SECOND),
+        workload=(Traffic("a/b", 3 * SECOND),),
+        faults=(Fault("wipe", "disk", 10 * SECOND, "n3"),),
+        final_clients=(NOBODY,),
+    )
+    assert play(scenario).held
+    monkeypatch.setattr(sleepers, "poll", lambda _turn: False)
+    assert broken(scenario).startswith("redundancy: a_b has 2 of 3 replicas, on ['n1', 'n2']")

@@ -19,17 +19,14 @@ pytestmark = pytest.mark.slow
 BY_INVARIANT = [(invariant, story) for story in STORIES for invariant in story.invariants]
 
 
-def test_the_stories_cover_these_invariants() -> None:
-    invariants = {"P10", "P11", "P20", "P31", "P32", "P34", "P35", "P51", "P61", "H4", "F412"}
-    assert {invariant for invariant, _ in BY_INVARIANT} == invariants
-
-
+@pytest.mark.parametrize("states", [300, pytest.param(3_000, marks=pytest.mark.long)])
 @pytest.mark.parametrize("story", STORIES, ids=lambda story: story.name)
-def test_no_invariant_is_violated_within_small_bounds(story: Story) -> None:
-    broken, lines = command.explore(story, states=1_500)
+def test_no_invariant_is_violated_within_small_bounds(story: Story, states: int) -> None:
+    broken, lines = command.explore(story, states=states)
     assert not broken, "\n".join(lines)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("invariant", "story"), BY_INVARIANT, ids=[invariant for invariant, _ in BY_INVARIANT]
 )
@@ -63,6 +60,7 @@ def test_the_whole_sleep_of_three_members_is_exhausted() -> None:
     assert {view.state for engine in nodes for view in engine.view()} >= {"idle", "hibernating"}
 
 
+@pytest.mark.long
 def test_F412_a_member_that_has_forgotten_its_acceptance_lets_no_second_successor_begin() -> None:
     builder = acceptor_served()
     start = builder.world.bounded(builder.state, Bounds())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -13,7 +14,7 @@ from sim.rqlite.disk import Disk
 from sim.scenario import loader
 from sim.scenario.expect import KINDS
 from sim.scenario.faults import INJECTORS
-from sim.scenario.play import play
+from sim.scenario.play import Outcome, play
 from sim.scenario.scenario import VERBS, Fault, Machines, Scenario, Traffic
 from sim.streams import Streams
 from sim.world.trace import Trace
@@ -78,12 +79,18 @@ def with_fault(verb: str, target: str) -> Scenario:
     return evolve(THREE, machines=machines, workload=workload, faults=(*before, fault))
 
 
+@cache
+def reference(scenario: Scenario) -> Outcome:
+    """Most faults share their undisturbed run."""
+    return play(scenario, trace=Trace(keep=True), until=THREE.lasts - 1)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(("verb", "target"), EACH)
 def test_each_fault_is_reported_and_changes_the_run(verb: str, target: str) -> None:
-    outcome, undisturbed = (
-        play(scenario, trace=Trace(keep=True), until=THREE.lasts - 1)
-        for scenario in (with_fault(verb, target), evolve(with_fault(verb, target), faults=()))
-    )
+    scenario = with_fault(verb, target)
+    outcome = play(scenario, trace=Trace(keep=True), until=THREE.lasts - 1)
+    undisturbed = reference(evolve(scenario, faults=()))
     lines = [line for line in outcome.story if line.kind == "fault" and line.event not in FOLLOWS]
     assert len(lines) == (2 if verb == "rollback" else 1)
     assert not any(line.because == "no target" for line in lines)
@@ -142,3 +149,27 @@ def test_the_source_of_a_clone_is_a_node() -> None:
         loader.loads(text)
     with pytest.raises(loader.ScenarioError, match="no node is called 'n7'"):
         loader.loads(text.replace("node: n1", "node: n1, source: n7"))
+
+
+@pytest.mark.parametrize(
+    "entry",
+    [
+        "faults: [{kill: node, at: {event: no such decision}}]",
+        "faults: [{kill: node, at: {event: Start, nth: 9}}]",
+        "faults: [{kill: node, at: 9s}]",
+        "faults: [{kill: rqlited, at: 500ms}]",
+        "faults: [{hang: start, at: 2500ms}]",
+        "faults: [{fail: statement, at: 500ms}]",
+        "faults: [{bucket: lossy, at: 500ms}]",
+        "  - {database: a/c, at: {event: no such decision}}",
+    ],
+    ids=["no event", "too few", "late", "no target", "no start", "no follower", "no put", "client"],
+)
+def test_fault_that_never_fires_fails_its_scenario(entry: str) -> None:
+    scenario = loader.loads(
+        f"title: x\nlasts: 3s\nworkload:\n  - {{database: a/b, at: 1s}}\n{entry}"
+    )
+    outcome = play(scenario)
+    assert outcome.failure.startswith("✗ never fired: {")
+    assert not outcome.detected
+    assert play(scenario.all_optional()).held

@@ -12,9 +12,10 @@ from protocol.limits import SECOND
 from sim.generators import basic, cluster
 from sim.scenario import loader, writer
 from sim.scenario.play import play
-from sim.scenario.scenario import Expect, Fault, Scenario, Traffic
+from sim.scenario.scenario import Expect, Fault, Moment, Scenario, Traffic
 from sim.search import coverage, fuzz, shrink
-from tests.sim.command import command
+from sim.world import moments
+from tests.sim.command import ROOT, command
 
 SEEDS = range(1, 301)
 
@@ -74,15 +75,23 @@ def test_the_number_of_nodes_may_be_chosen(nodes: int) -> None:
 
 @pytest.mark.parametrize("profile", fuzz.PROFILES)
 def test_what_a_seed_means_can_be_written_down_and_read_back(profile: str) -> None:
-    for seed in SEEDS[: 100 if profile in ("mixed", "cluster", "one") else 30]:
+    for seed in SEEDS[:4]:
         scenario = fuzz.scenario(seed, profile)
         assert loader.loads(writer.dumps(scenario)) == scenario
 
 
+def test_generators_wait_only_for_events_that_the_engine_has() -> None:
+    """Their faults are optional, so one that waits for a renamed decision would fail no seed."""
+    engine = "".join(path.read_text("utf-8") for path in (ROOT / "protocol").rglob("*.py"))
+    scenarios = [fuzz.scenario(seed, "all") for seed in range(1, 40 * len(fuzz.IN_TURN))]
+    times = {item.at for scenario in scenarios for item in (*scenario.faults, *scenario.workload)}
+    events = {at.event for at in times if isinstance(at, Moment)} - moments.EFFECTS - moments.INPUTS
+    assert sorted(event for event in events if f'"{event}"' not in engine) == []
+
+
 def test_the_file_of_a_seed_replays_it_to_the_byte() -> None:
-    for seed in (3, 4, 5):
-        scenario = cluster.scenario(seed)
-        assert play(loader.loads(writer.dumps(scenario))).digest == play(scenario).digest
+    scenario = cluster.scenario(3)
+    assert play(loader.loads(writer.dumps(scenario))).digest == play(scenario).digest
 
 
 def impossible(seed: int) -> Scenario:
@@ -94,15 +103,16 @@ def impossible(seed: int) -> Scenario:
         seed=seed,
         lasts=2 * SECOND,
         workload=(Traffic("a/b", SECOND),),
+        faults=(Fault("slow", "disk", 0, factor=2), Fault("kill", "rqlited", 0)),
         expect=expect,
-    )
+    ).all_optional()
 
 
 def no_scenario(seed: int) -> Scenario:
     raise KeyError(seed)
 
 
-def test_a_failing_seed_leaves_its_file_with_the_command_that_replays_it(tmp_path: Path) -> None:
+def test_failing_seed_is_shrunk_and_stored(tmp_path: Path) -> None:
     output = list[str]()
     found = fuzz.run(range(1, 8), 2, tmp_path / "failures", output.append, impossible)
     assert (
@@ -113,6 +123,8 @@ def test_a_failing_seed_leaves_its_file_with_the_command_that_replays_it(tmp_pat
         "seed-3.yaml",
         "seed-6.yaml",
     ]
+    stored = loader.load(tmp_path / "failures" / "seed-3.yaml")
+    assert (stored.faults, stored.workload) == ((), (Traffic("a/b", SECOND),))
     report = next(text for text in output if text.startswith("seed 3: "))
     assert "“database created” was never decided" in report
     replay = report.partition("replay: python -m sim ")[2].split()

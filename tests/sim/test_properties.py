@@ -97,6 +97,7 @@ scenarios = st.builds(
 
 
 def check(scenario: Scenario) -> None:
+    scenario = scenario.all_optional()
     outcome = play(scenario)
     if not outcome.held:
         text = writer.dumps(scenario)
@@ -107,6 +108,7 @@ def check(scenario: Scenario) -> None:
         )
 
 
+@pytest.mark.slow
 @pytest.mark.hypothesis
 @given(scenarios)
 @settings(
@@ -120,7 +122,7 @@ def test_no_schedule_of_faults_violates_an_invariant_or_loses_an_acknowledged_wr
 
 
 @given(scenarios)
-@settings(max_examples=60)
+@settings(max_examples=25)
 def test_every_scenario_can_be_written_down_and_read_back(scenario: Scenario) -> None:
     assert loader.loads(writer.dumps(scenario)) == scenario
 

@@ -1,4 +1,4 @@
-"""Every stored scenario passes and is deterministic, and the command line reports it correctly."""
+"""Scenarios are deterministic, mistakes in them are reported, and so is their outcome."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from attrs import evolve
 
 from protocol.limits import SECOND
 from sim import bench
-from sim.scenario import loader, report
+from sim.scenario import loader
 from sim.scenario.play import play
 from sim.search import determinism
-from tests.sim.command import ROOT, command
+from sim.world.trace import NoTrace
+from tests.sim.command import ROOT, command, in_new_process
 
-STORIES = sorted(loader.SCENARIOS.glob("*.yaml"))
 SEVERAL = (
     "create",
     "concurrent_create",
@@ -34,30 +34,13 @@ SEVERAL = (
 visible effect on a correct engine."""
 
 
-@pytest.mark.parametrize(
-    "path",
-    [pytest.param(one, marks=[pytest.mark.long] * ("thousands" in one.stem)) for one in STORIES],
-    ids=lambda path: path.stem,
-)
-def test_a_shipped_scenario_has_a_story_and_holds(path: Path) -> None:
-    scenario = loader.load(path)
-    assert scenario.story
-    assert scenario.expect
-    outcome = play(scenario)
-    assert outcome.held, "\n".join(report.lines(outcome))
-
-
 def test_the_digest_is_the_same_in_every_process_with_any_hash_seed_from_any_directory(
     tmp_path: Path,
 ) -> None:
-    outcomes = [
-        json.loads(command("scenario", "failover.yaml", "--json", seed=seed, cwd=cwd).stdout)
-        for seed, cwd in (("0", ROOT), ("1", tmp_path), ("4711", ROOT))
-    ]
-    assert outcomes[0]["held"]
-    assert outcomes[0]["digest"] == play(loader.load(loader.find("failover"))).digest
-    assert outcomes[1] == outcomes[0]
-    assert outcomes[2] == outcomes[0]
+    arguments = ("scenario", "failover.yaml", "--json")
+    here = json.loads(command(*arguments).stdout)
+    assert here["held"]
+    assert json.loads(in_new_process(*arguments, cwd=tmp_path).stdout) == here
 
 
 def test_the_story_gives_each_decision_with_its_reason_and_invariant_and_the_verdict() -> None:
@@ -164,13 +147,6 @@ def test_a_pinned_digest_is_held_against_the_run() -> None:
     assert str(wrong.findings[-1]) == f"✗ the digest is {'0' * 32} ({digest})"
 
 
-def test_fuzzing_says_how_it_went(tmp_path: Path) -> None:
-    fuzzed = command("fuzz", "--seeds", "3", "--save", str(tmp_path))
-    assert fuzzed.returncode == 0, fuzzed.stdout
-    assert "3 seeds, 0 failures" in fuzzed.stdout
-    assert list(tmp_path.iterdir()) == []
-
-
 @pytest.mark.long
 def test_R63_the_bench_gives_one_object_with_what_is_accepted(
     monkeypatch: pytest.MonkeyPatch,
@@ -196,11 +172,13 @@ def test_R63_the_bench_gives_one_object_with_what_is_accepted(
     )
 
 
+@pytest.mark.long
 def test_two_processes_whose_hashes_differ_play_the_same() -> None:
     done = command("same", "create")
     assert (done.returncode, done.stdout) == (0, "both processes produced identical traces\n")
 
 
+@pytest.mark.long
 def test_a_set_whose_order_leaks_is_shown_at_the_first_event_that_differs(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -222,6 +200,7 @@ def test_a_set_whose_order_leaks_is_shown_at_the_first_event_that_differs(
     assert "\n+ " in divergence
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", SEVERAL)
 def test_a_story_of_several_nodes_is_another_one_without_its_clients_or_any_of_its_faults(
     name: str,
@@ -234,6 +213,6 @@ def test_a_story_of_several_nodes_is_another_one_without_its_clients_or_any_of_i
         fewer = scenario.faults[:number] + scenario.faults[number + 1 :]
         without.append(evolve(scenario, faults=fewer, lasts=scenario.end))
     for other in without:
-        assert not play(other).held, (
+        assert play(other, NoTrace(), fail_fast=True).detected, (
             f"it holds with {len(other.faults)} faults and {len(other.workload)} clients"
         )

@@ -45,6 +45,7 @@ def test_the_reference_run_goes_through_every_kind_of_effect_of_a_life() -> None
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("victim", sweep.VICTIMS)
 @pytest.mark.parametrize(
     "number", range(1, len(EFFECTS) + 1), ids=lambda n: f"{n}-{EFFECTS[n - 1]}"

@@ -13,7 +13,7 @@ from sim.world.paths import transition
 from sim.world.trace import NoTrace
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_every_declared_transition_is_taken_by_a_stored_scenario() -> None:
     declared = {transition(one) for chart in CHARTS for one in chart.transitions}
     taken = Counter[str]()

@@ -11,6 +11,8 @@ import threading
 from functools import partial
 from pathlib import Path
 
+import pytest
+
 from sim.search import workers
 from sim.search.workers import Verdict, run_all
 
@@ -83,6 +85,7 @@ def test_a_process_that_hangs_is_killed() -> None:
     assert process.exitcode == -signal.SIGKILL
 
 
+@pytest.mark.slow
 def test_ctrl_c_ends_the_search_with_a_summary_and_leaves_no_process() -> None:
     command = [sys.executable, "-m", "sim", "fuzz", "--seeds", "100000", "--jobs", "2"]
     # A shell makes its background jobs ignore it.
