@@ -90,6 +90,9 @@ class DatabaseRequest:
     """The local rqlited has stalled, so route the query to other live members, if any (F160)."""
     creates: bool = True
     """False: an unknown name fails with ``no-such-database`` (R23)."""
+    disk_short: bool = False
+    """The query writes, and this node's disk is below its reserve. So route it to the other
+    members, if the healthy ones are a majority (P78)."""
 
 
 @frozen

@@ -269,10 +269,10 @@ REBUILD_WINDOW: Final = 10 * SECOND
 JOIN_LEASE: Final = 15 * SECOND
 """A member joins within this time of its order, or gives up. Only then may the next one (P52)."""
 COPY_WINDOW: Final = 600 * SECOND
-"""For a new replica to catch up. After that it starts again, from what it has received."""
+"""How long a new replica may make no progress. Then it starts again, from what it has received."""
 COPY_HOLD: Final = 30 * SECOND
-"""How long a database stays awake for a replica that is catching up. Otherwise one that is only
-used for moments would stay under-replicated."""
+"""How long a database stays awake for a replica that is catching up, and after each progress of it.
+Otherwise one that is only used for moments would stay under-replicated."""
 SET_ASIDE_PAUSE: Final = 3600 * SECOND
 """The pause before a rebuild, after a replica has diverged twice in a row (P38). Otherwise a
 machine with bad memory would rebuild for ever."""

@@ -122,8 +122,13 @@ take."""
 
 LEADER_TIMEOUT: Final = 15 * SECOND
 """How long a gateway searches for a member that runs a query."""
-STAND_IN_AFTER: Final = 500 * MILLISECOND
-"""When no gateway has answered as the leader for so long, a follower runs the query."""
+DETOUR_AFTER: Final = 500 * MILLISECOND
+"""When no gateway has answered as the leader for so long, a follower relays the query, or else runs
+it."""
+RELAY_TTL: Final = 30 * SECOND
+"""How long a gateway sends queries through a relay before it tries the leader again."""
+DIVERT_AFTER: Final = 500 * MILLISECOND
+"""How long writes queue behind a batch whose outcome is unknown, before they go elsewhere."""
 STAND_IN_TTL: Final = 5 * SECOND
 """How long a gateway sends queries to that follower before it searches for the leader again."""
 APPLY_TIMEOUT: Final = 1 * SECOND

@@ -1,7 +1,8 @@
 title: An unhealthy node is replaced like a dead one (P78, F486)
 story: |
   n1 leads a busy database, and has a replica of one that hibernates. Its disk falls below the
-  reserve. After replace_after it steps down, and the spare node takes both of its places.
+  reserve. Another member takes over the lead, and after replace_after the spare node takes both of
+  its places.
 seed: 1
 lasts: 50s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 3s, replace_after: 10s, leader: n1, late: [n4]}
@@ -13,7 +14,7 @@ faults:
   - {fill: reserve, node: n1, at: 12s, for: 1m}
 expect:
   - {never: replaced here, at: 22s}
-  - {seen: leader stepped down, node: n1, database: myapp/busy}
+  - {seen: election started, database: myapp/busy, after: 12s, at: 13s}
   - {seen: copy complete, node: n4, database: myapp/busy, at: 35s}
   - {seen: reconfigured, database: myapp/asleep, times: 1, at: 25s}
   - {seen: replaced here, node: n1, times: 2}

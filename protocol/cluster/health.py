@@ -4,7 +4,7 @@ A node is *unhealthy* if it cannot start rqlited, its disk is below the reserve,
 does not pass between it and most other nodes. It decides that itself, and its heartbeats carry the
 verdict, so no two nodes disagree. It still votes, coordinates and serves clients.
 
-    it is unhealthy                  it gets no replica, and leaves its clients to healthy members
+    it is unhealthy                  it gets no replica; healthy members lead, and serve its clients
     for ``replace_after``            it is replaced like a dead node, if most nodes are healthy
     it has recovered                 it is on probation: no replica moves to it yet
 

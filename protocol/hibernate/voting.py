@@ -180,7 +180,7 @@ def on_proposal(turn: Turn, sender: Peer, message: SleepProposal) -> None:
         and replica.membership.joining != 0
         and replica.process.state in ("starting", "ready")
     )
-    if replica is not None and copying and turn.now < replica.process.woken_at + limits.COPY_HOLD:
+    if replica is not None and copying and observe.holds_for_copy(turn, replica):
         _refuse(turn, replica, sender, message.epoch, COPYING)
         return
     if replica is None or replica.membership.lost:

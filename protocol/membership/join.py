@@ -39,7 +39,7 @@ from protocol.serve import gates
 from protocol.state.replica import EpochState, Lost, MembershipState, Replica
 from protocol.state.rounds import Backoff
 from protocol.turn import Turn
-from protocol.wire.messages import JoinOrder, JoinRequest
+from protocol.wire.messages import JoinOrder, JoinRequest, WakeProgress
 from protocol.wire.records import Member, Record, enough
 from protocol.wire.rows import EpochPromise, Joining, RolledBack
 
@@ -345,8 +345,12 @@ def follow(turn: Turn, replica: Replica) -> None:
     process.start_over(turn, replica)
 
 
-def on_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
-    """This member has joined: check whether its copy is complete."""
+def on_sample(turn: Turn, replica: Replica, sample: Probed, applied_before: int) -> None:
+    """This member has joined: check whether its copy is complete. The runtime reports no progress
+    once a process is ready, so the rest of the log is observed here."""
+    due = turn.now >= replica.process.progressed_at + limits.REBUILD_REPEAT_MAX
+    if due and sample.ok and sample.applied > applied_before:
+        turn.broadcast(WakeProgress(replica.incarnation))
     if replica.starting and complete(turn, replica, sample.applied if sample.ok else -1):
         process.confirm_address(turn, replica)
         hibernation.note_counter(replica, sample.counter)

@@ -15,14 +15,20 @@ election begins, never who may win it, so no rule here protects data. But it ski
 
 A round has a token and a deadline, so an old response never counts. A candidate campaigns only
 once: if it loses, because its log is too short, another member is next. If all of this fails,
-Raft's own timer starts the election."""
+Raft's own timer starts the election.
+
+One live leader is deposed on purpose: that on an unhealthy node, if the healthy members are a
+majority (P78). Below its disk reserve it would reject every write. Its node's heartbeats say that
+it is unhealthy, so the *leadership transfer* needs no pre-vote and no message of its own: the
+healthy followers campaign one after the other, until another member leads. Such a node never
+campaigns by this module, but Raft's timer may elect it, and then the transfer is repeated."""
 
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import maintenance
+from protocol.cluster import health, maintenance
 from protocol.effects import Campaign, CheckLeader
-from protocol.ids import Peer
+from protocol.ids import Peer, derived
 from protocol.inputs import LeaderChanged, LeaderChecked, LeaderSuspected
 from protocol.replica import admission
 from protocol.state.replica import Replica
@@ -42,10 +48,13 @@ def on_leader(turn: Turn, changed: LeaderChanged) -> None:
         return
     started, leader = not election.raft_running, changed.leader.partition(".")[0]
     if leader:
-        replica.process.election = Election(raft_running=True, leader=leader)
+        leads = leader == turn.me
+        replica.process.election = Election(raft_running=True, leader=leader, leads=leads)
         turn.cancel("election", replica.incarnation)
+        turn.cancel("transfer", replica.incarnation)
+        _schedule_transfer(turn, replica)
     elif not election.joins:  # one that joins has a leader, and only does not know it yet
-        election.raft_running, election.leader = True, ""
+        election.raft_running, election.leader, election.leads = True, "", False
         if started and election.candidate:
             turn.send(
                 election.candidate, PreVoteResponse(replica.incarnation, election.token, True)
@@ -91,8 +100,9 @@ def _request_votes(turn: Turn, replica: Replica, election: Election) -> None:
         return
     if not election.leader:
         election.rounds += 1
-    if maintenance.yields(turn) and len(replica.record.joined) > 1 and election.rounds < 3:
-        # It should lead only if no other member can (R68).
+    waits = maintenance.yields(turn) and len(replica.record.joined) > 1 and election.rounds < 3
+    if waits or health.dispensable(turn, replica.record):
+        # It should lead only if no other member can (R68, P78).
         if not election.leader:
             _step_aside(turn, replica)
         turn.after("election", replica.incarnation, limits.PRE_VOTE_WINDOW)
@@ -198,10 +208,53 @@ def _has_majority(turn: Turn, replica: Replica, election: Election) -> bool:
     return turn.me in supporters and enough(supporters, replica.record)
 
 
-def _campaign(turn: Turn, replica: Replica, election: Election, because: str) -> None:
+def _campaign(
+    turn: Turn, replica: Replica, election: Election, because: str, rule: str = "F361"
+) -> None:
     """The round keeps its deadline. So if this member loses, its round ends before those of its
     supporters, and it is free to respond when one of them runs."""
     election.campaigned, election.joins = True, False
-    turn.decide("election started", replica, because, "F361")
+    turn.decide("election started", replica, because, rule)
     deadline = turn.now + limits.PRE_VOTE_WINDOW
     turn.act(Campaign(replica.incarnation, replica.process.run, deadline, election.leader))
+
+
+# --- leadership transfer --------------------------------------------------------------------------
+
+
+def on_heartbeat(turn: Turn) -> None:
+    """A leader's node may have become unhealthy, or a majority may be healthy again."""
+    if turn.state.unhealthy:
+        for incarnation in sorted(turn.state.awake):
+            _schedule_transfer(turn, turn.state.replicas[incarnation])
+
+
+def _successors(turn: Turn, replica: Replica) -> list[Peer]:
+    """The members that may take over from an unhealthy leader, in the order in which they try.
+    Empty if the leader should stay. A hash spreads a node's databases over the other nodes."""
+    election, record = _running(replica), replica.record
+    if election is None or not health.condition(turn, election.leader):
+        return []
+    healthy = health.healthy(turn, [member.peer for member in record.joined])
+    healthy.sort(key=lambda peer: derived(record.incarnation.encode(), peer))
+    healthy.sort(key=lambda peer: maintenance.is_decommissioning(turn, peer))
+    return healthy if enough(healthy, record) else []
+
+
+def _schedule_transfer(turn: Turn, replica: Replica) -> None:
+    successors = _successors(turn, replica)
+    if turn.me in successors and not turn.state.timers.is_set("transfer", replica.incarnation):
+        turn.after("transfer", replica.incarnation, successors.index(turn.me) * limits.RANK_DELAY)
+
+
+def on_transfer(turn: Turn, replica: Replica) -> None:
+    """It is this member's turn to take over. One that does not serve misses its turn: it may lack
+    entries, and would depose the leader only to lose the election."""
+    successors, election = _successors(turn, replica), replica.process.election
+    if election is None or turn.me not in successors:
+        return
+    turn.after("transfer", replica.incarnation, len(successors) * limits.RANK_DELAY)
+    if replica.steady:
+        election.candidate = turn.me
+        turn.after("election", replica.incarnation, limits.PRE_VOTE_WINDOW)
+        _campaign(turn, replica, election, f"its leader on {election.leader} is unhealthy", "P78")

@@ -119,6 +119,7 @@ def on_probed(turn: Turn, probed: Probed) -> None:
     purpose = replica.process.probe[1]
     replica.process.probe = (0, purpose)  # a repeated response must not vote twice
     elected = probed.ok and probed.leader and not replica.process.leader
+    applied_before = replica.process.applied
     if probed.ok:
         replica.process.voters, replica.process.leader = probed.voters, probed.leader
         replica.process.size, replica.process.applied = probed.file_bytes, probed.applied
@@ -136,7 +137,7 @@ def on_probed(turn: Turn, probed: Probed) -> None:
         case "reach":
             seal.on_reach_sample(turn, replica, probed)
         case "rebuild" if replica.membership.joining:
-            join.on_sample(turn, replica, probed)
+            join.on_sample(turn, replica, probed, applied_before)
         case "rebuild" | "replace":
             change.on_probe(turn, replica, probed)
             if replica.serving and not replica.closing:  # it has replaced an idle probe

@@ -57,6 +57,7 @@ def fire(turn: Turn, replica: Replica, event: str) -> None:
     else:
         replica.process.election = None
         turn.cancel("election", incarnation)
+        turn.cancel("transfer", incarnation)
         archive.on_process_ended(turn, replica)
     if replica.process.state != "starting":
         replica.process.queued = None

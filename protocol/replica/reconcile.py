@@ -19,7 +19,7 @@ from protocol.reconfigure import coordinator, fence, orders
 from protocol.replica import bootstrap, endings, process
 from protocol.replica.transitions import Subject, fire
 from protocol.serve import gates, requests
-from protocol.state.replica import Replica
+from protocol.state.replica import SERVING, Replica
 from protocol.turn import Turn
 from protocol.wire.messages import (
     Dropped,
@@ -162,6 +162,8 @@ def on_status(turn: Turn, sender: Peer, message: ReplicaStatus) -> None:
     observe.note_present(replica, sender)
     change.on_joined(turn, replica, sender, message.promised)
     schedule.update_state(turn, replica)
+    if message.state in SERVING:
+        requests.bypass(turn, replica)
     if replica.state == "hibernating" and message.state in replica_status.RUNNING:
         doubted = (
             replica.sleep.doubt != ""

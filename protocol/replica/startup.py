@@ -3,6 +3,8 @@
 rqlited copies the whole database from its snapshot at each start. If the deadline ended that, the
 next start would repeat the same work. So it counts from the last progress of any member (F391): one
 that has finished still needs the others for a quorum. A start that hangs reports none (F46).
+The same holds for a new replica, which has to receive the whole database first: every timeout of
+its copy, here and on the leader's node, counts from its last progress.
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from protocol import limits
 from protocol.effects import ExtendWake
 from protocol.ids import Peer
 from protocol.inputs import ProcessExited, StartProgressed
-from protocol.membership import join
+from protocol.membership import join, observe
 from protocol.replica import admission, process
 from protocol.replica.transitions import fire, reject_waiters, set_error
 from protocol.serve import room, sealed
@@ -147,9 +149,14 @@ def on_progress(turn: Turn, sender: Peer, message: WakeProgress) -> None:
         return
     replica, seeking = state.replicas.get(incarnation), state.seeking.get(incarnation)
     waking = replica is not None and replica.starting
+    if replica is not None:
+        observe.note_progress(turn, replica, sender)
     if replica is not None and waking:
         process.note_progress(turn, replica)
-        turn.after("wake", incarnation, state.config.wake_deadline)
+        copies = replica.membership.joining and replica.process.state in ("starting", "ready")
+        turn.after(
+            "wake", incarnation, limits.COPY_WINDOW if copies else state.config.wake_deadline
+        )
     if seeking is not None:
         seeking.deadline = turn.now + state.config.wake_deadline
     if waking or seeking is not None:

@@ -203,12 +203,21 @@ def _unhealthy(turn: Turn) -> Iterator[Finding]:
         age, then = turn.now - state.unhealthy[peer].since, "It gets no new replicas."
         if its:
             then = f"{_have(size_of(its))} a replica there. {_replacement(turn, peer, its)}"
-        served = all(enough(health.healthy(turn, one.example.peers), one.example) for one in its)
+        needed = [
+            group
+            for group in its
+            if not enough(health.healthy(turn, group.example.peers), group.example)
+        ]
+        if needed and condition.kind == "disk":
+            then = (
+                f"{_have(size_of(needed))} no healthy majority without it, so writes fail with "
+                f"storage-low where it leads. {then}"
+            )
         detail = (
             f"{condition.reason[:1].upper()}{condition.reason[1:]}. {_REMEDIES[condition.kind]}"
         )
         yield Finding(
-            "warning" if served else "critical",
+            "critical" if needed else "warning",
             "node-unhealthy",
             f"{peer} is unhealthy",
             f"{detail} {then}",

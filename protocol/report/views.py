@@ -243,7 +243,7 @@ def _database(record: Record, here: Replica | None) -> DatabaseView:
         run=here.process.run if here else 0,
         http=here.process.http if here else 0,
         raft=here.process.raft if here else 0,
-        leader=here.process.leader if here else False,
+        leader=here.leads if here else False,
         open=here.gate.open if here else False,
         waiting=len(here.waiters) if here else 0,
         sleep_after=record.preference.sleep_after,

@@ -6,7 +6,7 @@ The first write to a name creates it (R1), a query wakes it (R5), and traffic ke
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import directory, quotas
+from protocol.cluster import directory, health, quotas
 from protocol.create import offers, requester
 from protocol.hibernate import stopping, voting, wake
 from protocol.ids import DatabaseName, InvalidName
@@ -53,7 +53,10 @@ def on_request(turn: Turn, query: DatabaseRequest) -> None:
     replica = turn.state.replicas.get(record.incarnation)
     if replica is not None:
         unhealthy.stand_back(turn, replica)
-    if replica is None or _lost(replica) or (query.elsewhere and routing.serves(turn, record)):
+    elsewhere = query.elsewhere or (query.disk_short and health.dispensable(turn, record))
+    if replica is not None and replica.starting and turn.now < replica.gate.bypassed_until:
+        elsewhere = True
+    if replica is None or _lost(replica) or (elsewhere and routing.serves(turn, record)):
         routing.route(turn, record, query.request)
     elif replica.serving and replica.process.state == "ready":
         voting.used(turn, replica, "a query arrived")
@@ -154,6 +157,17 @@ def _lost(replica: Replica) -> bool:
 def reroute_waiters(turn: Turn, replica: Replica) -> None:
     """If this member has lost its data, route its waiting clients to the other members (F54)."""
     if _lost(replica):
+        waiters, replica.waiters = replica.waiters, []
+        for request in waiters:
+            routing.route(turn, replica.record, request)
+
+
+def bypass(turn: Turn, replica: Replica) -> None:
+    """Another member serves, while this one's start is slow, or it cannot reach the leader. Route
+    its clients there for as long as the polls for a quorum confirm that."""
+    slow = replica.starting and turn.now >= replica.process.woken_at + limits.QUORUM_POLL
+    if slow and routing.serves(turn, replica.record):
+        replica.gate.bypassed_until = turn.now + 2 * limits.QUORUM_POLL
         waiters, replica.waiters = replica.waiters, []
         for request in waiters:
             routing.route(turn, replica.record, request)

@@ -1,8 +1,8 @@
 """Routes clients to the members' gateways when this node has no usable replica.
 
-There is only one hop: a forwarded query is never forwarded again (F93). A hibernating database is
-woken first, with one intent for all waiting clients (F51) that names the sleep that it ends (P40).
-A node that is no member only sends intents, and never mints an epoch (P8)."""
+A forwarded query never gets a route (F93). A hibernating database is woken first, with one intent
+for all waiting clients (F51) that names the sleep that it ends (P40). A node that is no member only
+sends intents, and never mints an epoch (P8)."""
 
 from __future__ import annotations
 
@@ -25,7 +25,8 @@ def route(turn: Turn, record: Record, request: int) -> None:
         replica = turn.state.replicas.get(record.incarnation)
         here = f"this node has nothing of {internal} any more" if turn.me in record.peers else ""
         if replica is not None and not replica.discard and not replica.membership.lost:
-            here = f"the rqlited of {internal} is stalled on this node"
+            what = "still starting" if replica.starting else "stalled"
+            here = f"the rqlited of {internal} is {what} on this node"
         served = f"{internal} is served by {others}, not by this node" if others else ""
         turn.answer(request, "not-a-member", "; ".join(filter(None, (here, served))))
     elif serves(turn, record):

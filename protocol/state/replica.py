@@ -153,6 +153,8 @@ class GateState:
     in_flight: dict[int, int] = Factory(dict[int, int])
     readers: Readers = Factory(Readers)
     current: rounds.CurrentRound | None = None
+    bypassed_until: int = 0
+    """Until then clients do not wait for this member's start, since another member serves."""
 
 
 @define
@@ -234,6 +236,8 @@ class MembershipState:
     """Members that have reported that they have no usable data."""
     requested_at: dict[Peer, int] = Factory(dict[Peer, int])
     """Candidate → when it last sent a join request, or when it was noticed."""
+    progressed_at: int = 0
+    """When a member last reported that its start or its copy advances, or 0."""
     partial_since: int = 0
     """Since when a member has had no vote in Raft, or 0."""
     offers: rounds.Backoff = Factory(rounds.Backoff)
@@ -341,6 +345,12 @@ class Replica:
         """It serves, and no sleep is being prepared."""
         busy = self.closing or self.following or self.sleep.round is not None
         return self.serving and self.process.state == "ready" and not busy
+
+    @property
+    def leads(self) -> bool:
+        """Its rqlited leads, by its last log line. ``process.leader`` may be many seconds older."""
+        election = self.process.election
+        return self.process.state == "ready" and election is not None and election.leads
 
     @property
     def ended(self) -> bool:

@@ -42,6 +42,7 @@ class Election:
     raft_running: bool = False
     leader: Peer = ""
     """The member that it follows, or itself. Empty: it knows no leader."""
+    leads: bool = False
     candidate: Peer = ""
     """The member to whose request it has responded, until that round ends."""
     token: int = 0

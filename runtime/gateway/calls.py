@@ -28,7 +28,7 @@ APPLICATION: Final = b"x-torpor-application"
 MILLISECONDS: Final = b"x-torpor-milliseconds-left"
 FORWARDED: Final = b"x-torpor-call"
 """Between gateways: the scope, the id of the key, and those of these flags that are set."""
-_FLAGS: Final = ("awake", "stand_in", "settling")
+_FLAGS: Final = ("awake", "relay", "stand_in", "settling")
 INCARNATION: Final = b"x-torpor-incarnation"
 """Between gateways: :attr:`Caller.incarnation`."""
 SCHEMA: Final = b"x-torpor-schema"
@@ -151,6 +151,8 @@ class Call(msgspec.Struct, frozen=True):
     awake: bool = False
     """Another member has the database awake, so wait only briefly at a closed gate. A member whose
     rqlited does not start would otherwise delay the search for the leader."""
+    relay: bool = False
+    """The first gateway cannot reach the leader, so this member forwards it once more."""
     stand_in: bool = False
     """A follower may serve it, because nobody has answered as the leader."""
     settling: bool = False
@@ -187,6 +189,11 @@ class Call(msgspec.Struct, frozen=True):
         """It may be sent again even if rqlited may already have received it: it only reads, or its
         key makes sure that it takes effect once (F86)."""
         return not self.writes or self.once or self.idempotency_key != ""
+
+    @property
+    def may_be_forwarded(self) -> bool:
+        """It came from a client, or this node is to relay it (F93)."""
+        return self.relay or not self.caller.forwarded
 
     @property
     def key_id(self) -> str:

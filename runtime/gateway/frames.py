@@ -115,8 +115,8 @@ class Gate:
 
 @frozen
 class NewLeader:
-    """The Raft group of this database has another leader. Its rqlited here may have passed queries
-    on to the one before, which may never answer them (F50)."""
+    """The Raft group of this database has another leader, or its rqlited here has lost the leader.
+    That may have passed queries on to the one before, which may never answer them (F50)."""
 
     incarnation: str
 
@@ -410,6 +410,8 @@ class DatabaseRequest:
     """The rqlited of this node is stalled, so other members should answer if they can (F160)."""
     creates: bool = False
     """The database is created if there is none (R23)."""
+    disk_short: bool = False
+    """This node takes no writes, so other members should, if the healthy ones are a majority."""
 
 
 @frozen

@@ -359,7 +359,7 @@ class Monitor:
             or bool(replica.membership.joining)
             or incarnation in self._state.vanished,
             incarnation in self._state.forgotten and not replica.needs_copy,
-            replica.process.leader and replica.process.state == "ready",
+            replica.leads,
             with_names(advice.error_of(replica), names),
             self.sizes.get(incarnation, 0),
             tuple(hourly.get(hour - ago, 0) for ago in reversed(range(HOURS))),

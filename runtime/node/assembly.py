@@ -277,8 +277,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
 
     def leader_changed(spec: StartSpec, leader: str) -> None:
         feed(LeaderChanged(0, spec.incarnation, spec.run, leader))
-        if leader:
-            gateway.send(None, NewLeader(spec.incarnation))
+        gateway.send(None, NewLeader(spec.incarnation))
 
     network = Network(
         means.identity,

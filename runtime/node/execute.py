@@ -200,10 +200,9 @@ class Executor:
                 self._report(inputs.WorkerJoined(0, worker))
             case frames.WorkerLeft(worker):
                 self._report(inputs.WorkerLeft(0, worker))
-            case frames.DatabaseRequest(_, request, app, name, forwarded, elsewhere, creates):
-                self._report(
-                    inputs.DatabaseRequest(0, request, app, name, forwarded, elsewhere, creates)
-                )
+            case frames.DatabaseRequest(_, request, app, name):
+                flags = frame.forwarded, frame.elsewhere, frame.creates, frame.disk_short
+                self._report(inputs.DatabaseRequest(0, request, app, name, *flags))
             case frames.ListNames(_, request, app, prefix, cursor):
                 names = frames.Names(request, *self._names(app, prefix, cursor, NAMES_PAGE))
                 self._gateway.send(frames.worker_of(request), names)

@@ -25,7 +25,7 @@ import trio
 from attrs import frozen
 
 from runtime.machine import confined_start, priority, processes
-from runtime.machine.directories import Directories, make_durable
+from runtime.machine.directories import Directories, ReplicaFiles, make_durable
 from runtime.machine.reserve import DiskReserve
 from runtime.rqlited import bootstrap, credentials, orphans
 from runtime.rqlited.binary import Binary
@@ -47,6 +47,7 @@ from runtime.rqlited.preparation import (
 from runtime.rqlited.raft import TooFewMembers, await_quorum
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.running import Run
+from runtime.rqlited.snapshot_files import incoming_bytes
 from runtime.rqlited.tls import server_name
 
 _POLL: Final = 0.1
@@ -197,10 +198,7 @@ async def _supervise(
             if run.spec.join:
                 nursery.start_soon(_bound_join, run)
             nursery.start_soon(_await_ready, run, config, on_ready)
-            if run.spec.mode == "restart" and not run.spec.incomplete:
-                nursery.start_soon(
-                    _monitor_progress, run, on_progress, lambda: run.files.restored_bytes
-                )
+            nursery.start_soon(_monitor_progress, run, on_progress, partial(_written, run.files))
             drained = trio.Event()
             nursery.start_soon(_drain, run, stderr, config, drained)
             await run.process.wait()
@@ -410,11 +408,16 @@ async def _ready_state(run: Run) -> Store | None:
     return None if elsewhere else store
 
 
+def _written(files: ReplicaFiles) -> int:
+    """A number of bytes that changes as long as a start is at work. Raises OSError."""
+    return files.restored_bytes + incoming_bytes(files)
+
+
 async def _monitor_progress(
     run: Run, on_progress: Callable[[], None], measure: Callable[[], int]
 ) -> None:
-    """Rqlited prints nothing while it restores its snapshot or applies its log, but its files grow
-    (F391)."""
+    """Rqlited prints nothing while it receives or restores a snapshot, or applies its log, but its
+    files grow (F391)."""
     before = 0
     while True:
         await trio.sleep(_PROGRESS)
@@ -437,7 +440,7 @@ async def _sync_files(run: Run) -> None:
 
 async def _bound_join(run: Run) -> None:
     """Bound the time of a join (P52). rqlited bounds only the number of its attempts, and one
-    attempt at an unresponsive peer takes half a minute. A member that has moved joins only after it
+    attempt at an unresponsive peer takes half a minute. A member that has data joins only after it
     has restored its snapshot, so its time counts from then (F391)."""
     while (deadline := max(run.began, run.progressed) + JOIN_WITHIN) > trio.current_time():
         with trio.move_on_at(deadline):

@@ -54,6 +54,12 @@ def snapshot_index(files: ReplicaFiles) -> int:
     return snapshot_end(files)[1]
 
 
+def incoming_bytes(files: ReplicaFiles) -> int:
+    """How much rqlited has written of a snapshot that it is receiving or taking. Raises OSError if
+    that is finished just now."""
+    return sum(path.stat().st_size for path in files.rqlite.joinpath(SNAPSHOTS).glob("*/*.data"))
+
+
 def snapshot_file(files: ReplicaFiles) -> Path | None:
     """The SQLite file from which the next start restores the database. None if there is no
     snapshot, or if one is under way or has failed."""

@@ -10,8 +10,10 @@ from typing import Final
 
 from sim import timings
 from sim.ablations.ablation import Ablation
+from sim.ablations.sleepers import nobody
 from sim.ablations.switches import always, never, replaced
 from sim.rqlite.entries import Batch
+from sim.world.forwarding import Hops
 from sim.world.sessions import Writer
 from sim.world.worker import Worker
 
@@ -42,7 +44,7 @@ GATEWAY: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F61",
         "no follower stands in for the leader's gateway",
-        replaced(timings, "STAND_IN_AFTER", timings.QUERY_TIMEOUT),
+        replaced(timings, "DETOUR_AFTER", timings.QUERY_TIMEOUT),
         "follower_stands_in",
     ),
     Ablation(
@@ -50,5 +52,11 @@ GATEWAY: Final[tuple[Ablation, ...]] = (
         "the search for the leader waits at a closed gate",
         replaced(Worker, "_may_wait", always),
         "former_leader_does_not_start",
+    ),
+    Ablation(
+        "F93",
+        "no member relays a query to the leader",
+        replaced(Hops, "_possible_relays", nobody),
+        "leader_and_follower_apart",
     ),
 )

@@ -7,7 +7,9 @@ from typing import Final
 from protocol import limits
 from protocol.cluster import health
 from protocol.membership import observe, unhealthy
-from sim.ablations.ablation import Ablation
+from protocol.replica import election
+from protocol.serve import requests
+from sim.ablations.ablation import Ablation, UnitTest
 from sim.ablations.sleepers import nobody
 from sim.ablations.switches import always, never, nothing, replaced
 
@@ -46,6 +48,45 @@ UNHEALTHY: Final[tuple[Ablation, ...]] = (
         "a replica behind a firewall goes on serving",
         replaced(unhealthy, "_restart_if_cut_off", nothing),
         "firewall_accuses_all",
+    ),
+    Ablation(
+        "P78",
+        "a leader that is short of disk keeps the lead",
+        replaced(election, "_successors", nobody),
+        "leader_short_of_disk",
+    ),
+    Ablation(
+        "P78",
+        "a leader that is short of disk is deposed without a healthy majority",
+        replaced(election, "enough", always),
+        "most_members_short_of_disk",
+    ),
+    Ablation(
+        "P78",
+        "writes fail until a healthy member has taken over",
+        replaced(health, "dispensable", never),
+        "leader_short_of_disk",
+    ),
+    Ablation(
+        "P78",
+        "a node that is short of disk campaigns",
+        replaced(health, "dispensable", never),
+        UnitTest(
+            "test_unhealthy",
+            "test_node_below_its_reserve_campaigns_only_without_a_healthy_majority",
+        ),
+    ),
+    Ablation(
+        "F50",
+        "clients wait for a member that cannot reach the leader",
+        replaced(requests, "bypass", nothing),
+        "woken_apart_from_the_leader",
+    ),
+    Ablation(
+        "F391",
+        "the progress of a new replica does not count",
+        replaced(observe, "note_progress", nothing),
+        "large_replica_keeps_its_place",
     ),
     Ablation(
         "F487",

@@ -240,6 +240,8 @@ class Disk:
         self.full = False
         self.short = False
         """It is below its reserve. Writes still succeed, but no replicated rqlited starts."""
+        self.rejects_writes = False
+        """The node has noticed that, and its gateway takes no writes (P37)."""
 
     # The node's store.
 

@@ -172,12 +172,14 @@ class Rqlited(Member):
             self.after((heartbeat, 2 * heartbeat), self._elected)
             self.log_leader("")
 
-    def timeout_now(self) -> None:
-        """Raft's ``TimeoutNow`` arrives. A member that is a candidate already ignores it."""
+    def timeout_now(self, *, transfer: bool = False) -> None:
+        """Raft's ``TimeoutNow`` arrives. A member that is a candidate already ignores it.
+        ``transfer``: the leader's node has declared itself unhealthy, so it may be deposed."""
         if self.group is None or not self.listening or self.candidate:
             return
         if self.replicated:
-            self.group.check_call(self)
+            if not transfer:
+                self.group.check_call(self)
             self.log_leader("")
             self.candidate = True
             self.after(timings.ELECTION, self.group.timeout_now, self)

@@ -112,7 +112,7 @@ class Executor:
         self.runs[action.incarnation] = (action.run, rqlited)
         if rqlited.directory.pid == rqlited.pid:
             rqlited.directory.retained = retained
-        if rqlited.restores_until and action.mode == "restart" and not action.incomplete:
+        if rqlited.restores_until:
             self._schedule.after(timings.PROGRESS, self._progress, rqlited)
 
     def _bootstrap(self, start: Start) -> None:
@@ -155,12 +155,13 @@ class Executor:
     def campaign(self, action: effects.Campaign) -> None:
         if (rqlited := self._run(action.incarnation, action.run)) is not None:
             deadline = self._schedule.now + action.deadline - self.machine.clock()
-            rqlited.after(timings.HANDSHAKE, self._call, rqlited, action.leader, deadline)
+            transfer = action.leader in self._node.engine.state.unhealthy
+            rqlited.after(timings.HANDSHAKE, self._call, rqlited, action.leader, deadline, transfer)
 
-    def _call(self, rqlited: Rqlited, leader: str, deadline: int) -> None:
+    def _call(self, rqlited: Rqlited, leader: str, deadline: int, transfer: bool) -> None:
         if self._node.alive and self._schedule.now < deadline:
             if (rqlited.known_leader or "").partition(".")[0] in (leader, ""):
-                rqlited.timeout_now()
+                rqlited.timeout_now(transfer=transfer)
 
     def check_leader(self, action: effects.CheckLeader) -> None:
         lease = self._node.engine.state.config.leader_lease

@@ -1,10 +1,11 @@
 """Forwards queries to the gateway of the member whose rqlited leads.
 
 A gateway tries the members in turn, the last known leader first, and repeats after a backoff. If
-none responds as the leader for ``STAND_IN_AFTER``, the follower with the lowest peer id stands in,
-because the leader's rqlited may be healthy while its gateway is not.
+none responds as the leader for ``DETOUR_AFTER``, the followers are asked to relay the query,
+because only the link to the leader may be broken. If none can, the follower with the lowest peer id
+stands in, because the leader's rqlited may be healthy while its gateway is not.
 
-A query is forwarded at most once, and only between gateways that trust each other (F93). It goes to
+A query makes at most two hops, and only between gateways that trust each other (F93). It goes to
 the next member only if it has not run; after a broken connection its outcome is unknown (F86). If
 it reaches a node without a replica, the worker requests the route once more (F14).
 """
@@ -34,7 +35,7 @@ NOT_LEADING: Final = "not-leading"
 class ForwardedQuery(Query):
     """A query at a member's gateway, on behalf of ``original``, which waits at another node."""
 
-    __slots__ = ("member", "origin", "original", "others")
+    __slots__ = ("member", "origin", "original", "others", "relays")
 
     def __init__(self, original: Query, origin: Hops, member: Site, others: list[str]) -> None:
         super().__init__(
@@ -49,6 +50,9 @@ class ForwardedQuery(Query):
         )
         self.forwarded = True
         self.stand_in, self.followers = original.stand_in, original.followers
+        self.relays = original.relay
+        """This member is to forward it. ``relay`` stays unset, so the next one does not."""
+        assert not (original.forwarded and self.relays), "a query is relayed twice (F93)"
         self.original = original
         self.origin = origin
         self.member = member
@@ -86,6 +90,8 @@ class Hops:
         self._leaders: dict[Database, str] = {}
         self._stand_ins: dict[Database, tuple[str, int]] = {}
         """The follower that runs a database's queries, and until when."""
+        self._relays: dict[Database, tuple[str, int]] = {}
+        """The follower that relays them, and until when."""
         self._avoided: dict[str, int] = {}
         """Peer → until when its gateway is tried last, because it failed or could not be connected
         to."""
@@ -125,7 +131,7 @@ class Hops:
         if query.database not in self._waiting:
             self._worker.request_members(query.database)
         self._waiting.setdefault(query.database, []).append(query)
-        self._schedule.after(timings.STAND_IN_AFTER, self._worker.do, self._unanswered, query)
+        self._schedule.after(timings.DETOUR_AFTER, self._worker.do, self._unanswered, query)
         if query.searching_since < 0:
             query.searching_since = self._schedule.now
 
@@ -146,10 +152,15 @@ class Hops:
         now, avoided, database = self._schedule.now, self._avoided, query.database
         if query.searching_since < 0:
             query.searching_since = now
-        query.stand_in = False
+        query.stand_in = query.relay = False
         peer, until = self._stand_ins.get(database, ("", 0))
-        if until > now and (query.at_member or peer != self._machine.peer):
+        if until > now and not query.forwarded and (query.at_member or peer != self._machine.peer):
             self._stand_in(query, peer)
+            return
+        peer, until = self._relays.get(database, ("", 0))
+        if until > now and not query.forwarded:
+            query.relay = True
+            self._try(query, [peer])
             return
         leader = self._leaders.get(database)
         peers = [hop.peer for hop in hops]
@@ -164,22 +175,35 @@ class Hops:
             self._try(query, [peer])
 
     def _round_over(self, query: Query, because: str = UNREACHABLE) -> None:
-        """No member has run the query: choose a stand-in, or go round again."""
+        """No member has run the query: try relays, choose a stand-in, or go round again."""
         now, database = self._schedule.now, query.database
         self._members.pop(database, None)
-        if query.stand_in:
+        relayed, query.relay = query.relay, False
+        if query.forwarded:
+            self._worker.reject(query, "problem", NOT_LEADING)
+            return
+        if relayed and self._relays.pop(database, None):
+            pass  # the leader itself has not been tried in this round
+        elif query.stand_in:
             query.stand_in = False
             self._stand_ins.pop(database, None)
         elif not query.followers and not query.at_member:
             self._nowhere(query, because)
             return
-        elif query.followers and now >= query.searching_since + timings.STAND_IN_AFTER:
+        elif query.followers and now >= query.searching_since + timings.DETOUR_AFTER:
+            if not relayed and (relays := self._possible_relays(query)):
+                query.relay = True
+                self._try(query, relays)
+                return
             peer = min(query.followers)
             self._stand_ins[database] = (peer, now + timings.STAND_IN_TTL)
             self._stand_in(query, peer)
             return
         if not self._worker.retry(query, query.searching_since + timings.LEADER_TIMEOUT):
             self._worker.reject(query, "problem", "unavailable: no member leads")
+
+    def _possible_relays(self, query: Query) -> list[str]:
+        return [peer for peer in query.followers if peer != self._machine.peer]
 
     def _try(self, query: Query, peers: list[str], because: str = UNREACHABLE) -> None:
         """Connect to the first of these gateways. When that fails, nothing was sent, so try the
@@ -264,6 +288,10 @@ class Hops:
             if verdict != "ok":
                 self._known.pop(query.database, None)
                 self._avoid(peer)
+            elif query.relay:
+                now, (relay, until) = self._schedule.now, self._relays.get(query.database, ("", 0))
+                if relay != peer or until <= now:
+                    self._relays[query.database] = peer, now + timings.RELAY_TTL
             elif not query.stand_in:
                 self._leaders[query.database] = peer
                 self._avoided.pop(peer, None)

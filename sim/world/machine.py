@@ -219,6 +219,7 @@ class Machine(Site):
     def check_disk(self) -> None:
         """Report the disk's state. If it is full, kill the members of replicated databases, because
         a statement may have failed on them (P37)."""
+        self.disk.rejects_writes = self.disk.short
         if self.node is not None and self.node.alive:
             self.node.feed(DiskChanged, self.disk.full or self.disk.short)
             for rqlited in list(self.processes.values()):

@@ -40,6 +40,7 @@ class Query:
         "lasts",
         "max_stale",
         "number",
+        "relay",
         "rerouted",
         "searching_since",
         "stand_in",
@@ -90,6 +91,8 @@ class Query:
         """In this round of the search it has passed the gate of its own node."""
         self.followers: tuple[str, ...] = ()
         """The members that have answered ``not-leading`` in this round of the search."""
+        self.relay = False
+        """The member that gets it forwards it to the leader."""
         self.stand_in = False
         """The member that gets it runs it even as a follower."""
         self.rerouted = False

@@ -21,8 +21,9 @@ from sim.rqlite.rqlited import Rqlited
 from sim.world.gateway import Gateway
 from sim.world.query import Query
 
-Result = Outcome | Literal["not-leading", "stalled"]
-"""``not-leading`` and ``stalled`` (the local rqlited does not respond): the query has not run."""
+Result = Outcome | Literal["not-leading", "stalled", "storage-low"]
+"""``not-leading``, ``stalled`` (the local rqlited does not respond) and ``storage-low``: the query
+has not run."""
 Respond = Callable[[Query, Result, list[int], int], None]
 Call = tuple[Respond, Query]
 _E = TypeVar("_E", bound=Entry)
@@ -170,6 +171,10 @@ class Writer:
         that it cannot be applied later. The next epoch may be another writer's, so this writer
         takes over again before its next batch."""
         self._own = None
+        if self._schedule.now >= deadline - timings.LEADER_TIMEOUT + timings.DIVERT_AFTER:
+            queued, self._queue = self._queue, []
+            for respond, query in queued:
+                respond(query, "not-leading", NO_ROWS, 0)
 
         def resolved(takeover: Takeover, outcome: Outcome) -> None:
             state = takeover.result

@@ -18,7 +18,7 @@ from protocol.wire.records import ApiKey
 from sim import timings
 from sim.rqlite.member import NO_ROWS
 from sim.streams import between
-from sim.world.forwarding import NOT_LEADING, Hops
+from sim.world.forwarding import NOT_LEADING, ForwardedQuery, Hops
 from sim.world.gateway import Gateway
 from sim.world.query import Query
 from sim.world.sealed_reads import SealedReads
@@ -28,7 +28,7 @@ from sim.world.site import NodeHandle, Site
 Database = tuple[str, str]
 Key = tuple[Database, bool]
 """The database that queries wait for, and whether they came from another node's gateway: such
-queries are never sent on (F93)."""
+queries get no route (F93)."""
 
 # Every query takes this path, so it draws its times without a function call.
 _LOOP_FROM: Final = timings.LOOPBACK[0]
@@ -87,6 +87,8 @@ class Worker(Gateway):
         self._requests: dict[int, Key] = {}
         self._requested: set[Key] = set()
         self._member_requests: dict[int, Database] = {}
+        self._short_requests: dict[int, Query] = {}
+        """Writes that wait for the node to say whether other members take them (P78)."""
         self._expires_at: int | None = None
         """When the one timer for the timeouts of all queries fires."""
         self._inside: dict[Query, WorkerGate] = {}
@@ -127,6 +129,9 @@ class Worker(Gateway):
             del self._gates[incarnation]
 
     def on_answer(self, request: int, problem: Problem | None, detail: str) -> None:
+        if request in self._short_requests:
+            self._replied(self._short_requests.pop(request), "storage-low", NO_ROWS, 0)
+            return
         if request in self._member_requests:
             self.hops.learn_members(self._member_requests.pop(request), ())
             return
@@ -143,12 +148,15 @@ class Worker(Gateway):
     def on_route(self, route: Route) -> None:
         """Other nodes serve this database: send the waiting queries there, unless their time is
         over."""
+        if route.request in self._short_requests:
+            self._replied(self._short_requests.pop(route.request), "not-leading", NO_ROWS, 0)
+            return
         if route.request in self._member_requests:
             self.hops.learn_members(self._member_requests.pop(route.request), route.hops)
             return
         key = self._requests.pop(route.request)
         self._requested.discard(key)
-        assert not key[1], "what came from a gateway is never sent on (F93)"
+        assert not key[1], "what came from a gateway gets no route (F93)"
         self.hops.learn(key[0], route.hops)
         for query in self._waiting.pop(key, ()):
             self.hops.take(query)
@@ -260,6 +268,12 @@ class Worker(Gateway):
             machine.checks.passes(rqlited, gate.incarnation)
         query.generation = rqlited.start.generation.number
         self.arm_timeout(query)
+        short = machine.disk.short and machine.disk.rejects_writes
+        if query.value and short and (rqlited.leader or query.stand_in):
+            request = self._next_request()
+            self._short_requests[request] = query
+            self.notify_node(DatabaseRequest, request, *query.database, False, False, False, True)
+            return
         machine.sessions[rqlited.pid].run(self, self._answered, query)
 
     def _answered(self, query: Query, outcome: Result, rows: list[int], count: int) -> None:
@@ -310,9 +324,11 @@ class Worker(Gateway):
             self._after(taken, query.end, "ok", "", rows, count)
         elif outcome == "reset" and query.value:
             self.reject(query, "unknown", "rqlited ended under the write")
+        elif outcome == "storage-low":
+            self.reject(query, "problem", "storage-low: the leader's node takes no writes")
         elif outcome in ("not-leading", "stalled") or query.stand_in:
             follows = outcome != "stalled"
-            if query.forwarded:
+            if isinstance(query, ForwardedQuery) and not (query.relays and follows):
                 self.reject(query, "problem", NOT_LEADING if follows else "not-a-member: stalled")
             else:
                 self.hops.search(query, follows)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+import socket
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -11,13 +13,16 @@ import pytest
 import trio
 
 from runtime.rqlited.binary import find_binary
+from runtime.rqlited.raft import TIMEOUT_NOW, client_context
 from runtime.spawned_cluster import node_rpc
 from tests.cli.command import torpor
-from tests.cluster.actions import die
-from tests.launcher import POLL_INTERVAL, Node, cluster, event, joining
-from tests.waits import inspected, members, until_asleep, until_one, until_rows
+from tests.cluster.actions import die, write_on
+from tests.launcher import POLL_INTERVAL, Line, Node, cluster, event, joining
+from tests.waits import inspected, members, until_asleep, until_leader, until_one, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
+
+GIB = 1 << 30
 
 
 async def create(node: Node, database: str) -> None:
@@ -72,6 +77,78 @@ async def test_F486_F490_a_node_whose_rqlited_breaks_is_named_avoided_and_replac
         with trio.fail_after(60):
             while aside.exists():  # noqa: ASYNC110 (another process)
                 await trio.sleep(POLL_INTERVAL)
+
+
+def allocate(path: Path, size: int) -> None:
+    with path.open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, size)
+
+
+def campaign(node: Node) -> None:
+    """Have this node's rqlited start an election, as Raft's own timer might."""
+    (process,) = node.rqliteds()
+    flags = dict(word.split("=", 1) for word in process.cmdline() if "=" in word)
+    host, port = flags["-raft-addr"].rsplit(":", 1)
+    context, name = client_context(Path(flags["-node-cert"])), flags["-node-verify-server-name"]
+    with context.wrap_socket(
+        socket.create_connection((host, int(port))), server_hostname=name
+    ) as raft:
+        raft.sendall(TIMEOUT_NOW)
+        raft.recv(1)
+
+
+async def elect(node: Node) -> None:
+    """Return once the rqlited of ``node`` has won an election. It loses if its log is behind."""
+    since = len(node.lines)
+
+    def won(line: Line) -> bool:
+        return line.get("line", "").endswith(") is now Leader")
+
+    with trio.fail_after(30):
+        while not node.count(won, since=since):
+            campaign(node)
+            await trio.sleep(0.5)
+
+
+async def test_leader_below_its_disk_reserve_hands_over_and_no_write_fails(tmp_path: Path) -> None:
+    """All nodes share one disk. One has a reserve that the first ballast violates, and the second
+    ballast violates those of the others."""
+    free = shutil.disk_usage(tmp_path).free
+    each = [{"node": {"disk_reserve": f"{free - room * GIB}B"}} for room in (1, 3, 3)]
+    ballast = [tmp_path / "first ballast", tmp_path / "second ballast"]
+    async with cluster(tmp_path, each=each) as nodes:
+        short, *healthy = nodes
+        await short.execute("users", "CREATE TABLE t (n INT)")
+        await until_one(short, lambda view: view["state"] in ("active", "idle"))
+        if await until_leader(nodes) is not short:
+            await elect(short)
+        written: list[int] = []
+        try:
+            async with trio.open_nursery() as nursery:
+                for node in nodes:
+                    nursery.start_soon(write_on, node, written)
+                allocate(ballast[0], 2 * GIB)
+                await until_unhealthy(healthy[0], {short.peer: "disk"})
+                await until_leader(healthy)
+                nursery.cancel_scope.cancel()
+            await elect(short)
+            for node in nodes:
+                await node.execute("users", "DELETE FROM t WHERE n < 0")
+            await until_leader(healthy)
+            rows = await short.rows("users", "SELECT n FROM t ORDER BY n")
+            assert [row["n"] for row in rows] == written
+
+            allocate(ballast[1], 2 * GIB)
+            for node in nodes:
+                await until_unhealthy(node, {other.peer: "disk" for other in nodes})
+            for node in nodes:
+                rejected = await node.post("exec", "users", "INSERT INTO t VALUES (-1)")
+                assert rejected.json()["type"].endswith("storage-low")
+            status = " ".join((await torpor(short, "status"))[1].split())
+            assert "writes fail with storage-low" in status
+        finally:
+            for path in ballast:
+                path.unlink(missing_ok=True)
 
 
 @pytest.mark.long

@@ -3,12 +3,17 @@ scenarios that cite F486 to F489 show the rest."""
 
 from __future__ import annotations
 
+import pytest
 from attrs import evolve
 
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
+from protocol.replica import election
 from protocol.report import views
+from protocol.state.rounds import Election
+from protocol.turn import Turn
+from protocol.wire.messages import PreVoteRequest
 from tests.protocol.replaced import REPLACE_AFTER, created
 from tests.protocol.setups import lose, message_with, record, until
 from tests.protocol.several import COPY_BYTES, Several
@@ -38,6 +43,33 @@ def test_P78_the_status_of_another_node_names_the_reason_and_what_follows() -> N
     world.step("p3", ip.RqlitedChecked, error="")
     world.run(2 * REPLACE_AFTER)
     assert (message_with(world, "p1"), record(world).peers) == ("", ("p1", "p2", "p3"))
+
+
+def test_status_says_that_writes_fail_only_without_a_healthy_majority() -> None:
+    world = created(3)
+    world.step("p1", ip.DiskChanged, short=True, spare=0)
+    world.run(SECOND)
+    assert "writes fail" not in message_with(world, "p3")
+    world.step("p2", ip.DiskChanged, short=True, spare=0)
+    world.run(SECOND)
+    assert "1 database has no healthy majority without it, so writes fail" in message_with(
+        world, "p3"
+    )
+
+
+@pytest.mark.parametrize(("short", "campaigns"), [(["p1"], False), (["p1", "p2"], True)])
+def test_node_below_its_reserve_campaigns_only_without_a_healthy_majority(
+    short: list[str], campaigns: bool
+) -> None:
+    world = created(3)
+    for peer in short:
+        world.step(peer, ip.DiskChanged, short=True, spare=0)
+    world.run(SECOND)
+    (replica,) = world.state("p1").replicas.values()
+    replica.process.election = Election(raft_running=True, rounds=limits.PRE_VOTE_ROUNDS - 1)
+    turn = Turn(world.state("p1"), world.now + world.machines["p1"].offset)
+    election.on_timeout(turn, replica)
+    assert any(isinstance(message, PreVoteRequest) for message in turn.inbox) == campaigns
 
 
 def test_F488_one_broken_link_is_named_and_makes_nobody_unhealthy() -> None:

@@ -1,6 +1,7 @@
 """Several real members of one database: formed, stopped, woken, moved, robbed of a disk (P13, P42,
 P54)."""
 
+import fcntl
 import json
 import shutil
 import socket
@@ -73,6 +74,29 @@ async def test_P52_a_join_that_meets_an_unresponsive_process_ends_in_time(
             ended = await g.launch(2, "join", join=(g.address(0),)).until_ended()
         assert ended.cause == "crashed"
         assert ended.detail.startswith("not joined within 0.5 s: ")
+
+
+@pytest.mark.parametrize("growing", ["rqlite-restore-test", "rsnapshots/test.tmp/test.data"])
+async def test_join_has_time_as_long_as_its_files_grow(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, growing: str
+) -> None:
+    """A copy that restarts for its vote joins only after it has restored its snapshot. Here the lock
+    of Raft's log holds it up, and the test writes in its place."""
+    async with group(tmp_path) as g:
+        await g.create()
+        await g.stop(2)
+        monkeypatch.setattr(lifecycle, "JOIN_WITHIN", 1.5)
+        directory = g.runs[2].files.rqlite
+        with directory.joinpath("raft.db").open("rb") as log:
+            fcntl.flock(log, fcntl.LOCK_EX)
+            run = g.launch(2, join=(g.address(0), g.address(1)), incomplete=True)
+            await trio.sleep(0.5)  # rqlited deletes such files at its start
+            for step in range(20):
+                directory.joinpath(growing).parent.mkdir(exist_ok=True)
+                directory.joinpath(growing).write_bytes(bytes(step + 1))
+                await trio.sleep(0.1)
+            assert run.exit is None
+            assert (await run.until_ended()).detail.startswith("not joined within 1.5 s")
 
 
 async def test_P13_a_group_that_slept_wakes_with_the_same_voters_and_all_its_data(

@@ -181,7 +181,7 @@ class Gateway:
 
     def internal(self, scope: Scope, receive: Receive, send: Send) -> Awaitable[None]:
         """One request of another node's gateway, which is already authenticated. It is answered
-        here, and never forwarded again (F93)."""
+        here, unless they ask for a relay (F93)."""
         given = by_name(scope["headers"]).get(REQUEST_ID, b"")
         request_id = given.decode() if _REQUEST_ID.fullmatch(given) else _new_id()
         return self._answer(scope, receive, send, request_id, self._of_gateway, _send_error)

@@ -5,7 +5,7 @@
 - A failed statement is an error among the results. So is a write with an unknown outcome: rqlite
   clients retry after a 5xx, and could write twice (F86). What certainly did not happen gets an HTTP
   error status, with the cause as text.
-- A request for a database on other nodes is forwarded whole, for one hop at most (F93).
+- A request for a database on other nodes is forwarded whole, like any other (F93).
 
 Some clients first discover the leader (``/status``, ``/nodes``, ``/readyz``). The gateway presents
 itself as a single node that leads.

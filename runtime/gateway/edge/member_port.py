@@ -2,7 +2,7 @@
 
 They come to a listening socket of their own, from nodes that do not have the client's database. It
 accepts only TLS, and only gateways whose certificates were signed by known nodes; it reads nothing
-from others. A query that arrives here is never forwarded again (F93).
+from others. A query that arrives here is forwarded again only if it asks for a relay (F93).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Forwards a call to a member's gateway, when this node cannot serve it.
 
-- A call makes one hop only (F93). It arrives on a separate port, so it is not forwarded again.
+- A call arrives on a separate port, so it is not forwarded again, except once by a relay (F93).
 - A write is never sent twice without an idempotency key, because it may have committed when the
   connection broke (F86). A read is retried once.
 - The member receives the time that the call has left (R37).

@@ -3,7 +3,7 @@
 However many queries wait for a database, the worker has one request to the node for those that may
 create it, and one for the rest (F51). Waits are bounded in number and time. Each ends with a
 permit, with the gateways of other nodes, or with an error. A forwarded query never gets gateways,
-so it is not forwarded twice (F93).
+so only a member with a replica can relay it (F93).
 """
 
 from __future__ import annotations
@@ -255,6 +255,16 @@ class Queues:
         """Whether other members can serve a database whose rqlited here is stalled."""
         try:
             return bool(await self.others(app, name, deadline))
+        except ApiError:
+            return False
+
+    async def others_take_writes(self, app: str, name: str, deadline: float) -> bool:
+        """Whether healthy members take this database's writes, while this node's disk is below its
+        reserve. They also take over its leadership then (P78)."""
+        worker = self._config.worker
+        request = DatabaseRequest(worker, self._next(), app, name, False, disk_short=True)
+        try:
+            return bool(await self._answer(request, deadline))
         except ApiError:
             return False
 

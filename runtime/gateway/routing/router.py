@@ -1,11 +1,15 @@
 """Routes a call to the node whose replica leads its database, and there to the right worker.
 
-- A call is forwarded whole, for one hop only (F93). A member that does not lead rejects it, and the
-  first gateway tries the next. The member that served it is cached.
+- A call is forwarded whole. A member that does not lead rejects it, and the first gateway tries the
+  next. The member that served it is cached.
 - A call is retried only if it certainly had no effect, or is repeatable (F86). So clients do not
   notice a change of leader (F50).
-- An rqlited may keep leading while its node or gateway is down. If no leader responds for
-  :data:`STAND_IN_AFTER_S`, the reachable member with the lowest peer id stands in.
+- If no leader responds for :data:`DETOUR_AFTER_S`, the link to it may be broken, so the other
+  members are asked to *relay* the call. A relay sends it on without that flag, so a call makes at
+  most two hops, and never loops (F93).
+- An rqlited may keep leading while its node or gateway is down. If no member reaches the leader's
+  gateway, the reachable one with the lowest peer id stands in. That comes last, because beside a
+  leader that others still reach, the two writers would keep fencing each other.
 - A call that is slow, or finds no leader, is reported to the node, which checks the leader and
   starts an election if it is dead (F362).
 - Every call ends by its deadline (R37).
@@ -15,11 +19,13 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import math
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final, Literal
 
 import msgspec
-from attrs import frozen
+from attrs import evolve, frozen
 
 from runtime.gateway.callers.tokens import DROPPED, unauthorized
 from runtime.gateway.calls import Call
@@ -36,7 +42,9 @@ from runtime.gateway.routing.write_lock import FINAL, Services, Writer
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.worker_config import WorkerConfig
 
-STAND_IN_AFTER_S: Final = 0.5
+DETOUR_AFTER_S: Final = 0.5
+RELAY_S: Final = 30.0
+"""How long a relay is used before one call tries the leader's gateway again."""
 STAND_IN_S: Final = 5.0
 """How long a stand-in is used before the leader's gateway is tried again."""
 SUSPECT_AFTER_S: Final = 0.1
@@ -50,6 +58,8 @@ _PEER_S: Final = 3.0
 _POLL_S: Final = 0.05
 
 Place = Literal["any replica", "leader", "writer"]
+Role = Literal["leader", "relay", "stand-in"]
+_CACHED_S: Final[dict[Role, float]] = {"leader": math.inf, "relay": RELAY_S, "stand-in": STAND_IN_S}
 
 
 @frozen
@@ -72,8 +82,17 @@ class _Server:
 
     hop: Hop | None
     """None: this node."""
-    stands_in_until: float = 0.0
-    """Loop time; 0: it leads."""
+    role: Role
+    until: float
+    """Loop time at which the leader is searched again."""
+
+
+def _addressed(call: Call, role: Role) -> Call:
+    """The call for a member in this role. Whatever role this node was given is not passed on."""
+    relay, stand_in = role == "relay", role == "stand-in"
+    if (call.relay, call.stand_in) == (relay, stand_in):
+        return call
+    return msgspec.structs.replace(call, relay=relay, stand_in=stand_in)
 
 
 class Router:
@@ -125,6 +144,7 @@ class Router:
                 self.forget(gate.incarnation)
 
     def new_leader(self, incarnation: str) -> None:
+        """The local rqlited has another leader, or has lost the one that it had."""
         if self._gates.has_open(incarnation):
             self._elected.add(incarnation)
         if local := self._locals.get(incarnation):
@@ -177,17 +197,16 @@ class Router:
         """Run ``work`` where ``place`` requires, with retries. If that is on another node or
         worker, the call is forwarded there instead. Returns the JSON body. Raises
         :class:`ApiError`."""
-        began = self._clock()
+        detours_from = math.inf if call.relay else self._clock() + DETOUR_AFTER_S
         until = call.deadline - _MIN_RETRY_S
         tries = 0
         while True:
             way = await self.way(call, name, tries)
-            stand_in = tries > 0 and self._clock() > began + STAND_IN_AFTER_S
             slow = None
             if isinstance(way, Permit):
                 slow = self._loop.call_later(SUSPECT_AFTER_S, self._suspect, way.incarnation)
             try:
-                return await self._round(call, name, way, place, work, stand_in)
+                return await self._round(call, name, way, place, work, detours_from, tries)
             except Retry as retry:
                 problem = retry.problem
                 if isinstance(way, Permit):
@@ -229,19 +248,23 @@ class Router:
         way: Permit | tuple[Hop, ...],
         place: Place,
         work: Work,
-        stand_in: bool,
+        detours_from: float,
+        tries: int,
     ) -> bytes:
-        """Try each member once. Raises :class:`Retry`."""
+        """Try each member once as the leader; after the loop time ``detours_from`` also as a relay,
+        and then one as a stand-in. ``tries``: the rounds before. Raises :class:`Retry`."""
         permit, hops = (way, ()) if isinstance(way, Permit) else (None, way)
         key = (call.app, name)
-        if permit is not None and (call.caller.forwarded or place == "any replica"):
+        if permit is not None and (not call.may_be_forwarded or place == "any replica"):
             return await self._here(call, permit, place, work)
         if permit is not None:
             self.local(permit)  # so that it is notified of a new leader
             call = msgspec.structs.replace(call, awake=True)
 
-        async def send_to(members: tuple[Hop, ...] | None, stands_in_until: float = 0.0) -> bytes:
-            sent = msgspec.structs.replace(call, stand_in=True) if stands_in_until else call
+        async def send_to(
+            members: tuple[Hop, ...] | None, role: Role = "leader", *, remember: bool = True
+        ) -> bytes:
+            sent = _addressed(call, role)
             if members is None:
                 if permit is None:
                     raise Retry(ApiError("unavailable", "this node has no replica"))
@@ -250,18 +273,17 @@ class Router:
                 hop, body = await self._forward_to_leader(sent, members, permit.incarnation)
             else:
                 hop, body = await self._forward(sent, members)
-            if hop is None and not stands_in_until:
+            if not remember or (hop is None and role == "leader"):
                 return body
             if len(self._servers) >= ROUTES:
                 self._servers.clear()
-            self._servers[key] = _Server(hop, stands_in_until)
+            self._servers[key] = _Server(hop, role, self._clock() + _CACHED_S[role])
             return body
 
         failures: list[ApiError] = []
-        if (server := self._servers.get(key)) is not None:
+        if (server := self._cached(call, key)) is not None:
             try:
-                if not server.stands_in_until or self._clock() < server.stands_in_until:
-                    return await send_to(server.hop and (server.hop,), server.stands_in_until)
+                return await send_to(server.hop and (server.hop,), server.role, remember=False)
             except Retry as retry:
                 failures.append(retry.problem)
             except ApiError as problem:
@@ -275,19 +297,39 @@ class Router:
             except Retry as retry:
                 failures.append(retry.problem)
             hops = await self._queues.others(call.app, name, call.deadline)
-        if server is not None and failures and not server.stands_in_until:
-            hops = tuple(hop for hop in hops if hop != server.hop) or hops
+        untried = hops
+        if server is not None and server.role == "leader":
+            untried = tuple(hop for hop in hops if hop != server.hop) or hops
         try:
-            if hops:
-                return await send_to(hops)
+            if untried:
+                return await send_to(untried)
         except Retry as retry:
             failures.append(retry.problem)
-        if stand_in:
-            members = {hop.peer: (hop,) for hop in hops if not self._forwarding.hops.avoids(hop)}
+        if self._clock() > detours_from:
+            if relays := self._reachable(hops):
+                with suppress(Retry):
+                    return await send_to(relays, "relay")
+            members = {hop.peer: (hop,) for hop in self._reachable(hops)}
             own = {self._config.peer: None} if permit is not None else {}
-            if candidates := members | own:
-                return await send_to(candidates[min(candidates)], self._clock() + STAND_IN_S)
+            if (tries or relays) and (candidates := members | own):
+                return await send_to(candidates[min(candidates)], "stand-in")
         raise Retry(next((one for one in failures if one.type == "not-leading"), failures[-1]))
+
+    def _cached(self, call: Call, key: tuple[str, str]) -> _Server | None:
+        """The member that last served the database, unless this call has to search the leader."""
+        server = self._servers.get(key)
+        if server is None or (call.relay and server.role != "leader"):
+            return None
+        if self._clock() < server.until:
+            return server
+        if server.role == "relay":  # the search may take seconds, so only this call makes it
+            self._servers[key] = evolve(server, until=self._clock() + RELAY_S)
+        else:
+            del self._servers[key]
+        return None
+
+    def _reachable(self, hops: tuple[Hop, ...]) -> tuple[Hop, ...]:
+        return tuple(hop for hop in hops if not self._forwarding.hops.avoids(hop))
 
     async def _here(self, call: Call, permit: Permit, place: Place, work: Work) -> bytes:
         local = self.local(permit)
@@ -331,9 +373,13 @@ class Router:
         """Forward the call to this peer. Raises :class:`Retry` if it is unreachable or not a
         member. Waits a little, because right after a wake this node may not know yet that the peer
         serves."""
-        server = self._servers.get((call.app, name))
-        if server is not None and server.hop is not None and server.hop.peer == peer:
-            return (await self._forward(call, (server.hop,)))[1]
+        server, call = self._servers.get((call.app, name)), _addressed(call, "leader")
+        if server is not None and server.hop is not None:
+            if server.hop.peer == peer:
+                return (await self._forward(call, (server.hop,)))[1]
+            if server.role == "relay" and not call.caller.forwarded:
+                with suppress(Retry):
+                    return (await self._forward(_addressed(call, "relay"), (server.hop,)))[1]
         until = min(call.deadline, self._clock() + _PEER_S)
         while self._clock() < until:
             for hop in await self._queues.others(call.app, name, call.deadline):

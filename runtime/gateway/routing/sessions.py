@@ -223,6 +223,7 @@ class Sessions:
         writer, gate = session.local.writer, session.local.replica.gate
         rest, key = request.statements, request.key
         if any(one.verb in lexer.WRITES for one in rest):
+            await writer.yield_to_healthy(call.deadline)
             growth = growth_of(rest, keyed=False)
             outcome.error = self._services.storage.failure(gate.app, gate.incarnation, growth)
         while outcome.error is None:
@@ -307,7 +308,7 @@ class Sessions:
             if call.settling:
                 pass
             elif token.peer != self._config.peer:
-                if not call.caller.forwarded:
+                if call.may_be_forwarded:
                     return await self._router.to(call, token.database, token.peer)
             elif token.worker != self._worker_id:
                 return await self._siblings.call(token.worker, call)

@@ -10,7 +10,8 @@ with :meth:`Writer.acquire`; other writes queue for it in :meth:`Writer.submit`.
 - A writer begins with a takeover, which raises the token. A batch with a lower one has no effect.
   (Its column is named ``epoch``. It is unrelated to the engine's epochs and to Raft's terms.)
 - A batch is never sent twice. After an unknown outcome the token is raised, and the count shows
-  whether it committed.
+  whether it committed. That needs a leader, and this member may be cut off from the new one. So
+  only the writes that cannot be repeated wait for it; all others go to another member.
 - An idempotency key is stored in the batch of its request, with the outcome.
 """
 
@@ -34,7 +35,7 @@ from runtime.gateway.calls import Call
 from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing.divergence import DivergenceCheck
 from runtime.gateway.routing.gates import Gates, Permit
-from runtime.gateway.routing.replica import Replica
+from runtime.gateway.routing.replica import Replica, not_leading
 from runtime.gateway.routing.sandboxes import Crashed, Sandboxes, seconds_until
 from runtime.gateway.routing.storage import Storage, growth_of
 from runtime.gateway.sql import batch
@@ -59,6 +60,8 @@ STORED_BYTES: Final = 64 << 10
 """Rows are stored with an idempotency key only up to this size."""
 RESOLVE_S: Final = 10.0
 """How long a writer waits for a leader, to resolve an unknown outcome."""
+DIVERT_AFTER_S: Final = 0.5
+"""How long the writes that another member could run wait for that."""
 _DEFLATE_BYTES: Final = 512
 _DEFLATED: Final = b"x"
 """The first byte of zlib's format. No outcome begins with it."""
@@ -157,7 +160,12 @@ class Writer:
         self._lock = asyncio.Lock()
         self._queue = deque[_Write]()
         self._draining: asyncio.Task[None] | None = None
-        self._waiting = 0
+        self._waiting: set[asyncio.Timeout] = set()
+        """The deadlines of the sessions that wait for the lock."""
+        self._group: list[_Write] = []
+        """The writes that run under the lock now."""
+        self._diverts = False
+        """The lock is held for a batch whose outcome cannot be resolved at present."""
 
     # The write lock.
 
@@ -168,15 +176,18 @@ class Writer:
 
     async def acquire(self, deadline: float) -> None:
         """Take the write lock, in order of arrival. Raises :class:`ApiError` (``conflict``) at
-        ``deadline``, in loop time."""
-        self._waiting += 1
+        ``deadline``, in loop time, and :class:`Retry` if this member has no leader."""
+        if self._diverts:
+            raise not_leading()
+        waiting = asyncio.timeout(seconds_until(deadline))
         try:
-            async with asyncio.timeout(seconds_until(deadline)):
+            async with waiting:
+                self._waiting.add(waiting)
                 await self._lock.acquire()
         except TimeoutError:
-            raise _locked() from None
+            raise (_locked() if waiting in self._waiting else not_leading()) from None
         finally:
-            self._waiting -= 1
+            self._waiting.discard(waiting)
 
     def release(self) -> None:
         self._lock.release()
@@ -197,6 +208,16 @@ class Writer:
                 return reply
             self._position = None
 
+    async def yield_to_healthy(self, deadline: float) -> None:
+        """Raise :class:`Retry` if this node takes no writes, and healthy members do (P78). Call
+        this right before :meth:`Storage.failure`, so that no write fails with ``storage-low`` in
+        the moment before they have taken over."""
+        services, gate = self._services, self._replica.gate
+        if services.storage.takes_writes or not gate.replicated:
+            return
+        if await services.peers.queues.others_take_writes(gate.app, gate.name, deadline):
+            raise not_leading()
+
     # Requests without a session.
 
     async def submit(
@@ -208,6 +229,8 @@ class Writer:
         which may be an SQL error. Raises :class:`Retry` if nothing has happened, and
         :class:`ApiError`.
         """
+        if self._diverts:
+            raise not_leading()
         write = _Write(call, request, digest, asyncio.get_running_loop().create_future(), alone)
         self._queue.append(write)
         if self._draining is None:
@@ -246,6 +269,7 @@ class Writer:
 
     async def _run_group(self, group: list[_Write], permit: Permit) -> None:
         """Each write gets its response, or goes back to the head of the queue."""
+        self._group = group
         try:
             reply = await self.run(group[0].call, permit, lambda at: self._in_sandbox(group, at))
             if reply.status == "done":
@@ -269,12 +293,14 @@ class Writer:
             for write in group:
                 if write.sent or not doubtful:
                     _answer(write, error)
+        self._group = []
         for write in reversed(group):
             if not write.answer.done():
                 write.sent = False
                 self._queue.appendleft(write)
 
     async def _in_sandbox(self, group: list[_Write], position: Position) -> Reply:
+        await self.yield_to_healthy(group[0].call.deadline)
         gate, source, storage = self._replica.gate, self._replica.source, self._services.storage
         for write in group:
             request = write.request
@@ -428,6 +454,32 @@ class Writer:
         """Whether the batch after this position has committed. If not, it never will. None:
         unknown, because rqlited is dead or has no leader, or several writers have taken over
         since."""
+        diverting = asyncio.get_running_loop().call_later(DIVERT_AFTER_S, self._divert)
+        try:
+            return await self._poll_outcome(permit, position, deadline)
+        finally:
+            diverting.cancel()
+            self._diverts = False
+
+    def _divert(self) -> None:
+        """Release all that wait for the unresolved batch and may be sent to another member. A keyed
+        write of that batch cannot take effect twice: the next writer's takeover fences the batch,
+        or else finds its key."""
+        self._diverts = True
+        detail = "its leader was lost; it may still happen: repeat it only with its key"
+        for write in (*self._group, *self._queue):
+            if not write.sent:
+                _answer(write, not_leading())
+            elif write.call.repeatable:
+                _answer(write, ApiError("may-have-committed", detail, True))
+        waiting, self._waiting = self._waiting, set()
+        for timeout in waiting:
+            if not timeout.expired():
+                timeout.reschedule(asyncio.get_running_loop().time())
+
+    async def _poll_outcome(
+        self, permit: Permit, position: Position, deadline: float
+    ) -> bool | None:
         clock = asyncio.get_running_loop().time
         waited = 0.0
         while clock() < deadline and waited < RESOLVE_S:

@@ -250,6 +250,17 @@ def test_P54_a_copy_is_complete_with_the_last_entry_that_the_leader_had() -> Non
         assert (trial.replica.sleep.counter == 7) == serves
 
 
+def test_copy_gets_more_time_only_when_it_has_applied_more_of_the_log() -> None:
+    complete = Moment(stories.rebuilt, "p3", "copy complete")
+    for applied, advanced in ((40, False), (41, True)):
+        trial = complete.when(database(awaited=50)).take(passes("reprobe"))
+        probe, process = trial.first(fx.Probe), trial.replica.process
+        process.applied, process.progressed_at = 40, trial.now - limits.COPY_HOLD
+        trial.take(instead(ip.Probed, run=probe.run, token=probe.token, ok=True, applied=applied))
+        assert ("WakeProgress" in trial.emitted) == advanced
+        assert (trial.due("wake") == limits.COPY_WINDOW) == advanced
+
+
 def test_F185_a_second_member_gets_its_vote_after_its_copy() -> None:
     orders = Moment(stories.grown, "p1", "JoinOrder", ip.VotersRemoved)
     orders.unless(given(ok=False))

@@ -8,7 +8,7 @@ from attrs import evolve
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
-from protocol.membership import join
+from protocol.membership import join, observe
 from protocol.turn import Turn
 from protocol.wire import messages as ms
 from tests.protocol.replaced import REPLACE_AFTER
@@ -99,6 +99,9 @@ def test_R44_a_member_without_a_vote_has_its_time(absent: set[str], timeout: int
     no_vote = both(there, given(voters=lambda _, old: old[:2]))
     needed.even_if(both(no_vote, voteless("p3", timeout)))
     needed.unless(no_vote, both(no_vote, voteless("p3", timeout - 1)))
+    overdue = needed.when(no_vote, voteless("p3", timeout - 1))
+    observe.note_progress(Turn(overdue.state, overdue.now), overdue.replica, "p3")
+    assert overdue.replica.membership.partial_since == overdue.now
     noticed = needed.when(no_vote)
     assert noticed.replica.membership.partial_since == noticed.now
     assert not needed.when(there, voteless("p3", timeout)).replica.membership.partial_since
