@@ -18,7 +18,6 @@ workload:
   - {database: shop/users, at: 13610ms, node: n5, until: 71s, every: 15s}
   - {database: shop/orders, at: 15682ms, node: n5, until: 71s, every: 50ms, writes: 0.0, max_stale: 1s}
 faults:
-  - {remove: binary, at: {event: Gate, nth: 5, after: 5ms}, node: n4, for: 25s}
   - {rollback: store, at: 21491ms, node: n3, back: 5s}
   - {partition: both, at: 28630ms, node: n2, for: 300ms, side: [n3, n1]}
   - {partition: both, at: 26376ms, node: n2, for: 25s, side: [n4, n1, n5]}

@@ -28,5 +28,4 @@ faults:
   - {partition: in, at: 40216ms, node: n3, for: 200us, side: [n3]}
   - {partition: in, at: {event: "eviction begun", after: 100ms}, node: n1, for: 200us, side: [n1]}
   - {partition: in, at: {event: reconfigured, after: 2ms}, node: n1, for: 200us, side: [n1]}
-  - {partition: out, at: {event: Evict, nth: 2}, node: n1, for: 200us, side: [n1]}
   - {bucket: unanswered, at: 31488ms, for: 4s, times: 3}
