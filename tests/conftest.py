@@ -240,6 +240,17 @@ def three(shared: Shared, request: pytest.FixtureRequest) -> Iterator[list[Node]
 
 
 @pytest.fixture(autouse=True)
+def rare_collections(request: pytest.FixtureRequest) -> Iterator[None]:
+    """The engine and the simulator allocate millions of small objects but few cycles. Other tests
+    keep the default threshold, so that an unclosed file is blamed on the test that left it."""
+    before = gc.get_threshold()
+    if request.node.nodeid.startswith(("tests/protocol/", "tests/sim/")):
+        gc.set_threshold(200_000, 20, 50)
+    yield
+    gc.set_threshold(*before)
+
+
+@pytest.fixture(autouse=True)
 def logs_are_nobodys() -> Iterator[None]:
     """A test may set up logs as a node or a worker does; the next one must not write to what it has
     closed."""

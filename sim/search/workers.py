@@ -20,7 +20,6 @@ from attrs import Factory, define, frozen
 
 from sim.violation import place
 
-GC_THRESHOLD: Final = (200_000, 20, 50)
 TIMEOUT: Final = 300.0
 """Seconds without a verdict after which a process is killed. A seed takes about 0.1 s."""
 BATCH: Final = 4
@@ -46,7 +45,7 @@ def tune_gc() -> None:
     """Make garbage collection rare. A run allocates millions of small objects but few cycles, and
     the default threshold costs a tenth of its time."""
     gc.freeze()
-    gc.set_threshold(*GC_THRESHOLD)
+    gc.set_threshold(200_000, 20, 50)
 
 
 def _run_guarded(run_seed: Runner, seed: int) -> Verdict:

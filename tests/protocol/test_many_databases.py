@@ -193,7 +193,9 @@ def joined(world: Several, lose: Callable[[str, Any], bool], within: int) -> Cou
     return counts
 
 
-@pytest.mark.parametrize("delay", [MILLISECOND, 500 * MILLISECOND])
+@pytest.mark.parametrize(
+    "delay", [MILLISECOND, pytest.param(500 * MILLISECOND, marks=pytest.mark.long)]
+)
 def test_P61_a_new_node_fetches_each_record_once_however_long_that_takes(
     world: Several, delay: int
 ) -> None:

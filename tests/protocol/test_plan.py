@@ -157,6 +157,7 @@ def all_groups() -> Iterator[Group]:
                 yield group(joined, wanted, **facts, request=Member("p2", "hp2", 7044))
 
 
+@pytest.mark.slow
 def test_P5_P53_every_step_for_every_group_of_up_to_five_members_is_safe() -> None:
     kinds: Counter[str] = Counter()
     for one in all_groups():

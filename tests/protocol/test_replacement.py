@@ -70,6 +70,13 @@ def test_F329_a_member_whose_new_disk_is_too_small_waits_for_room() -> None:
     until(world, "copy complete")
 
 
+@pytest.fixture
+def short_copy_window(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Ten minutes of heartbeats would take seconds to compute."""
+    monkeypatch.setattr(limits, "COPY_WINDOW", 45 * SECOND)
+
+
+@pytest.mark.usefixtures("short_copy_window")
 @pytest.mark.parametrize("timeout", [0, 5 * SECOND], ids=["awake", "asleep"])
 def test_F329_another_node_takes_the_place_of_a_member_without_room(timeout: int) -> None:
     world = created(hibernation_timeout=timeout)
@@ -365,6 +372,7 @@ def test_F341_a_second_member_that_gets_another_address_while_it_copies_gets_its
     assert (len(voters(world)), record(world).member(new).host) == (2, "elsewhere")
 
 
+@pytest.mark.usefixtures("short_copy_window")
 def test_F342_a_member_without_room_is_replaced_although_another_one_leads_by_now() -> None:
     world = Several(4, 3, hibernation_timeout=0)
     world.run(2 * SECOND)

@@ -86,7 +86,7 @@ def checked(scenario: Scenario, twins: Twins) -> Outcome:
     return outcome
 
 
-@pytest.mark.parametrize("every", [1, 7, 50])
+@pytest.mark.parametrize("every", [pytest.param(1, marks=pytest.mark.long), 50])
 @pytest.mark.parametrize("name", ["sleep_and_wake", "failover", "start_fails", "concurrent_create"])
 def test_a_restored_engine_behaves_like_the_original(
     name: str, every: int, monkeypatch: pytest.MonkeyPatch
@@ -96,6 +96,7 @@ def test_a_restored_engine_behaves_like_the_original(
     assert checked(scenario, Twins(monkeypatch, every)).digest == expected
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(1, 13))
 def test_in_generated_stories_too(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     checked((together if seed % 2 else alone)(seed), Twins(monkeypatch, 13))

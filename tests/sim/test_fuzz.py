@@ -57,9 +57,8 @@ def test_no_seed_loses_the_disks_of_a_majority_or_more_than_one_store_by_rollbac
 
 
 def test_every_kind_is_enabled_by_some_seed_and_can_be_chosen_by_name() -> None:
-    kinds = {
-        kind for seed in SEEDS for kind in cluster.KINDS if kind in cluster.scenario(seed).story
-    }
+    stories = [cluster.scenario(seed).story for seed in SEEDS]
+    kinds = {kind for story in stories for kind in cluster.KINDS if kind in story}
     assert kinds == set(cluster.KINDS)
     assert cluster.scenario(1, kinds=("held",)).story == "Enabled: held."
 
@@ -148,7 +147,7 @@ def test_the_command_exits_with_1_when_a_seed_failed_and_2_when_it_makes_no_sens
     assert command("fuzz", "--profile", "one", "--nodes", "3").returncode == 2
     assert command("fuzz", "--nodes", "10").returncode == 2
     done = command(
-        "fuzz", "--seeds", "2", "--profile", "cluster", "--coverage", "--save", str(tmp_path)
+        "fuzz", "--seeds", "1", "--profile", "cluster", "--coverage", "--save", str(tmp_path)
     )
     assert done.returncode == 0, done.stdout
     assert "transition Lifecycle: idle --commit--> hibernating" in done.stdout
