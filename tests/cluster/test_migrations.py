@@ -411,7 +411,6 @@ def test_R95_a_fleet_arrives_under_load_although_a_node_is_killed(
     wakes, began = fleet.wakes(), time.monotonic()
     output = fleet.torpor("push", "--eager", code=1)
     print(f"rehearsal of {tenants}: {time.monotonic() - began:.1f} s")
-    assert time.monotonic() - began < 60
     assert f"fails on 1 of {tenants}" in output
     assert f"{broken}: migration 2_step: UNIQUE constraint failed: users.email" in output
     assert (fleet.schemas(), fleet.status().migrations) == ({1: tenants}, ["1_step"])

@@ -13,7 +13,7 @@ from tests.sql.database import Database
 
 @pytest.fixture
 def db(three: list[Node]) -> Iterator[Database]:
-    database = Database(three, f"d{secrets.token_hex(4)}")
+    database = Database(three, f"d{secrets.token_hex(4)}", three[0].key)
     database.must("database/create")
     yield database
     database.post("database/drop")
