@@ -230,7 +230,8 @@ async def test_F420_cluster_that_is_lost_twice_stays_the_same_to_its_clients(
     init, status, _, restore = guide(url)
     async with AsyncExitStack() as stack:
         site = Site(tmp_path, stack)
-        first, _ = await site.machine("a", f"{init} --set history.keep=30d")
+        # With this lag, the crash comes before the journal has sent anything.
+        first, _ = await site.machine("a", f"{init} --set history.keep=30d --set history.lag=1h")
         nodes, ca = await site.join(first), (await node_rpc(first, "status"))["ca"]
         assert (await torpor(first, *status.split()[1:]))[1].count(url) == 3
         for name in ("asleep", "dropped"):
@@ -252,7 +253,16 @@ async def test_F420_cluster_that_is_lost_twice_stays_the_same_to_its_clients(
             (await client.post("/v1/database/revoke-tokens", json=body)).raise_for_status()
             token = (await client.post("/v1/database/create-token", json=body)).json()["token"]
         await fill(nodes[1], "crashed", 3, 4)
-        await until_backed_up(tmp_path, url, asleep=[1, 2], crashed=[3, 4])
+        await die(*nodes)
+        async with trio.open_nursery() as nursery:
+            for node in nodes:
+                node.configure(history={"lag": "1s"})
+                nursery.start_soon(node.start)
+
+        async def has_no_lag() -> bool:
+            return all([(await about(node))["lag_seconds"] == 0 for node in nodes])
+
+        await eventually(has_no_lag)  # the status is all that an operator has to go by
         await lose(*nodes)
 
         old = opened(tmp_path, url).objects
