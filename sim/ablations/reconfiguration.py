@@ -9,6 +9,7 @@ from unittest.mock import patch
 from protocol import limits
 from protocol.cluster import epochs, rollback
 from protocol.reconfigure import coordinator, fence, member, orders, successor
+from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import FenceResponse
@@ -31,6 +32,10 @@ def only_superseded(replica: Replica) -> bool:
 
 def wait_on(turn: Turn, incarnation: str) -> None:
     fence.await_coordinator(turn, turn.state.replicas[incarnation])
+
+
+def lowest_node(state: NodeState, _record: Record) -> str:
+    return min(state.known)
 
 
 def at_once(*_: object) -> int:
@@ -119,6 +124,15 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
         "a recovery takes the next generation number",
         replaced(limits, "RECOVERY_GAP", 1),
         "recover",
+    ),
+    Ablation(
+        "P68",
+        "a node that joins a restored cluster takes over its recoveries",
+        replaced(orders, "recoverer", lowest_node),
+        UnitTest(
+            "test_restored_cluster",
+            "test_only_the_founder_recovers_although_a_lower_node_has_joined",
+        ),
     ),
     Ablation(
         "F410",

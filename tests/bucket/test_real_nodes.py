@@ -262,7 +262,8 @@ async def test_F420_cluster_that_is_lost_twice_stays_the_same_to_its_clients(
         async def has_no_lag() -> bool:
             return all([(await about(node))["lag_seconds"] == 0 for node in nodes])
 
-        await eventually(has_no_lag)  # the status is all that an operator has to go by
+        await eventually(has_no_lag)
+        await until_backed_up(tmp_path, url, asleep=[1, 2], crashed=[3, 4])
         await lose(*nodes)
 
         old = opened(tmp_path, url).objects

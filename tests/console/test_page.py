@@ -218,6 +218,24 @@ def test_missing_backup_is_a_problem_until_it_is_waived(browser: Browser, site: 
     assert site.rpc("figures")["backup_missing"] == 0
 
 
+@pytest.mark.long
+def test_backup_is_shown_with_its_lag_and_last_restore_test(
+    browser: Browser, tmp_path: Path
+) -> None:
+    (bucket := tmp_path / "bucket").mkdir()
+    (secret := tmp_path / "secret").touch(0o600)
+    secret.write_text("ab" * 32)
+    history = {"url": str(bucket), "secret_file": str(secret), "test_every": "1s"}
+    with blocking_cluster(tmp_path, 1, history=history) as shared:
+        site = Site(shared)
+        site.execute("users", "CREATE TABLE t (n)")
+        site.hibernate("users")
+        with console(browser, site.url, site.key("operator")) as page:
+            page.locator(".side").get_by_role("link", name="Nodes").click()
+            for text in (str(bucket), "1 of 1", "Under 1 s", "Passed"):
+                expect(page.locator(".stats")).to_contain_text(text)
+
+
 def test_F494_F495_hostile_names_and_values_are_shown_as_they_are(
     browser: Browser, site: Site
 ) -> None:
