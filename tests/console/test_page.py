@@ -44,24 +44,24 @@ class Site:
 
     @property
     def url(self) -> str:
-        return self.cluster.nodes[self.gateway].gateway
+        return self.cluster[self.gateway].gateway
 
     def rpc(self, do: str, **arguments: Any) -> Any:
-        return self.cluster.run(node_rpc, self.cluster.nodes[0], do, **arguments)
+        return blocking(node_rpc, self.cluster[0], do, **arguments)
 
     def key(self, scope: str, app: str = APP) -> str:
         return self.rpc("key create", scope=scope, app="" if scope == "operator" else app)["key"]
 
     def execute(self, database: str, sql: str, *args: object, app: str = APP) -> None:
-        self.cluster.run(self.cluster.nodes[0].execute, database, sql, [*args], app)
+        blocking(self.cluster[0].execute, database, sql, [*args], app)
 
     def hibernate(self, database: str) -> None:
         self.rpc("sleep", app=APP, name=database)
-        self.cluster.run(until_asleep, self.cluster.nodes, database, sealed=True)
+        blocking(until_asleep, self.cluster, database, sealed=True)
 
     def state(self, database: str) -> tuple[str, int]:
         """It changes with a wake, even if the database hibernates again."""
-        found = self.cluster.run(inspected, self.cluster.nodes[0], database)
+        found = blocking(inspected, self.cluster[0], database)
         return found["phase"], found["epoch"]
 
     def query(self, key: str, database: str, **more: object) -> httpx.Response:
