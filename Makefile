@@ -38,7 +38,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited test-tools django-tests run test test-slow test-real long lint types format pages docs console-libraries screenshot fuzz seeds chaos bench lock dist clean distclean
+.PHONY: help install dev rqlited test-tools django-tests run test test-slow test-real long lint types format pages docs console-libraries screenshot fuzz seeds chaos storm bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
@@ -108,6 +108,9 @@ seeds: $(VENV)/.run ## Generated scenarios of all kinds in turn (SEEDS=2000 FIRS
 
 chaos: dev ## Real nodes, 20 ms apart, whose machines fail as a seed says; porcupine checks what clients saw (MINUTES=4 SEED=1)
 	$(PY) -m tests.harness --minutes $(MINUTES) --seed $(SEED) $(ARGS)
+
+storm: dev ## More databases than the machine can keep awake, then no load; the cluster has to recover (MINUTES=4 SEED=1)
+	$(PY) -m tests.harness.storm --minutes $(MINUTES) --seed $(SEED) $(ARGS)
 
 bench: install ## Benchmark against plain rqlited, and the simulator's speed (ARGS=--json: one object each)
 	@$(PY) -m tests.bench lifecycle $(ARGS)

@@ -152,6 +152,7 @@ def test_R61_without_a_node_or_with_bad_settings_there_is_one_line(tmp_path: Pat
 
 
 @pytest.mark.real
+@pytest.mark.long
 async def test_P64_F33_a_node_that_is_gone_for_good_is_retired_and_ends_should_it_return(
     tmp_path: Path,
 ) -> None:

@@ -128,6 +128,7 @@ def error_of_command(*arguments: str | Path, **options: Any) -> str:
     return line
 
 
+@pytest.mark.long
 def test_F253_F256_nodes_outlive_each_other_but_not_their_terminal(tmp_path: Path) -> None:
     command = ["env", "--default-signal=HUP", *TORPOR, "up", "--dir", tmp_path, "--nodes", "2"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:

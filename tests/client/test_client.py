@@ -298,6 +298,7 @@ REQUESTS = 500
 LANES = 8
 
 
+@pytest.mark.long
 async def test_F86_workers_that_are_ended_one_after_the_other_lose_no_request(
     tmp_path: Path,
 ) -> None:

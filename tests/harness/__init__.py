@@ -6,5 +6,5 @@ and porcupine checks that what its clients saw is linearizable.
 :mod:`chaos` has the clients, the schedule of faults and the checks. :mod:`machines` and
 :mod:`network` give each node a machine of its own, :mod:`faults` breaks those, and :mod:`journal`
 records the run. A seed fixes what the run does, but not the timing, so a failure may take several
-runs to reproduce.
+runs to reproduce. :mod:`storm` is a separate run, of overload without faults.
 """

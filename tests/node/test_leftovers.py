@@ -28,6 +28,7 @@ def copied(w: Node) -> Path:
     return other
 
 
+@pytest.mark.long
 async def test_F80_R51_what_no_node_knows_stays_until_an_operator_drops_it(tmp_path: Path) -> None:
     async with single_node(tmp_path, hibernation_timeout="1h") as w:
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")

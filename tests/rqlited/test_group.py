@@ -47,6 +47,7 @@ async def test_F16_all_three_are_voters_at_the_end_of_a_creation_and_one_disk_is
         assert await g.rows(2) == [1, 2]
 
 
+@pytest.mark.long
 async def test_F12_a_joiner_without_its_group_is_never_ready_and_its_attempts_are_bounded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -112,7 +113,7 @@ async def test_P13_a_group_that_slept_wakes_with_the_same_voters_and_all_its_dat
             assert [await g.rows(member) for member in range(3)] == [list(range(n + 1))] * 3
 
 
-@pytest.mark.parametrize("who", ["leader", "follower"])
+@pytest.mark.parametrize("who", ["leader", pytest.param("follower", marks=pytest.mark.long)])
 async def test_F47_one_member_of_three_comes_back_at_another_address_and_all_learn_it(
     tmp_path: Path, who: str
 ) -> None:

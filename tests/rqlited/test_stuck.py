@@ -118,6 +118,7 @@ async def busy(run: Run) -> None:
 
 
 @pytest.mark.usefixtures("soon")
+@pytest.mark.long
 async def test_F90_a_write_that_ends_after_all_is_reported_no_more(tmp_path: Path) -> None:
     async with world(tmp_path) as w, trio.open_nursery() as nursery:
         run = await w.start("bootstrap")
