@@ -13,9 +13,10 @@ import os
 import signal
 import sys
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
+from tempfile import TemporaryFile
 from typing import Any
 
 import trio
@@ -67,37 +68,66 @@ class Forked:
         self.send_signal(signal.SIGKILL)
 
 
-async def fork(
-    arguments: Sequence[str],
-    environment: Mapping[str, str],
-    stderr: int | None,
-    program: str = NODE,
-) -> Any:
-    """Start a program, as :func:`runtime.spawned.spawn` expects of its ``start``, and return a
+async def fork(arguments: Sequence[str], environment: Mapping[str, str], stderr: int | None) -> Any:
+    """Start a node, as :func:`runtime.spawned.spawn` expects of its ``start``. Returns a
     :class:`Forked`. ``stderr``: a file descriptor, or None for ours."""
     reading, writing = os.pipe()
-    out = Connection(writing, readable=False)
-    error = Connection(os.dup(2 if stderr is None else stderr), readable=False)
-    with out, error:
-        given = program, arguments, dict(environment), out, error
-        process = _SERVER.Process(target=_run, args=given)
-        await trio.to_thread.run_sync(process.start)  # The first call waits until all is loaded.
+    try:
+        descriptors = {1: writing, 2: 2 if stderr is None else stderr}
+        # The first call waits until the server has loaded everything.
+        process = await trio.to_thread.run_sync(_start, NODE, arguments, environment, descriptors)
+    finally:
+        os.close(writing)
     return Forked(process, trio.lowlevel.FdStream(reading))
+
+
+def run_command(
+    arguments: Sequence[str], environment: Mapping[str, str], stdin: str = ""
+) -> tuple[int | None, str, str]:
+    """Run ``torpor`` to its end. Returns its exit code, standard output and standard error."""
+    with TemporaryFile("w+") as given, TemporaryFile("w+") as out, TemporaryFile("w+") as errors:
+        given.write(stdin)
+        given.seek(0)
+        descriptors = {0: given.fileno(), 1: out.fileno(), 2: errors.fileno()}
+        process = _start(COMMAND, arguments, environment, descriptors)
+        process.join()
+        out.seek(0)
+        errors.seek(0)
+        return process.exitcode, out.read(), errors.read()
+
+
+def _start(
+    program: str,
+    arguments: Sequence[str],
+    environment: Mapping[str, str],
+    descriptors: Mapping[int, int],
+) -> BaseProcess:
+    """``descriptors``: for each standard descriptor of the fork, the one of ours that it gets."""
+    with ExitStack() as stack:
+        # A connection is how multiprocessing passes a descriptor.
+        passed = {
+            theirs: stack.enter_context(Connection(os.dup(ours)))
+            for theirs, ours in descriptors.items()
+        }
+        process = _SERVER.Process(target=_run, args=(program, arguments, dict(environment), passed))
+        process.start()
+    return process
 
 
 def _run(
     program: str,
     arguments: Sequence[str],
     environment: Mapping[str, str],
-    out: Connection,
-    error: Connection,
+    descriptors: Mapping[int, Connection],
 ) -> None:
     gc.freeze()  # as `runtime.loading` does after its imports
     os.setsid()
     os.environ.clear()
     os.environ.update(environment)
-    for connection, descriptor in ((out, 1), (error, 2)):
+    for descriptor, connection in descriptors.items():
         os.dup2(connection.fileno(), descriptor)
         connection.close()
+    if 0 in descriptors:
+        sys.stdin = os.fdopen(0, closefd=False)
     sys.argv[0] = "torpor"
     sys.exit(importlib.import_module(program).main(arguments))

@@ -4,27 +4,20 @@ from __future__ import annotations
 
 import json
 import os
-import tempfile
 from typing import Any
 
-from tests.fork_server import COMMAND, fork
+import trio
+
+from tests.fork_server import run_command
 from tests.launcher import Node
 
 
-async def torpor(node: Node, *arguments: str) -> tuple[int, str]:
+async def torpor(node: Node, *arguments: str) -> tuple[int | None, str]:
     """Run the command on a node, in a process of its own. Returns its exit code, and its standard
     output followed by its standard error."""
-    with tempfile.TemporaryFile() as errors:
-        given = ["--data-dir", str(node.data), *arguments]
-        process = await fork(given, os.environ, errors.fileno(), COMMAND)
-        try:
-            async with process.stdout:
-                output = b"".join([chunk async for chunk in process.stdout])
-            code = await process.wait()
-        finally:
-            process.kill()
-        errors.seek(0)
-        return code, (output + errors.read()).decode()
+    given = ["--data-dir", str(node.data), *arguments]
+    code, out, errors = await trio.to_thread.run_sync(run_command, given, os.environ)
+    return code, out + errors
 
 
 async def answer(node: Node, *arguments: str) -> Any:

@@ -6,8 +6,6 @@ import os
 import re
 import shutil
 import sqlite3
-import subprocess
-import sys
 import tracemalloc
 from contextlib import closing
 from itertools import cycle
@@ -24,6 +22,7 @@ from runtime.cli.transfers import export
 from runtime.machine import uploads
 from runtime.machine.directories import matching
 from runtime.node import rpc
+from tests.fork_server import run_command
 from tests.gateway.odd_file import contents, the_file
 from tests.launcher import APP, cluster
 from torpor import TorporError
@@ -68,15 +67,10 @@ def execute(where: Target, sql: str) -> None:
     assert (reply := post(where, "exec", sql=sql)).is_success, reply.text
 
 
-def command(where: Target, *words: object) -> tuple[int, str]:
-    done = subprocess.run(
-        [sys.executable, "-m", "runtime.cli.torpor", *map(str, words)],
-        env=os.environ | {"TORPOR_URL": where.url, "TORPOR_KEY": where.key},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    return done.returncode, done.stdout + done.stderr
+def command(where: Target, *words: object) -> tuple[int | None, str]:
+    environment = os.environ | {"TORPOR_URL": where.url, "TORPOR_KEY": where.key}
+    code, out, errors = run_command([*map(str, words)], environment)
+    return code, out + errors
 
 
 def everything_comes_in_exactly(where: Target, place: Path) -> None:

@@ -8,8 +8,6 @@ import json
 import os
 import sqlite3
 import stat
-import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -27,6 +25,7 @@ from runtime.cli import results, terminal
 from runtime.cli.session import Session
 from runtime.cli.statements import joined, statements
 from runtime.cli.target import Target
+from tests.fork_server import run_command
 from tests.launcher import APP, ELSE, Node, single_node
 from torpor import Client, dbapi
 
@@ -155,20 +154,14 @@ def _typed(node: Node, tmp_path: Path) -> None:
 
 def torpor(
     node: Node, *arguments: str, stdin: str = "", key: str | None = None
-) -> tuple[int, str, str]:
+) -> tuple[int | None, str, str]:
     environment = {
         name: value for name, value in os.environ.items() if not name.startswith("TORPOR_K")
     }
-    done = subprocess.run(
-        [sys.executable, "-m", "runtime.cli.torpor", "--data-dir", str(node.data), *arguments],
-        input=stdin,
-        capture_output=True,
-        text=True,
-        env=environment | {"TORPOR_KEY": node.key if key is None else key},
-        check=False,
-    )
-    assert node.key not in done.stdout + done.stderr
-    return done.returncode, done.stdout, done.stderr
+    environment["TORPOR_KEY"] = node.key if key is None else key
+    code, out, errors = run_command(["--data-dir", str(node.data), *arguments], environment, stdin)
+    assert node.key not in out + errors
+    return code, out, errors
 
 
 def _scripts(node: Node, tmp_path: Path) -> None:
