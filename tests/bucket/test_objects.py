@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import signal
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -108,3 +110,13 @@ def test_a_server_that_hangs_or_rejects_the_key_is_a_clear_error(
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
     with pytest.raises(Unavailable, match=r"403|SignatureDoesNotMatch"):
         Objects(s3, CLUSTER, SECRET).put("x", [b""])
+
+
+def test_obstore_is_loaded_before_a_thread_can_make_the_first_request() -> None:
+    """A node's threads begin to use the bucket at the same moment, and their imports raced."""
+    program = (
+        "import sys; from runtime.history.bucket.objects import Objects, Secret; "
+        "Objects('/bucket', '', Secret(bytes(32))); "
+        "assert {'obstore.store', 'obstore.exceptions'} <= sys.modules.keys()"
+    )
+    subprocess.run([sys.executable, "-c", program], check=True)

@@ -6,6 +6,7 @@ name, so it cannot overwrite an object (H8), even if a request is repeated or tw
 
 from __future__ import annotations
 
+import importlib
 import os
 import re
 import secrets
@@ -72,6 +73,9 @@ class Objects:
     def __init__(self, url: str, cluster: str, secret: Secret, timeout: float = TIMEOUT) -> None:
         if not url.startswith(("s3://", "/")):
             raise ValueError(f"{url!r} is neither in S3 nor an absolute path")
+        # Load obstore before any thread uses this object. Of two threads that import it at once,
+        # one may get a half-initialized module, and that would end the node.
+        importlib.import_module("obstore.store")
         self.url, self.cluster, self.secret = url, cluster, secret
         self.requests = Counter[str]()
         """Calls so far, by ``put``, ``get``, ``list`` and ``delete``."""
