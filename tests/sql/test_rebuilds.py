@@ -89,6 +89,8 @@ def test_rebuild_in_one_request_is_rolled_back_whatever_its_new_table_is(
         ("scratch", "a, b, c TEXT"),
         ("scratch", "name, email, age, added", "id, name, lower(email), age, 0"),
         ("__new_users", *UNLIKE[1:]),
+        ("users_v2", *UNLIKE[1:]),
+        ("users2", "name, email, age", "id, upper(name), lower(email), age + 1"),
     ],
 )
 def test_drop_in_a_request_of_its_own_is_rejected_if_the_table_has_a_copy(
@@ -121,6 +123,8 @@ def test_copy_in_a_temporary_table_counts(tmp_path: Path) -> None:
         """CREATE TABLE teams (id INTEGER PRIMARY KEY, name); INSERT INTO teams VALUES (1, 'red');
         CREATE TABLE users_teams (user REFERENCES users ON DELETE CASCADE, team);
         INSERT INTO users_teams VALUES (1, 1); DROP TABLE users""",
+        """CREATE TABLE users_backup_codes (user REFERENCES users ON DELETE CASCADE, code);
+        INSERT INTO users_backup_codes VALUES (1, 'a'), (2, 'b'); DROP TABLE users""",
         """CREATE VIRTUAL TABLE search USING fts5(name, email, age);
         INSERT INTO search SELECT name, email, age FROM users; DROP TABLE users""",
         "DROP TABLE users; DROP TABLE posts; CREATE TABLE users (a); CREATE TABLE posts (a)",

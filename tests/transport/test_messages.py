@@ -33,8 +33,10 @@ async def test_R7_a_broadcast_burst_reaches_everyone_before_what_was_sent_after_
     tmp_path: Path,
 ) -> None:
     async with stations(tmp_path, 3) as (a, b, c):
-        await b.says(beat("formed"), a, c)  # b and c know only a
-        await a.says(beat("formed too"), b, c)
+        # b and c know only a. libp2p holds a message back for a peer whose subscription it does not
+        # know yet, so the first one may reach c before a's mesh has it. The second one cannot.
+        await b.says(beat("subscribed"), a, c)
+        await b.says(beat("in the mesh"), a, c)
         for number in range(200):
             b.network.broadcast(beat(f"burst {number}"))
         for one in (a, c):

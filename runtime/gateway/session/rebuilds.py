@@ -12,7 +12,6 @@ arrives. Every rebuild has copied the table by then, so the database is searched
 
 from __future__ import annotations
 
-import re
 from typing import Any, Final
 
 import apsw
@@ -23,7 +22,6 @@ from runtime.gateway.sql.lexer import quoted
 from runtime.gateway.sql.messages import Statement
 
 _ACTIONS: Final = ("CASCADE", "SET NULL", "SET DEFAULT")
-_WORDS_FOR_A_COPY: Final = frozenset({"new", "old", "tmp", "temp", "copy", "backup", "bak"})
 _SAMPLE: Final = 100
 """Two tables are compared in this many rows, columns, and bytes of each value."""
 _ADVICE: Final = (
@@ -139,9 +137,24 @@ class Rebuilds:
             other = _lower(name)
             if kind != "table" or other.startswith("sqlite_") or (schema, other) == ("main", table):
                 continue
-            if _named_as_copies(table, other) or self._has_same_rows(table, schema, other):
+            if self._is_namesake(table, schema, other) or self._has_same_rows(table, schema, other):
                 return other
         return None
+
+    def _is_namesake(self, table: str, schema: str, other: str) -> bool:
+        """Whether one name contains the other, as with ``users`` and ``users_v2``, and the tables
+        have equally many rows. Children such as ``user_profiles`` often do, so they do not count,
+        except for the copy of a table that refers to itself."""
+        if table not in other and other not in table:
+            return False
+        parents = {_lower(key[2]) for key in self._foreign_keys(schema, other)}
+        own_parents = {_lower(key[2]) for key in self._foreign_keys("main", table)}
+        if table in parents - own_parents or other in own_parents - parents:
+            return False
+        count = "SELECT count(*) FROM {}.{}".format
+        return self._query(count("main", quoted(table))) == self._query(
+            count(schema, quoted(other))
+        )
 
     def _columns(self, schema: str, table: str, parent: str) -> tuple[list[str], list[str]]:
         """A table's key, and its other columns. Those that refer to ``parent`` are left out, since
@@ -186,13 +199,6 @@ def _values(table: str, columns: list[str]) -> list[str]:
     """Expressions whose values stay equal if a rebuild changes the type of their columns."""
     names = map(quoted, columns[:_SAMPLE])
     return [f"substr(CAST({table}.{name} AS BLOB), 1, {_SAMPLE})" for name in names]
-
-
-def _named_as_copies(first: str, second: str) -> bool:
-    """Such as ``users`` and ``__new_users``, or ``users_old`` and ``users``."""
-    shorter, longer = sorted((first, second), key=len)
-    added = re.findall("[a-z]+", longer.replace(shorter, " ", 1))
-    return shorter in longer and not _WORDS_FOR_A_COPY.isdisjoint(added)
 
 
 def _lower(name: str) -> str:
