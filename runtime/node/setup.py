@@ -159,8 +159,8 @@ class _Founder:
             identity.store(data_dir, evolve(who.keyring, inherited=prepared.profile.credentials))
         self.report[:0] = prepared.report
         self.report.append(
-            "the new cluster does not read the old backup again, but dropped databases and anything "
-            "that was left out are only there; keep the old machines stopped"
+            "the new cluster does not read the old backup again, but dropped databases and "
+            "anything that was left out are only there; keep the old machines stopped"
         )
         if options.no_backup:
             self.report[-1] = "the old backup is unchanged, and its cluster may go on running"
