@@ -18,7 +18,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from runtime.gateway.sql.plans import NO_MIGRATION, Migration, Plan, Squash, numbered
+from runtime.gateway.sql.plans import NO_MIGRATION, Migration, Plan, Squash, numbered, repetition
 from runtime.gateway.sql.sets import MigrationSet
 from runtime.operations import Rejected, Wave
 
@@ -136,8 +136,14 @@ def _extended(old: MigrationSet, folder: Sequence[Migration]) -> Plan:
     for stored, migration in zip(old.plan.migrations, folder, strict=False):
         if migration.name != stored.name and not _NEWEST_ONLY.isdisjoint(migration.keys):
             raise _put_back(old, stored, f"now comes after {migration.name}")
+    if error := repetition(new.values(), _replaced(old.plan)):
+        raise Rejected(f"nothing was pushed: {error}", "conflict")
     first = old.plan.migrations[0].number if kept else 1
     return replace(old.plan, migrations=numbered([*kept, *new.values()], first))
+
+
+def _replaced(plan: Plan) -> tuple[tuple[str, str], ...]:
+    return plan.squash.replaced if plan.squash else ()
 
 
 def _put_back(old: MigrationSet, stored: Migration, wrong: str) -> Rejected:
@@ -163,6 +169,9 @@ def _squashed(old: MigrationSet, squash: Sequence[Migration], names: list[str]) 
     """The set with ``squash`` in place of its first migrations. ``names``: those of the folder.
 
     Schemas keep their numbers, because programs send them in ``X-Torpor-Schema``."""
+    if (squash[0].name, squash[0].checksum) in _replaced(old.plan):
+        detail = f"{squash[0].name} was squashed, so this folder is from before the squash"
+        raise Rejected(f"nothing was pushed: {detail}. Push the current one", "conflict")
     following = names[len(squash) :]
     replaced = [*takewhile(lambda stored: stored.name not in following, old.plan.migrations)]
     if len(squash) > len(replaced):
@@ -173,11 +182,12 @@ def _squashed(old: MigrationSet, squash: Sequence[Migration], names: list[str]) 
         detail = f"{last.name} is not released yet: finish its rollout before you squash it"
         raise Rejected(f"nothing was pushed: {detail}", "conflict")
     remaining = old.plan.migrations[len(replaced) :]
+    identities = tuple((migration.name, migration.checksum) for migration in replaced)
     plan = Plan(
         numbered([*squash, *remaining], last.number - len(squash) + 1),
         old.plan.baseline if old.plan.baseline in following else "",
         {database: name for database, name in old.plan.baselines.items() if name in following},
-        Squash(squash[-1].name, last.digest),
+        Squash(squash[-1].name, last.digest, _replaced(old.plan) + identities),
     )
     return replace(old, plan=plan, previous=max(old.previous, last.number), withdrawn=())
 

@@ -81,14 +81,22 @@ _DIRECTIVE: Final = re.compile(
     re.IGNORECASE,
 )
 """Comments that would change what a tool runs, if they are left after its sections were read."""
-_TOOL_PREFIX: Final = re.compile(r"[+@]\w+ +(?=\w)|[\w-]+ ?: ?(?=\w+\W*$)")
+_PREFIX: Final = re.compile(r"[+@]\w+ +(?=\w)|[\w-]+ ?: ?(?=\w+\W*$)|[Vv]?\d[\w-]*[ .:]+")
+"""The name of a tool or of a migration, before a marker."""
+_TWO_WORDS: Final = re.compile(r"\b(roll|tear|back)(?:ing)?[ -]+(back|down|out)\b")
+_IDIOMS: Final = re.compile(r"\b(?:backwards?|reverse|down)[ -](?=compat|lookup|payment|vote)")
+"""Ordinary terms that begin with the word of a marker."""
 _FILLERS: Final = frozenset(
     {"migrate", "migration", "schema", "sql", "begin", "start", "running", "the", "of"}
     | {"section", "script", "part", "step", "here", "below"}
 )
+_LEAD_INS: Final = frozenset({"to", "how", "for", "on", "in", "case", "if", "when", "manual"})
 _FIRST_WORDS: Final = ("drop", "delete", "alter", "create", "update", "insert")
 _DOWN: Final = ("down", "downs", "downgrade")
-_UNDO: Final = ("undo", "rollback", "revert", "reverse", "backward", "backwards")
+_UNDO: Final = frozenset(
+    {"undo", "rollback", "revert", "reverse", "reversal", "backward", "backwards", "backout"}
+    | {"teardown", "uninstall", "unapply"}
+)
 
 
 class FolderError(Exception):
@@ -224,16 +232,36 @@ def _check_comments(path: str, text: str) -> None:
         begins_statement = lexer.words(text, 1, end)[0] in _FIRST_WORDS
         if n == len(tokens) or not (before == ";" or begins_statement):
             continue
-        prefix = _TOOL_PREFIX.match(comment)
-        for rest in (comment, comment[prefix.end() if prefix else 0 :]):
-            words = [word for word in re.findall(r"[a-z]+", rest.lower()) if word not in _FILLERS]
-            # A file may well begin with a sentence such as "Undo the last change".
-            undoes = words and words[0] in _UNDO and (len(words) == 1 or n > 0)
-            if undoes or (words and words[0] in _DOWN):
-                raise FolderError(
-                    f"{path}: `{shown}` looks like the start of a down section, which would run "
-                    "too: mark the sections with `-- Up` and `-- Down`, or reword the comment"
-                )
+        # Any wording counts between a statement and one that removes something.
+        mentions = n > 0 and before == ";" and not _UNDO.union(_DOWN).isdisjoint(_words(comment))
+        if _is_marker(comment, is_first=n == 0) or (mentions and _removes(text[end:])):
+            raise FolderError(
+                f"{path}: `{shown}` looks like the start of a down section, which would run "
+                "too: mark the sections with `-- Up` and `-- Down`, or reword the comment"
+            )
+
+
+def _words(comment: str) -> list[str]:
+    return re.findall(r"[a-z]+", _TWO_WORDS.sub(r"\1\2", _IDIOMS.sub("", comment.lower())))
+
+
+def _is_marker(comment: str, *, is_first: bool) -> bool:
+    """Whether a comment begins with a word for a down section. A file may well begin with a
+    sentence such as "Undo the last change" or "To undo this, drop the table"."""
+    prefix, skipped = _PREFIX.match(comment), _FILLERS if is_first else _FILLERS | _LEAD_INS
+    for rest in (comment, comment[prefix.end() if prefix else 0 :]):
+        first, *more = [word for word in _words(rest) if word not in skipped] or [""]
+        if first in _DOWN or (first in _UNDO and not (is_first and more)):
+            return True
+    return False
+
+
+def _removes(text: str) -> bool:
+    """Whether the first statement that changes anything drops or deletes something."""
+    for sql, verb in lexer.split(text, sys.maxsize - 1):
+        if verb in _FIRST_WORDS:
+            return verb in ("drop", "delete") or (verb == "alter" and "drop" in lexer.words(sql, 6))
+    return False
 
 
 def _up_sections(path: str, text: str, markers: _Markers) -> str:

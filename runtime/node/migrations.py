@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 import trio
+from msgspec.structs import replace
 
 from protocol.ids import DatabaseName, InvalidName, check_pattern
 from protocol.state.node import NodeState
@@ -118,18 +119,25 @@ class Migrations:
         )
 
     async def check_import(self, database: DatabaseName, file: Path) -> None:
-        """Rehearse what the next statement would do to this file, once it is the database."""
+        """Rehearse what the next statement would do to this file, once it is the database.
+
+        The set's baseline describes the databases that the set had when it was given. It says
+        nothing about this file, which therefore has to pass without it too."""
         await self._store.load()
         one = sets.set_of(self._store.of_app.get(database.app, ()), database.name)
         if one is None or not one.plan.migrations:
             return
-        finding = await self._rehearsals.of_file(database, file, Task(one.plan, True, MIGRATION_S))
-        if finding.error and finding.recorded < one.plan.last:
-            raise Rejected(
-                f"nothing was imported, because the migrations of {database.app}/{one.match} "
-                f"cannot be applied to the file: {finding.error}",
-                "migration-failed",
-            )
+        tasks = [Task(one.plan, True, MIGRATION_S)]
+        if one.plan.baseline and database.name not in one.plan.baselines:
+            tasks.insert(0, Task(replace(one.plan, baseline=""), runs=False))
+        for task in tasks:
+            finding = await self._rehearsals.of_file(database, file, task)
+            if finding.error and finding.recorded < one.plan.last:
+                raise Rejected(
+                    f"nothing was imported, because the migrations of {database.app}/{one.match} "
+                    f"cannot be applied to the file: {finding.error}",
+                    "migration-failed",
+                )
 
     async def baseline(self, given: operations.SetBaseline) -> Changed:
         """The baseline is checked against the database, if that exists already."""

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from runtime.gateway.sandbox import import_build
 from runtime.gateway.sql import lexer
@@ -141,8 +142,46 @@ def test_F459_a_failed_or_reverted_migration_of_a_tool_does_not_count(
     assert said in rehearsed(file, of(tool), runs=False).error
 
 
+RENAMES = {
+    "dbmate": "schema_migrations SET version = '77'",
+    "diesel": "__diesel_schema_migrations SET version = '77'",
+    "drizzle": "__drizzle_migrations SET hash = '77', created_at = 77",
+    "drizzle-1": "__drizzle_migrations SET name = '77'",
+    "goose": "goose_db_version SET version_id = 77",
+    "prisma": "_prisma_migrations SET migration_name = '77'",
+    "sqlx": "_sqlx_migrations SET version = 77",
+    "wrangler": "d1_migrations SET name = '77'",
+}
+
+
+@pytest.mark.parametrize("tool", RENAMES)
+def test_migration_that_the_tool_has_applied_under_another_name_does_not_run(
+    tool: str, file: Path
+) -> None:
+    table = RENAMES[tool].split()[0]
+    rename = f"UPDATE {RENAMES[tool]} WHERE rowid = (SELECT max(rowid) FROM {table})"
+    script(file, (FOLDERS / f"{tool}.last.sql").read_text(), rename)
+    plan = of(tool)
+    assert f"{table} lists 77, which is not in the folder" in rejected(file, plan)
+    # The row does not matter as long as nothing has to run.
+    assert ran(file, replace(plan, migrations=plan.migrations[:2])) == 0
+
+
+def test_baseline_replaces_a_tools_table_from_before_a_squash(file: Path) -> None:
+    script(file, (FOLDERS / "dbmate.first.sql").read_text(), f"UPDATE {RENAMES['dbmate']}")
+    plan = of("dbmate", of("dbmate").names[0])
+    assert (ran(file, plan, 2), ran(file, plan)) == (1, 1)
+
+
+def test_migration_that_goose_has_skipped_does_not_run(file: Path) -> None:
+    gap = "INSERT INTO goose_db_version (version_id, is_applied) VALUES (3, 1)"
+    script(file, (FOLDERS / "goose.first.sql").read_text(), gap)
+    assert "lists 00003_trigger, but not 00002_email_is_required" in rejected(file, of("goose"))
+
+
 def test_migration_that_goose_has_rolled_back_runs_again(file: Path) -> None:
     rolled_back = "INSERT INTO goose_db_version (version_id, is_applied) VALUES (2, 1), (2, 0)"
+    rolled_back += ", (77, 1), (77, 0)"  # and its file was deleted
     script(file, (FOLDERS / "goose.first.sql").read_text(), rolled_back)
     assert ran(file, of("goose")) == 2
 

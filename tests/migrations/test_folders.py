@@ -68,6 +68,13 @@ def test_only_the_up_section_runs(up: str, down: str, newline: str) -> None:
         "-- Rollback",
         "-- Revert the above",
         "-- begin down section",
+        "-- To undo:",
+        "-- To rollback:",
+        "-- Roll back",
+        "-- Teardown",
+        "-- 001_users down",
+        "-- Run the following if you need to revert",
+        "-- notes (down)",
         "---- create above / drop below ----",
     ],
 )
@@ -77,11 +84,32 @@ def test_comment_that_may_begin_a_down_section_is_rejected(marker: str, path: st
         parse({path: f"{UP};\n{marker}\n{DOWN};"})
 
 
+@pytest.mark.parametrize("marker", ["To undo:", "How to roll back", "Tear down", "001_notes down"])
+def test_down_section_that_drops_nothing_is_rejected(marker: str) -> None:
+    with pytest.raises(FolderError, match="down section"):
+        parse({"1_notes.sql": f"UPDATE t SET n = n * 2;\n-- {marker}\nUPDATE t SET n = n / 2;"})
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "-- Round down all prices\nUPDATE notes SET text = 1",
+        "-- Keep a copy for a rollback\nCREATE TABLE copy AS SELECT * FROM notes",
+        "-- Reverse lookup index\nCREATE INDEX i ON notes (text)",
+        "-- Backward compatibility view\nDROP VIEW old",
+        "-- Clean up\nDROP TABLE dropdowns",
+    ],
+)
+def test_ordinary_comment_between_statements_is_accepted(text: str) -> None:
+    assert len(parse({"1_notes.sql": f"{UP};\n{text}"})[0].statements) == 2
+
+
 @pytest.mark.parametrize(
     "text",
     [
         f"-- Undo the mistake of last week\n{UP}",
         f"-- Round down all prices\n{UP}",
+        f"-- To undo:\n-- {DOWN};\n{UP}",
         f"{UP};\n-- Rollback:\n-- {DOWN};",
         "CREATE TABLE notes (text DEFAULT '-- undo')",
         "CREATE TABLE votes (\n  up INT, -- up votes\n  down INT -- down votes\n)",

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
 
 import pytest
+import trio
 
+from protocol.ids import DatabaseName
 from runtime.gateway.session.rehearsal import Rehearsal
-from runtime.gateway.sql.plans import Plan, Squash, Task
+from runtime.gateway.sql.plans import Finding, Plan, Squash, Task
 from runtime.gateway.sql.sets import MigrationSet
 from runtime.migrations import changes
 from runtime.migrations.folders import FolderError, parse
+from runtime.node.migrations import Migrations
 from runtime.operations import Rejected
 from tests.migrations.sandbox import LIMITS, plan_of, ran, rehearsed, rejected, rows, script
 
@@ -88,6 +93,37 @@ def test_database_that_is_behind_the_baseline_is_not_migrated(file: Path) -> Non
     assert "behind the baseline 2, since it lacks the column y" in rejected(
         file, plan_of(files, "2")
     )
+
+
+@pytest.mark.parametrize("later", ["CREATE INDEX i ON prices (cents)", "ALTER TABLE prices ADD i"])
+def test_database_that_is_ahead_of_the_sets_baseline_is_not_migrated(
+    later: str, file: Path
+) -> None:
+    files = PRICES | {"0003_later.sql": later.replace("INDEX", "INDEX IF NOT EXISTS")}
+    script(file, CREATE, "CREATE TABLE by_hand (x)")
+    assert rehearsed(file, plan_of(files, "0001_init")).error == ""
+    script(file, later)
+    assert "ahead of the baseline 0001_init" in rejected(file, plan_of(files, "0001_init"))
+
+
+@pytest.mark.parametrize("baseline", ["none", "0001_init"])
+async def test_baseline_of_a_set_does_not_count_for_an_import(baseline: str, file: Path) -> None:
+    async def check_import(of_set: MigrationSet) -> None:
+        store: Any = SimpleNamespace(load=trio.lowlevel.checkpoint, of_app={"shop": (of_set,)})
+        rehearsals: Any = SimpleNamespace(of_file=in_this_process)
+        migrations = Migrations(cast("Any", None), store, rehearsals)
+        await migrations.check_import(DatabaseName("shop", "t-1"), file)
+
+    async def in_this_process(_: DatabaseName, path: Path, task: Task) -> Finding:
+        return rehearsed(path, task.plan, runs=task.runs)
+
+    script(file, CREATE)
+    of_set = released(PRICES, baseline=baseline)
+    with pytest.raises(Rejected, match="torpor migrate baseline shop/t-1"):
+        await check_import(of_set)
+    await check_import(changes.with_baseline(of_set, "t-1", baseline))
+    ran(file, of_set.plan, 1)
+    await check_import(of_set)
 
 
 # Drizzle's journal.
@@ -183,7 +219,7 @@ def test_squash_keeps_rows_and_numbers_and_later_migrations_run(file: Path) -> N
     assert (squashed.plan.names, squashed.target) == (["0001_init"], 3)
     assert released(SQUASHED, squashed, baseline="0001_init") == squashed
     # goose's table has this version from before the squash.
-    plan = released(SQUASHED | goose({"0002_again.sql": CONVERT}), squashed).plan
+    plan = released(SQUASHED | goose({"0002_again.sql": f"{CONVERT} WHERE 1"}), squashed).plan
     assert (ran(file, plan, 3), ran(file, plan), rows(file, PRICE)) == (0, 1, [(500,)])
     assert ran(new := file.with_name("new"), plan) == 2
     for sql in (
@@ -239,3 +275,30 @@ def test_edit_or_older_checkout_is_no_squash(
 def test_migrations_that_are_not_released_cannot_be_squashed() -> None:
     with pytest.raises(Rejected, match="0003_note is not released"):
         released(SQUASHED, changes.pushed((), "t-*", parse(OLD)), baseline="0001_init")
+
+
+RENUMBERED = goose({"0001_all.sql": f"{CREATE}; SELECT 1", "0002_renamed.sql": CONVERT})
+
+
+def test_squashed_migration_cannot_return_under_another_name() -> None:
+    old, said = released(OLD), "0002_renamed has the statements of 0002_cents"
+    with pytest.raises(Rejected, match=said):
+        released(RENUMBERED, old, baseline="0001_all")
+    once = released(SQUASHED, old, baseline="0001_init")
+    twice = released({"0001_all.sql": RENUMBERED["0001_all.sql"]}, once, baseline="0001_all")
+    with pytest.raises(Rejected, match=said):
+        released(RENUMBERED, twice)
+
+
+def test_squashed_migration_cannot_return_after_forget(file: Path) -> None:
+    ran(file, old := released(goose(PRICES)).plan)
+    squash = Squash("0001_all", old.digest(old.last))
+    plan = changes.pushed((), "t-*", parse(RENUMBERED), baseline="0001_all", squash=squash).plan
+    assert "0002_renamed has the statements of 0002_cents" in rejected(file, plan)
+
+
+@pytest.mark.parametrize("files", [OLD, {"0001_init.sql": OLD["0001_init.sql"]}])
+def test_checkout_from_before_a_squash_is_no_squash(files: dict[str, str]) -> None:
+    squashed = released(goose({"0003_all.sql": CREATE}), released(OLD), baseline="0003_all")
+    with pytest.raises(Rejected, match="from before the squash"):
+        released(files, squashed, baseline="0001_init")

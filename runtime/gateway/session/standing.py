@@ -14,7 +14,7 @@ from attrs import define, field, frozen
 
 from runtime.gateway.session import migration_record, tool_tables
 from runtime.gateway.sql import lexer
-from runtime.gateway.sql.plans import NO_MIGRATION, Plan
+from runtime.gateway.sql.plans import NO_MIGRATION, Plan, repetition
 
 _DEFINITIONS: Final = (
     "SELECT type, name, tbl_name, sql, rootpage FROM main.sqlite_schema "
@@ -99,6 +99,12 @@ class Standing:
 def standing_of(db: Any, plan: Plan, database: str, expected: Expected) -> Standing:
     """Read where ``database`` (``APP/NAME``) stands. This changes nothing. Raises apsw.Error, and
     whatever ``expected`` raises."""
+    standing = _by_evidence(db, plan, database, expected)
+    standing.error = standing.error or _doubt(db, plan, standing)
+    return standing
+
+
+def _by_evidence(db: Any, plan: Plan, database: str, expected: Expected) -> Standing:
     entries, standing = migration_record.read(db), Standing()
     digests = {entry.digest: entry.number for entry in entries.values()}
     for migration in plan.migrations:
@@ -153,8 +159,8 @@ def standing_of(db: Any, plan: Plan, database: str, expected: Expected) -> Stand
         example = min(schema, key=lambda key: (not key.startswith("table"), key))
         standing.error = (
             f"it has the {example} and no record of the first migration, {first}: {advice} "
-            f"(`{NO_MIGRATION}` if all are to run), or for all databases with `torpor migrate push "
-            "--baseline`"
+            f"(`{NO_MIGRATION}` if all are to run), or for all databases that exist already with "
+            "`torpor migrate push --baseline`"
         )
         if standing.replaced:
             standing.error = f"its tool's table may be older than the squash of {first}: {advice}"
@@ -165,8 +171,49 @@ def standing_of(db: Any, plan: Plan, database: str, expected: Expected) -> Stand
             standing.error = f"it is behind the baseline {baseline}, since it {difference}"
             standing.error += "" if standing.replaced else f": {advice}"
             return standing
+    # The set's baseline was not given with this database in mind, so its schema may overrule it.
+    if names and not (own or standing.has or standing.replaced):
+        later = _parts(expected(plan.names)) - _parts(expected(names))
+        if ahead := later & _parts(schema):
+            standing.error = (
+                f"it is ahead of the baseline {baseline}, since it has the {min(ahead)}: {advice}"
+            )
+            return standing
+    if names and any(table.unknown(plan) for table in tool_tables.find(db, plan)):
+        standing.replaced = True
     standing.has = dict.fromkeys(names, "baseline") | standing.has
     return standing
+
+
+def _parts(schema: Schema) -> set[str]:
+    columns = (f"column {name} in the {key}" for key in schema for name in schema[key].columns)
+    return {*schema, *columns}
+
+
+def _doubt(db: Any, plan: Plan, standing: Standing) -> str:
+    """Why a pending migration may be one that the database has under another name, if so."""
+    pending = [migration for migration in plan.migrations if migration.name not in standing.has]
+    if not pending:
+        return ""
+    if standing.replaced:
+        if plan.squash and not plan.squash.replaced:  # otherwise the push has checked this
+            return repetition(pending, ((entry.name, entry.checksum) for entry in standing.unknown))
+        return ""
+    first = pending[0]
+    for table in tool_tables.find(db, plan):
+        if unknown := table.unknown(plan):
+            return (
+                f"{table.name} lists {unknown[:100]}, which is not in the folder, so it may have "
+                f"{first.name} under another name: correct that row if the migration was renamed, "
+                "or delete it if the migration was removed"
+            )
+        for later in plan.migrations[plan.names.index(first.name) :]:
+            if standing.has.get(later.name) == "tool" and table.has_skipped(first, later):
+                return (
+                    f"{table.name} lists {later.name}, but not {first.name}: apply that with the "
+                    "tool, or add its row if the database has it"
+                )
+    return ""
 
 
 def _may_predate_squash(db: Any, plan: Plan) -> bool:

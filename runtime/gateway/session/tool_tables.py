@@ -32,13 +32,26 @@ class _Format:
     create: str = ""
     """The table's definition. Empty if the files of a folder never show that it is this tool's."""
     damage: str = ""
-    """A query for the reason why the tool itself would stop, if there is one. ``:known`` is a JSON
-    array with the key ``version`` of all migrations."""
+    """A query for the reason why the tool itself would stop, if there is one."""
+    unknown: str = ""
+    """A query for an applied migration that the folder lacks, unless ``damage`` covers that. In
+    both, ``:known`` is a JSON array with the keys of all migrations."""
+
+
+def _known(key: str) -> str:
+    """A subquery for this key of all migrations."""
+    return f"(SELECT value ->> '{key}' FROM json_each(:known))"
 
 
 _NOW: Final = "CAST(unixepoch('subsec') * 1000 AS INTEGER)"
 """In milliseconds."""
-_KNOWN: Final = "(SELECT value FROM json_each(:known))"
+_KNOWN: Final = _known("version")
+_KNOWN_HASHES: Final = (
+    "(SELECT h.value FROM json_each(:known) AS k, json_each(k.value ->> 'hashes') AS h)"
+)
+_UNKNOWN_VERSION: Final = (
+    f"SELECT version FROM {{table}} WHERE CAST(version AS TEXT) NOT IN {_KNOWN}"
+)
 _HASHES: Final = "(SELECT value FROM json_each(:hashes))"
 """Of the file with either kind of line endings, since they depend on the checkout."""
 
@@ -55,6 +68,8 @@ _FORMATS: Final = (
         ),
         create="(id INTEGER PRIMARY KEY, hash text NOT NULL, created_at numeric, name text, "
         "applied_at TEXT)",
+        unknown="SELECT coalesce(name, hash) FROM {table} "
+        f"WHERE iif(name IS NULL, hash NOT IN {_KNOWN_HASHES}, name NOT IN {_known('name')})",
     ),
     # drizzle-orm 0.x has no names. A merge may give two migrations the same time, or change a time,
     # and an edit changes the hash. So either identifies a migration, unless it has `twins`: others
@@ -75,6 +90,10 @@ _FORMATS: Final = (
             ORDER BY 1""",
         record=("INSERT INTO {table} (hash, created_at) VALUES (:hash, :time)",),
         create="(id SERIAL PRIMARY KEY, hash text NOT NULL, created_at numeric)",
+        unknown=f"""
+            SELECT hash FROM {{table}} WHERE hash NOT IN {_KNOWN_HASHES} AND NOT EXISTS (
+                SELECT 1 FROM json_each(:known) WHERE (value ->> 'time') / (value ->> 'unit')
+                    = CAST(created_at AS INTEGER) / (value ->> 'unit'))""",
     ),
     _Format(
         "prisma",
@@ -97,6 +116,8 @@ _FORMATS: Final = (
         damage="SELECT 'Prisma began ' || migration_name || ' and did not finish: fix the "
         "database, then `prisma migrate resolve`' FROM {table} "
         "WHERE finished_at IS NULL AND rolled_back_at IS NULL",
+        unknown="SELECT migration_name FROM {table} "
+        f"WHERE rolled_back_at IS NULL AND migration_name NOT IN {_known('name')}",
     ),
     # golang-migrate 4: database/sqlite/sqlite.go. Its one row has the newest version.
     _Format(
@@ -117,6 +138,7 @@ _FORMATS: Final = (
         applied="SELECT 1 FROM {table} WHERE version = :version",
         record=("INSERT INTO {table} (version) VALUES (:version)",),
         create="(version varchar(128) primary key)",
+        unknown=_UNKNOWN_VERSION,
     ),
     # Alembic's table has only the newest revision of each branch, so a revision is applied if it or
     # a later one is there. The keys bring the table's name and definition.
@@ -146,6 +168,10 @@ _FORMATS: Final = (
         ),
         create="(id INTEGER PRIMARY KEY AUTOINCREMENT, version_id INTEGER NOT NULL, "
         "is_applied INTEGER NOT NULL, tstamp TIMESTAMP DEFAULT (datetime('now')))",
+        unknown=f"""
+            SELECT version_id FROM {{table}}
+            WHERE id IN (SELECT max(id) FROM {{table}} GROUP BY version_id)
+                AND is_applied AND version_id AND CAST(version_id AS TEXT) NOT IN {_KNOWN}""",
     ),
     # sqlx 0.8: sqlx-sqlite/src/migrate.rs and sqlx-core/src/migrate/migrator.rs.
     _Format(
@@ -160,6 +186,7 @@ _FORMATS: Final = (
         ),
         damage="SELECT 'sqlx has applied version ' || version || ' in part: fix the database, then "
         "delete that row of {table}' FROM {table} WHERE NOT success",
+        unknown=_UNKNOWN_VERSION,
     ),
     # Diesel 2: diesel/src/migration/setup_migration_table.sql.
     _Format(
@@ -170,6 +197,7 @@ _FORMATS: Final = (
         record=("INSERT INTO {table} (version) VALUES (:version)",),
         create="(version VARCHAR(50) PRIMARY KEY NOT NULL, "
         "run_on TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP)",
+        unknown=_UNKNOWN_VERSION,
     ),
     # Wrangler 4: src/d1/migrations/helpers.ts. It also applies the files of other tools.
     _Format(
@@ -180,6 +208,7 @@ _FORMATS: Final = (
         record=("INSERT INTO {table} (name) VALUES (:file)",),
         create="(id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT UNIQUE, "
         "applied_at TIMESTAMP DEFAULT CURRENT_TIMESTAMP NOT NULL)",
+        unknown=f"SELECT name FROM {{table}} WHERE name NOT IN {_known('file')}",
     ),
 )
 
@@ -196,12 +225,24 @@ class ToolTable:
         rows = self._db.execute(sql.format(table=lexer.quoted(self.name)), keys).fetchall()
         return rows[0][0] if rows else None
 
+    def _text(self, sql: str, plan: Plan) -> str:
+        known = [migration.keys[self._format.tool] for migration in plan.migrations]
+        value = self._value(sql, {"known": json.dumps(known)}) if sql else None
+        return "" if value is None else str(value)
+
     def damage(self, plan: Plan) -> str:
         """Why the tool itself would not go on, such as a migration that it has left half done."""
-        if not self._format.damage:
-            return ""
-        known = [each.keys[self._format.tool].get("version") for each in plan.migrations]
-        return str(self._value(self._format.damage, {"known": json.dumps(known)}) or "")
+        return self._text(self._format.damage, plan)
+
+    def unknown(self, plan: Plan) -> str:
+        """The name, version or hash of an applied migration that the plan lacks, if any."""
+        return self._text(self._format.unknown, plan)
+
+    def has_skipped(self, pending: Migration, applied: Migration) -> bool:
+        """Whether the tool would stop because it has applied a later migration. Only goose does."""
+        if self._format.tool != "goose":
+            return False
+        return int(pending.keys["goose"]["version"]) < int(applied.keys["goose"]["version"])
 
     def has(self, migration: Migration) -> bool | str:
         """Whether the tool has applied a migration, or a text that says why that is unknown."""

@@ -54,6 +54,9 @@ class Squash(Struct, frozen=True):
 
     through: str
     digest: str
+    replaced: tuple[tuple[str, str], ...] = ()
+    """The names and checksums of the older ones, also those of earlier squashes. Empty if the set
+    began with the squash, since only the databases' records have them then."""
 
 
 class Plan(Struct, frozen=True, omit_defaults=True):
@@ -97,6 +100,20 @@ class Plan(Struct, frozen=True, omit_defaults=True):
         migration = self.at(number)
         assert migration is not None
         return Statement(title(migration), MIGRATE, [self, number, database], 0)
+
+
+def repetition(pending: Iterable[Migration], replaced: Iterable[tuple[str, str]]) -> str:
+    """An error if a pending migration repeats one that a squash has replaced, or else an empty
+    text. ``replaced`` has names and checksums."""
+    names = {checksum: name for name, checksum in replaced}
+    for migration in pending:
+        if migration.statements and migration.checksum in names:
+            return (
+                f"{migration.name} has the statements of {names[migration.checksum]}, which was "
+                "squashed, so they would run twice: keep the names of the migrations that follow a "
+                "squash. If they are meant to run again, add a statement such as `SELECT 1`"
+            )
+    return ""
 
 
 def title(migration: Migration) -> str:
