@@ -137,6 +137,11 @@ async def test_leader_below_its_disk_reserve_hands_over_and_no_write_fails(tmp_p
             await until_leader(healthy)
             rows = await short.rows("users", "SELECT n FROM t ORDER BY n")
             assert [row["n"] for row in rows] == written
+            async with short.client() as client:
+                fork = await client.post(
+                    "/v1/database/fork", json={"database": "users", "name": "b"}
+                )
+                assert fork.is_success, fork.text
 
             allocate(ballast[1], 2 * GIB)
             for node in nodes:

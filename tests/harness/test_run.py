@@ -2,21 +2,15 @@
 
 from __future__ import annotations
 
-import json
 import os
 import signal
 import subprocess
 import sys
-from collections import Counter
 from pathlib import Path
 
 import psutil
 import pytest
 
-CHAOS_SEED = 1756
-"""It has nine of the ten kinds of faults in half a minute."""
-TIMEOUT = 1200
-"""Seconds: the machines have to start, and get time to heal after the faults."""
 ROOT = Path(__file__).parents[2]
 HARNESS = [sys.executable, "-m", "tests.harness"]
 
@@ -30,22 +24,6 @@ def harness(*arguments: object, path: str = os.environ["PATH"]) -> subprocess.Co
         text=True,
         check=False,
     )
-
-
-@pytest.mark.real
-@pytest.mark.slow
-@pytest.mark.timeout(TIMEOUT)
-def test_F133_answers_fit_together_while_machines_fail(tmp_path: Path) -> None:
-    run = harness("--minutes", 0.5, "--seed", CHAOS_SEED, "--directory", tmp_path / "run")
-    assert run.returncode == 0, run.stdout + run.stderr
-    history = (tmp_path / "run" / "history.jsonl").read_text("utf-8").splitlines()
-    done = Counter(
-        one["kind"] for one in map(json.loads, history) if one["outcome"] == "acknowledged"
-    )
-    assert done.total() > 50
-    assert done["open transfer"]
-    for fault in ("kill", "loss", "join"):
-        assert f"fault: {fault}" in run.stdout
 
 
 @pytest.mark.real

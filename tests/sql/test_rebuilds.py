@@ -89,6 +89,7 @@ def test_rebuild_in_one_request_is_rolled_back_whatever_its_new_table_is(
         ("scratch", "a, b, c TEXT"),
         ("scratch", "name, email, age, added", "id, name, lower(email), age, 0"),
         ("__new_users", *UNLIKE[1:]),
+        ("new_users", "name, boss REFERENCES users", "id, upper(name), NULL"),
         ("users_v2", *UNLIKE[1:]),
         ("users2", "name, email, age", "id, upper(name), lower(email), age + 1"),
     ],
@@ -109,6 +110,12 @@ def test_rebuild_through_rqlites_interface_is_rolled_back_although_errors_do_not
     reply, error = request(tmp_path / "db", [family()], new_first(*UNLIKE), keep_going=True)
     assert LOSES_ROWS in error
     assert reply.changes == []
+
+
+@pytest.mark.parametrize("name", ["new_users", "tmp"])
+def test_copy_of_some_changed_rows_is_recognized_by_its_name(tmp_path: Path, name: str) -> None:
+    copy = f"CREATE TABLE {name} AS SELECT upper(name) FROM users WHERE id = 1"
+    assert LOSES_ROWS in request(tmp_path / "db", [family(), copy], ["DROP TABLE users"])[1]
 
 
 def test_copy_in_a_temporary_table_counts(tmp_path: Path) -> None:

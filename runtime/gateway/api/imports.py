@@ -28,7 +28,6 @@ from runtime.gateway.calls import Call, Caller, checked
 from runtime.gateway.problems import ApiError
 from runtime.gateway.sandbox import files
 from runtime.machine import uploads
-from runtime.machine.quota import ANYTHING
 
 _TRIES: Final = 3
 """A log also grows without a write, for example by an election."""
@@ -50,7 +49,9 @@ class Imports:
         given = bodies.parameters(call.body, bodies.Import)
         name = checked(call, given.database)
         call.audit("import", name=name, replace=given.replace)
-        self.sql.storage.check(call.app, "", ANYTHING)
+        if not self.sql.storage.takes_writes:  # The upload would be stored on this node.
+            raise ApiError("storage-low", "this node is short of disk: import through another one")
+        self.sql.storage.check_quota(call.app)
         try:
             with uploads.place(Path(self.sql.config.uploads)) as place:
                 await self._receive(upload, place / uploads.UPLOADED)

@@ -27,7 +27,6 @@ from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.sandboxes import Source
 from runtime.gateway.routing.storage import Storage
 from runtime.gateway.sandbox import files
-from runtime.machine.quota import ANYTHING
 from runtime.operations import NOW, OPERATIONS
 
 KEPT_S: Final = 10.0
@@ -101,7 +100,7 @@ class Past:
         ttl_s = durations.seconds(body.ttl) if isinstance(body.ttl, str) else body.ttl
         if body.ttl is not None and not 1 <= (ttl_s or 0) <= LONGEST_TTL_S:
             raise ApiError("bad-request", "ttl is 1 s to 365 days: seconds, or a duration as 1h")
-        self.storage.check(call.app, "", ANYTHING)
+        self.storage.check_quota(call.app)
         with self.slots.held(call.app, "history request"):
             return await self._node(call, "fork", name, fork=fork, at=body.at, ttl=ttl_s or 0)
 

@@ -57,11 +57,20 @@ class Storage:
         if (failure := self.failure(app, incarnation, growth)) is not None:
             raise ApiError(failure.type, failure.detail)
 
+    def check_quota(self, app: str) -> None:
+        """Raises :class:`ApiError` if this application has no room for another database. This
+        node's disk does not matter, because a new database's replicas go to healthy nodes."""
+        if (failure := self._over_quota(app, "", ANYTHING)) is not None:
+            raise ApiError(failure.type, failure.detail)
+
     def failure(self, app: str, incarnation: str, growth: int) -> Failure | None:
         """Why a write to this database may not add so much. ``growth``: one of :data:`NOTHING` to
         :data:`ANYTHING`."""
         if not self.takes_writes:
             return Failure("storage-low", "the leader's node takes no writes until there is room")
+        return self._over_quota(app, incarnation, growth)
+
+    def _over_quota(self, app: str, incarnation: str, growth: int) -> Failure | None:
         of_database = self.full.databases.get(incarnation, ANYTHING)
         of_application = self.full.applications.get(app, ANYTHING)
         if growth > (allowed := min(of_database, of_application)):

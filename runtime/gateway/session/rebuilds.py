@@ -12,6 +12,7 @@ arrives. Every rebuild has copied the table by then, so the database is searched
 
 from __future__ import annotations
 
+import re
 from typing import Any, Final
 
 import apsw
@@ -22,6 +23,7 @@ from runtime.gateway.sql.lexer import quoted
 from runtime.gateway.sql.messages import Statement
 
 _ACTIONS: Final = ("CASCADE", "SET NULL", "SET DEFAULT")
+_WORDS_FOR_A_COPY: Final = frozenset({"new", "old", "tmp", "temp", "copy", "backup", "bak"})
 _SAMPLE: Final = 100
 """Two tables are compared in this many rows, columns, and bytes of each value."""
 _ADVICE: Final = (
@@ -137,7 +139,11 @@ class Rebuilds:
             other = _lower(name)
             if kind != "table" or other.startswith("sqlite_") or (schema, other) == ("main", table):
                 continue
-            if self._is_namesake(table, schema, other) or self._has_same_rows(table, schema, other):
+            if (
+                _is_named_as_a_copy(table, other)
+                or self._is_namesake(table, schema, other)
+                or self._has_same_rows(table, schema, other)
+            ):
                 return other
         return None
 
@@ -199,6 +205,14 @@ def _values(table: str, columns: list[str]) -> list[str]:
     """Expressions whose values stay equal if a rebuild changes the type of their columns."""
     names = map(quoted, columns[:_SAMPLE])
     return [f"substr(CAST({table}.{name} AS BLOB), 1, {_SAMPLE})" for name in names]
+
+
+def _is_named_as_a_copy(table: str, other: str) -> bool:
+    """Whether the names differ only by words for a copy: ``users`` and ``__new_users`` or ``tmp``,
+    ``users_old`` and ``users``, but not ``users`` and ``users_backup_codes``."""
+    added = table.replace(other, " ", 1) if other in table else other.replace(table, " ", 1)
+    words = re.findall("[a-z]+", added)
+    return bool(words) and _WORDS_FOR_A_COPY.issuperset(words)
 
 
 def _lower(name: str) -> str:
