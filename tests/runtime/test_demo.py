@@ -16,7 +16,7 @@ import pytest
 import trio
 
 from tests.runtime.leftovers import REPOSITORY, leftovers
-from tests.sim.command import command
+from tests.sim.command import in_new_process
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -57,7 +57,7 @@ async def test_R65_once_walks_leaves_nothing_running_and_replays_byte_for_byte(
     stories = ""
     for number in (1, 2, 3):
         recording = str(tmp_path / "run" / f"node{number}" / "data" / "recorder")
-        done = command("replay", recording, "--story", seed="77")
+        done = in_new_process("replay", recording, "--story")
         assert done.returncode == 0, done.stdout + done.stderr
         assert "every effect is the one recorded, byte for byte" in done.stdout
         assert "demo_notes  woken — " in done.stdout, "each node woke its own member"
