@@ -41,6 +41,7 @@ async def test_R61_a_view_that_cannot_be_written_down_is_one_error(tmp_path: Pat
         unused,
         unused,
         unused,
+        unused,
         None,
         audit,
         partial(Past, node.state, unused, Rpc(), monitor.live, audit, tmp_path, unused),

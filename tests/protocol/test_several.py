@@ -379,7 +379,9 @@ def test_R7_heartbeats_do_not_grow_with_databases() -> None:
     assert abs(size() - before) <= 4
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize(
+    "seed", [*range(8), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(8, 40))]
+)
 @pytest.mark.slow
 def test_random_faults_end_in_agreement(seed: int) -> None:
     """Loss, duplication, reordering, partitions and crashes, under queries; then the world heals:
