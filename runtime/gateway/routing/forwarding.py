@@ -77,6 +77,7 @@ class Forwarding:
             call.doubt.exists = call.doubt.exists or problem.may_have_committed
             left.remove(hop)
             if problem.type == "not-leading":
+                self.hops.stop_avoiding(hop)  # An avoided member is never asked to relay.
                 follower, call = problem, msgspec.structs.replace(call, awake=True)
             if not left:
                 raise NotEntered(follower or problem)

@@ -197,6 +197,10 @@ class Hops:
         """Try this gateway last for some seconds."""
         self._avoided[hop] = self.clock() + AVOID_S
 
+    def stop_avoiding(self, hop: Hop) -> None:
+        """This gateway has responded, so stop trying it last."""
+        self._avoided.pop(hop, None)
+
     def avoids(self, hop: Hop) -> bool:
         return self._avoided.get(hop, 0.0) > self.clock()
 

@@ -155,8 +155,10 @@ class Router:
             local.replica.doubt()
             gate = local.replica.gate
             server = self._servers.pop((gate.app, gate.name), None)
-            if server is not None and server.hop is not None:
-                self._forwarding.hops.avoid(server.hop)  # its machine may be down
+            # The old leader's machine may be down. A relay's is not: this rqlited may only now have
+            # noticed the broken link that the relay bridges.
+            if server is not None and server.hop is not None and server.role == "leader":
+                self._forwarding.hops.avoid(server.hop)
 
     def forget(self, incarnation: str) -> None:
         """The database hibernates, or was dropped."""
