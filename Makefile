@@ -49,7 +49,7 @@ help: ## This list
 run: install ## Start three nodes on fresh ports and data and walk through a database's life (ONCE=1: leave after the walk)
 	@$(PY) -m runtime.demo
 
-test: dev lint ## Lint, the quick tests, and smoke tests on three real nodes (under three minutes)
+test: dev lint ## Lint, the quick tests, and smoke tests on three real nodes (a few minutes)
 	$(COMPUTE) --tier quick $(ARGS)
 	$(PY) -m pytest tests/test_smoke.py
 

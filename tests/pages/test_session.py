@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 STARTS = """\
 make run     # try it
-make test    # check it: under three minutes, with smoke tests on three real nodes
+make test    # check it: a few minutes, with smoke tests on three real nodes
 """
 INSTALLS = """\
 make dist
