@@ -241,7 +241,7 @@ def test_no_increment_is_lost_or_doubled_when_the_leaders_machine_dies(
 async def agent(node: Node, *options: str) -> AsyncGenerator[mcp.Client]:
     """Starts the server as the guide's settings say. The key has the scope admin."""
     (block,) = blocks("json")
-    shown = json.loads(block.text.replace("myapp", here.app))["mcpServers"]["torpor"]
+    shown = json.loads(block.text.replace("myapp", node.app))["mcpServers"]["torpor"]
     values = {"TORPOR_URL": node.gateway, "TORPOR_KEY": node.key}
     server = mcp.StdioServerParameters(
         command=str(Path(sys.executable).with_name(shown["command"])),
