@@ -7,4 +7,4 @@
 - :mod:`cli` is the command ``torpor``, and :mod:`demo` is ``make run``.
 - ``client/`` is a distribution of its own, with the package ``torpor``."""
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"

@@ -11,15 +11,19 @@ from typing import Final, NamedTuple
 
 from attrs import frozen
 
-OLDEST: Final = 1
-"""At most the :data:`NEWEST` of the previous release, so that the two can work together."""
-NEWEST: Final = 1
+OLDEST: Final = 2
+"""At most the :data:`NEWEST` of the previous release, so that the two can work together. The only
+exception is :data:`EXPORT_ONLY`."""
+NEWEST: Final = 2
 """The first change of a format after a release raises it by one."""
+EXPORT_ONLY: Final = 1
+"""The version of Torpor 0.2.0, whose replicas store rows instead of pages. No later release reads
+them, so no sequence of upgrades leads away from this version."""
 
 
 @frozen
 class Since:
-    """Marks a field that this protocol version has added: ``Annotated[int, Since(2)]``. Such a
+    """Marks a field that this protocol version has added: ``Annotated[int, Since(3)]``. Such a
     field comes after all older ones. Its default must mean what its absence meant."""
 
     version: int
@@ -90,6 +94,12 @@ def _too_old(node: Versions, what: str, needed: int, release: str) -> str:
 
 
 def _too_new(node: Versions, what: str, active: int, release: str) -> str:
+    if active == EXPORT_ONLY:
+        return (
+            f"Torpor {node.release} cannot use {what}, which has the formats of Torpor {release}; "
+            f"run Torpor {release} on it, save each database with `torpor export`, and load the "
+            "files into a new cluster with `torpor import`"
+        )
     return (
         f"Torpor {node.release} is too new for {what}, which is at protocol version {active} "
         f"({node.release} needs {node.oldest}); install Torpor {release}, and upgrade one release "

@@ -8,6 +8,9 @@
   else (:mod:`.directory`).
 - ``*.writes``: a history segment from that directory, and in ``segment.json`` what it says.
 
+The tests also write these fixtures for this tree, so the writer and the checks are tested before
+there is a release. Of 0.2.0 only the archive is kept, to test that its data directory is refused.
+
 :mod:`.next_release` makes a following release, for the test of a rolling upgrade.
 """
 
@@ -21,5 +24,5 @@ ROOT: Final = HERE.parents[1]
 
 
 def releases() -> list[Path]:
-    """The folder of each release."""
+    """The folder of each release whose formats this tree must read."""
     return sorted(path.parent for path in HERE.glob("*/declarations.json"))

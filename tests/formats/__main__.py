@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 import sys
 from pathlib import Path
@@ -10,15 +9,8 @@ from tempfile import TemporaryDirectory
 
 import trio
 
-from protocol.wire.versions import NEWEST
 from runtime import __version__
-from tests.formats import HERE, ROOT, declarations, directory, samples
-
-
-def _write(path: Path, entries: dict[str, object]) -> None:
-    """One line for each entry, so that a diff is readable."""
-    lines = (f"{json.dumps(key)}: {json.dumps(value)}" for key, value in entries.items())
-    path.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+from tests.formats import HERE, ROOT, directory, fixtures
 
 
 def main() -> None:
@@ -27,8 +19,7 @@ def main() -> None:
     with TemporaryDirectory() as scratch:
         new = Path(scratch) / "fixtures"
         new.mkdir()
-        _write(new / "declarations.json", {"protocol": NEWEST, **declarations.as_of(NEWEST)})
-        _write(new / "messages.json", samples.of_each_tag())
+        fixtures.write(new)
         trio.run(directory.make, Path(scratch) / "node", new)
         shutil.rmtree(HERE / __version__, ignore_errors=True)
         shutil.copytree(new, HERE / __version__)

@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 import trio
@@ -15,7 +16,7 @@ import trio
 from protocol.wire import codec, structure
 from protocol.wire.versions import NEWEST, OLDEST
 from runtime.spawned_cluster import node_rpc
-from tests.formats import ROOT, declarations, directory, next_release, releases, samples
+from tests.formats import ROOT, directory, fixtures, next_release, releases
 from tests.formats.directory import APP, BOOKMARK, ROWS, SELECT
 from torpor import AsyncClient
 
@@ -23,58 +24,85 @@ HOW = (
     "see 'Changing a format' in CONTRIBUTING.md. Only while that release is unreleased: "
     "python -m tests.formats"
 )
-each_release = pytest.mark.parametrize("release", releases(), ids=lambda path: path.name)
+FOLDERS = {path.name: path for path in releases()}
+NAMES = [*FOLDERS, "this-tree"]
 
 
-def frozen(release: Path) -> tuple[int, dict[str, object]]:
-    found = json.loads((release / "declarations.json").read_text())
-    return found.pop("protocol"), found
+@pytest.fixture(scope="module")
+def own(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The declarations and messages of this tree, as if it were released now."""
+    folder = tmp_path_factory.mktemp("fixtures")
+    fixtures.write(folder)
+    return folder
+
+
+@pytest.fixture(scope="module", params=NAMES)
+def release(request: pytest.FixtureRequest, own: Path) -> Path:
+    """A folder with all fixtures of a release. For this tree, a real node writes them."""
+    if request.param in FOLDERS:
+        return FOLDERS[request.param]
+    with TemporaryDirectory() as scratch:
+        trio.run(directory.make, Path(scratch) / "node", own)
+    return own
 
 
 def test_each_release_has_fixtures_and_this_one_works_with_the_last() -> None:
     released = re.findall(r"^## \[(.+)\] - \d", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
-    assert {*released} <= {one.name for one in releases()}
-    assert OLDEST <= max(frozen(one)[0] for one in releases()) <= NEWEST
+    assert {*released} - {*FOLDERS} == {"0.2.0"}, "only 0.2.0 is refused instead of read"
+    assert OLDEST <= max(map(fixtures.protocol, releases()), default=NEWEST) <= NEWEST
     for kind in codec.TAGS.values():
         assert max(getattr(kind, "SINCE", 0), structure.newest_in(kind)) <= NEWEST, "raise NEWEST"
 
 
-@each_release
-def test_F470_no_format_changes_without_a_new_protocol_version(release: Path) -> None:
-    protocol, was = frozen(release)
-    changes = declarations.changes(was, declarations.as_of(protocol))
+@pytest.mark.parametrize("name", NAMES)
+def test_F470_declarations_messages_and_rows_are_unchanged(name: str, own: Path) -> None:
+    changes = fixtures.changes(FOLDERS.get(name, own))
     assert not changes, "\n".join([*changes, HOW])
 
 
-@pytest.mark.slow
-def test_F470_a_new_field_is_noticed_unless_it_is_marked(tmp_path: Path) -> None:
-    tree = next_release.make(tmp_path / "next")
-    mark = f"Annotated[str, Since({next_release.PROTOCOL})]"
-    next_release.replace(tree / "protocol/wire/messages.py", mark, "str")
+def changes_in(tree: Path, release: Path) -> list[str]:
+    """How the code in ``tree`` breaks with the fixtures in ``release``."""
     program = (
-        "import json; from tests.formats.declarations import as_of; "
-        f"print(json.dumps(as_of({NEWEST})))"
+        "import json, pathlib, sys; from tests.formats.fixtures import changes; "
+        "print(json.dumps(changes(pathlib.Path(sys.argv[1]))))"
     )
     done = subprocess.run(
-        [sys.executable, "-c", program], cwd=tree, capture_output=True, check=True
+        [sys.executable, "-c", program, release], cwd=tree, stdout=subprocess.PIPE, check=True
     )
-    (change,) = declarations.changes(declarations.as_of(NEWEST), json.loads(done.stdout))
-    assert change.startswith("protocol.wire.messages.CreateRequest was")
+    return json.loads(done.stdout)
 
 
-@each_release
-def test_F470_messages_and_rows_keep_their_meaning_and_their_bytes(release: Path) -> None:
-    for name, one in json.loads((release / "messages.json").read_text()).items():
-        data = bytes.fromhex(one["bytes"])
-        value = codec.decode(data) if one["tag"] in codec.WIRE else codec.decode_row(data)
-        assert samples.has(samples.by_field(value), one["fields"]), f"{name}: {HOW}"
-        assert codec.encode(value) == data, f"{name}: {HOW}"
+@pytest.mark.slow
+def test_F470_a_new_field_is_noticed_unless_it_is_marked(own: Path, tmp_path: Path) -> None:
+    tree = next_release.make(tmp_path / "next")
+    # The record's new field stays marked, so it must not be reported.
+    mark = f"Annotated[str, Since({next_release.PROTOCOL})]"
+    next_release.replace(tree / "protocol/wire/messages.py", mark, "str")
+    declaration, message = changes_in(tree, own)
+    assert declaration.startswith("protocol.wire.messages.CreateRequest was")
+    assert message.startswith("CreateRequest cannot be read")
 
 
-@each_release
+def test_F470_another_meaning_or_encoding_of_a_row_is_noticed(own: Path, tmp_path: Path) -> None:
+    shutil.copy(own / "declarations.json", tmp_path)
+    sample = json.loads((own / "messages.json").read_text())["ClusterVersion"]
+    fields = sample["fields"]
+    fields["prepared"], fields["active"] = fields["active"], fields["prepared"]
+    # CBOR can also give the length of the envelope, which is 3, in a byte of its own.
+    sample["bytes"] = "9803" + sample["bytes"].removeprefix("83")
+    (tmp_path / "messages.json").write_text(json.dumps({"ClusterVersion": sample}))
+    assert fixtures.changes(tmp_path) == [
+        "ClusterVersion is read with other values",
+        "ClusterVersion is written with other bytes",
+    ]
+
+
+@pytest.mark.real
 def test_F470_a_history_segment_is_read(release: Path) -> None:
     (path,) = release.glob("*.writes")
-    assert directory.statements(path) == json.loads((release / "segment.json").read_text())
+    batches = directory.statements(path)
+    assert batches == json.loads((release / "segment.json").read_text())
+    assert any(statements for _, _, statements in batches)
 
 
 async def rows(client: AsyncClient, name: str, at: str | None = None) -> list[tuple[object, ...]]:
@@ -82,7 +110,6 @@ async def rows(client: AsyncClient, name: str, at: str | None = None) -> list[tu
 
 
 @pytest.mark.real
-@each_release
 async def test_F470_a_node_starts_on_the_data_directory(release: Path, tmp_path: Path) -> None:
     key = directory.unpack(release, tmp_path)
     async with directory.running(tmp_path) as node, AsyncClient(APP, [node.gateway], key) as client:
@@ -94,11 +121,10 @@ async def test_F470_a_node_starts_on_the_data_directory(release: Path, tmp_path:
         await node_rpc(node, "undrop", app=APP, name="dropped")
         assert await rows(client, "fork") == await rows(client, "dropped") == ROWS[:1]
         assert (await node_rpc(node, "apps"))[0]["max_databases"] == 77
-        assert (await node_rpc(node, "status"))["protocol"] == frozen(release)[0]
+        assert (await node_rpc(node, "status"))["protocol"] == fixtures.protocol(release)
 
 
 @pytest.mark.real
-@each_release
 async def test_F470_a_cluster_is_rebuilt_from_the_bucket(release: Path, tmp_path: Path) -> None:
     key = directory.unpack(release, tmp_path)
     await trio.to_thread.run_sync(shutil.rmtree, tmp_path / "data")

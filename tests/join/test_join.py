@@ -154,6 +154,12 @@ async def test_a_release_that_is_too_old_for_the_cluster_writes_nothing(tmp_path
         assert "too old for this cluster" in await rejected(tmp_path, its.url, its.token().text)
 
 
+async def test_a_cluster_of_0_2_0_is_refused_with_how_to_import_it(tmp_path: Path) -> None:
+    async with cluster(tmp_path) as its:
+        its.welcome = msgspec.structs.replace(its.welcome, versions=Versions("0.2.0", 1, 1, 1, 1))
+        assert "`torpor import`" in await rejected(tmp_path, its.url, its.token().text)
+
+
 async def test_F473_a_server_of_another_cluster_gets_no_request(tmp_path: Path) -> None:
     async with cluster(tmp_path) as its:
         theirs = OTHER.issue(["127.0.0.1"])

@@ -10,6 +10,7 @@ import sqlite3
 import subprocess
 from collections.abc import Iterator
 from contextlib import redirect_stderr, redirect_stdout
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -19,7 +20,7 @@ import pytest
 from protocol.cluster import upgrade
 from protocol.effects import Write
 from protocol.wire import codec
-from protocol.wire.versions import NEWEST, OLDEST, ClusterVersion
+from protocol.wire.versions import NEWEST, ClusterVersion, Versions
 from runtime.gateway.node_side import certificates
 from runtime.node import version_file
 from runtime.node.command import main
@@ -27,6 +28,8 @@ from runtime.node.store import FILE, Store
 from runtime.rqlited.binary import VARIABLE
 from runtime.spawned import sections, spawned, write_settings
 from runtime.transport.identity import DIRECTORY, KEY, SECRET
+from tests import formats
+from tests.formats import directory
 from tests.launcher import single_node
 from tests.node.command import node
 
@@ -70,24 +73,37 @@ def in_process(
     return subprocess.CompletedProcess(arguments, code, stdout.getvalue(), stderr.getvalue())
 
 
+def modified(data: Path) -> dict[Path, int]:
+    return {path: path.stat().st_mtime_ns for path in (data, *data.rglob("*"))}
+
+
 @pytest.mark.parametrize(
-    ("prepared", "active", "word"), [(NEWEST + 1, NEWEST, "old"), (OLDEST, OLDEST - 1, "new")]
+    ("speaks", "prepared", "word"), [(NEWEST, NEWEST + 1, "old"), (NEWEST + 1, NEWEST, "new")]
 )
 def test_F469_a_data_directory_of_another_version_is_refused_and_not_touched(
-    config: Path, prepared: int, active: int, word: str
+    config: Path, monkeypatch: pytest.MonkeyPatch, speaks: int, prepared: int, word: str
 ) -> None:
     assert in_process(config, "--init").returncode == 0
-    data, row = config.parent / "data", ClusterVersion(prepared, active, "7.0.0")
+    data, row = config.parent / "data", ClusterVersion(prepared, NEWEST, "7.0.0")
     with Store(data) as store:
         store.write([Write(upgrade.KEY, codec.encode(row))])
+    monkeypatch.setattr(version_file, "Versions", partial(Versions, oldest=speaks, newest=speaks))
 
-    def files() -> dict[Path, int]:
-        return {path: path.stat().st_mtime_ns for path in (data, *data.rglob("*"))}
-
-    before, words = files(), (f"too {word} for this data directory", "install Torpor 7.0.0")
+    before, words = modified(data), (f"too {word} for this data directory", "install Torpor 7.0.0")
     refused(in_process(config), *words)
     refused(in_process(config, "--check"), *words)
-    assert files() == before
+    assert modified(data) == before
+    (data / version_file.FILE).unlink()
+    refused(in_process(config), *words)
+
+
+def test_F469_a_data_directory_of_0_2_0_is_refused_with_how_to_import_it(config: Path) -> None:
+    directory.unpack(formats.HERE / "0.2.0", config.parent)
+    data = config.parent / "data"
+    before, words = modified(data), ("run Torpor 0.2.0 on it", "`torpor export`", "`torpor import`")
+    for arguments in ((), ("--check",), ("--found",), ("--init",)):
+        refused(in_process(config, *arguments), *words)
+    assert modified(data) == before
     (data / version_file.FILE).unlink()
     refused(in_process(config), *words)
 
