@@ -26,6 +26,7 @@ Cause = Literal[
     "port_taken",
     "binary_missing",
     "data_missing",
+    "data_damaged",
     "data_foreign",
     "origin_missing",
     "disk",
@@ -33,7 +34,8 @@ Cause = Literal[
 ]
 """Why an rqlited ended. ``stopped``: exit 0 after our SIGTERM. It never started if its data is
 absent (``data_missing``, P54) or from another major version of rqlite (``data_foreign``, F110). A
-bootstrap ends with ``bootstrapped``, or with ``origin_missing`` if nobody supplied the origin."""
+bootstrap ends with ``bootstrapped``, or with ``origin_missing`` if nobody supplied the origin.
+``data_damaged``: its node has ended it, because a restart did not repair its pages."""
 
 
 @frozen

@@ -544,6 +544,8 @@ class Rehearsal(Struct, frozen=True):
     drift: list[DatabaseError]
     slowest: str
     slowest_seconds: float
+    slowest_bytes: int
+    timeout_seconds: float
     seconds: float
 
 

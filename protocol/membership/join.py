@@ -288,6 +288,10 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bo
         set_lost(turn, replica, "missing")
     elif exited.cause == FOREIGN:
         set_lost(turn, replica, "foreign")
+    elif exited.cause == "data_damaged" and len(replica.record.joined) > 2:
+        turn.decide("replica unusable", replica, exited.detail, "F119")
+        forget_copy(turn, replica)
+        set_lost(turn, replica, "damaged")
     elif (
         starting
         and exited.cause == "crashed"

@@ -43,7 +43,7 @@ _Limit: TypeAlias = Annotated[int, Field(ge=1, description="The most entries to 
 
 _SCHEMA: Final = """
     SELECT type, name, sql FROM sqlite_schema
-    WHERE sql IS NOT NULL AND tbl_name NOT GLOB 'sqlite_*' AND tbl_name NOT GLOB '_torpor_*'
+    WHERE sql IS NOT NULL AND tbl_name NOT GLOB 'sqlite_*'
     ORDER BY tbl_name, type != 'table', name"""
 _INSTEAD: Final = {
     "query": "this statement writes, and query only reads. Use execute, which is available if "

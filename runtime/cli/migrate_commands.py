@@ -223,7 +223,15 @@ def _rehearsal(found: Answered) -> list[str]:
     )
     lines = [summary]
     if found["slowest_seconds"] >= 1:
-        lines.append(f"{found['slowest']} takes longest: {found['slowest_seconds']:.1f} s")
+        lines.append(
+            f"{found['slowest']} takes longest: about {found['slowest_seconds']:.0f} s, since it "
+            f"changes {found['slowest_bytes'] / 1e6:.0f} MB; its other writes wait meanwhile"
+        )
+    if found["slowest_seconds"] > found["timeout_seconds"] / 2:
+        lines.append(
+            f"warning: it fails after {found['timeout_seconds']:.0f} s, so raise "
+            "gateway.migration_timeout on all nodes first"
+        )
     if found["adopted"]:
         lines.append(
             f"{found['adopted']} had some of the migrations already, which do not run again"

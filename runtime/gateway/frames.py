@@ -371,11 +371,12 @@ class Unpinned:
 
 
 @frozen
-class Diverged:
-    """The replica of this database has missed a batch that another member has applied."""
+class ReplicaDamaged:
+    """The replica of this database has missed a batch, or a page of it is wrong."""
 
     worker: int
     incarnation: str
+    because: str
 
 
 @frozen
@@ -573,7 +574,7 @@ FromWorker = (
     | SealedAck
     | GateAck
     | Used
-    | Diverged
+    | ReplicaDamaged
     | LeaderSuspected
 )
 

@@ -154,7 +154,7 @@ def assemble(
         time.monotonic,
         lambda app: storage.limits.rates.get(app, 0),
     )
-    gate = SchemaGate(sets, router, queues, sandboxes)
+    gate = SchemaGate(sets, router, queues, sandboxes, config.migration_timeout_s)
     sql = Handlers(
         config, queues, router, sandboxes, sealed_reader, storage, exports, scheduler, past, gate
     )

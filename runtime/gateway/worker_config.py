@@ -76,6 +76,7 @@ class WorkerConfig:
     """In one transaction."""
     idempotency_ttl_s: float = 86400.0
     """The shortest time for which an idempotency key is kept."""
+    migration_timeout_s: float = 300.0
     transfer_timeout_s: float = 600.0
     """For an export or import."""
     transfers: int = 4
@@ -87,8 +88,10 @@ class WorkerConfig:
     """The directory for the files of imports; see :mod:`runtime.machine.uploads`."""
     rows: int = 100_000
     result_bytes: int = 32 << 20
-    change_bytes: int = 64 << 20
-    """Of the changed rows of one transaction."""
+    scratch: str = ""
+    """The directory for the temporary files of transactions."""
+    keep_free: int = 0
+    """The bytes that those must leave free on their disk."""
     session_bytes: int = 1 << 30
     """The memory of one sandbox."""
     database_bytes: int = 0
@@ -134,8 +137,8 @@ class WorkerConfig:
     @property
     def of_sessions(self) -> Limits:
         """The limits of every sandbox that runs SQL."""
-        sizes = self.result_bytes, self.change_bytes, self.session_bytes, self.database_bytes
-        return Limits(self.rows, *sizes, self.depth, self.parameters)
+        sizes = self.result_bytes, self.session_bytes, self.database_bytes
+        return Limits(self.rows, *sizes, self.depth, self.parameters, self.scratch, self.keep_free)
 
     @property
     def of_one_application(self) -> int:

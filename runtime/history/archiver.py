@@ -30,6 +30,7 @@ from runtime.history.segment import HISTORY_ID, Segment, Write
 from runtime.history.timeline import Step
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.reserve import DiskReserve
+from runtime.pages import outer
 from runtime.rqlited import boltdb, raft_log
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.running import Run
@@ -88,6 +89,8 @@ class Archiver:
         self.on_gap: Callable[[str], None] = lambda _: None
         self.on_archived: Callable[[str, Position], None] = lambda _, __: None
         """After it has archived writes of an awake database by itself."""
+        self.on_damage: Callable[[str, str], None] = lambda _, __: None
+        """Gets an incarnation whose snapshot is damaged, and how."""
 
     def history(self, history: str) -> History:
         """Raises ValueError for an id that could leave the directory (F82)."""
@@ -250,11 +253,15 @@ class Archiver:
     async def _checkpoint(self, files: ReplicaFiles, generation: int) -> None:
         if self._reserve.spare() < files.file_bytes:
             return  # the room is for writes
-        store = self.history(files.incarnation).checkpoint
+        store = partial(self.history(files.incarnation).checkpoint, verify=True)
         async with self.files_lock(files.incarnation):
-            self.announce(
-                files.incarnation, await self.long_thread(store, files, generation, self.cutoff())
-            )
+            try:
+                checkpoint = await self.long_thread(store, files, generation, self.cutoff())
+            except outer.Damaged as damage:  # every later restore would have the damage too
+                log.error("snapshot damaged", database=files.name, because=str(damage))
+                self.on_damage(files.incarnation, str(damage))
+            else:
+                self.announce(files.incarnation, checkpoint)
 
     def archive_all(self, internal: str, incarnation: str, generation: int) -> None:
         """Before a start that commits the whole log and deletes it, as that of an only member at a

@@ -8,25 +8,13 @@ from __future__ import annotations
 import json
 import struct
 import zlib
-from collections.abc import Iterable, Iterator
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from collections.abc import Iterator
+from typing import Any, Final, NamedTuple
 
 Value = int | float | str | bytes | None
 
 _QUERY, _EXECUTE, _NOOP, _EXECUTE_QUERY = 1, 2, 3, 6
 _DOUBLE: Final = struct.Struct("<d")
-_VOID_BYTES: Final = 400
-"""A batch that only declares another one void is shorter."""
-VOID: Final = '["void"]'
-"""Stands for the origins in such a batch; see :func:`runtime.gateway.sql.batch.void`."""
-
-
-class _Write(Protocol):
-    @property
-    def command(self) -> bytes: ...
-
-
-_W = TypeVar("_W", bound=_Write)
 
 
 class Request(NamedTuple):
@@ -58,39 +46,14 @@ def request(command: bytes) -> Request:
 
 def origins(command: bytes) -> list[dict[str, Any]]:
     """What the gateway has noted of the requests in a batch; see
-    :func:`runtime.gateway.sql.batch.fence`. Empty for a write that changes no row: a takeover, or a
-    batch that has only its fence."""
+    :class:`runtime.gateway.sql.batch.Batch`. Empty for a write that changes no row: a takeover, a
+    stage, or a batch that has only its fence."""
     statements = request(command).statements
-    sql, args = statement(statements[0]) if statements else ("", [])
-    match args:
-        case [int(), int(), str(text)] if len(statements) > 1:
+    match statement(statements[0])[1] if len(statements) > 1 else []:
+        case [str(text)]:
             return json.loads(text)
         case _:
-            return [{"sql": ["VACUUM"]}] if sql.endswith("; VACUUM") else []
-
-
-def effective(writes: Iterable[_W]) -> Iterator[_W]:
-    """These consecutive writes, without the batches that their writer has declared void."""
-    held = None
-    for write in writes:
-        if held is not None and not _voids(write.command, held.command):
-            yield held
-        held = write
-    if held is not None:
-        yield held
-
-
-def _voids(command: bytes, previous: bytes) -> bool:
-    fence = _fence(command) if len(command) < _VOID_BYTES else []
-    return fence[2:] == [VOID] and _fence(previous)[:2] == fence[:2]
-
-
-def _fence(command: bytes) -> list[Value]:
-    """The arguments of a write's first statement."""
-    try:
-        return next((statement(one)[1] for one in request(command).statements), list[Value]())
-    except ValueError:
-        return []
+            return []
 
 
 def statement(data: bytes) -> tuple[str, list[Value]]:

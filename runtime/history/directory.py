@@ -25,6 +25,8 @@ from runtime.history.errors import Damaged, Gap, HistoryError
 from runtime.history.segment import Pages, Segment, Write
 from runtime.history.timeline import Plan, Step, Timeline
 from runtime.machine.directories import ReplicaFiles, sync_directory
+from runtime.pages import outer
+from runtime.pages.format import empty_file
 from runtime.rqlited import boltdb
 from runtime.rqlited.snapshot_files import snapshot_end, snapshot_file
 
@@ -196,11 +198,12 @@ class History:
             sync_directory(self.path.parent)
         return new
 
-    def checkpoint(self, files: ReplicaFiles, generation: int, cutoff: int = 0) -> Segment | None:
+    def checkpoint(self, files: ReplicaFiles, generation: int, cutoff: int = 0, verify: bool = False) -> Segment | None:
         """Store the replica's newest snapshot. Returns None if no write is new since the last
         checkpoint, or if rqlited changes the snapshot meanwhile. It never reads the live file
         (P36). A base older than ``cutoff`` (Unix nanoseconds) gets no more children, so that
-        deleted rows leave with it."""
+        deleted rows leave with it. With ``verify``, it raises :class:`outer.Damaged` rather than
+        store a damaged snapshot."""
         if (source := snapshot_file(files)) is None:
             return None
         position = Position(generation, int(source.name.split("-")[1]))
@@ -219,9 +222,17 @@ class History:
                 raise FileNotFoundError(source)
             return found.st_ino, found.st_size, found.st_mtime_ns
 
+        before = None
         try:
             before = state()
+            if verify:
+                outer.verify(source)
             return self.store(source, position, latest, cutoff, lambda: state() == before)
+        except outer.Damaged:
+            with suppress(FileNotFoundError):
+                if state() == before:
+                    raise
+            return None
         except FileNotFoundError:
             return None
         except ValueError as error:
@@ -356,8 +367,8 @@ class History:
     def materialize(
         self, origin: Origin, path: Path, poll: Callable[[], None] = lambda: None
     ) -> None:
-        """Write the database at ``origin`` to ``path``, durably and atomically. Its header says WAL
-        mode, and it has Torpor's own tables. ``poll`` is called often, and may raise to cancel.
+        """Write the outer file at ``origin`` to ``path``, durably and atomically. Its header says WAL
+        mode. ``poll`` is called often, and may raise to cancel.
         Raises :class:`Gap`, :class:`Damaged` and :class:`ReplayFailed`."""
         plan = self.timeline().plan(origin)
         with tempfile.TemporaryDirectory(dir=path.parent, prefix=f".{path.name}.") as scratch:
@@ -368,16 +379,17 @@ class History:
                 with file.open("r+b") as into:  # an imported file may have a rollback journal
                     os.pwrite(into.fileno(), b"\2\2", 18)
             else:
-                replay.create_empty(file)
+                file.write_bytes(empty_file())
             replay.replay(file, self._commands(plan, poll))
             with file.open("rb") as written:
                 os.fsync(written.fileno())
             file.rename(path)
 
     def _commands(self, plan: Plan, poll: Callable[[], None]) -> Iterator[bytes]:
-        for write in commands.effective(one for step in plan.steps for one in self.writes(step)):
-            poll()
-            yield write.command
+        for step in plan.steps:
+            for write in self.writes(step):
+                poll()
+                yield write.command
 
     # Deleting.
 

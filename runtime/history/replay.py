@@ -1,10 +1,9 @@
 """Applies archived writes to a SQLite file, as rqlited did.
 
-The log holds rows (:mod:`runtime.gateway.sql.batch`), so the result does not depend on the time or
-on chance. A batch that failed in rqlited, because it was fenced or its key was taken, fails here
-too, and changes nothing. Definitions in it are a tenant's SQL, so it runs in a process that can
-reach only the file's directory: ``python -m runtime.history.replay FILE``. That reads commands from
-its standard input, each after its length, until one has the length 0.
+The log holds edits of pages (:mod:`runtime.gateway.sql.batch`), so the result does not depend on the
+time or on chance. A batch that was fenced in rqlited changes nothing here either. The work is done
+by a process that can reach only the file's directory: ``python -m runtime.history.replay FILE``.
+That reads commands from its standard input, each after its length, until one has the length 0.
 """
 
 from __future__ import annotations
@@ -49,7 +48,7 @@ def replay(file: Path, writes: Iterable[bytes]) -> None:
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.PIPE,
-        env=os.environ | {"TZ": "UTC", "SQLITE_TMPDIR": str(file.parent)},
+        env=os.environ | {"SQLITE_TMPDIR": str(file.parent)},
         start_new_session=True,  # Ctrl-C is the node's
     ) as process:
         assert process.stdin is not None
@@ -69,18 +68,8 @@ def replay(file: Path, writes: Iterable[bytes]) -> None:
         raise ReplayFailed(f"the writes of history could not be applied: {because}")
 
 
-def create_empty(file: Path) -> None:
-    """Write the database with which rqlited begins. Raises :class:`ReplayFailed`."""
-    try:
-        _connect(file).close()
-    except apsw.Error as error:
-        raise ReplayFailed(f"an empty database could not be written: {error}") from None
-
-
 def _connect(file: Path) -> Any:
     db: Any = apsw.Connection(str(file))
-    for setting in (apsw.SQLITE_DBCONFIG_DQS_DDL, apsw.SQLITE_DBCONFIG_DQS_DML):
-        db.config(setting, 1)
     for pragma in ("synchronous = OFF", "locking_mode = EXCLUSIVE", "journal_mode = WAL"):
         db.execute(f"PRAGMA {pragma}").fetchall()
     return db

@@ -129,7 +129,7 @@ def _has(entry: Entry, grep: str) -> bool:
 
 def _matches(history: History, step: Step, grep: str, limit: int) -> list[Entry]:
     found = deque[Entry](maxlen=limit)
-    for write in commands.effective(history.writes(step)):
+    for write in history.writes(step):
         if origins := commands.origins(write.command):
             position = Position(step.segment.generation, write.index)
             texts = tuple(dict.fromkeys(text for one in origins for text in _texts(one)))

@@ -161,6 +161,8 @@ class Directories:
         self.data_dir: Final = Path(data_dir).expanduser().absolute()
         self.histories: Final = self.data_dir / ".history"
         """Has a directory for each history; see :mod:`runtime.history.directory`."""
+        self.scratch: Final = self.data_dir / ".scratch"
+        """Stays empty. Transactions create their temporary files in it, without names."""
         self.moves = 0
         """How many replicas this object has set aside."""
 
@@ -179,6 +181,7 @@ class Directories:
                 self.data_dir.chmod(0o700)
             probe.write_bytes(b"torpor")
             probe.unlink()
+            self.scratch.mkdir(exist_ok=True)
         except OSError as error:
             raise DirectoryUnusable(
                 f"the data directory {self.data_dir} cannot be written "

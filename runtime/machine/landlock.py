@@ -39,6 +39,8 @@ _SCOPES: Final = 1 << 0 | 1 << 1  # abstract sockets, signals
 READ: Final = _READ_FILE | _READ_DIR
 RUN: Final = READ | _EXECUTE
 DEVICE: Final = _READ_FILE | _WRITE_FILE
+UNNAMED: Final = _READ_FILE | _WRITE_FILE
+"""On an empty directory, this allows only files without a name (``O_TMPFILE``)."""
 OWN: Final = READ | _WRITE_FILE | _REMOVE | _MAKE | _REFER | _TRUNCATE
 
 _libc: Final = ctypes.CDLL(None, use_errno=True)

@@ -3,9 +3,9 @@
 Without limits one application could fill all disks (F144). Writes are rejected before they enter
 Raft, because a limit in SQLite could fail a statement on some replicas only (P37).
 
-A full database accepts writes that free space, so that the application can recover by itself.
-Deletes can add rows too, through triggers and idempotency keys. They are accepted as long as the
-database does not grow by more than :data:`SLACK` (F151)."""
+A full database accepts writes that take no further pages, so that the application can recover by
+itself. Their idempotency keys take space too. Those are accepted as long as the database does not
+grow by more than :data:`SLACK` (F151)."""
 
 from __future__ import annotations
 
@@ -15,14 +15,12 @@ from typing import Final
 from attrs import define, field, frozen
 
 NOTHING: Final = 0
-TRIGGERED: Final = 1
-KEYED: Final = 2
-ANYTHING: Final = 3
-"""What a write may add to its database: nothing (DROP, VACUUM), what triggers write (DELETE), the
-row of an idempotency key too, or anything."""
+KEYED: Final = 1
+ANYTHING: Final = 2
+"""What a write may add to its database: nothing, the row of an idempotency key, or anything."""
 
 SLACK: Final = 16 << 20
-"""By so many bytes deletes may make a full database larger, but by at most an eighth of its
+"""By so many bytes keys may make a full database larger, but by at most an eighth of its
 limit."""
 
 AT_ITS_LIMIT: Final = "hold as much as database.max_size_per_app, or torpor app set, allows"
@@ -31,7 +29,7 @@ AT_ITS_LIMIT: Final = "hold as much as database.max_size_per_app, or torpor app 
 @frozen
 class Full:
     """The databases and applications at their limit, each with what its writes may still add:
-    :data:`NOTHING`, :data:`TRIGGERED` or :data:`KEYED`."""
+    :data:`NOTHING` or :data:`KEYED`."""
 
     databases: Mapping[str, int] = field(factory=dict[str, int])
     """By incarnation."""
@@ -64,6 +62,6 @@ class Quota:
         return {
             who: KEYED
             if size <= self._smallest[who] + min(SLACK, self.limit(who) // 8)
-            else TRIGGERED
+            else NOTHING
             for who, size in full.items()
         }

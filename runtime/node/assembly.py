@@ -92,6 +92,7 @@ from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import ConfinementStatus
 from runtime.rqlited.monitors.bounds import BoundsMonitor
 from runtime.rqlited.monitors.cpu_share import CpuShareMonitor
+from runtime.rqlited.monitors.damage import DamageMonitor
 from runtime.rqlited.monitors.deleted import DeletedFilesMonitor
 from runtime.rqlited.monitors.logs import LogMonitor
 from runtime.rqlited.monitors.program import ProgramMonitor
@@ -147,6 +148,7 @@ class Monitors:
     logs: LogMonitor
     bounds: BoundsMonitor
     deleted: DeletedFilesMonitor
+    damage: DamageMonitor
     sizes: SizeMonitor
     cpu_share: CpuShareMonitor
     program: ProgramMonitor
@@ -163,6 +165,7 @@ class Monitors:
                 self.logs,
                 self.bounds,
                 self.deleted,
+                self.damage,
                 self.sizes,
                 self.cpu_share,
                 self.program,
@@ -310,6 +313,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
             worker_config(settings),
             identity=str(certificate.file),
             authority=certificate.authority,
+            scratch=str(means.directories.scratch),
             uploads=str(data_dir / uploads.DIRECTORY),
             peer=means.identity.peer,
             token_keys=keys.token_keys,
@@ -354,6 +358,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
             stored,
         ),
         DeletedFilesMonitor(supervisor),
+        DamageMonitor(supervisor),
         SizeMonitor(
             supervisor,
             means.directories,
@@ -410,6 +415,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         limit=history_limit,
     )
     supervisor.archiver = histories.archiver
+    histories.archiver.on_damage = monitors.damage.report
     histories.archiver.on_archived = lambda incarnation, at: feed(Archived(0, incarnation, at))
     rehearsals = Rehearsals(
         engine.state,
@@ -476,7 +482,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     sets = SetStore(engine.state, gateway, network, monitor.live)
     rollouts = Rollouts(engine.state, sets, gateway, rehearsals, histories, operate, monitor.live)
     monitor.findings += [sets.problems, rollouts.problems]
-    migrations = Migrations(engine.state, sets, rehearsals)
+    migrations = Migrations(engine.state, sets, rehearsals, settings.gateway.migration_timeout)
     control = Control(
         engine,
         feed,
@@ -527,6 +533,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         bucket=bucket,
         operator=control.answered,
         decided=monitor.usage.decided,
+        damaged=monitors.damage.report,
         raft_host=config.host,
         transport=network,
         admitted=rotation.trusted,

@@ -71,8 +71,9 @@ class Executor:
     """``feed`` is :meth:`runtime.node.driver.Driver.feed`. ``processes`` is the nursery for rqlited
     tasks, which outlives the driver's. ``names`` returns a page of an application's databases
     (R35). ``give_up`` takes a replica that the engine has removed. ``operator`` gets the answers to
-    requests with negative numbers, and ``decided`` each decision. ``transport`` is None while this
-    node knows no other."""
+    requests with negative numbers, and ``decided`` each decision. ``damaged`` gets the incarnation
+    of a replica that a worker has found damaged, and how. ``transport`` is None while this node knows
+    no other."""
 
     def __init__(
         self,
@@ -90,6 +91,7 @@ class Executor:
         bucket: Bucket | None,
         operator: Callable[[effects.Answer], None],
         decided: Callable[[effects.Decision], None],
+        damaged: Callable[[str, str], None],
         raft_host: str = "127.0.0.1",
         transport: Transport | None = None,
         admitted: Callable[[tuple[bytes, ...]], tuple[bytes, ...]] = tuple,
@@ -108,6 +110,7 @@ class Executor:
         self._bucket = bucket
         self._operator = operator
         self._decided = decided
+        self._damaged = damaged
         self._raft_host = raft_host
         self._transport = transport
         self._admitted = admitted
@@ -230,11 +233,8 @@ class Executor:
                 self._report(inputs.Used(0, worker, incarnation, count, in_flight))
             case frames.LeaderSuspected(_, incarnation):
                 self._report(inputs.LeaderSuspected(0, incarnation))
-            case frames.Diverged(_, incarnation):
-                for run in self._supervisor.running():
-                    if run.spec.incarnation == incarnation:
-                        log.error("replica has missed a write", database=run.files.name)
-                        run.abort("crashed", "its replica has missed a write that others have")
+            case frames.ReplicaDamaged(_, incarnation, because):
+                self._damaged(incarnation, because)
 
     def _report(self, outcome: inputs.Input) -> None:
         log.debug("outcome", **_fields(outcome))

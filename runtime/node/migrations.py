@@ -20,7 +20,7 @@ from protocol.wire.records import Record
 from runtime import operations
 from runtime.gateway.sql import sets
 from runtime.gateway.sql.plans import Migration, Plan, Squash, Task
-from runtime.gateway.sql.sets import MIGRATION_S, SYSTEM_APP, MigrationSet
+from runtime.gateway.sql.sets import SYSTEM_APP, MigrationSet
 from runtime.migrations import changes, folders
 from runtime.migrations.store import Sets, SetStore
 from runtime.node.rehearsals import Rehearsals
@@ -40,9 +40,11 @@ _WAVES: Final = {
 
 
 class Migrations:
-    """Every public method raises :class:`~runtime.operations.Rejected`. ``state`` is only read."""
+    """Every public method raises :class:`~runtime.operations.Rejected`. ``state`` is only read.
+    ``timeout_s``: how long the migration of one database may take."""
 
-    def __init__(self, state: NodeState, store: SetStore, rehearsals: Rehearsals) -> None:
+    def __init__(self, state: NodeState, store: SetStore, rehearsals: Rehearsals, timeout_s: float) -> None:
+        self._timeout_s = timeout_s
         self._state, self._store, self._rehearsals = state, store, rehearsals
 
     async def check(self, given: operations.CheckMigrations) -> Rehearsal:
@@ -98,9 +100,9 @@ class Migrations:
         self, given: operations.OfSet, plan: Plan, folder: list[Migration]
     ) -> Rehearsal:
         order = [migration.name for migration in folder]
-        task = Task(plan, True, MIGRATION_S, order if order != plan.names else [])
+        task = Task(plan, True, self._timeout_s, order if order != plan.names else [])
         report = await self._rehearsals.run(self._databases(given), task)
-        slowest = max(report.databases, key=lambda one: one.seconds, default=None)
+        slowest = max(report.databases, key=lambda found: found.expected_seconds, default=None)
         failures = [DatabaseError(one.database, one.error) for one in report.failures]
         drift = [DatabaseError(one.database, "; ".join(one.drift)) for one in report.drifted]
         return Rehearsal(
@@ -114,7 +116,9 @@ class Migrations:
             drifted=len(drift),
             drift=drift[:LISTED],
             slowest=slowest.database if slowest else "",
-            slowest_seconds=slowest.seconds if slowest else 0.0,
+            slowest_seconds=slowest.expected_seconds if slowest else 0.0,
+            slowest_bytes=slowest.changed_bytes if slowest else 0,
+            timeout_seconds=self._timeout_s,
             seconds=report.seconds,
         )
 
@@ -127,7 +131,7 @@ class Migrations:
         one = sets.set_of(self._store.of_app.get(database.app, ()), database.name)
         if one is None or not one.plan.migrations:
             return
-        tasks = [Task(one.plan, True, MIGRATION_S)]
+        tasks = [Task(one.plan, True, self._timeout_s)]
         if one.plan.baseline and database.name not in one.plan.baselines:
             tasks.insert(0, Task(replace(one.plan, baseline=""), runs=False))
         for task in tasks:
@@ -150,7 +154,7 @@ class Migrations:
         plan = changed(one).plan
         number = next((each.number for each in plan.migrations if each.name == given.migration), 0)
         records = [each for each in self._databases(of_set) if each.creation.name == given.name]
-        report = await self._rehearsals.run(records, Task(plan, True, MIGRATION_S))
+        report = await self._rehearsals.run(records, Task(plan, True, self._timeout_s))
         for finding in report.databases:
             if finding.error:
                 raise Rejected(f"nothing was changed: {label}: {finding.error}", "migration-failed")

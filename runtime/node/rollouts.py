@@ -27,7 +27,7 @@ from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.schema_gate import ENDPOINT, Migrate, Migrated
 from runtime.gateway.sql.plans import Task
-from runtime.gateway.sql.sets import MIGRATION_S, MigrationSet
+from runtime.gateway.sql.sets import MigrationSet
 from runtime.history.service import Histories
 from runtime.migrations import changes
 from runtime.migrations.store import Sets, SetStore
@@ -198,7 +198,8 @@ class Rollouts:
         woken = self._state.records.get(record.incarnation, record).phase == "hibernating"
         body = msgspec.json.encode(Migrate(name, last))
         try:
-            response = await self._gateway.submit(app, ENDPOINT, body, MIGRATION_S)
+            timeout_s = self._gateway.config.migration_timeout_s
+            response = await self._gateway.submit(app, ENDPOINT, body, timeout_s)
         except ApiError as problem:
             raise Rejected(problem.detail, problem.type) from None
         result = msgspec.json.decode(response, type=Migrated)

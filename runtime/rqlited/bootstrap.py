@@ -20,15 +20,14 @@ import os
 import shutil
 import struct
 from collections.abc import Awaitable, Callable
-from contextlib import closing
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-import apsw
 import msgspec
 import trio
 
 from runtime.machine.directories import Directories, ReplicaFiles, make_durable
+from runtime.pages.format import empty_file
 from runtime.rqlited.preparation import StartSpec
 
 Materialize = Callable[[Path], Awaitable[None]]
@@ -75,7 +74,7 @@ def _clear(directories: Directories, files: ReplicaFiles, snapshot: Path) -> Non
 def _finish(directories: Directories, spec: StartSpec, database: Path, empty: bool) -> None:
     files, snapshot = directories.replica(spec.name, spec.incarnation), database.with_suffix("")
     if empty:
-        database.write_bytes(_empty_database())
+        database.write_bytes(empty_file())
     servers = [{"Suffrage": 0, "ID": one, "Address": address} for one, address in spec.voters]
     meta = {
         "Version": 1,
@@ -97,15 +96,6 @@ def _finish(directories: Directories, spec: StartSpec, database: Path, empty: bo
             os.close(descriptor)
     directories.create(spec.name, spec.incarnation, spec.node_id, spec.generation)
     make_durable(files)
-
-
-def _empty_database() -> bytes:
-    """An SQLite file of one page. Bytes 18 and 19 of its header select WAL mode."""
-    connection: Any = apsw.Connection(":memory:")
-    with closing(connection):
-        connection.execute("PRAGMA user_version = 0")
-        page: bytes = connection.serialize("main")
-    return page[:18] + b"\2\2" + page[20:]
 
 
 def _log(index: int) -> bytes:

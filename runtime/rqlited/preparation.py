@@ -57,9 +57,6 @@ and follows a leader that knows it. rqlited has no other way to wait like that."
 
 _INHERITED: Final = ("PATH", "HOME", "LANG")
 """rqlited gets only these variables of our environment, and so none of the node's secrets."""
-_ZONE: Final = {"TZ": "UTC0"}
-"""All replicas use one time zone, wherever their machines are. Otherwise a write that
-computes a local time would differ between replicas (F115)."""
 FOREIGN: Final = ("clean_snapshot", "wsnapshots")
 """Files of other majors: rqlited 9 leaves the first when it is stopped, from 9.2 on, and 10 keeps
 its snapshots in the second."""
@@ -271,11 +268,11 @@ def _duration(seconds: float) -> str:
 
 
 def environment(extra: Mapping[str, str], temporary: Path | None = None) -> dict[str, str]:
-    """The environment of an rqlited: a few inherited variables, its time zone, ``extra``
+    """The environment of an rqlited: a few inherited variables, ``extra``
     (GOMAXPROCS, GOMEMLIMIT), and the directory for its temporary files, which contain rows."""
     inherited = {name: os.environ[name] for name in _INHERITED if name in os.environ}
     where = {} if temporary is None else dict.fromkeys(("TMPDIR", "SQLITE_TMPDIR"), str(temporary))
-    return inherited | _ZONE | where | dict(extra)
+    return inherited | where | dict(extra)
 
 
 def address(host: str, port: int) -> str:

@@ -25,7 +25,6 @@ from runtime.rqlited.snapshot_files import require_full_snapshot
 Reads = Literal["all", "counter", "status"]
 
 _LINES: Final = 40
-_TRIGGERS: Final = "SELECT 1 FROM sqlite_schema WHERE type = 'trigger' LIMIT 1"
 
 
 class Archiver(Protocol):
@@ -172,19 +171,6 @@ class Run:
             return await self.http.statements_failed(within) == self.failed_statements
         except RqliteError:
             return False
-
-    async def has_triggers(self, within: float) -> bool:
-        """Whether the database has triggers, or does not answer."""
-        with trio.move_on_after(within):
-            async with self.probe_lock:
-                try:
-                    found = await self.http.query(_TRIGGERS, within, "none")
-                except RqliteError as error:
-                    self.own_requests += error.responded
-                    return True
-                self.own_requests += 1
-                return bool(found)
-        return True
 
     def _mark_snapshot_failed(self) -> None:
         try:

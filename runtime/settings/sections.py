@@ -267,6 +267,11 @@ class GatewaySettings:
         60.0,
         "A transaction that takes longer fails.",
     )
+    migration_timeout: float = setting(
+        duration(5.0, 86400.0),
+        300.0,
+        "The migration of a database fails if it takes longer, including its replication.",
+    )
     transfer_timeout: float = setting(
         duration(1.0, 86400.0),
         600.0,
@@ -309,17 +314,11 @@ class GatewaySettings:
         32 << 20,
         "The maximum size of a response. Cursors have no limit.",
     )
-    max_change: int = setting(
-        size(1 << 10, 512 << 20),
-        64 << 20,
-        "How many bytes of rows one transaction may change. They are one entry of Raft's log, and "
-        "rqlited may need 20 times as much memory for it (`rqlite.max_memory`).",
-    )
     max_session_memory: int = setting(
         size(64 << 20, 1 << 40),
         1 << 30,
-        "How much memory one statement or transaction may take: for the pages that it changes, for "
-        "sorting, and for temporary tables.",
+        "How much memory one statement or transaction may take. A write moves its changed pages and "
+        "its temporary data to the disk. A read sorts in memory.",
     )
     max_parameters: int = setting(
         integer(1, 32_766),
@@ -431,8 +430,7 @@ class RqliteSettings:
     max_memory: int = setting(
         size(256 << 20, 1 << 40),
         2 << 30,
-        "The memory limit of one rqlited, since a single statement can take gigabytes. A process "
-        "that exceeds it is killed and restarted.",
+        "The memory limit of one rqlited. A process that exceeds it is killed and restarted.",
     )
 
 

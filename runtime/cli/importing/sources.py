@@ -22,9 +22,12 @@ from attrs import frozen
 
 from runtime.cli.target import Failed
 from runtime.gateway.problems import ApiError
+from runtime.gateway.sandbox.export import export
 from runtime.gateway.sandbox.import_check import check_whole
 from runtime.gateway.sandbox.sqlite_file import HEADER, MAGIC, Database, connected, immutable
 from runtime.gateway.sql.lexer import quoted
+from runtime.pages import outer
+from runtime.pages.format import is_outer_file
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.rqlited.salvage import RAFT_LOG, SalvageFailed, replay, stopped
 
@@ -94,7 +97,8 @@ def _as_file(path: Path, place: Path, trust: Trust | None) -> Path:
     copy = place / "copy.sqlite"
     if path.is_dir():
         with stopped(path):
-            return _of_directory(path, place, trust)
+            file = _of_directory(path, place, trust)
+        return _plain(file, place)
     if trust is not None:
         raise Failed(f"--trust is for the data directory of an rqlite, and {path} is none")
     if not path.is_file():
@@ -108,7 +112,19 @@ def _as_file(path: Path, place: Path, trust: Trust | None) -> Path:
     if _head(path).startswith(_DUMP):
         _run_dump(path, copy)
         return copy
-    return _with_its_log(path, copy)
+    return _plain(_with_its_log(path, copy), place)
+
+
+def _plain(file: Path, place: Path) -> Path:
+    """The file itself, or the tenant's database if it is the file of one of Torpor's replicas."""
+    if not is_outer_file(_head(file)):
+        return file
+    try:
+        with outer.opened(file) as replica:
+            export(replica, into := place / "exported.sqlite")
+    except outer.Damaged as damage:
+        raise ApiError("invalid-file", f"it is the file of a damaged replica: {damage}") from None
+    return into
 
 
 def _with_its_log(path: Path, copy: Path) -> Path:

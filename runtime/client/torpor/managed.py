@@ -289,6 +289,8 @@ class Rehearsal:
     drift: tuple[DatabaseError, ...] = field(converter=_each(DatabaseError))
     slowest: str
     slowest_seconds: float
+    slowest_bytes: int
+    timeout_seconds: float
     seconds: float
 
 

@@ -82,7 +82,6 @@ from runtime.gateway.routing import divergence, schema_gate
 from runtime.gateway.routing.gates import Gates
 from runtime.gateway.routing.hops import HELLO
 from runtime.gateway.routing.sandboxes import Slots
-from runtime.gateway.sql.sets import MIGRATION_S
 from runtime.gateway.worker_config import WorkerConfig
 
 _PROBLEM: Final = "application/problem+json"
@@ -149,7 +148,7 @@ class Gateway:
         self._hrana = hrana.Http(runs, callers, self._at["POST", public_path("import")])
         self.sockets = Sockets(runs, callers, self._of_socket, Slots(config.of_one_application))
         run = runs.endpoint()
-        long = Bounds(MIGRATION_S, config.body_bytes)
+        long = Bounds(config.migration_timeout_s, config.body_bytes)
         migrate = Endpoint(schema_gate.ENDPOINT, ("POST",), "admin", sql.schema_gate.endpoint, long)
         self._by_path = {endpoint.path: endpoint for endpoint in (*endpoints, run, migrate)}
         self._internal = _router(

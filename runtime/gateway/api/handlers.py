@@ -33,11 +33,8 @@ from runtime.gateway.routing.sandboxes import EMPTY, Crashed, Sandboxes, Source,
 from runtime.gateway.routing.schema_gate import SchemaGate
 from runtime.gateway.routing.sealed import SealedReader
 from runtime.gateway.routing.storage import Storage
-from runtime.gateway.routing.write_lock import Rejected
 from runtime.gateway.sql import lexer
-from runtime.gateway.sql.batch import unmarked
 from runtime.gateway.sql.messages import (
-    STATE,
     Form,
     Outcome,
     Reply,
@@ -282,7 +279,7 @@ class Handlers:
     async def schema(self, call: Call) -> bytes:
         def render(rows: list[list[Any]]) -> bytes:
             tables = [
-                {"name": name, "columns": orjson.loads(columns), "sql": unmarked(sql)}
+                {"name": name, "columns": orjson.loads(columns), "sql": sql}
                 for name, sql, columns in rows
             ]
             return orjson.dumps({"tables": tables})
@@ -327,11 +324,7 @@ class Handlers:
             return orjson.dumps({"foreign_keys": bool(enabled)})
 
         async def work(call: Call, local: Local, permit: Permit) -> bytes:
-            sql = f"UPDATE {STATE} SET foreign_keys = ?"  # noqa: S608
-            try:
-                await local.writer.execute(call, permit, [[sql, int(bool(body.foreign_keys))]])
-            except Rejected as rejected:
-                raise rejected.problem() from None
+            await local.writer.set_foreign_keys(call, permit, bool(body.foreign_keys))
             return render(body.foreign_keys)
 
         if body.foreign_keys is None:

@@ -3,8 +3,7 @@
 - An export is one consistent state, streamed at its client's pace within ``transfer_timeout``
   (R37). It holds a permit until it ends (P30). A hibernating database is exported from a sealed
   replica, if that has the newest rows (P35).
-- The leader's node makes the file from its replica. rqlited's own backup would renumber the rows of
-  a table without a key.
+- The leader's node makes the file from its replica.
 """
 
 from __future__ import annotations
@@ -113,6 +112,10 @@ class Exports:
             self.reading.append(replica.gate.file)
             try:
                 file = await files.exported(replica.source.paths)
+            except ApiError as problem:
+                if problem.type != "storage-failed":
+                    raise
+                raise replica.damaged(problem.detail) from None
             finally:
                 self.reading.remove(replica.gate.file)
             await _send(file, sink)

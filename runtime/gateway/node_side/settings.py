@@ -35,6 +35,7 @@ def worker_config(settings: Settings) -> WorkerConfig:
         writes_create=settings.database.create == "write",
         query_timeout_s=gateway.query_timeout,
         transaction_timeout_s=gateway.transaction_timeout,
+        migration_timeout_s=gateway.migration_timeout,
         statements=gateway.max_statements,
         transfer_timeout_s=gateway.transfer_timeout,
         transfers=gateway.max_transfers,
@@ -48,7 +49,7 @@ def worker_config(settings: Settings) -> WorkerConfig:
         parameters=gateway.max_parameters,
         rows=gateway.max_rows,
         result_bytes=gateway.max_result,
-        change_bytes=gateway.max_change,
+        keep_free=2 * settings.node.disk_reserve,  # so that they never make the node short
         session_bytes=gateway.max_session_memory,
         # A little more, so that it is seen to be full, and deletes still have room.
         database_bytes=limit + min(SLACK, limit // 8) * 2,

@@ -1,8 +1,8 @@
 """Asks the other members how many batches they have, so that a leader can compare itself.
 
 rqlited treats a full disk as the result of a statement, and continues. A replica that has missed a
-batch in this way may be elected. Its reads would be stale, and its writes would be computed from
-stale rows and overwrite good ones on all members (:meth:`Replica.compare`).
+batch in this way may be elected. Its reads would be stale, and the other members would not apply
+the writes that it acknowledges (:meth:`Replica.compare`).
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import orjson
 from attrs import Factory, frozen
 
 from runtime.gateway.calls import Call, Caller
-from runtime.gateway.frames import Diverged, Gate, Hop
+from runtime.gateway.frames import Gate, Hop, ReplicaDamaged
 from runtime.gateway.log import Log
 from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing.forwarding import Forwarding, NotEntered
@@ -39,7 +39,7 @@ async def answer(
     position: Callable[[], Awaitable[list[int]]], request: PositionRequest, deadline: float
 ) -> bytes:
     """The epoch that this takeover has begun here, and the batches before it, as a JSON array.
-    ``position`` reads this replica's row of ``sqlite_torpor``. Raises :class:`Retry`."""
+    ``position`` reads this replica's row of ``state``. Raises :class:`Retry`."""
     while asyncio.get_running_loop().time() < deadline:
         epoch, batches, began, writer = await position()
         if not request.writer:
@@ -57,15 +57,15 @@ class DivergenceCheck:
     worker: int
     queues: Queues
     forwarding: Forwarding
-    send: Callable[[Diverged], None]
+    send: Callable[[ReplicaDamaged], None]
     log: Log
     _fetching: set[asyncio.Task[tuple[int, int] | None]] = Factory(
         set[asyncio.Task[tuple[int, int] | None]]
     )
 
-    def restart(self, gate: Gate) -> None:
-        """Have the node restart this rqlited, which then applies its log again."""
-        self.send(Diverged(self.worker, gate.incarnation))
+    def report(self, gate: Gate, because: str) -> None:
+        """Have the node repair this replica."""
+        self.send(ReplicaDamaged(self.worker, gate.incarnation, because[:200]))
 
     async def positions(
         self, gate: Gate, hops: tuple[Hop, ...], of: Call, writer: int

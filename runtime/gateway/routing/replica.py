@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import math
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -41,8 +40,6 @@ LEASE_S: Final = 0.02
 SLOW_S: Final = 0.1
 CATCH_UP_S: Final = 2.0
 """How long a follower may take to apply what its leader has committed."""
-RESTART_S: Final = 60.0
-"""Reads restart a diverged replica at most this often: its log may no longer have what it lacks."""
 _CHECK_S: Final = 15.0
 _POLL_S: Final = 0.002
 _ANSWER_BYTES: Final = 64 << 20
@@ -66,7 +63,6 @@ class Replica:
         self._suspicions = self._cleared = 0
         """While the first is greater, it has to be compared before it serves as the leader."""
         self._comparing = asyncio.Lock()
-        self._restarted = -math.inf
         self.source = Source.running(gate.file, gate.run)
         self.trusted = False
         """It has led, with its log applied, and nothing has suggested a change since."""
@@ -137,8 +133,6 @@ class Replica:
         """The row of :data:`batch.POSITION`, at a consistency level. Raises :class:`Retry`."""
         target = f"/db/query?level={level}&noparse"
         (result, *_), _ = await self.request(permit, target, _POSITION, deadline)
-        if "no such table" in result.get("error", ""):
-            return [0, 0, 0, 0]
         if not result.get("values"):
             raise Retry(ApiError("unavailable", f"rqlited: {result.get('error')}"))
         return result["values"][0]
@@ -178,7 +172,7 @@ class Replica:
 
         ``writer`` names a takeover, and ``own`` is its epoch and the batches before it. Without
         one, the present positions are compared. Raises :class:`Retry` if this replica lacks a
-        batch, and then has it restarted; or if it is suspect and no other member responds."""
+        batch, and then has it repaired; or if it is suspect and no other member responds."""
         suspicions, answered = self._suspicions, False
         suspected = self._cleared < suspicions
         hops = await self._peers.others(self.gate, call.deadline)
@@ -194,8 +188,7 @@ class Replica:
                 epoch, batches, *_ = await self.position(permit, "strong", call.deadline)
                 mine = epoch, batches
             if other[0] > mine[0] or other[1] > mine[1]:
-                self._peers.restart(self.gate)
-                raise Retry(ApiError("unavailable", "the leader's replica has missed a write"))
+                raise self.damaged("it has missed a write that other members have")
             answered = True
             if other == mine or own is None:
                 break
@@ -244,9 +237,17 @@ class Replica:
                 if clock() > until:
                     raise Retry(ApiError("unavailable", "this replica is behind its leader"))
                 await asyncio.sleep(_POLL_S)
-        if reply.status == "diverged":
-            if time.monotonic() > self._restarted + RESTART_S:
-                self._restarted = time.monotonic()
-                self._peers.restart(self.gate)
-            raise Retry(ApiError("unavailable", "this replica has missed a write"))
+        return self.unless_damaged(reply)
+
+    def unless_damaged(self, reply: Reply) -> Reply:
+        """Raises :meth:`damaged` if the sandbox has found that the replica is."""
+        if reply.status == "damaged":
+            errors = (outcome.error.detail for outcome in reply.outcomes if outcome.error)
+            raise self.damaged(next(errors, ""))
         return reply
+
+    def damaged(self, because: str) -> Retry:
+        """Have the node repair this replica, and return the exception that sends a call to another
+        member."""
+        self._peers.report(self.gate, because)
+        return Retry(ApiError("unavailable", f"this replica is damaged: {because}"))

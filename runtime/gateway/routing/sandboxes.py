@@ -19,6 +19,7 @@ from attrs import define
 
 from runtime.gateway.calls import Call
 from runtime.gateway.problems import ApiError, Retry
+from runtime.gateway.routing.stages import Stages
 from runtime.gateway.sandbox.child import Ended
 from runtime.gateway.sandbox.processes import Confined, Processes
 from runtime.gateway.sql.messages import Limits, Reply, Run, encode
@@ -148,9 +149,14 @@ class Sandbox:
     busy: bool = False
     """It has not answered, so nobody else can use it."""
 
-    async def run(self, source: Source, run: Run, deadline: float) -> Reply:
-        """Its reply, shortly after this loop time at the latest. Raises :class:`Crashed`, and
-        :class:`Retry` if the files cannot be opened."""
+    async def run(
+        self, source: Source, run: Run, deadline: float, stages: Stages | None = None
+    ) -> Reply:
+        """Its reply, shortly after this loop time at the latest. The holder of the write lock gives
+        ``stages``, which gets those of the reply's change set.
+
+        Raises :class:`Crashed`, :class:`Retry` if the files cannot be opened, and what
+        :meth:`Stages.add` raises."""
         loop, channel = asyncio.get_running_loop(), self.process.channel
         self.busy = True
         self.sources.add(source)
@@ -158,12 +164,19 @@ class Sandbox:
             channel.send(encode(run))
             while True:
                 answer = await channel.answer(self.limit, deadline + _GRACE_S - loop.time())
-                if (reply := _decode(answer)).status != "files":
+                reply = _decode(answer)
+                if reply.status == "files":
+                    # A disk that hangs must not stop the worker.
+                    async with asyncio.timeout_at(deadline):
+                        await loop.run_in_executor(None, self._give, source)
+                elif reply.status != "stage":
                     self.busy = False
                     return reply
-                # A disk that hangs must not stop the worker.
-                async with asyncio.timeout_at(deadline):
-                    await loop.run_in_executor(None, self._give, source)
+                elif stages is not None:
+                    async with asyncio.timeout_at(deadline):
+                        await stages.add(reply.stage)
+                else:
+                    raise Ended
         except (Ended, msgspec.MsgspecError, TimeoutError):
             raise Crashed(late=loop.time() >= deadline) from None
         except OSError as error:
@@ -190,7 +203,8 @@ class Sandboxes:
 
     def __init__(self, limits: Limits) -> None:
         self._processes = Processes(_PROCESS, (msgspec.json.encode(limits).decode(),), IDLE)
-        self._limit = 4 * limits.result_bytes + 2 * limits.change_bytes + (16 << 20)
+        self.limits = limits
+        self._limit = 4 * limits.result_bytes + (16 << 20)
         self._requests, self._sessions = Slots(REQUESTS), Slots(SESSIONS)
         self._running: dict[Sandbox, tuple[Source, float]] = {}
         """Those with a request: its source, and when it began."""
@@ -200,15 +214,17 @@ class Sandboxes:
         """Start the process that forks them, so that the first request does not wait for it."""
         await self._processes.prepare()
 
-    async def run(self, tenant: _Tenant, source: Source, run: Run, deadline: float) -> Reply:
-        """Run requests without a session. If this is cancelled, their process is killed. Raises
-        :class:`Crashed`, :class:`Retry` and :class:`ApiError`."""
+    async def run(
+        self, tenant: _Tenant, source: Source, run: Run, deadline: float, stages: Stages | None = None
+    ) -> Reply:
+        """Run requests without a session, as :meth:`Sandbox.run` does. If this is cancelled, their
+        process is killed. Raises :class:`Crashed`, :class:`Retry` and :class:`ApiError`."""
         for last in (False, True):
             await self._requests.take(tenant, deadline)
             sandbox = await self._start(self._requests, tenant)
             self._running[sandbox] = source, time.monotonic()
             try:
-                return await sandbox.run(source, run, deadline)
+                return await sandbox.run(source, run, deadline, stages)
             except Crashed as crashed:  # something else may have killed it
                 if last or crashed.late or len(run.requests) > 1:
                     raise

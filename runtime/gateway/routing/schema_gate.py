@@ -31,7 +31,7 @@ from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.sandboxes import Crashed, Sandboxes, seconds_until
 from runtime.gateway.sql import sets
 from runtime.gateway.sql.messages import BEHIND, Request, Run, Statement
-from runtime.gateway.sql.sets import MIGRATION_S, MigrationSet
+from runtime.gateway.sql.sets import MigrationSet
 from runtime.operations import LOCAL, OPERATIONS
 
 ENDPOINT: Final = "migrate"
@@ -95,9 +95,12 @@ class KnownSets:
 
 
 class SchemaGate:
+    """``timeout_s``: how long the migration of one database may take."""
+
     def __init__(
-        self, known: KnownSets, router: Router, queues: Queues, sandboxes: Sandboxes
+        self, known: KnownSets, router: Router, queues: Queues, sandboxes: Sandboxes, timeout_s: float
     ) -> None:
+        self._timeout_s = timeout_s
         self._known, self._router, self._queues, self._sandboxes = known, router, queues, sandboxes
         self._running: dict[tuple[str, str, int, str], asyncio.Task[Migrated]] = {}
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
@@ -156,8 +159,8 @@ class SchemaGate:
         """It needs no more rights of its client than a read: the set's owner has ordered it."""
         loop = asyncio.get_running_loop()
         caller = Caller(call.app, incarnation=call.caller.incarnation)
-        body, deadline = msgspec.json.encode(Migrate(name, number)), loop.time() + MIGRATION_S
-        own = Call(caller, call.request_id, ENDPOINT, body, MIGRATION_S, deadline)
+        body, deadline = msgspec.json.encode(Migrate(name, number)), loop.time() + self._timeout_s
+        own = Call(caller, call.request_id, ENDPOINT, body, self._timeout_s, deadline)
         result = msgspec.json.decode(await self.endpoint(own), type=Migrated)
         if result.error:
             failure = orjson.dumps({"app": call.app, "name": name, "error": result.error})

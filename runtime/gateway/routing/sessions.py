@@ -29,11 +29,11 @@ from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.sandboxes import Crashed, Sandbox, Source, seconds_until
 from runtime.gateway.routing.siblings import Siblings
-from runtime.gateway.routing.storage import growth_of
 from runtime.gateway.routing.write_lock import Services, origin
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.messages import Failure, Outcome, Position, Reply, Request, Run
 from runtime.gateway.worker_config import WorkerConfig
+from runtime.machine.quota import NOTHING
 
 HOLDING_S: Final = 5.0
 IDLE_S: Final = 30.0
@@ -224,8 +224,7 @@ class Sessions:
         rest, key = request.statements, request.key
         if any(one.verb in lexer.WRITES for one in rest):
             await writer.yield_to_healthy(call.deadline)
-            growth = growth_of(rest, keyed=False)
-            outcome.error = self._services.storage.failure(gate.app, gate.incarnation, growth)
+            outcome.error = self._services.storage.failure(gate.app, gate.incarnation, NOTHING)
         while outcome.error is None:
             part = msgspec.structs.replace(request, statements=rest, key=key)
             part.schema = call.schema, call.schema_digest
@@ -251,7 +250,7 @@ class Sessions:
                 if reply.status == "done" and not rolled_back:
                     whole = not rest or outcome.error is not None
                     result = outcome if whole else Outcome(error=_INTERRUPTED)
-                    keys = writer.key(request.key, "", result) if request.key else []
+                    keys = [writer.key(request.key, "", result)] if request.key else []
                     # The statement that commits has succeeded only when its batch has.
                     last = [outcome.results.pop()] if done and outcome.error is None else []
                     await writer.commit(call, session.permit, reply.changes, keys, session.origins)
@@ -271,13 +270,14 @@ class Sessions:
                 raise Retry(ApiError("unavailable", "its replica has restarted"))
             request.seconds = seconds_until(call.deadline)
             message = Run(replica.source.name, [request], lock, batches, mode)
-            return sandbox.run(replica.source, message, call.deadline)
+            stages = None if session.locked_at is None else session.local.writer.stages
+            return sandbox.run(replica.source, message, call.deadline, stages)
 
         last = session.last
         if session.locked_at is not None and (last is None or last.status == "lock"):
             reply = await session.local.writer.run(call, permit, run)
         elif last is not None and last.pinned and (last.in_transaction or not request.statements):
-            reply = await run(None)
+            reply = replica.unless_damaged(await run(None))
         else:
             # A session may write later, so it has to be on the leader.
             least = "weak" if consistency == "none" else consistency
@@ -285,7 +285,7 @@ class Sessions:
             reply = await replica.caught_up(permit, call.deadline, lambda: run(None, batches))
         if len(reply.outcomes) != 1:
             raise Crashed(late=False)
-        session.last = msgspec.structs.replace(reply, outcomes=[], changes=[])
+        session.last = msgspec.structs.replace(reply, outcomes=[], changes=None)
         return reply
 
     async def resume(

@@ -6,27 +6,18 @@ diverge (P37). The node measures sizes and sends its workers what is full, so th
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Final
 
 from attrs import define, field
 
 from runtime.gateway.calls import Call
 from runtime.gateway.problems import ApiError
-from runtime.gateway.sql import lexer
-from runtime.gateway.sql.messages import Failure, Statement
-from runtime.machine.quota import ANYTHING, AT_ITS_LIMIT, KEYED, NOTHING, TRIGGERED, AppLimits, Full
+from runtime.gateway.sql.messages import ChangeSet, Failure
+from runtime.machine.quota import ANYTHING, AT_ITS_LIMIT, KEYED, NOTHING, AppLimits, Full
 
-_GROWTH: Final = {
-    "delete": TRIGGERED,
-    "drop": NOTHING,
-    "vacuum": NOTHING,
-    "begin immediate": NOTHING,
-}
 _WHAT_TO_DO: Final = {
-    KEYED: "delete rows or drop tables, and then write again",
-    TRIGGERED: "it has grown by deletes with an Idempotency-Key: delete rows without one",
-    NOTHING: "it has grown by what its triggers write when rows are deleted: drop them first",
+    ANYTHING: "delete rows or drop tables, and then write again",
+    KEYED: "it has grown by idempotency keys, so a write with one must free at least a page",
 }
 
 
@@ -73,15 +64,17 @@ class Storage:
     def _over_quota(self, app: str, incarnation: str, growth: int) -> Failure | None:
         of_database = self.full.databases.get(incarnation, ANYTHING)
         of_application = self.full.applications.get(app, ANYTHING)
-        if growth > (allowed := min(of_database, of_application)):
+        if growth > min(of_database, of_application):
             cause = "the database holds as much as database.max_size allows"
             if of_database == ANYTHING:
                 cause = f"the databases of this application {AT_ITS_LIMIT} (VACUUM may help)"
-            return Failure("quota-reached", f"{cause}: {_WHAT_TO_DO[allowed]}")
+            return Failure("quota-reached", f"{cause}: {_WHAT_TO_DO[growth]}")
         return None
 
 
-def growth_of(statements: Iterable[Statement], *, keyed: bool) -> int:
-    """What these statements may add to their database. ``keyed``: with an idempotency key."""
-    each = (_GROWTH.get(one.verb, ANYTHING) for one in statements if one.verb in lexer.WRITES)
-    return max(max(each, default=NOTHING), KEYED if keyed else NOTHING)
+def growth_of(changes: ChangeSet | None, *, keyed: bool) -> int:
+    """What a batch adds to its database. ``keyed``: it stores a new idempotency key."""
+    pages = 0 if changes is None else changes.growth
+    if pages > 0:
+        return ANYTHING
+    return KEYED if keyed and not pages else NOTHING

@@ -5,6 +5,7 @@ with :meth:`Writer.acquire`; other writes queue for it in :meth:`Writer.submit`.
 
 - Writes run under the lock, on a replica that has exactly this writer's fencing token and batch
   count. Queued writes run in sequence, and their changes go to rqlited as one batch.
+  The stages of a large change set go before it, while readers see the old contents.
 - No client gets a response before that batch commits. An empty batch is sent too, since an error or
   "no row" is true only if this writer was still the newest.
 - A writer begins with a takeover, which raises the token. A batch with a lower one has no effect.
@@ -24,12 +25,12 @@ import zlib
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import msgspec
 import orjson
 from attrs import define, frozen
-from msgspec import Raw
 
 from runtime.gateway.calls import Call
 from runtime.gateway.problems import ApiError, Retry
@@ -37,10 +38,12 @@ from runtime.gateway.routing.divergence import DivergenceCheck
 from runtime.gateway.routing.gates import Gates, Permit
 from runtime.gateway.routing.replica import Replica, not_leading
 from runtime.gateway.routing.sandboxes import Crashed, Sandboxes, seconds_until
+from runtime.gateway.routing.stages import Stages
 from runtime.gateway.routing.storage import Storage, growth_of
 from runtime.gateway.sql import batch
-from runtime.gateway.sql.batch import Sql
+from runtime.gateway.sql.batch import Batch, Key, Sql
 from runtime.gateway.sql.messages import (
+    ChangeSet,
     Failure,
     Outcome,
     Position,
@@ -51,8 +54,9 @@ from runtime.gateway.sql.messages import (
     Statement,
     encode,
 )
-from runtime.gateway.sql.responses import is_local, results_of
+from runtime.gateway.sql.responses import results_of
 from runtime.gateway.upstream.connection import Attempt, Broken, NotSent, TooLarge
+from runtime.machine.quota import NOTHING
 
 FINAL: Final = ("sql-error", "sql-refused", "transaction-gone")
 """Failures that use up an idempotency key. After any other one the request may be tried again."""
@@ -72,8 +76,8 @@ _GROUP_S: Final = 2.0
 """If a sandbox has not answered for several requests by then, each is run alone."""
 _COMMIT_S: Final = 10.0
 """rqlited gets at least this long for a batch, even if its clients have left by then."""
-_IN_A_THREAD: Final = 1 << 18
-"""The SQL for a change set of more bytes is written while the worker serves others."""
+_APPLY_STAGE_S: Final = 0.05
+"""It gets this much longer for each stage that the batch applies."""
 _ORIGIN_CHARACTERS: Final = 200
 _ORIGIN_STATEMENTS: Final = 32
 _OPTIONS: Final = "noparse&retries=0"
@@ -81,21 +85,11 @@ _OPTIONS: Final = "noparse&retries=0"
 _decode: Final = msgspec.msgpack.Decoder(Outcome).decode
 
 
-class Rejected(Exception):
-    """Statement ``index`` of a batch has failed on every member, and nothing has happened."""
+class _OverQuota(Exception):
+    """A change set would make a full database larger, and nothing has happened."""
 
-    def __init__(self, index: int, error: str) -> None:
-        self.index, self.error = index, error
-
-    def problem(self) -> ApiError:
-        cause = self.error
-        if batch.DIFFERS in cause:
-            cause = (
-                "for one of the rows they compute another value of an index or a generated column. "
-                "Keep that value in an ordinary column, or change the expression"
-            )
-        detail = f"the replicas, whose SQLite is 3.45, cannot store this: {cause}"
-        return ApiError("sql-refused", detail)
+    def __init__(self, failure: Failure) -> None:
+        self.failure = failure
 
 
 class Fenced(Retry):
@@ -144,7 +138,7 @@ def stored(found: tuple[str, bytes], digest: str) -> Outcome:
     try:
         packed = found[1].startswith(_DEFLATED)
         outcome = _decode(zlib.decompress(found[1]) if packed else found[1])
-    except (msgspec.MsgspecError, zlib.error):  # an imported file may have any
+    except (msgspec.MsgspecError, zlib.error):
         outcome = Outcome()
     outcome.repeated = True
     return outcome
@@ -158,6 +152,8 @@ class Writer:
         self._position: Position | None = None
         """None: it has to take over first."""
         self._lock = asyncio.Lock()
+        self.stages = Stages(services.sandboxes.limits, services.storage)
+        """Where the holder of the lock keeps the stages of its change set."""
         self._queue = deque[_Write]()
         self._draining: asyncio.Task[None] | None = None
         self._waiting: set[asyncio.Timeout] = set()
@@ -190,6 +186,7 @@ class Writer:
             self._waiting.discard(waiting)
 
     def release(self) -> None:
+        self.stages.clear()
         self._lock.release()
 
     async def run(
@@ -280,20 +277,20 @@ class Writer:
                 group[len(reply.outcomes) - 1].alone = True
         except Fenced:
             pass
-        except (Crashed, Rejected) as error:
+        except (Crashed, _OverQuota) as error:
             for write in group:
                 write.alone = True
-            if len(group) == 1:
-                call = group[0].call
-                _answer(
-                    group[0], error.problem(call) if isinstance(error, Crashed) else error.problem()
-                )
+            if len(group) == 1 and isinstance(error, Crashed):
+                _answer(group[0], error.problem(group[0].call))
+            elif len(group) == 1 and isinstance(error, _OverQuota):
+                _answer(group[0], Outcome(error=error.failure))
         except Exception as error:  # noqa: BLE001 (each caller raises it)
             doubtful = isinstance(error, ApiError) and error.may_have_committed
             for write in group:
                 if write.sent or not doubtful:
                     _answer(write, error)
         self._group = []
+        self.stages.clear()
         for write in reversed(group):
             if not write.answer.done():
                 write.sent = False
@@ -306,25 +303,23 @@ class Writer:
             request = write.request
             request.seconds = seconds_until(write.call.deadline)
             if request.statements:
-                growth = growth_of(
-                    request.statements, keyed=bool(request.key and not request.serial)
-                )
-                request.rejected = storage.failure(gate.app, gate.incarnation, growth)
+                request.rejected = storage.failure(gate.app, gate.incarnation, NOTHING)
         deadline = group[0].call.deadline
         if len(group) > 1:
             deadline = min(deadline, asyncio.get_running_loop().time() + _GROUP_S)
         run = Run(source.name, [write.request for write in group], position)
         # It counts as a database of its own, so that slow reads cannot keep it waiting.
         tenant = (gate.app, f"{gate.name} writer")
-        reply = await self._services.sandboxes.run(tenant, source, run, deadline)
+        reply = await self._services.sandboxes.run(tenant, source, run, deadline, self.stages)
         if not 0 < len(reply.outcomes) <= len(group):
             raise Crashed(late=False)
         return reply
 
     async def _commit_group(self, group: list[_Write], permit: Permit, reply: Reply) -> None:
         ran = list(zip(group, reply.outcomes, strict=False))
-        keys: list[Sql] = []
+        keys: list[Key] = []
         origins: list[object] = []
+        keyed = False
         for write, outcome in ran:
             request, error = write.request, outcome.error
             used_up = error is None or error.type in FINAL
@@ -336,15 +331,19 @@ class Writer:
             ):
                 origins.append(origin(write.call, request.statements))
                 if request.key and (used_up or partial):
-                    keys += self.key(request.key, write.digest, outcome)
+                    keys.append(self.key(request.key, write.digest, outcome))
+                    keyed = keyed or bool(request.statements and not request.serial)
         if origins:  # otherwise all were stored already, or rejected before they ran
-            statements, vacuums = await _statements(reply.changes)
+            self._check_quota(reply.changes, keyed=keyed)
+            last = max((write.call for write, _ in ran), key=lambda call: call.deadline)
+            await self._stage(last, permit, reply.changes)
             if any(write.answer.done() for write, _ in ran):
-                return  # a client's timeout has promised that its write did not happen
+                # A client's timeout has promised that its write did not happen.
+                await self._unstage(permit, reply.changes)
+                return
             for write, _ in ran:
                 write.sent = True
-            deadline = max(write.call.deadline for write, _ in ran)
-            await self._send(permit, [*statements, *keys], origins, deadline, vacuums=vacuums)
+            await self._send(permit, Batch(origins, reply.changes, keys), last.deadline)
         for write, outcome in ran:
             _answer(
                 write, outcome if outcome.stored is None else stored(outcome.stored, write.digest)
@@ -352,81 +351,95 @@ class Writer:
 
     # Batches.
 
-    def key(self, key: str, digest: str, outcome: Outcome) -> list[Sql]:
-        """The statements that store an idempotency key with this outcome."""
+    def key(self, key: str, digest: str, outcome: Outcome) -> Key:
+        """An idempotency key with this outcome, for a batch."""
         if sum(len(result.rows) for result in outcome.results) > STORED_BYTES:
             counts = [Result(result.counts) for result in outcome.results]
             outcome = msgspec.structs.replace(outcome, results=counts)
         encoded = encode(outcome)
         if len(encoded) > _DEFLATE_BYTES:  # the results of a batch are much alike
             encoded = zlib.compress(encoded, 1)
-        return batch.store_key(key, digest, encoded, int(time.time()), self._services.key_ttl_s)
+        now = int(time.time())
+        return Key(key, digest, encoded, now, now - self._services.key_ttl_s)
 
     async def commit(
         self,
         call: Call,
         permit: Permit,
-        changes: list[Raw],
-        more: list[Sql],
+        changes: ChangeSet | None,
+        keys: Sequence[Key],
         origins: Sequence[object],
     ) -> None:
         """With the lock, after :meth:`run`: replicate a change set. Raises :class:`Retry` if
-        nothing has happened, and :class:`ApiError`."""
+        nothing has happened, :class:`Crashed` and :class:`ApiError`."""
         try:
-            statements, vacuums = await _statements(changes)
-            await self._send(permit, [*statements, *more], origins, call.deadline, vacuums=vacuums)
-        except Rejected as rejected:
-            raise rejected.problem() from None
+            self._check_quota(changes, keyed=False)
+        except _OverQuota as error:
+            raise ApiError(error.failure.type, error.failure.detail) from None
+        await self._stage(call, permit, changes)
+        await self._send(permit, Batch(origins, changes, keys), call.deadline)
 
-    async def execute(self, call: Call, permit: Permit, statements: Sequence[Sql]) -> None:
-        """Have rqlited itself run statements of ours, as one batch under the write lock. Raises
-        :class:`Rejected`, :class:`Retry` and :class:`ApiError`."""
+    async def set_foreign_keys(self, call: Call, permit: Permit, enabled: bool) -> None:
+        """Change the database's setting. Raises :class:`Retry` and :class:`ApiError`."""
         await self.acquire(call.deadline)
         try:
             await self._ready(call, permit)
             about = {"request": call.request_id, "key": call.key_id, "endpoint": call.endpoint}
-            await self._send(permit, statements, [about], call.deadline)
+            await self._send(permit, Batch([about], foreign_keys=enabled), call.deadline)
         finally:
             self.release()
 
-    async def _send(
-        self,
-        permit: Permit,
-        statements: Sequence[Sql],
-        origins: Sequence[object],
-        deadline: float,
-        *,
-        vacuums: bool = False,
-    ) -> None:
-        at = self._position
-        assert at is not None
+    def _check_quota(self, changes: ChangeSet | None, *, keyed: bool) -> None:
+        gate, growth = self._replica.gate, growth_of(changes, keyed=keyed)
+        if growth and (failure := self._services.storage.failure(gate.app, gate.incarnation, growth)):
+            raise _OverQuota(failure)
+
+    async def _stage(self, call: Call, permit: Permit, changes: ChangeSet | None) -> None:
+        """Send the stages of a change set. They commit nothing, whatever their outcome is."""
+        count, gate = changes.stages if changes else 0, self._replica.gate
+        if count > len(self.stages):
+            raise Crashed(late=False)
         try:
-            await self._apply(permit, [batch.fence(at, origins), *statements], deadline)
-        except Rejected:
-            with suppress(Fenced, Retry, Rejected, ApiError):  # the rejection is certain anyway
-                await self._apply(permit, [batch.void(at)], deadline)
+            for number in range(count):
+                if seconds_until(call.deadline) <= 0:
+                    raise ApiError("query-timeout", call.too_late)
+                self._services.storage.check(gate.app, gate.incarnation, NOTHING)
+                edits = await self.stages.read(len(self.stages) - count + number)
+                write = partial(batch.stage, number=number, edits=edits)
+                await self._apply(permit, write, call.deadline)
+        except ApiError as problem:
+            if problem.may_have_committed:
+                raise Retry(ApiError("unavailable", "a stage of the write was lost")) from None
+            await self._unstage(permit, changes)
             raise
-        if vacuums:
-            try:
-                vacuum = batch.vacuum(Position(at.epoch, at.batches + 1))
-                await self._apply(permit, [vacuum], deadline, "")
-            except (Retry, Rejected):  # the batch before it must not be run again
-                self._position = None
-                detail = "the changes are committed, but VACUUM has failed: try it again"
-                raise ApiError("may-have-committed", detail, True) from None
+
+    async def _unstage(self, permit: Permit, changes: ChangeSet | None) -> None:
+        """Free the space of stages that will not be applied. The next takeover does that too."""
+        if changes is not None and changes.stages:
+            with suppress(Retry, ApiError):
+                await self._apply(permit, partial(batch.stage, number=0, edits=None), 0.0)
+
+    async def _send(self, permit: Permit, what: Batch, deadline: float) -> None:
+        stages = what.changes.stages if what.changes else 0
+        applied = asyncio.get_running_loop().time() + _COMMIT_S + stages * _APPLY_STAGE_S
+        await self._apply(permit, what.statements, max(deadline, applied))
 
     async def _apply(
-        self, permit: Permit, statements: object, deadline: float, mode: str = "&transaction"
+        self, permit: Permit, write: Callable[[Position], list[Sql]], deadline: float
     ) -> None:
+        """Send the batch that ``write`` gives for this writer's position."""
         position, self._position = self._position, None
         if position is None:
             raise Fenced
+        try:
+            body = orjson.dumps(write(position))
+        except batch.Invalid:
+            raise Crashed(late=False) from None
         now = asyncio.get_running_loop().time()
         deadline = max(deadline, now + _COMMIT_S)
-        target = f"/db/execute?{_OPTIONS}{mode}&timeout={round(deadline - now)}s"
+        target = f"/db/execute?{_OPTIONS}&transaction&timeout={round(deadline - now)}s"
         attempt = Attempt()
         try:
-            body = orjson.dumps(statements)
             response = await self._replica.post(permit, target, body, deadline, attempt)
             results = results_of(response, write=True)
         except (NotSent, Broken, TooLarge, TimeoutError, ApiError) as error:
@@ -440,15 +453,13 @@ class Writer:
             if not happened:
                 raise Retry(ApiError("unavailable", detail)) from None
             return
-        error = str(results[-1].get("error", ""))
-        if error == batch.FENCED:
-            raise Fenced
-        if is_local(error):
+        if error := results[-1].get("error"):
+            # No statement of a batch fails on an intact replica, so the others may have applied it.
             self._replica.suspect()
-            raise ApiError("storage-failed", error, may_have_committed=True)
-        self._position = Position(position.epoch, position.batches + (not error))
-        if error:
-            raise Rejected(len(results) - 2, error)
+            raise ApiError("storage-failed", str(error), may_have_committed=True)
+        if not batch.is_accepted(results):
+            raise Fenced
+        self._position = Position(position.epoch, position.batches + 1)
 
     async def _resolve(self, permit: Permit, position: Position, deadline: float) -> bool | None:
         """Whether the batch after this position has committed. If not, it never will. None:
@@ -547,12 +558,3 @@ def _answer(write: _Write, answer: Outcome | Exception) -> None:
         write.answer.set_exception(answer)
     else:
         write.answer.set_result(answer)
-
-
-async def _statements(changes: list[Raw]) -> tuple[list[Sql], bool]:
-    try:
-        if sum(map(len, changes)) > _IN_A_THREAD:
-            return await asyncio.to_thread(batch.statements, changes)
-        return batch.statements(changes)
-    except batch.Invalid as invalid:
-        raise Rejected(0, str(invalid)) from None

@@ -11,11 +11,10 @@ from typing import BinaryIO, Final
 from runtime.gateway.file_stat import FileStat
 from runtime.gateway.problems import ApiError
 from runtime.gateway.sandbox.child import Child, Ended
-from runtime.gateway.sandbox.framing import READY
 from runtime.machine.directories import TEMPORARY
 
 _IMPORT: Final = "runtime.gateway.sandbox.import_build"
-_EXPORT: Final = "runtime.gateway.session.export"
+_EXPORT: Final = "runtime.gateway.sandbox.export"
 _ROOM: Final = 3
 """An export writes two copies, and must not fill the disk with them (F146)."""
 _DETAIL: Final = 65536
@@ -45,7 +44,8 @@ async def build(place: Path, max_bytes: int, *, foreign_keys: bool) -> None:
 
 async def exported(paths: Sequence[str]) -> BinaryIO:
     """An open file without a name that has the newest state of a database. ``paths``: its file and,
-    if rqlited has it open, its log and the log's index. Raises :class:`ApiError`."""
+    if rqlited has it open, its log and the log's index. Raises :class:`ApiError`, whose type is
+    ``storage-failed`` if the replica is damaged."""
     database = Path(paths[0])
     temporary = database.parents[1] / TEMPORARY
     try:
@@ -57,9 +57,11 @@ async def exported(paths: Sequence[str]) -> BinaryIO:
             into = Path(place) / "export"
             child = await Child.start(_EXPORT, str(into), *paths)
             try:
-                await child.channel.answer(len(READY), None)
+                damage = await child.channel.answer(_DETAIL, None)
             finally:
                 await child.end()
+            if damage:
+                raise ApiError("storage-failed", damage.decode(errors="replace"))
             return into.open("rb")
     except (OSError, Ended):
         raise ApiError("unavailable", "the file could not be written on this node") from None

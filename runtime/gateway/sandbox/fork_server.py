@@ -30,7 +30,7 @@ def main(serve: Serve) -> int:
     """Run the fork server on standard input, until the worker closes it."""
     control = socket.socket(fileno=sys.stdin.fileno())
     own = os.getpid()
-    os.environ["TZ"] = "UTC0"  # as rqlited's
+    os.environ["TZ"] = "UTC0"  # so that a statement gives the same result on every node
     time.tzset()
     gc.collect()
     gc.freeze()  # so a new process copies less of the memory that they share

@@ -1,4 +1,4 @@
-"""The process that builds a new SQLite file from an uploaded one (decision 0062).
+"""The process that builds the outer file of a database from an upload (decision 0062).
 
 No page of an upload ever reaches a replica. Its definitions are validated and executed again, and
 its rows are inserted under their constraints, so the new file has only what statements could have
@@ -22,16 +22,16 @@ from runtime.gateway.problems import ApiError
 from runtime.gateway.sandbox import limits
 from runtime.gateway.sandbox.framing import READY, send
 from runtime.gateway.sandbox.import_check import Kinds, check_whole, definitions
-from runtime.gateway.sandbox.sqlite_file import Database, connected, immutable
-from runtime.gateway.sql import batch
-from runtime.gateway.sql.lexer import ROWIDS, quoted
-from runtime.gateway.sql.messages import KEYS, STATE
+from runtime.gateway.sandbox.sqlite_file import HEADER, Database, connected, immutable
+from runtime.gateway.sql.lexer import ROWIDS, literal, quoted
 from runtime.machine import landlock
 from runtime.machine.uploads import BUILT, UPLOADED
+from runtime.pages import convert, outer
+from runtime.pages.format import PAGE, is_outer_file
 
-_PAGE: Final = 4096
-_ARGUMENTS: Final = 127
-"""rqlited's SQLite cannot read a schema in which a function has more."""
+_WRITABLE: Final = "PRAGMA writable_schema = ON"
+_RELOAD: Final = "CREATE VIEW _torpor_ AS SELECT 1; DROP VIEW _torpor_; PRAGMA writable_schema = RESET"
+"""Follows direct writes to ``sqlite_schema``. It changes the schema cookie."""
 _MEMORY: Final = 1 << 30
 _SECONDS: Final = 5
 _BYTES_A_SECOND: Final = 1 << 20
@@ -39,46 +39,53 @@ _BYTES_A_SECOND: Final = 1 << 20
 
 
 def build(source: Path, into: Path, max_bytes: int = 0, *, foreign_keys: bool = True) -> None:
-    """Write a new database with the contents of ``source``, which is not changed.
+    """Write a new outer file with the contents of ``source``, which is not changed.
 
-    Values, rowids, sequences, statistics, idempotency keys, ``user_version`` and ``application_id``
-    are kept.
+    Values, rowids, sequences, statistics, ``user_version`` and ``application_id`` are kept.
 
     Args:
-        source: An untrusted SQLite file. A write-ahead log beside it is ignored.
-        into: The new file, which must not exist.
-        max_bytes: The largest size of the new file; 0: no limit.
-        foreign_keys: The database's setting, unless the source is an export, which has its own.
+        source: An untrusted SQLite file, or the outer file of a replica. A write-ahead log beside
+            it is ignored.
+        into: The new file, which must not exist. Temporary files are written beside it.
+        max_bytes: The largest size of the new database; 0: no limit.
+        foreign_keys: The database's setting, unless the source brings its own.
 
     Raises:
         ApiError: ``invalid-file`` or ``file-too-large``.
     """
     check_whole(source)
+    unwrapped, inner = Path(f"{into}-source"), Path(f"{into}-inner")
+    with source.open("rb") as file:
+        is_outer = is_outer_file(file.read(HEADER))
     try:
-        with connected(immutable(source)) as old, connected(into) as new:
-            kinds = definitions(old)
-            new.limit(apsw.SQLITE_LIMIT_FUNCTION_ARG, _ARGUMENTS)
-            new.execute(
-                f"PRAGMA page_size = {_PAGE}; PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; "
-                f"PRAGMA max_page_count = {-(-max_bytes // _PAGE)}"
-            ).fetchall()
-            _own_tables(old, new, foreign_keys=foreign_keys)
-            _tables(old, new, source, kinds)
-            _after_the_rows(old, new, kinds)
+        if is_outer:
+            with outer.opened(source) as replica:
+                metadata = convert.unwrap(replica, unwrapped)
+        else:
+            metadata = convert.read_trailer(source) or convert.Metadata(foreign_keys)
+        _copy(unwrapped if is_outer else source, inner, max_bytes)
+        convert.wrap(inner, into, metadata)
     except apsw.FullError:
         raise ApiError("file-too-large", f"its contents need more than {max_bytes} bytes") from None
-    except (apsw.Error, UnicodeError) as error:
+    except (apsw.Error, UnicodeError, OverflowError) as error:
         raise ApiError("invalid-file", f"SQLite cannot copy it: {error}") from None
+    except outer.Damaged as damage:
+        raise ApiError("invalid-file", f"it is the file of a damaged replica: {damage}") from None
+    finally:
+        unwrapped.unlink(missing_ok=True)
+        inner.unlink(missing_ok=True)
 
 
-def _own_tables(old: Database, new: Database, *, foreign_keys: bool) -> None:
-    new.execute(
-        f"{batch.WRITABLE}; {'; '.join(batch.TABLES.values())}; PRAGMA writable_schema = OFF"
-    )
-    if _has(old, STATE):
-        for (enabled,) in old.execute(f"SELECT foreign_keys FROM {STATE} LIMIT 1").fetchall():
-            foreign_keys = bool(enabled)
-    new.execute(f"INSERT INTO {STATE} VALUES (0, 0, 0, 0, ?)", [foreign_keys])
+def _copy(source: Path, into: Path, max_bytes: int) -> None:
+    with connected(immutable(source)) as old, connected(into) as new:
+        kinds = definitions(old)
+        convert.reserve_bytes(new)
+        new.execute(
+            "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; "
+            f"PRAGMA max_page_count = {-(-max_bytes // PAGE)}"
+        ).fetchall()
+        _tables(old, new, source, kinds)
+        _after_the_rows(old, new, kinds)
 
 
 def _tables(old: Database, new: Database, source: Path, kinds: Kinds) -> None:
@@ -91,7 +98,7 @@ def _tables(old: Database, new: Database, source: Path, kinds: Kinds) -> None:
     if attached:
         new.execute("PRAGMA trusted_schema = OFF; ATTACH ? AS upload", [immutable(source)])
     new.execute("BEGIN")
-    for name in [one.name for one in tables] + [KEYS] * _has(old, KEYS):
+    for name in [table.name for table in tables]:
         columns = [*map(quoted, _columns(old, name))]
         insert = f"INSERT OR ABORT INTO main.{quoted(name)}({', '.join(columns)})"
         select = (
@@ -114,17 +121,16 @@ def _after_the_rows(old: Database, new: Database, kinds: Kinds) -> None:
             if name in counted and isinstance(last, int):
                 new.execute("DELETE FROM sqlite_sequence WHERE name = ?", [name])
                 new.execute("INSERT INTO sqlite_sequence VALUES (?, ?)", [name, last])
-    new.execute(batch.WRITABLE)
+    new.execute(_WRITABLE)
     for one in kinds["virtual"]:
         new.execute(
             "INSERT INTO sqlite_schema VALUES ('table', ?1, ?1, 0, ?2)", [one.name, one.sql]
         )
-    new.execute(batch.SCHEMA_EDITED).fetchall()
+    new.execute(_RELOAD)
     for one in (*kinds["index"], *kinds["view"], *kinds["trigger"]):
         new.execute(one.sql)
     if _has(old, "sqlite_stat1"):
-        # ANALYZE would also make sqlite_stat4, which rqlited's SQLite does not maintain.
-        new.execute(f"{batch.WRITABLE}; CREATE TABLE sqlite_stat1(tbl,idx,stat)")
+        new.execute(f"{_WRITABLE}; CREATE TABLE sqlite_stat1(tbl,idx,stat)")
         rows = old.execute("SELECT rowid, tbl, idx, stat FROM sqlite_stat1")
         new.executemany("INSERT INTO sqlite_stat1(rowid, tbl, idx, stat) VALUES (?,?,?,?)", rows)
     for pragma in ("user_version", "application_id"):
@@ -165,9 +171,8 @@ def main(place: Path, max_bytes: int, *, foreign_keys: bool) -> None:
     the detail of an error, with a space between them."""
     channel = socket.socket(fileno=sys.stdin.fileno())
     limits.end_with(os.getppid())
-    os.environ["SQLITE_TMPDIR"] = str(place)  # for sorting; SQLite reads it when it is initialized
-    apsw.shutdown()
-    apsw.initialize()
+    with connected() as database:  # for sorting
+        database.execute(f"PRAGMA temp_store_directory = {literal(str(place))}")
     resource.setrlimit(resource.RLIMIT_FSIZE, (2 * max_bytes, 2 * max_bytes))
     limits.allow_seconds(_SECONDS + (place / UPLOADED).stat().st_size // _BYTES_A_SECOND)
     limits.confine_to(((place, landlock.OWN),), _MEMORY)

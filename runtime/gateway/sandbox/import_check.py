@@ -15,9 +15,8 @@ from attrs import frozen
 
 from runtime.gateway.problems import ApiError
 from runtime.gateway.sandbox.sqlite_file import HEADER, MAGIC, Database, page_size
-from runtime.gateway.sql import batch, lexer
-from runtime.gateway.sql.definitions import MODULES, selects_by_version, why_not_storable
-from runtime.gateway.sql.messages import MIGRATIONS, MIGRATIONS_SQL, RESERVED, STATE
+from runtime.gateway.sql import lexer
+from runtime.gateway.sql.functions import MODULES
 
 _INTERNAL: Final = frozenset(
     {
@@ -27,8 +26,8 @@ _INTERNAL: Final = frozenset(
     }
 )
 """The definitions that SQLite makes by itself. Nothing else may have such a name."""
-_OLD_KEYS: Final = "_torpor_idempotency"
-"""Earlier versions kept idempotency keys in this table."""
+_FORMER_TABLES: Final = ("sqlite_torpor", "sqlite_torpor_keys")
+"""An export of Torpor 0.2.0 has these. They are left out."""
 _ODD: Final = """SELECT quote(name) FROM sqlite_schema
     WHERE typeof(name) != 'text' OR typeof(sql) NOT IN ('text', 'null')
     OR coalesce(type, '') NOT IN ('table', 'index', 'view', 'trigger')"""
@@ -68,7 +67,7 @@ def check_whole(file: Path) -> None:
 
 
 def definitions(database: Database) -> Kinds:
-    """The schema of a database that is not damaged, without the tables of SQLite and of Torpor. It
+    """The schema of a database that is not damaged, without SQLite's own tables. It
     may only contain what could also come in as statements. Raises :class:`ApiError` and
     apsw.Error."""
     database.execute("PRAGMA cell_size_check = ON")
@@ -81,55 +80,29 @@ def definitions(database: Database) -> Kinds:
     schema = [
         Definition(kind, name, _validated(name, sql))
         for kind, name, sql in found
-        if sql and sql not in _INTERNAL and not name.startswith(_OLD_KEYS)
+        if sql and sql not in _INTERNAL and name not in _FORMER_TABLES
     ]
     tables = {name: kind for _place, name, kind, *_ in database.execute("PRAGMA main.table_list")}
     kinds: Kinds = defaultdict(list)
     for one in schema:
         if one.kind == "table" and one.name not in tables:
             raise ApiError("invalid-file", f"its table {one.name!r} was renamed by hand")
-        if one.name not in batch.TABLES:
-            kinds[tables[one.name] if one.kind == "table" else one.kind].append(one)
-    if STATE not in tables:  # the rows of an export were compared when they were written
-        for index in kinds["index"]:
-            _check_condition(database, index)
+        kinds[tables[one.name] if one.kind == "table" else one.kind].append(one)
     for (finding,) in database.execute("PRAGMA quick_check(2147483647)"):
         if finding != "ok" and not finding.startswith(_HARMLESS):
             raise ApiError("invalid-file", f"it is damaged: {' '.join(finding[:200].split())}")
     return kinds
 
 
-def _check_condition(database: Database, index: Definition) -> None:
-    """If rqlited thought that a row is not in a partial index, it would leave the entry there when
-    the row changes, and queries would find it. For any other value that it computes differently,
-    it fails to find the entry, and the write fails. Raises :class:`ApiError`."""
-    virtual = database.execute(
-        "SELECT lower(c.name) FROM sqlite_schema AS s, pragma_table_xinfo(s.tbl_name) AS c "
-        "WHERE s.name = ? AND c.hidden = 2",
-        [index.name],
-    ).fetchall()
-    if selects_by_version(index.sql, {name for (name,) in virtual}):
-        raise ApiError(
-            "invalid-file",
-            f"{index.name!r}: the replicas' SQLite may choose other rows for this partial index. "
-            "Drop it from the file, and create it after the import, which compares each row",
-        )
-
-
 def _validated(name: str, sql: str) -> str:
-    """The text of a definition that rqlited can store. Raises :class:`ApiError`."""
-    if name.lower().startswith(("sqlite_", *RESERVED)):
-        if {**batch.TABLES, MIGRATIONS: MIGRATIONS_SQL}.get(name) != sql:
-            raise ApiError("invalid-file", f"the name {name!r} is reserved")
-        return sql
-    try:
-        sql = batch.single(batch.unmarked(sql), ("create",))
-    except batch.Invalid:
-        raise ApiError("invalid-file", f"{name!r}: it is not one definition") from None
+    """The text of a definition that a statement could have made. Raises :class:`ApiError`."""
+    if name.lower().startswith("sqlite_"):
+        raise ApiError("invalid-file", f"the name {name!r} is reserved")
+    (text, verb), *more = lexer.split(sql, 1)
+    if more or verb != "create" or "\0" in sql:
+        raise ApiError("invalid-file", f"{name!r}: it is not one definition")
     head = lexer.words(sql, 10)
     module = lexer.unquoted(head[head.index("using") + 1]) if "using" in head[:-1] else ""
     if head[1] == "virtual" and module not in MODULES:
         raise ApiError("invalid-file", f"{name!r}: the module {module!r} is not available")
-    if reason := why_not_storable(sql):
-        raise ApiError("invalid-file", f"{name!r}: {reason}")
-    return sql
+    return text

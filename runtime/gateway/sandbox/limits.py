@@ -1,7 +1,7 @@
 """The limits of a sandbox process, enforced by the kernel.
 
-Its CPU time and memory are bounded. It cannot open a file or a socket, write to a file, or start a
-program. So even an exploit could do no more than return a wrong result.
+Its CPU time and memory are bounded. It cannot open an existing file or start a program, and it
+writes only to temporary files without a name.
 """
 
 from __future__ import annotations
@@ -16,25 +16,29 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from runtime.gateway.sql.messages import Limits
 from runtime.machine import landlock
 from runtime.machine.landlock import Confinement
 
 _FILES: Final = 3
+_TEMPORARY_FILES: Final = 16
 _DEATH_SIGNAL: Final = 1  # prctl
 
 
-def confine(memory: int, given: int = 0) -> None:
-    """Confine this process for ever. Call it when everything is imported. Only the three standard
-    files stay open. ``memory``: bytes that it may take in addition to what it has. ``given``: how
-    many files another process may give it at one time."""
-    confine_to((), memory)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (0, 0))
+def confine(limits: Limits, given: int) -> None:
+    """Confine a process that runs SQL, for ever. Call it when everything is imported. Only the three
+    standard files stay open. ``given``: how many files another process may give it at one time."""
+    scratch = ((Path(limits.scratch), landlock.UNNAMED),) if limits.scratch else ()
+    confine_to(scratch, limits.memory_bytes)
+    if limits.scratch_bytes or not scratch:
+        _limit(resource.RLIMIT_FSIZE, limits.scratch_bytes if scratch else 0)
     os.closerange(_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[0])
-    _limit(resource.RLIMIT_NOFILE, _FILES + given)
+    _limit(resource.RLIMIT_NOFILE, _FILES + given + _TEMPORARY_FILES)
 
 
 def confine_to(files: tuple[tuple[Path, int], ...], memory: int) -> None:
-    """Less strictly, for a process that has to open files: these, with their rights in Landlock."""
+    """Confine a process to these paths, with their rights in Landlock. ``memory``: the bytes that it
+    may take in addition to what it has."""
     with suppress(OSError):  # if the machine runs out of memory, this process goes first
         Path("/proc/self/oom_score_adj").write_text("1000")
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))

@@ -12,6 +12,8 @@ from typing import Any, Final, Protocol
 
 import apsw
 
+from runtime.gateway.sql.functions import add_functions
+
 _FLAGS: Final = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE | apsw.SQLITE_OPEN_URI
 
 
@@ -27,7 +29,9 @@ class Database(Protocol):
 
 def connected(file: Path | str = ":memory:") -> AbstractContextManager[Database]:
     """``file``: a path or a URI. Raises :class:`apsw.Error`."""
-    return closing(apsw.Connection(str(file), _FLAGS))
+    connection = apsw.Connection(str(file), _FLAGS)
+    add_functions(connection)
+    return closing(connection)
 
 
 def immutable(file: Path) -> str:

@@ -1,13 +1,12 @@
 """Runs each statement once, in a real SQLite connection inside a sandbox.
 
-A connection reads the files of the local replica and commits into its own memory. The changed rows
-go to the worker, which replicates them through rqlited (decision 0048).
+A connection reads the files of the local replica, and commits into a temporary file. The changed
+pages go to the worker, which replicates them through rqlited (decisions 0048 and 0075).
 
 - ``process``: the sandbox's main loop. ``runner``: requests, and the steps of a session.
 - ``connection``: one statement, and what it may not do. ``pragmas``, ``errors``: its rules.
 - ``standing``: which migrations of its set a database has, by ``migration_record`` and
   ``tool_tables``. ``migration``: applies the others. ``rehearsal``: a sandbox that tries them and
   discards the result.
-- ``snapshot``: the file as one connection sees it. ``recorder``: its change set.
-- ``results``, ``rqlite_values``: rows as JSON. ``export``: copies a database for an export.
+- ``changed_rows``: what a statement has changed. ``results``, ``rqlite_values``: rows as JSON.
 """

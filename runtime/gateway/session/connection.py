@@ -1,19 +1,16 @@
 """One SQLite connection to a replica's files, and one statement on it.
 
-A statement does what it does in SQLite, with these exceptions (``specs/reference/sql.md``): it
-reaches nothing outside its database, it cannot write Torpor's own tables, and a definition has to
-be one that rqlited can store.
+A statement does what it does in SQLite, except that it reaches nothing outside its database
+(``specs/reference/sql.md``).
 """
 
 from __future__ import annotations
 
-import importlib.util
 import math
 import re
 import time
 from collections.abc import Callable, Generator, Sequence
 from contextlib import closing, contextmanager
-from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import apsw
@@ -21,32 +18,35 @@ import msgspec
 import orjson
 from msgspec.structs import astuple
 
-from runtime.gateway.session import migration_record, pragmas
+from runtime.gateway.session import pragmas
 from runtime.gateway.session.alter_column import AlterColumn
+from runtime.gateway.session.changed_rows import ChangedRows
 from runtime.gateway.session.errors import Aborted, Failed, NeedsLock, failed
 from runtime.gateway.session.migration import Migrator
+from runtime.gateway.session.migration_record import MigrationRecord
 from runtime.gateway.session.rebuilds import Rebuilds
-from runtime.gateway.session.recorder import Recorder, Use
 from runtime.gateway.session.results import Cursor, Description, hrana_columns
-from runtime.gateway.session.snapshot import Snapshot, SnapshotLost, connect
 from runtime.gateway.sql import lexer
-from runtime.gateway.sql.definitions import MODULES, why_not_storable
+from runtime.gateway.sql.functions import MODULES, add_functions
 from runtime.gateway.sql.lexer import literal
 from runtime.gateway.sql.messages import (
     BEHIND,
-    KEYS,
-    MISSED,
-    RESERVED,
-    STATE,
+    STAGE_BYTES,
+    ChangeSet,
     Failure,
     Form,
     Limits,
     Position,
     State,
     Statement,
-    Vacuum,
 )
 from runtime.gateway.sql.plans import Plan
+from runtime.pages import format
+from runtime.pages.convert import reserve_bytes
+from runtime.pages.inner import InnerFile, cost
+from runtime.pages.outer import Damaged, OuterFile
+from runtime.pages.snapshot import SnapshotLost
+from runtime.pages.vfs import Scratch, connect
 
 T = TypeVar("T")
 
@@ -55,61 +55,31 @@ _OUTSIDE: Final = ("load_extension", "fts3_tokenizer")
 _WRITING: Final = (apsw.SQLITE_INSERT, apsw.SQLITE_UPDATE, apsw.SQLITE_DELETE)
 _VECTOR_CHUNKS: Final = re.compile(r"_vector_chunks\d\d\Z")
 """Shadow tables that sqlite-vec does not declare as such, so SQLite would not protect them."""
-_POSIX_CLASS: Final = re.compile(r"\[:\^?[a-z]{4,6}:\]")
 _CACHED: Final = lexer.DML | {"select"}
+_ANALYZING: Final = ("analyze", "pragma optimize")
 _CACHE_KIB: Final = 1000
 _PROGRESS: Final = 20_000
 """Instructions of SQLite between two checks of the deadline: about half a millisecond."""
-_REFRESHES: Final = 100
 _LEGACY_ALTER: Final = apsw.SQLITE_DBCONFIG_LEGACY_ALTER_TABLE
 
 
-def load_vector_search(db: Any) -> None:
-    """Give a connection sqlite-vec. In a sandbox this works only if it has been loaded before."""
-    db.enable_load_extension(True)
-    db.load_extension(_VECTOR_LIBRARY, "sqlite3_vec_init")
-    db.enable_load_extension(False)
-
-
-def _regexp(pattern: Any, value: Any) -> bool | None:
-    """``value REGEXP pattern``. SQLite leaves this to the application. Turso has PCRE, and Django
-    and SQLAlchemy have Python's expressions, which lack only some of its features."""
-    if pattern is None or value is None:
-        return None
-    pattern, value = (
-        one.decode() if isinstance(one, bytes) else str(one) for one in (pattern, value)
-    )
-    if _POSIX_CLASS.search(pattern):  # Python would read it as a set of characters
-        raise Failed("sql-error", "REGEXP has no classes such as [:alpha:]", "SQLITE_ERROR")
-    try:
-        return re.search(pattern, value) is not None
-    except (re.error, RecursionError) as error:
-        raise Failed("sql-error", f"REGEXP: {error}", "SQLITE_ERROR") from None
-
-
-def _only_prepare(*_: object) -> bool:
-    return False
-
-
-def _vector_library() -> str:
-    package = importlib.util.find_spec("sqlite_vec")  # importing it would load numpy
-    assert package is not None
-    return str(Path(str(package.origin)).with_name("vec0.so"))
-
-
-_VECTOR_LIBRARY: Final = _vector_library()
-
-
 class Connection:
-    """``files``: see :class:`Snapshot`. Call :meth:`refresh` and :meth:`adopt` before the first
-    statement."""
+    """``files``: see :class:`OuterFile`. Call :meth:`refresh` and :meth:`adopt` before the first
+    statement.
+
+    Every method that reads the database may raise :class:`SnapshotLost`. It may also raise
+    :class:`Damaged` and :class:`NoRoom`, after which the connection has to be closed."""
 
     def __init__(self, files: Sequence[int], limits: Limits) -> None:
-        self.snapshot = Snapshot(files)
+        scratch = Scratch(limits.scratch, limits.scratch_bytes, limits.keep_free)
+        self._outer = OuterFile(files)
+        self.file = InnerFile(self._outer, scratch)
+        self._record = MigrationRecord(self._outer)
         self._limits = limits
-        self._db: Any = connect(self.snapshot)
+        self._db: Any = connect(self.file, scratch)
         db = self._db
-        load_vector_search(db)
+        reserve_bytes(db)
+        add_functions(db)
         db.drop_modules(_MODULES)
         db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 1)
         db.limit(apsw.SQLITE_LIMIT_EXPR_DEPTH, limits.depth)
@@ -117,28 +87,23 @@ class Connection:
         db.limit(apsw.SQLITE_LIMIT_WORKER_THREADS, 0)
         for counter in (self.last_insert_rowid, self.changes, self.total_changes):
             db.create_scalar_function(counter.__name__, counter, 0, flags=apsw.SQLITE_INNOCUOUS)
-        db.create_scalar_function("regexp", _regexp, 2, flags=apsw.SQLITE_INNOCUOUS)
         db.set_progress_handler(lambda: time.monotonic() > self.deadline, _PROGRESS)
-        self.recorder = Recorder(db, self.snapshot, self._uses, limits.change_bytes)
+        self._changed = ChangedRows(db)
         self.deadline = math.inf
         """In monotonic seconds. After it, a statement is interrupted."""
-        self.position = Position()
-        self.diverged = False
-        """The replica has missed a batch. A sealed file does not count: it was compared since."""
         self.foreign_keys = True
         """The database's default."""
         self.implicit = False
         """The gateway has begun the transaction, not the client."""
-        self._current = self._configured = False
-        self._cookie: bytes | None = None
-        self._root = 0
-        """The page of our state table; 0 if no writer has made it yet."""
+        self._configured = False
+        self._cookie: int | None = None
+        """The schema cookie for which SQLite has read the schema, if that is known."""
         self._age = 0
         """Part of the text of each cached statement. apsw would otherwise describe its columns by
         the schema that it was first prepared with."""
-        self._has_schema: tuple[int, str] | None = None
-        """A migration that was found in this state of the replica."""
-        self._defined = self._created = False
+        self._has_schema: tuple[int | None, tuple[int, str]] | None = None
+        """A head, and a migration that was found with it."""
+        self._created = False
         self._pragmas: dict[str, str] = {}
         self._defaults: dict[str, str] = {}
         self._state: State | None = None
@@ -148,7 +113,6 @@ class Connection:
         self._rebuilds = Rebuilds(db)
         self._client = self._preparing = False
         self._permitted = self._denied = ""
-        self._used: list[Use] | None = None
         self._description: Description = ()
         self._compiled = 0
         db.authorizer = self._authorize
@@ -164,7 +128,14 @@ class Connection:
     @property
     def has_temporary(self) -> bool:
         """Whether it has temporary tables, views or triggers."""
-        return self._created and bool(self._query("SELECT 1 FROM temp.sqlite_schema LIMIT 1"))
+        try:
+            return self._created and bool(self._query("SELECT 1 FROM temp.sqlite_schema LIMIT 1"))
+        except (SnapshotLost, Damaged):  # SQLite has tried to read the main schema again
+            return True
+
+    @property
+    def position(self) -> Position:
+        return Position(self._outer.state.epoch, self._outer.state.batches)
 
     def _query(self, sql: str, args: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
         return self._db.execute(sql, args).fetchall()
@@ -172,47 +143,24 @@ class Connection:
     # The snapshot and the write lock.
 
     def refresh(self) -> None:
-        """Move to the newest state of the replica. The snapshot must not be pinned. Raises
-        :class:`FilesReplaced`, :class:`SnapshotLost` and :class:`Failed`."""
-        for tries_left in reversed(range(_REFRESHES)):
-            try:
-                if self.snapshot.refresh() or not self._current:
-                    self._current = False
-                    self._read_state()
-                    self._current = True
-                return
-            except SnapshotLost:
-                if not tries_left or self.snapshot.pinned:
-                    raise
-            except apsw.Error as error:
-                raise failed(error) from None
-
-    def _read_state(self) -> None:
-        self._has_schema = None
-        if (cookie := self.snapshot.xRead(4, 40)) != self._cookie:
-            self._schema_changed()
+        """Move to the newest state of the replica. The file must not be pinned. Raises
+        :class:`FilesReplaced` and :class:`Failed`."""
+        self.file.refresh()
+        self.foreign_keys = bool(self._outer.state.foreign_keys)
+        self._apply_foreign_keys()
+        if (cookie := self.file.schema_cookie) == self._cookie:
+            return
+        self._age += 1
+        try:
             self._query("PRAGMA writable_schema = RESET")
             if not self._configured:
-                pages = self._limits.database_bytes // self.snapshot.page_size
                 self._query(
-                    "PRAGMA journal_mode = MEMORY; PRAGMA temp_store = MEMORY; "
-                    f"PRAGMA cache_size = -{_CACHE_KIB}; PRAGMA max_page_count = {pages}"
+                    f"PRAGMA cache_size = -{_CACHE_KIB}; PRAGMA secure_delete = FAST; "
+                    f"PRAGMA max_page_count = {self._limits.database_bytes // format.PAGE}"
                 )
-                self._configured = True
-            found = self._query("SELECT rootpage FROM main.sqlite_schema WHERE name = ?", (STATE,))
-            self._root, self._cookie = found[0][0] if found else 0, cookie
-        self.snapshot.identify_by(self._root or 1)
-        sql = f"SELECT epoch, batches, foreign_keys, writer FROM main.{STATE}"
-        ((epoch, batches, foreign_keys, writer),) = (
-            self._query(sql) if self._root else [(0, 0, 1, 0)]
-        )
-        self.diverged = writer == MISSED and self.snapshot.live
-        self.position, self.foreign_keys = Position(epoch, batches), bool(foreign_keys)
-        self._apply_foreign_keys()
-
-    def _schema_changed(self) -> None:
-        self._age += 1
-        self.recorder.schema_changed()
+        except apsw.Error as error:
+            raise failed(error) from None
+        self._cookie, self._configured = cookie, True
 
     def rollback(self) -> None:
         """End the transaction, if there is one."""
@@ -221,33 +169,46 @@ class Connection:
             self.run(Statement("ROLLBACK", "rollback"), Form(), 0, 0)
         self.deadline = deadline
 
-    def unlock(self) -> None:
-        """Give up the write lock, and all own writes: from now on the replica has them, or not."""
-        self.recorder.take()
+    def change_set(self, send_stage: Callable[[format.Edits], None]) -> ChangeSet | None:
+        """Return what it has committed under the write lock, if anything, and give up the lock.
+        ``send_stage`` gets the edits that do not fit into the change set itself."""
+        edits, size, stages = format.Edits(), 0, 0
+        for of_page in self.file.edits():
+            if size >= STAGE_BYTES:
+                send_stage(edits)
+                edits, size, stages = format.Edits(), 0, stages + 1
+            edits |= of_page
+            size += cost(of_page)
+        base, changes = self.file.head, None
+        assert base is not None
+        if edits or self._record.changed is not None:
+            head, growth = format.new_head(), self.file.growth
+            changes = ChangeSet(base, head, stages, edits, growth, self._record.changed)
+        self.unlock(changes and changes.head)
+        return changes
+
+    def unlock(self, head: int | None = None) -> None:
+        """Give up the write lock, and all own writes: from now on the replica has them, or not.
+        ``head`` names them if they are sent."""
         self._rebuilds.forget()
-        if self.snapshot.writable:
-            self.snapshot.writable = self._current = False
-            self.snapshot.discard()
-        if self._defined:  # the replica may keep the same definitions on other pages
-            self._defined, self._cookie, self._current = False, None, False
+        if self.file.has_changed_schema(self._cookie):
+            self._cookie = None  # if they are lost, another schema will get the same cookie
+        self._record.changed, self.file.writable = None, False
+        self.file.discard(head)
 
     def stored(self, key: str) -> tuple[str, bytes] | None:
         """The digest and the outcome that are stored for an idempotency key."""
-        sql = f"SELECT CAST(digest AS TEXT), CAST(outcome AS BLOB) FROM main.{KEYS} WHERE key = ?"
-        found = self._query(sql, (key,))
-        return (found[0][0] or "", found[0][1] or b"") if found else None
+        found = self._outer.query("SELECT digest, outcome FROM keys WHERE key = ?", key)
+        return found[0] if found else None
 
     def lacks(self, schema: tuple[int, str]) -> Failure | None:
-        """The error for a request that needs this migration; see :attr:`Request.schema`. Raises
-        :class:`Failed`."""
-        if schema == self._has_schema:
+        """The error for a request that needs this migration; see :attr:`Request.schema`."""
+        head = self.file.head
+        if (head, schema) == self._has_schema:
             return None
-        try:
-            number, found = migration_record.schema(self._db, schema[1])
-        except apsw.Error as error:
-            raise failed(error) from None
+        number, found = self._record.schema(schema[1])
         if found if schema[1] else number >= schema[0]:
-            self._has_schema = schema
+            self._has_schema = head, schema
             return None
         has = "other migrations" if number >= schema[0] else f"schema {number}"
         detail = f"the request needs schema {schema[0]}, and the database has {has}"
@@ -298,12 +259,12 @@ class Connection:
 
     def last_insert_rowid(self) -> int:
         found: int = self._db.last_insert_rowid()
-        if not (found or self._counted or self.recorder.rows):
+        if not (found or self._counted or self._changed.tables):
             self._remembered("last_insert_rowid")
         return found
 
     def changes(self) -> int:
-        if self._counted or self.recorder.nested:
+        if self._counted or self._changed.nested:
             return self._db.changes()
         return self._remembered("changes").changes
 
@@ -325,12 +286,12 @@ class Connection:
     def run(
         self, statement: Statement, form: Form, max_rows: int, max_bytes: int, *, page: bool = False
     ) -> tuple[tuple[int, int] | None, Cursor | None, bytes]:
-        """Run one statement, and record what it changes.
+        """Run one statement.
 
         Returns the number of changed rows and the id of the inserted one, unless it only reads; and
         its cursor with what :meth:`Cursor.read` gives, if it has columns. With ``page`` the cursor
-        may stay open. Raises :class:`Failed`, :class:`Aborted`, :class:`NeedsLock`,
-        :class:`SnapshotLost` and MemoryError."""
+        may stay open. Raises :class:`Failed`, :class:`Aborted`, :class:`NeedsLock` and
+        MemoryError."""
         db, verb = self._db, statement.verb
         if verb == lexer.DESCRIBE:
             return None, None, self._describe(statement.sql)
@@ -340,14 +301,14 @@ class Connection:
             self._alter_column(alter)
             return (0, 0), None, b""
         sql = self._rewritten(statement)
-        last_id, total = db.last_insert_rowid(), db.total_changes()
-        self.snapshot.wants_lock = False
+        last_id, total, writes = db.last_insert_rowid(), db.total_changes(), self.file.writes
+        self.file.wants_lock = False
         cursor, rows, error = None, b"", None
-        defines_table = verb in ("create", "alter", "drop") and self.snapshot.writable
+        defines_table = verb in ("create", "alter", "drop") and self.file.writable
         try:
             if defines_table:
                 self._rebuilds.before(statement)
-            self.recorder.before(statement)
+            self._changed.reset()
             try:
                 if sql:
                     cursor = self.open(statement, form, sql)
@@ -356,26 +317,25 @@ class Connection:
             except Aborted:
                 raise
             except Failed as failure:
-                if self.snapshot.wants_lock:
+                if self.file.wants_lock:
                     raise NeedsLock from None
                 # Closing a statement with RETURNING keeps its rows, which its client will not get.
                 if verb in lexer.WRITES and cursor is not None and not failure.failure.code:
                     raise Aborted(failure.failure.type, failure.failure.detail) from None
                 error = failure
             self._counted = self._counted or verb in lexer.DML or db.total_changes() != total
-            if verb in lexer.DDL:
-                self._defined = self._defined or self.snapshot.writable
-                self._created = True
+            self._created = self._created or verb in lexer.DDL
             if verb not in _CACHED and verb not in lexer.CONTROL:
-                self._schema_changed()
+                self._age += 1
             elif self._created and (error is not None or verb.startswith("rollback")):
                 self._age += 1
             counts = self._counts(verb, last_id, cursor)
-            portable = self.recorder.rows > 0 and self._is_portable()
-            self.recorder.after(statement, succeeded=error is None, portable=portable)
+            has_written = self.file.writes > writes or self._changed.tables
+            if verb in _ANALYZING and error is None and has_written:
+                self._publish_statistics()
             if defines_table and error is None:
                 self._rebuilds.after()
-        except apsw.Error as ours:  # while changes were recorded
+        except apsw.Error as ours:  # of a statement that was not the client's
             failure = failed(ours).failure
             raise Aborted(failure.type, failure.detail, failure.code) from None
         if not db.in_transaction:
@@ -385,6 +345,16 @@ class Connection:
         if error is not None:
             raise error
         return counts, cursor, rows
+
+    def _publish_statistics(self) -> None:
+        """SQLite reads statistics together with the schema. Without a new schema cookie, a query's
+        plan would depend on which of the cached connections runs it."""
+        ((cookie,),) = self._query("PRAGMA main.schema_version")
+        self._db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 0)
+        try:
+            self._query(f"PRAGMA main.schema_version = {cookie + 1}")
+        finally:
+            self._db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 1)
 
     def _describe(self, sql: str) -> bytes:
         """The members of Hrana's ``DescribeResult``. Raises :class:`Failed`."""
@@ -424,7 +394,7 @@ class Connection:
     def _alter_column(self, alter: AlterColumn) -> None:
         """Run its statements as one, with errors as in :meth:`run`."""
         alter.check()
-        if not self.snapshot.writable:
+        if not self.file.writable:
             raise NeedsLock
 
         def run(*texts: str) -> None:
@@ -454,7 +424,7 @@ class Connection:
 
     def _migrate(self, statement: Statement) -> int:
         """Run a :meth:`Plan.statement`, with errors as in :meth:`run`."""
-        if not self.snapshot.writable:
+        if not self.file.writable:
             raise NeedsLock
         if self._db.in_transaction:
             raise Failed("sql-refused", "a migration cannot be part of another transaction")
@@ -480,10 +450,10 @@ class Connection:
                 empty.deadline = self.deadline
                 empty.refresh()
                 empty.adopt(None)
-                empty.snapshot.writable = True
+                empty.file.writable = True
                 yield empty.migrator()
 
-        return Migrator(self._db, self.recorder, run, reset, on_empty)
+        return Migrator(self._db, self._record, self._changed, run, reset, on_empty)
 
     def open(self, statement: Statement, form: Form, sql: str = "") -> Cursor | None:
         """Begin a statement. None: it has no columns, and is done. Raises :class:`Failed`."""
@@ -548,13 +518,8 @@ class Connection:
         if verb not in lexer.DML:
             return (0, 0) if cursor is None else None
         now: int = self._db.last_insert_rowid()
-        inserted = verb == "insert" and (now != last_id or self.recorder.inserted == now)
+        inserted = verb == "insert" and (now != last_id or self._changed.inserted == now)
         return self._db.changes(), now if inserted else 0
-
-    def _is_portable(self) -> bool:
-        harmless = ("foreign_keys", "defer_foreign_keys")
-        semantic = pragmas.SEMANTIC.intersection(self._pragmas).difference(harmless)
-        return not semantic and not self.has_temporary
 
     def _rewritten(self, statement: Statement) -> str:
         """The text for SQLite; empty if there is nothing to run. Raises :class:`Failed`."""
@@ -565,15 +530,13 @@ class Connection:
             return self._pragma(statement)
         if verb == "vacuum":
             return self._vacuum(sql)
-        if verb in ("create", "alter") and (reason := why_not_storable(sql)):
-            raise Failed("sql-refused", reason)
         return sql
 
     def _pragma(self, statement: Statement) -> str:
         name, value = lexer.pragma(statement.sql)
         if name in pragmas.ANSWERED:
             return pragmas.ANSWERED[name]
-        if name == "optimize" and not self.snapshot.writable:
+        if name == "optimize" and not self.file.writable:
             raise NeedsLock
         if statement.verb != "pragma" or name in pragmas.INSPECTING:
             self._permitted = name
@@ -601,39 +564,24 @@ class Connection:
             raise Failed("sql-refused", "VACUUM INTO writes a file: use an export")
         if self._db.in_transaction:
             raise Failed("sql-error", "cannot VACUUM from within a transaction", "SQLITE_ERROR")
-        if not self.snapshot.writable:
+        if not self.file.writable:
             raise NeedsLock
-        self.recorder.add(Vacuum())
+        try:
+            self._query(sql)  # not as the client's statement, because SQLite attaches a database
+        except apsw.Error as error:
+            raise failed(error) from None
         return ""
 
-    def _uses(self, statement: Statement) -> list[Use]:
-        cursor = self._db.cursor()
-        cursor.exec_trace = _only_prepare
-        self._used = used = list[Use]()
-        try:
-            cursor.execute(statement.sql, statement.args or (), can_cache=False)
-        except apsw.ExecTraceAbort:
-            pass
-        finally:
-            self._used = None
-        return used
-
     def _authorize(self, action: int, first: str | None, second: str | None, *_: Any) -> int:
-        if self._used is not None:
-            self._used.append((action, first, second))
-        if not self._client or action == apsw.SQLITE_READ or self.recorder.privileged:
+        if not self._client or action == apsw.SQLITE_READ:
             return apsw.SQLITE_OK
         name = (first or "").lower()
         if action == apsw.SQLITE_ATTACH:
             self._denied = "ATTACH is not allowed: a session has one database"
         elif action == apsw.SQLITE_FUNCTION and second in _OUTSIDE:
             self._denied = f"{second}() is not allowed"
-        elif action in _WRITING and (
-            name.startswith(RESERVED) or (self._preparing and _VECTOR_CHUNKS.search(name))
-        ):
+        elif action in _WRITING and self._preparing and _VECTOR_CHUNKS.search(name):
             self._denied = f"table {first} may not be modified"
-        elif action == apsw.SQLITE_ALTER_TABLE and (second or "").lower().startswith(RESERVED):
-            self._denied = f"table {second} may not be altered"
         elif action == apsw.SQLITE_PRAGMA and name != self._permitted:
             if name in pragmas.INSPECTING or (second is None and name not in pragmas.ACTIONS):
                 return apsw.SQLITE_OK

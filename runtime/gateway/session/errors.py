@@ -7,6 +7,7 @@ from typing import Final
 import apsw
 
 from runtime.gateway.sql.messages import Failure
+from runtime.pages.vfs import NoRoom
 
 NO_MEMORY: Final = Failure(
     "limit-exceeded",
@@ -36,6 +37,12 @@ class Aborted(Failed):
 
 class NeedsLock(Exception):
     """The statement needs the write lock. Nothing of it has happened."""
+
+
+def no_room(error: NoRoom) -> Failure:
+    if error.disk:
+        return Failure("storage-low", str(error), "SQLITE_FULL")
+    return Failure("quota-reached", f"{error} (four times database.max_size)", "SQLITE_FULL")
 
 
 def failed(error: apsw.Error) -> Failed:

@@ -2,7 +2,7 @@
 
 It follows steps 1, 2, 10 and 11 of https://sqlite.org/lang_altertable.html#otheralter: foreign keys
 are off, so that dropping a rebuilt table deletes no child rows, and are checked before the commit.
-The migration's record is part of the same transaction, so a repeat finds it.
+The migration's record is part of the same change set, so a repeat finds it.
 """
 
 from __future__ import annotations
@@ -11,14 +11,16 @@ import re
 from collections import Counter, deque
 from collections.abc import Callable, Generator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import partial
 from typing import Any, Final
 
 import apsw
 from msgspec.structs import replace
 
-from runtime.gateway.session import migration_record, pragmas, tool_tables
+from runtime.gateway.session import pragmas, tool_tables
+from runtime.gateway.session.changed_rows import ChangedRows
 from runtime.gateway.session.errors import Aborted, Failed, failed
-from runtime.gateway.session.recorder import Recorder
+from runtime.gateway.session.migration_record import MigrationRecord
 from runtime.gateway.session.standing import Schema, Standing, schema_of, standing_of
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.lexer import literal, quoted
@@ -45,8 +47,9 @@ class Migrator:
 
     Args:
         db: A connection outside a transaction. To migrate, it needs the write lock.
-        recorder: The connection's.
-        run: Runs and records a statement as a client's, with optional arguments.
+        record: The connection's record of migrations.
+        changed: What the connection's last statement has changed.
+        run: Runs a statement as a client's, with optional arguments.
         reset: Rolls back, and resets the connection's pragmas.
         on_empty: Gives the migrator of a new database that is discarded afterwards.
     """
@@ -54,19 +57,21 @@ class Migrator:
     def __init__(
         self,
         db: Any,
-        recorder: Recorder,
+        record: MigrationRecord,
+        changed: ChangedRows,
         run: Callable[..., None],
         reset: Callable[[], None],
         on_empty: Callable[[], AbstractContextManager[Migrator]],
     ) -> None:
-        self._db, self._recorder, self._run = db, recorder, run
+        self._db, self._record, self._changed, self._run = db, record, changed, run
         self._reset, self._on_empty = reset, on_empty
         self.schemas: dict[tuple[str, ...], Schema] = {}
         """The results of :meth:`expected`. Migrators of one plan may share this."""
 
     def standing(self, plan: Plan, database: str) -> Standing:
         with _named(""):
-            return standing_of(self._db, plan, database, lambda names: self.expected(plan, names))
+            record, expected = self._record.read(), partial(self.expected, plan)
+            return standing_of(self._db, record, plan, database, expected)
 
     def schema(self, plan: Plan) -> Schema:
         with _named(""):
@@ -93,8 +98,7 @@ class Migrator:
             return 0
         wanted = [migration for migration in plan.migrations if migration.number <= number]
         if standing.has or standing.replaced:
-            with _named(""), self._transaction():
-                self._adopt(plan, wanted, standing)
+            self._adopt(plan, wanted, standing)
         has, old = set(standing.has), plan.through(plan.baseline)
         pending = [migration for migration in wanted if migration.name not in has]
         is_new = not self.schema(plan)
@@ -109,7 +113,7 @@ class Migrator:
                     self._check_columns(plan, [name for name in plan.names if name in has], before)
                 for table in tool_tables.find(self._db, plan):
                     table.add(self._run, migration)
-                self._record(plan, {migration.name: "torpor"})
+            self._record.write(plan, {migration.name: "torpor"})
             has.add(migration.name)
         return len(pending)
 
@@ -131,25 +135,19 @@ class Migrator:
 
     def _adopt(self, plan: Plan, wanted: list[Migration], standing: Standing) -> None:
         """Make Torpor's record and the tools' tables list what the database has."""
-        tool_tables.create(self._run, plan)
-        for table in tool_tables.find(self._db, plan):
-            if standing.replaced:  # a later migration may get the version of a replaced one
-                table.clear(self._run)
-            for migration in plan.migrations:
-                if migration.name in standing.has:
-                    table.add(self._run, migration)
+        with _named(""), self._transaction():
+            tool_tables.create(self._run, plan)
+            for table in tool_tables.find(self._db, plan):
+                if standing.replaced:  # a later migration may get the version of a replaced one
+                    table.clear(self._run)
+                for migration in plan.migrations:
+                    if migration.name in standing.has:
+                        table.add(self._run, migration)
         # A baseline counts only once, so all of it is recorded now. What a tool has applied waits
         # for its own statement, which is the one that an undo looks for.
         due = {migration.name for migration in wanted}
         added = {name: by for name, by in standing.has.items() if by == "baseline" or name in due}
-        self._record(plan, added)
-
-    def _record(self, plan: Plan, added: dict[str, str]) -> None:
-        self._recorder.privileged = True
-        try:
-            migration_record.write(self._db, self._run, plan, added)
-        finally:
-            self._recorder.privileged = False
+        self._record.write(plan, added)
 
     # Statements.
 
@@ -167,9 +165,9 @@ class Migrator:
                 with_keys = self._changed_with_keys(sql) if undecided else set[str]()
                 self._enforce_keys(bool(keys) and verb in lexer.DML)
                 self._run(sql)
-            neglected |= with_keys - self._recorder.tables
+            neglected |= with_keys - self._changed.tables
             if verb in ("delete", "update"):  # the migration looks after those rows itself
-                neglected -= self._recorder.tables
+                neglected -= self._changed.tables
         self._enforce_keys(False)
         self._check_foreign_keys(*orphans)
         for table in sorted(neglected):
@@ -282,7 +280,7 @@ class Migrator:
         except Failed as error:
             if error.failure.type != "sql-error" or not self._db.in_transaction:
                 raise
-        tables = self._recorder.tables
+        tables = self._changed.tables
         self._run(f"ROLLBACK TO {_NOTE}")
         self._run(f"RELEASE {_NOTE}")
         self._db.set_last_insert_rowid(last_id)

@@ -1,7 +1,7 @@
 """The main loop of the sandbox that runs one application's SQL, one request at a time.
 
-It can open nothing, so it requests a database's files from the worker, which passes read-only
-descriptors. It caches the most recently used connections.
+It can open only new temporary files, so it requests a database's files from the worker, which passes
+read-only descriptors. It caches the most recently used connections.
 """
 
 from __future__ import annotations
@@ -18,10 +18,11 @@ import msgspec
 from runtime.gateway.sandbox import fork_server
 from runtime.gateway.sandbox.framing import receive, send
 from runtime.gateway.sandbox.limits import confine
-from runtime.gateway.session.connection import Connection, load_vector_search
+from runtime.gateway.session.connection import Connection
 from runtime.gateway.session.runner import Runner
-from runtime.gateway.session.snapshot import FilesReplaced
 from runtime.gateway.sql.messages import Limits, Reply, Run, encode
+from runtime.pages.format import Edits
+from runtime.pages.snapshot import FilesReplaced
 
 CONNECTIONS: Final = 32
 IDLE_S: Final = 30.0
@@ -59,7 +60,7 @@ class _Sandbox:
                     sys.exit(1)  # its transaction is lost, which the worker has to notice
                 send(self._channel, encode(Reply("files")))
                 files = socket.recv_fds(self._channel, 1, _FILES)[1]
-                runner = Runner(Connection(files, self._limits), self._limits)
+                runner = Runner(Connection(files, self._limits), self._limits, self._send_stage)
             try:
                 reply = runner.run(run)
             except FilesReplaced:
@@ -67,6 +68,9 @@ class _Sandbox:
             else:
                 self._runners[run.source] = runner, time.monotonic()
                 return reply
+
+    def _send_stage(self, edits: Edits) -> None:
+        send(self._channel, encode(Reply("stage", stage=encode(edits))))
 
     def _close_unused(self, current: str) -> None:
         if current in self._runners and self._runners[current][0].broken:
@@ -84,12 +88,10 @@ def _serve(channel: socket.socket, limits: Limits) -> None:
     # parent's state, or the time as its seed, and randomblob() could be guessed.
     apsw.randomness(0)
     apsw.randomness(1)
-    confine(limits.memory_bytes, given=_FILES * (CONNECTIONS + 1))
+    confine(limits, given=_FILES * (CONNECTIONS + 1))
     _Sandbox(channel, limits).serve()
 
 
 if __name__ == "__main__":
-    loaded = apsw.Connection(":memory:")
-    load_vector_search(loaded)
     given = msgspec.json.decode(sys.argv[1], type=Limits)
     sys.exit(fork_server.main(partial(_serve, limits=given)))

@@ -20,13 +20,16 @@ import msgspec
 
 from runtime.gateway.sandbox import limits
 from runtime.gateway.sandbox.framing import READY, receive, send
-from runtime.gateway.session.connection import Connection, load_vector_search
-from runtime.gateway.session.errors import NO_MEMORY, Failed
+from runtime.gateway.session.connection import Connection
+from runtime.gateway.session.errors import NO_MEMORY, Failed, no_room
 from runtime.gateway.session.migration import Migrator
-from runtime.gateway.session.snapshot import FilesReplaced, SnapshotLost
 from runtime.gateway.session.standing import Schema, differences
 from runtime.gateway.sql.messages import Limits, encode
 from runtime.gateway.sql.plans import Finding, Plan, Task
+from runtime.pages.inner import cost
+from runtime.pages.outer import Damaged
+from runtime.pages.snapshot import FilesReplaced, SnapshotLost
+from runtime.pages.vfs import NoRoom
 
 _FILES: Final = 3
 _DRIFTS: Final = 5
@@ -48,20 +51,23 @@ class Rehearsal:
             connection.deadline = began + self._task.seconds
             try:
                 connection.refresh()
-                if connection.diverged:
-                    return Finding(error="its replica has missed a write")
                 connection.adopt(None)
-                connection.snapshot.writable = True
+                connection.file.writable = True
                 migrator = connection.migrator()
                 migrator.schemas = self._schemas
                 if files:
                     self._rehearse(migrator, database, finding)
+                    finding.changed_bytes = sum(map(cost, connection.file.edits()))
                 elif self._task.runs:
                     self._rehearse_new(migrator)
             except Failed as error:
                 finding.error = str(error)[:_CHARACTERS]
             except MemoryError:
                 finding.error = NO_MEMORY.detail
+            except NoRoom as error:
+                finding.error = no_room(error).detail
+            except Damaged as damage:
+                return Finding(error=f"its replica is damaged: {damage}")
             except (SnapshotLost, FilesReplaced):
                 return Finding(error="its files changed while they were read")
         finding.seconds = time.monotonic() - began
@@ -105,9 +111,8 @@ def main(bounds: Limits) -> None:
     limits.end_with(os.getppid())
     os.environ["TZ"] = "UTC0"  # as in a writer's session
     time.tzset()
-    load_vector_search(loaded := apsw.Connection(":memory:"))
     apsw.randomness(1)
-    limits.confine(bounds.memory_bytes, given=_FILES)
+    limits.confine(bounds, given=_FILES)
     send(channel, READY)
     rehearsal = Rehearsal(Task(Plan(), runs=False), bounds)
     while (message := receive(channel)) is not None:
@@ -117,7 +122,6 @@ def main(bounds: Limits) -> None:
             send(channel, encode(rehearsal.run("", [])))
         else:
             send(channel, encode(rehearsal.run(given, socket.recv_fds(channel, 1, _FILES)[1])))
-    loaded.close()
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ import math
 import sys
 import time
 import traceback
+from collections.abc import Callable
 from typing import Final
 
 import orjson
@@ -21,9 +22,8 @@ from attrs import frozen
 
 from runtime.gateway.session import pragmas
 from runtime.gateway.session.connection import Connection
-from runtime.gateway.session.errors import NO_MEMORY, Aborted, Failed, NeedsLock
+from runtime.gateway.session.errors import NO_MEMORY, Aborted, Failed, NeedsLock, no_room
 from runtime.gateway.session.results import Cursor, hrana_columns
-from runtime.gateway.session.snapshot import FilesReplaced, SnapshotLost
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.messages import (
     Failure,
@@ -38,11 +38,15 @@ from runtime.gateway.sql.messages import (
     Status,
     encode,
 )
+from runtime.pages.format import Edits
+from runtime.pages.outer import Damaged
+from runtime.pages.snapshot import FilesReplaced, SnapshotLost
+from runtime.pages.vfs import NoRoom
 
 GROUP_S: Final = 0.05
 """After this long, no further request joins a batch."""
 GROUP_BYTES: Final = 1 << 20
-"""Nor after this many bytes of changes or of results."""
+"""Nor after this many bytes of written pages or of results."""
 SLOW_S: Final = 0.25
 """A request that takes longer is run again, first in a batch, so that earlier ones do not wait."""
 _HISTORY_BYTES: Final = 16 << 20
@@ -50,7 +54,12 @@ _CHANGED: Final = "another transaction has changed what this one has read: run i
 _TOO_OLD: Final = "the snapshot that this transaction was reading is too old: run it again"
 
 
-def _bug(error: Exception) -> Failure:
+def _fatal(error: Exception) -> Failure:
+    """The client's error for an exception after which the connection is closed."""
+    if isinstance(error, MemoryError):
+        return NO_MEMORY
+    if isinstance(error, NoRoom):
+        return no_room(error)
     *_, (frame, line) = traceback.walk_tb(error.__traceback__)
     place = f"{frame.f_globals.get('__name__')}:{line}"
     return Failure("internal-error", f"{type(error).__name__} in {place}; nothing was changed")
@@ -73,10 +82,13 @@ class _Seen:
 
 
 class Runner:
-    """``broken``: the connection must not be used again."""
+    """``send_stage`` gets the stages of a large change set, before :meth:`run` returns its reply.
+    ``broken``: the connection must not be used again."""
 
-    def __init__(self, connection: Connection, limits: Limits) -> None:
-        self._connection, self._limits = connection, limits
+    def __init__(
+        self, connection: Connection, limits: Limits, send_stage: Callable[[Edits], None]
+    ) -> None:
+        self._connection, self._limits, self._send_stage = connection, limits, send_stage
         self._cursor: Cursor | None = None
         self._history: list[_Seen] = []
         self._history_bytes = 0
@@ -99,6 +111,9 @@ class Runner:
                 raise
             except _NotYet as not_yet:
                 return Reply(not_yet.status, outcomes)
+            except Damaged as damage:
+                self.broken = True
+                return Reply("damaged", [Outcome([], Failure("storage-failed", str(damage)))])
             except SnapshotLost:
                 self._abort()
                 if run.session:
@@ -113,7 +128,7 @@ class Runner:
                 outcomes[-1].error = None if slow else error.failure
             except Exception as error:  # noqa: BLE001 (a sandbox has no log, so its client gets it)
                 self.broken = True
-                outcomes[-1].error = NO_MEMORY if isinstance(error, MemoryError) else _bug(error)
+                outcomes[-1].error = _fatal(error)
                 return Reply("aborted", outcomes)
             finally:
                 self._connection.deadline = math.inf
@@ -144,15 +159,13 @@ class Runner:
     def _position(self, run: Run) -> None:
         """Move to the state that this run needs, and take the write lock if it brings that."""
         connection = self._connection
-        snapshot = connection.snapshot
-        if snapshot.writable or (snapshot.pinned and run.lock is None):
+        file = connection.file
+        if file.writable or (file.pinned and run.lock is None):
             return
-        if snapshot.pinned and not snapshot.is_newest():
+        if file.pinned and not file.outer.is_newest():
             self._suspend()
-        if not snapshot.pinned:
+        if not file.pinned:
             connection.refresh()
-        if connection.diverged:
-            raise _NotYet("diverged")
         position = connection.position
         if run.lock is not None and position != run.lock:
             raise _NotYet("fenced" if position.epoch > run.lock.epoch else "behind")
@@ -160,7 +173,7 @@ class Runner:
             raise _NotYet("behind")
         if self._suspended:
             self._repeat()
-        snapshot.writable = run.lock is not None
+        file.writable = run.lock is not None
 
     # Requests without a session.
 
@@ -171,14 +184,14 @@ class Runner:
         for n, request in enumerate(run.requests):
             if n:
                 now = time.monotonic()
-                large = max(connection.recorder.size, result_bytes) > GROUP_BYTES
+                large = max(connection.file.written_bytes, result_bytes) > GROUP_BYTES
                 if now > began + GROUP_S or large or connection.has_temporary:
                     break
                 connection.deadline = min(began + request.seconds, now + SLOW_S)
                 outcomes.append(Outcome([]))
             self._request(request, outcomes[-1])
             result_bytes += self._limits.result_bytes - self._bytes_left
-        changes = connection.recorder.take()
+        changes = connection.change_set(self._send_stage)
         self.reset()
         return Reply("done", outcomes, changes)
 
@@ -223,7 +236,7 @@ class Runner:
         """Whether the request is to run."""
         connection = self._connection
         connection.implicit, self._bytes_left = request.implicit, self._limits.result_bytes
-        if request.key and connection.snapshot.writable:
+        if request.key and connection.file.writable:
             outcome.stored = connection.stored(request.key)
             if request.serial and outcome.stored and int(outcome.stored[0]) < request.serial:
                 outcome.stored = None
@@ -288,7 +301,7 @@ class Runner:
                 pages = statement is request.statements[-1] and statement.verb in lexer.READS
                 fetch = request.fetch if pages else 0
                 outcome.results.append(self._in_session(statement, request, fetch))
-                if connection.snapshot.writable and not connection.in_transaction:
+                if connection.file.writable and not connection.in_transaction:
                     break
         except NeedsLock:
             return self._reply("lock", outcome)
@@ -308,7 +321,7 @@ class Runner:
                     self._note(_Seen(statement, request.form, failure=error.failure))
                 raise
             except SnapshotLost:
-                if connection.snapshot.writable or time.monotonic() > connection.deadline:
+                if connection.file.writable or time.monotonic() > connection.deadline:
                     raise
                 self._suspend()
                 connection.refresh()
@@ -327,14 +340,14 @@ class Runner:
         connection = self._connection
         connection.deadline = math.inf
         outcome.state = connection.state()
-        reply = Reply(status, [outcome], [], connection.in_transaction)
+        reply = Reply(status, [outcome], None, connection.in_transaction)
         reply.temporary = connection.has_temporary
         if not connection.in_transaction:
             self._history, self._history_bytes = [], 0
-            if connection.snapshot.writable:
-                reply.changes = connection.recorder.take()
+            if connection.file.writable:
+                reply.changes = connection.change_set(self._send_stage)
                 self._abort()
-        reply.pinned, reply.cursor = connection.snapshot.pinned, self._cursor is not None
+        reply.pinned, reply.cursor = connection.file.pinned, self._cursor is not None
         return reply
 
     # Repeating the statements of a transaction.
@@ -343,7 +356,7 @@ class Runner:
         connection = self._connection
         if not connection.in_transaction:
             self._history, self._history_bytes = [], 0
-        elif not connection.snapshot.writable and self._history_bytes <= _HISTORY_BYTES:
+        elif not connection.file.writable and self._history_bytes <= _HISTORY_BYTES:
             self._history.append(seen)
             self._history_bytes += len(encode(seen.statement))
 

@@ -12,13 +12,15 @@ from typing import Any, Final
 
 from attrs import define, field, frozen
 
-from runtime.gateway.session import migration_record, tool_tables
+from runtime.gateway.session import tool_tables
+from runtime.gateway.session.migration_record import is_of
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.plans import NO_MIGRATION, Plan, repetition
+from runtime.pages.format import AppliedMigration
 
 _DEFINITIONS: Final = (
     "SELECT type, name, tbl_name, sql, rootpage FROM main.sqlite_schema "
-    "WHERE sql NOT NULL AND name NOT GLOB 'sqlite_*' AND name NOT GLOB '_torpor_*'"
+    "WHERE sql NOT NULL AND name NOT GLOB 'sqlite_*'"
 )
 
 
@@ -33,12 +35,14 @@ class Definition:
 
 Schema = dict[str, Definition]
 """By kind and name, such as ``table users``."""
+Record = dict[str, AppliedMigration]
+"""Torpor's record of a database's migrations, by their names."""
 Expected = Callable[[Sequence[str]], Schema]
 """The schema that the migrations with these names give on an empty database."""
 
 
 def schema_of(db: Any, plan: Plan) -> Schema:
-    """The definitions of a database, without the bookkeeping of SQLite, Torpor and the tools."""
+    """The definitions of a database, without the bookkeeping of SQLite and the tools."""
     schema: Schema = {}
     bookkeeping = tool_tables.names(plan)
     for kind, name, table, sql, root in db.execute(_DEFINITIONS).fetchall():
@@ -79,7 +83,7 @@ class Standing:
     """By name, the evidence for each of its migrations: ``record``, ``tool`` or ``baseline``."""
     recorded: int = 0
     """The number of its schema by Torpor's record alone."""
-    unknown: list[migration_record.Entry] = field(factory=list[migration_record.Entry])
+    unknown: list[AppliedMigration] = field(factory=list[AppliedMigration])
     """The migrations in its record that the plan lacks, in their order."""
     replaced: bool = False
     """Its record, and so its tool's table, is about older migrations that a baseline replaces."""
@@ -96,19 +100,19 @@ class Standing:
         return number
 
 
-def standing_of(db: Any, plan: Plan, database: str, expected: Expected) -> Standing:
+def standing_of(db: Any, record: Record, plan: Plan, database: str, expected: Expected) -> Standing:
     """Read where ``database`` (``APP/NAME``) stands. This changes nothing. Raises apsw.Error, and
     whatever ``expected`` raises."""
-    standing = _by_evidence(db, plan, database, expected)
+    standing = _by_evidence(db, record, plan, database, expected)
     standing.error = standing.error or _doubt(db, plan, standing)
     return standing
 
 
-def _by_evidence(db: Any, plan: Plan, database: str, expected: Expected) -> Standing:
-    entries, standing = migration_record.read(db), Standing()
+def _by_evidence(db: Any, entries: Record, plan: Plan, database: str, expected: Expected) -> Standing:
+    standing = Standing()
     digests = {entry.digest: entry.number for entry in entries.values()}
     for migration in plan.migrations:
-        if migration.name in entries and entries[migration.name].is_of(migration):
+        if migration.name in entries and is_of(entries[migration.name], migration):
             standing.has[migration.name] = "record"
         if migration.digest in digests:
             standing.recorded = migration.number

@@ -1,8 +1,8 @@
 """The messages between a worker and its sandboxes, in MessagePack.
 
 The worker sends a :class:`Run` and gets a :class:`Reply`. It trusts nothing in a reply: answers go
-only to the application that the sandbox serves, and :mod:`runtime.gateway.sql.batch` writes the SQL
-for a change set from names and values.
+only to the application that the sandbox serves, and :mod:`runtime.gateway.sql.batch` passes a change
+set to rqlited as arguments.
 """
 
 from __future__ import annotations
@@ -10,29 +10,14 @@ from __future__ import annotations
 from typing import Annotated, Any, Final, Literal
 
 import msgspec
-from msgspec import Meta, Raw, Struct
+from msgspec import Meta, Struct
 
-STATE: Final = "sqlite_torpor"
-"""The table with the one row of a database's fencing token and settings. Schema tools skip names
-that begin with ``sqlite_``."""
-MISSED: Final = -1
-"""In the column ``writer`` of that table: this replica missed a batch, and applied later ones."""
-KEYS: Final = "sqlite_torpor_keys"
-"""The table of idempotency keys."""
-MIGRATIONS: Final = "_torpor_migrations"
-"""The table of the migrations that a database has; see
-:mod:`runtime.gateway.session.migration_record`."""
-MIGRATIONS_SQL: Final = (
-    f"CREATE TABLE {MIGRATIONS} (number INTEGER NOT NULL, name TEXT NOT NULL, "
-    "checksum TEXT NOT NULL, digest TEXT NOT NULL, at TEXT NOT NULL, applied_by TEXT NOT NULL)"
-)
-"""``at``: UTC. ``applied_by``: ``torpor``; or ``tool`` or ``baseline``, if the database had the
-migration before, and its statements have not run."""
-RESERVED: Final = (STATE, "_torpor_")
-"""Clients cannot create or write tables with these prefixes."""
+from runtime.pages.format import AppliedMigration, Edits
+
 BEHIND: Final = "schema-behind"
-RAW_TEXT: Final = 1
-"""The MessagePack extension type for a text that is not UTF-8."""
+STAGE_BYTES: Final = 512 << 10
+"""A change set is divided into stages of about this size. Each is one entry of the Raft log, of
+which rqlited keeps the last hundreds in memory."""
 
 
 class Limits(Struct, frozen=True):
@@ -42,13 +27,21 @@ class Limits(Struct, frozen=True):
     """Of one result."""
     result_bytes: int
     """Of all results of one request, as JSON."""
-    change_bytes: int
-    """Of the change set of one transaction."""
     memory_bytes: int
     database_bytes: int
     """Of a database file; 0: no limit."""
     depth: int
     parameters: int
+    scratch: str = ""
+    """The directory for temporary files. If it is empty, a sandbox keeps them in memory."""
+    keep_free: int = 0
+    """What temporary files must leave free on their disk."""
+
+    @property
+    def scratch_bytes(self) -> int:
+        """The limit for the temporary files of one connection; 0: none. VACUUM needs most: a copy
+        of the database, a journal and the written pages."""
+        return 4 * self.database_bytes
 
 
 class Statement(Struct, frozen=True, array_like=True):
@@ -175,10 +168,26 @@ class Outcome(Struct, array_like=True):
         return self.error is not None and self.error.type == BEHIND
 
 
-Status = Literal["done", "files", "lock", "behind", "diverged", "fenced", "aborted"]
-"""``files``: the sandbox waits for the database's open files. ``lock``: the next statement needs
-the write lock. ``behind``: the replica has not reached the position yet. ``diverged``: it has
-missed a batch. ``fenced``: it shows a newer writer.
+class ChangeSet(Struct, frozen=True, array_like=True):
+    """What a session has committed. It turns the contents named ``base`` into those named
+    ``head``; see :mod:`runtime.pages.format`."""
+
+    base: Annotated[int, Meta(ge=0, le=2**62)]
+    head: Annotated[int, Meta(ge=0, le=2**62)]
+    stages: Annotated[int, Meta(ge=0)]
+    """The edits of the last so many replies with the status ``stage`` come first."""
+    edits: Edits
+    growth: int
+    """How many more pages are in use afterwards. It may be negative."""
+    migrations: list[AppliedMigration] | None = None
+    """The new record of migrations, if that has changed."""
+
+
+Status = Literal["done", "files", "stage", "lock", "behind", "damaged", "fenced", "aborted"]
+"""``files``: the sandbox waits for the database's open files. ``stage``: a part of a large change
+set, after which another reply follows. ``lock``: the next statement needs the write lock.
+``behind``: the replica has not reached the position yet. ``damaged``: it must not be read, and the
+only outcome has the error. ``fenced``: it shows a newer writer.
 ``aborted``: nothing of this run counts, because of the request that the last outcome stands for;
 without an error, that request has only taken too long to share a batch."""
 
@@ -188,90 +197,15 @@ class Reply(Struct, array_like=True):
 
     status: Status
     outcomes: list[Outcome] = []
-    changes: list[Raw] = []
-    """What has been committed in the session's memory: each is an encoded :data:`Change`."""
+    changes: ChangeSet | None = None
     in_transaction: bool = False
     pinned: bool = False
     """The session keeps its snapshot for the next step."""
     cursor: bool = False
     temporary: bool = False
     """The session has temporary objects."""
+    stage: bytes = b""
+    """With the status ``stage``: :data:`Edits` in MessagePack."""
 
-
-# Change sets.
-
-
-class Rows(Struct, array_like=True, tag=0):
-    """Rows of one table are deleted, then others are stored. Both lists are flat."""
-
-    table: str
-    triggered: bool
-    """The table has triggers. They have already done their work."""
-    key: list[tuple[str, str]]
-    """The name and the collation of each column that identifies a row."""
-    deleted: list[Any] | None
-    """None: all rows."""
-    columns: list[str]
-    values: list[Any]
-
-
-class Computed(Struct, array_like=True, tag=6):
-    """The values that stored generated columns and indexes must have for some rows. ``values`` is
-    flat: for each row its key, then the value of each expression."""
-
-    table: str
-    key: list[tuple[str, str]]
-    expressions: list[str]
-    values: list[Any]
-
-
-class Sequences(Struct, array_like=True, tag=1):
-    """All rows of ``sqlite_sequence`` for these names, as (rowid, name, seq). None: for all."""
-
-    names: list[str] | None
-    rows: list[tuple[int, Any, Any]]
-
-
-class Definition(Struct, frozen=True, array_like=True):
-    """A row of ``sqlite_schema``."""
-
-    type: Literal["table", "index", "view", "trigger"]
-    name: str
-    table: str
-    root: int
-    sql: str | None
-
-
-class Schema(Struct, array_like=True, tag=2):
-    """How one statement has changed ``sqlite_schema``."""
-
-    dropped: list[Definition]
-    created: list[Definition]
-    edited: list[tuple[str, Definition]]
-    """The old name, and the new row."""
-    dropped_column: tuple[str, str] | None = None
-    """Table and column."""
-
-
-class Header(Struct, array_like=True, tag=3):
-    """A number in the header of the database file."""
-
-    name: Literal["user_version", "application_id"]
-    value: int
-
-
-class Text(Struct, array_like=True, tag=4):
-    """A large change that every replica computes from its statement. ``count``: of its rows."""
-
-    sql: str
-    args: list[Any]
-    count: int
-
-
-class Vacuum(Struct, array_like=True, tag=5):
-    """The file is rebuilt after the batch."""
-
-
-Change = Rows | Computed | Sequences | Schema | Header | Text | Vacuum
 
 encode: Final = msgspec.msgpack.Encoder().encode

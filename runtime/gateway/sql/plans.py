@@ -14,6 +14,8 @@ from runtime.gateway.sql.messages import Statement
 
 NO_MIGRATION: Final = "none"
 """The baseline of a database whose tables come from none of the migrations, so that all run."""
+REPLICATED_BYTES_PER_S: Final = 10e6
+"""How fast a large change set reaches three replicas; see the guide's page on capacity."""
 
 
 class Migration(Struct, frozen=True, omit_defaults=True):
@@ -150,7 +152,14 @@ class Finding(Struct):
     """The number and digest of the last migration in its record that the plan lacks, if any."""
     seconds: float = 0.0
     """How long the migrations took, without replication."""
+    changed_bytes: int = 0
+    """The size of their change set."""
     error: str = ""
     """Why it cannot be migrated, or why its next migration would fail."""
     drift: list[str] = []
     """How its schema differs from what the migrations that it has give on an empty database."""
+
+    @property
+    def expected_seconds(self) -> float:
+        """An estimate of how long the migrations will hold the write lock."""
+        return self.seconds + self.changed_bytes / REPLICATED_BYTES_PER_S

@@ -29,14 +29,6 @@ _NOT_APPLIED: Final = (
 The last two come from a follower that could not connect to its leader, or could not send it the
 whole statement. (When the connection broke while the follower was *reading*, the leader may have
 received the statement.) *Leadership lost* comes later than that, so it is not in this list."""
-_LOCAL: Final = (
-    "disk i/o error",
-    "database disk image is malformed",
-    "database or disk is full",
-    "database is locked",
-    "unable to open",
-    "out of memory",
-)
 _UNAUTHORIZED: Final = 401
 """The HTTP status when rqlited, or the leader to which it has passed the request on, was shown a
 wrong password. Nothing of the request has run."""
@@ -68,8 +60,3 @@ def failure(text: str, *, write: bool) -> ApiError:
     if write and not any(known in text.lower() for known in _NOT_APPLIED):
         return ApiError("may-have-committed", f"rqlited: {text[:200]}", may_have_committed=True)
     return ApiError("unavailable", f"rqlited: {text[:200]}")
-
-
-def is_local(error: str) -> bool:
-    """Whether a statement may have failed on one member alone, while the others have applied it."""
-    return any(known in error.lower() for known in _LOCAL)

@@ -17,8 +17,6 @@ from runtime.operations import RolloutState, Wave
 
 SYSTEM_APP: Final = "torpor-system"
 """The application of Torpor's own databases. Only operators reach it."""
-MIGRATION_S: Final = 300.0
-"""How long the migration of one database may take."""
 
 
 class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):

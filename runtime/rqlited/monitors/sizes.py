@@ -16,7 +16,7 @@ import trio
 from protocol.state.replica import Replica
 from protocol.wire.records import Record
 from runtime.machine.directories import Directories, ReplicaFiles
-from runtime.machine.quota import NOTHING, TRIGGERED, Full, Quota
+from runtime.machine.quota import Full, Quota
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
 from runtime.rqlited.wal import size
@@ -24,14 +24,10 @@ from runtime.rqlited.wal import size
 INTERVAL_S: Final = 0.25
 MIN_BYTES: Final = 128 << 10
 """Bytes that an empty database takes on the disk, with Raft's log. So many empty ones count too."""
-FILE_DIVISOR: Final = 4
-"""Only its own database can use a free page again. So for its application, a file counts at least
-with this fraction of its size (F316)."""
 SLEEPING_BATCH: Final = 500
 """Hibernating databases measured per check. After a start, none is known."""
 MAX_REPORTED: Final = 10_000
 """The most full databases in one message to the gateway."""
-REQUEST_TIMEOUT_S: Final = 1.0
 
 
 class SizeMonitor:
@@ -59,8 +55,6 @@ class SizeMonitor:
         self._stale: set[str] = set()
         self._logs: dict[str, tuple[int, int]] = {}
         """Incarnation → size and modification time of its WAL at the last check."""
-        self._triggers: set[str] = set()
-        """Databases that had triggers when last queried."""
         self.sizes: dict[str, int] = {}
         """Incarnation → bytes. What was written last comes last."""
         self._large: dict[str, int] = {}
@@ -90,8 +84,6 @@ class SizeMonitor:
         await self._measure_sleeping(running)
         databases = _last(self._databases.full(self._large))
         applications = _last(self._applications.full(self._held))
-        for key in await self._with_triggers(running, databases, applications):
-            databases[key] = NOTHING
         full = Full(databases, applications)
         if full != self.full:
             self.full = full
@@ -154,49 +146,14 @@ class SizeMonitor:
         if 0 < self._databases.limit(key) <= count:
             self._large[key] = count
         app = self._apps[key] = self._replicas[key].record.creation.app
-        self._counts[key] = max(MIN_BYTES, count, self._file(key) // FILE_DIVISOR)
+        self._counts[key] = max(MIN_BYTES, count)
         self._held[app] += self._counts[key]
-
-    def _file(self, key: str) -> int:
-        try:
-            return (
-                self._directories.replica(self._replicas[key].internal, key).database.stat().st_size
-            )
-        except OSError:
-            return 0
 
     def _forget(self, key: str) -> None:
         if key in self.sizes:
             self.total -= self.sizes.pop(key)
             self._large.pop(key, None)
             self._held[self._apps.pop(key)] -= self._counts.pop(key)
-
-    async def _with_triggers(
-        self,
-        running: Mapping[str, Run],
-        databases: Mapping[str, int],
-        applications: Mapping[str, int],
-    ) -> list[str]:
-        """The databases in which deletes must not write anything any more, and triggers would."""
-        self._triggers = {key for key in self._triggers if key in self._replicas}
-        growing = [
-            key
-            for key in {*running, *self._triggers}
-            if key in self._replicas
-            if databases.get(key) == TRIGGERED
-            or applications.get(self._replicas[key].record.creation.app) == TRIGGERED
-        ]
-        async with trio.open_nursery() as nursery:
-            for key in growing:
-                if key in running:
-                    nursery.start_soon(self._query_triggers, key, running[key])
-        return [key for key in growing if key in self._triggers]
-
-    async def _query_triggers(self, key: str, run: Run) -> None:
-        if await run.has_triggers(REQUEST_TIMEOUT_S):
-            self._triggers.add(key)
-        else:
-            self._triggers.discard(key)
 
 
 def _last(full: dict[str, int]) -> dict[str, int]:

@@ -1,0 +1,33 @@
+"""Notes what the current statement has changed, for the counters that clients see."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import apsw
+
+
+class ChangedRows:
+    """Takes the preupdate hook of a connection. Only the main schema counts."""
+
+    def __init__(self, db: Any) -> None:
+        self.tables: set[str] = set()
+        """The tables in which the statement has changed rows."""
+        self.nested = False
+        """A trigger or a foreign key has changed some of them."""
+        self.inserted: int | None = None
+        """The last row id that the statement has inserted itself."""
+        db.preupdate_hook(self._on_change)
+
+    def reset(self) -> None:
+        """Another statement is about to run."""
+        self.tables, self.nested, self.inserted = set(), False, None
+
+    def _on_change(self, change: Any) -> None:
+        if change.database_name != "main":
+            return
+        self.tables.add(change.table_name)
+        if change.depth:
+            self.nested = True
+        elif change.opcode == apsw.SQLITE_INSERT:
+            self.inserted = change.rowid_new

@@ -1,0 +1,59 @@
+"""The functions and modules that a tenant's SQL has beyond SQLite's own.
+
+A definition may use them, so every connection that opens a tenant's database needs them.
+"""
+
+from __future__ import annotations
+
+import importlib.util
+import re
+from pathlib import Path
+from typing import Any, Final
+
+import apsw
+
+MODULES: Final = (
+    *("fts3", "fts4", "fts4aux", "fts5", "fts5vocab"),
+    *("rtree", "rtree_i32", "geopoly", "vec0"),
+)
+"""The modules of the virtual tables that a database may have."""
+_POSIX_CLASS: Final = re.compile(r"\[:\^?[a-z]{4,6}:\]")
+
+
+def _vector_library() -> str:
+    package = importlib.util.find_spec("sqlite_vec")  # importing it would load numpy
+    assert package is not None
+    return str(Path(str(package.origin)).with_name("vec0.so"))
+
+
+_VECTOR_LIBRARY: Final = _vector_library()
+
+
+def add_functions(db: Any) -> None:
+    """Give a connection sqlite-vec and REGEXP."""
+    db.enable_load_extension(True)
+    db.load_extension(_VECTOR_LIBRARY, "sqlite3_vec_init")
+    db.enable_load_extension(False)
+    db.create_scalar_function("regexp", _regexp, 2, flags=apsw.SQLITE_INNOCUOUS)
+
+
+def _regexp(pattern: Any, value: Any) -> bool | None:
+    """``value REGEXP pattern``. SQLite leaves this to the application. Turso has PCRE, and Django
+    and SQLAlchemy have Python's expressions, which lack only some of its features."""
+    if pattern is None or value is None:
+        return None
+    pattern, value = (
+        operand.decode() if isinstance(operand, bytes) else str(operand)
+        for operand in (pattern, value)
+    )
+    if _POSIX_CLASS.search(pattern):  # Python would read it as a set of characters
+        raise apsw.SQLError("REGEXP has no classes such as [:alpha:]")
+    try:
+        return re.search(pattern, value) is not None
+    except (re.error, RecursionError) as error:
+        raise apsw.SQLError(f"REGEXP: {error}") from None
+
+
+# A confined process cannot open the library, so this connection keeps it loaded.
+_KEEPS_LIBRARY: Final = apsw.Connection(":memory:")
+add_functions(_KEEPS_LIBRARY)

@@ -1,0 +1,113 @@
+"""Converts between an outer file and a plain SQLite file, for imports and exports.
+
+A plain file has only the tenant's tables. What else has to move with a database, its
+:class:`Metadata`, follows the last page as a *trailer*. SQLite ignores the bytes there, because the
+header has the number of pages. A trailer consists of JSON, spaces up to the end of a page, and
+:data:`_FOOTER`. Idempotency keys do not move, since their outcomes may show deleted rows.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import struct
+import zlib
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any, BinaryIO, Final
+
+import apsw
+import msgspec
+
+from runtime.pages import format
+from runtime.pages.format import PAGE, USABLE, AppliedMigration
+from runtime.pages.outer import OuterFile
+
+_FOOTER: Final = struct.Struct(">II16s")
+"""The size and the CRC-32 of the JSON with its spaces, and :data:`_MAGIC`."""
+_MAGIC: Final = b"Torpor metadata\n"
+_MAX_TRAILER: Final = 16 << 20
+
+
+class Metadata(msgspec.Struct, frozen=True):
+    """The settings and the record of migrations of a database."""
+
+    foreign_keys: bool = True
+    migrations: list[AppliedMigration] = []
+
+
+def reserve_bytes(db: Any) -> None:
+    """Make a connection create its database with the layout of an inner file."""
+    reserved = ctypes.c_int(PAGE - USABLE)
+    db.file_control("main", apsw.SQLITE_FCNTL_RESERVE_BYTES, ctypes.addressof(reserved))
+
+
+def wrap(inner: Path, into: Path, metadata: Metadata) -> None:
+    """Write a new outer file. ``inner`` must have been created after :func:`reserve_bytes`. Raises
+    apsw.Error and OSError."""
+    into.write_bytes(format.empty_file())
+    db: Any = apsw.Connection(str(into))
+    with closing(db), inner.open("rb") as file:
+        db.execute("PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = OFF").fetchall()
+        db.execute("PRAGMA synchronous = OFF; BEGIN")
+        db.executemany("INSERT INTO pages VALUES (?, ?)", _rows(file))
+        db.executemany("INSERT INTO migrations VALUES (?, ?, ?, ?, ?, ?)", metadata.migrations)
+        head = format.new_head() if inner.stat().st_size else 0
+        db.execute("UPDATE state SET foreign_keys = ?, head = ?", (metadata.foreign_keys, head))
+        db.execute("COMMIT")
+
+
+def _rows(file: BinaryIO) -> Iterator[tuple[int, bytes]]:
+    def read(number: int) -> bytes:
+        file.seek((number - 1) * PAGE)
+        return file.read(USABLE)
+
+    first = read(1)
+    assert not first or first[20] == PAGE - USABLE
+    unused, trunk = {format.LOCK_BYTE_PAGE}, format.first_trunk(first)
+    while trunk:
+        trunk, leaves = format.read_trunk(read(trunk))
+        unused.update(leaves)
+    for number in range(1, format.page_count(first) + 1):
+        if number not in unused:
+            page = read(number)
+            yield number, page + format.checksum(number, page)
+
+
+def unwrap(outer: OuterFile, into: Path) -> Metadata:
+    """Write the inner file, which SQLite can open as it is. Raises OSError, and what the reads of
+    ``outer`` raise."""
+    with into.open("wb") as file:
+        for page in outer.pages():
+            file.write(page[:USABLE].ljust(PAGE, b"\0"))
+    return Metadata(bool(outer.state.foreign_keys), outer.migrations())
+
+
+def append_trailer(plain: Path, metadata: Metadata) -> None:
+    """Add a trailer to a SQLite file, unless the metadata is that of a new database."""
+    if metadata == Metadata():
+        return
+    body = msgspec.json.encode(metadata)
+    body += b" " * (-(len(body) + _FOOTER.size) % PAGE)
+    with plain.open("ab") as file:
+        file.write(body + _FOOTER.pack(len(body), zlib.crc32(body), _MAGIC))
+
+
+def read_trailer(plain: Path) -> Metadata | None:
+    """The metadata of an untrusted SQLite file. None: it has no trailer, or a program has written
+    pages over it."""
+    with plain.open("rb") as file:
+        pages = format.page_count(file.read(PAGE))
+        room = file.seek(0, 2) - pages * PAGE - _FOOTER.size
+        if room < 0:
+            return None
+        file.seek(-_FOOTER.size, 2)
+        size, checksum, magic = _FOOTER.unpack(file.read())
+        if magic != _MAGIC or size > min(room, _MAX_TRAILER):
+            return None
+        file.seek(-_FOOTER.size - size, 2)
+        body = file.read(size)
+    try:
+        return msgspec.json.decode(body, type=Metadata) if zlib.crc32(body) == checksum else None
+    except msgspec.MsgspecError:
+        return None

@@ -1,0 +1,240 @@
+"""The inner file as one connection sees it: the stored pages, and its own writes on top.
+
+SQLite commits into a temporary file. :meth:`InnerFile.edits` then compares the written pages with
+the stored ones. SQLite has already undone whatever was rolled back, so savepoints and failed
+statements need no code here.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+import apsw
+
+from runtime.pages import format
+from runtime.pages.format import PAGE, STORED, USABLE, Edits
+from runtime.pages.outer import FREE, OuterFile
+from runtime.pages.vfs import File, Scratch, TemporaryFile
+
+_EDIT_BYTES: Final = 40
+"""What an edit costs the replicas besides its data, in bytes of data."""
+_MAX_RANGES: Final = 12
+_GAP: Final = bytes(24)
+"""Fewer unchanged bytes than these do not end a range."""
+_find_change: Final = re.compile(rb"[^\0]").search
+_PADDING: Final = bytes(PAGE - STORED)
+_LAYOUT: Final = PAGE.to_bytes(2) + bytes((1, 1, PAGE - USABLE))
+"""The bytes 16 to 20 of the first page: the page size, no write-ahead log, the reserved bytes."""
+
+
+class InnerFile(File):
+    """A file for SQLite. Reads raise what those of :class:`OuterFile` raise, and writes raise
+    :class:`~runtime.pages.vfs.NoRoom`. Closing it closes ``outer``."""
+
+    def __init__(self, outer: OuterFile, scratch: Scratch) -> None:
+        self.outer, self._scratch = outer, scratch
+        self.head: int | None = None
+        """Names the stored contents that it shows."""
+        self._stored_count = self._count = 0
+        """How many pages the file has without its own writes, and with them."""
+        self._written = TemporaryFile(scratch)
+        self._offsets: dict[int, int] = {}
+        """Where ``_written`` has each page that SQLite has written."""
+        self._counter = 0
+        """The change counter that SQLite reads in the stored first page. SQLite drops its page
+        cache when that differs from the last one that it has read or written."""
+        self._cached: tuple[int, int] | None = None
+        """If SQLite's cache still has a change set that was sent: its head and change counter."""
+        self.writes = 0
+        """How many pages SQLite has written so far."""
+        self.writable = False
+        """The session holds the write lock."""
+        self.wants_lock = False
+        """SQLite has tried to write without it."""
+        self.pinned = False
+        """SQLite has a transaction on the file, so its contents must not change."""
+
+    @property
+    def written_bytes(self) -> int:
+        return len(self._offsets) * PAGE
+
+    @property
+    def growth(self) -> int:
+        """How many more pages are in use because of its own writes. It may be negative."""
+        return format.pages_in_use(self._page(1)) - format.pages_in_use(self.outer.page(1))
+
+    @property
+    def schema_cookie(self) -> int:
+        return int.from_bytes(self._page(1)[40:44])
+
+    def has_changed_schema(self, cookie: int | None) -> bool:
+        """Whether SQLite has written another schema cookie than this one."""
+        return 1 in self._offsets and self.schema_cookie != cookie
+
+    def refresh(self) -> None:
+        """Move to the newest stored contents. It must have no writes of its own, and not be pinned.
+        Raises what :meth:`OuterFile.refresh` raises."""
+        self.outer.refresh()
+        head = self.outer.state.head
+        if head == self.head:
+            return
+        self._stored_count = self._count = self.outer.page_count
+        if self._cached is not None and self._cached[0] == head:
+            self._counter = self._cached[1]
+        else:
+            self._counter = _after(self._counter)
+        self.head, self._cached = head, None
+
+    def discard(self, head: int | None = None) -> None:
+        """Forget its own writes. ``head`` names them if they were sent to the replicas. SQLite then
+        keeps its cache if the next refresh finds that head."""
+        if not self._offsets:
+            return
+        counter = int.from_bytes(self._page(1)[24:28]) if 1 in self._offsets else self._counter
+        self._cached = None if head is None else (head, counter)
+        self._counter = _after(max(counter, self._counter))
+        self._written.xClose()
+        self._written, self._offsets = TemporaryFile(self._scratch), {}
+        self._count = self._stored_count
+
+    def _page(self, number: int) -> bytes:
+        if (offset := self._offsets.get(number)) is not None:
+            return self._written.xRead(PAGE, offset)
+        return self.outer.page(number) + _PADDING
+
+    # The difference.
+
+    def edits(self) -> Iterator[Edits]:
+        """The edits that turn the stored contents into those that SQLite has committed, for one page
+        at a time. The caller must use none of them unless the iterator ends without an error."""
+        if not self._offsets:
+            return
+        count, stored_count = self._count, self._stored_count
+        first = self._page(1)
+        assert not count or (first[16:21], format.page_count(first)) == (_LAYOUT, count)
+        trunks, free, was_free = self._freelists()
+        rows = 0  # how many more there will be
+        for number in sorted({*free, *range(count + 1, stored_count + 1)} - was_free):
+            if number <= stored_count and number != format.LOCK_BYTE_PAGE:
+                rows -= 1
+                yield {number * PAGE: b""}
+        for number in sorted(self._offsets):
+            if number > count or number in free:
+                continue
+            # A transaction that was rolled back may have written to any page that is still free.
+            allocated = number > stored_count or number in was_free
+            old = FREE if allocated else self.outer.page(number)
+            if old is FREE and not allocated:
+                continue
+            rows += allocated
+            new = _normalized(number, self._page(number), is_trunk=number in trunks)
+            if allocated or new != old[:USABLE]:
+                yield _difference(number, old, new)
+        # A page that is in use without a row would make every replica look damaged.
+        assert rows == _without_lock_byte_page(count) - _without_lock_byte_page(stored_count) - (
+            len(free) - len(was_free)
+        )
+
+    def _freelists(self) -> tuple[set[int], set[int], set[int]]:
+        """Compare the new freelist with the stored one. SQLite only changes its beginning, so both
+        are read up to the first trunk page that was not written.
+
+        Returns:
+            The trunk pages and the leaves of that part of the new list, and the leaves of that part
+            of the stored list."""
+        trunks, free, was_free = set[int](), set[int](), set[int]()
+        common = format.first_trunk(self._page(1)) if self._count else 0
+        while common in self._offsets:
+            trunks.add(common)
+            common, leaves = format.read_trunk(self._page(common))
+            free.update(leaves)
+        trunk = format.first_trunk(self.outer.page(1))
+        while trunk not in (0, common):
+            trunk, leaves = format.read_trunk(self.outer.page(trunk))
+            was_free.update(leaves)
+        return trunks, free, was_free
+
+    # The methods of apsw.VFSFile.
+
+    def xRead(self, amount: int, offset: int) -> bytes:
+        self._cached = None  # SQLite may now cache the stored contents instead
+        index, begin = divmod(offset, PAGE)
+        if index >= self._count:
+            return b""
+        page = self._page(index + 1)
+        if not index and 1 not in self._offsets:
+            page = _with_counters(page, self._counter)
+        return page if amount == PAGE else page[begin : begin + amount]
+
+    def xWrite(self, data: bytes, offset: int) -> None:
+        number = offset // PAGE + 1
+        at = self._offsets.get(number, len(self._offsets) * PAGE)
+        self._written.xWrite(data, at)
+        self.writes += 1
+        self._offsets[number], self._count = at, max(self._count, number)
+
+    def xTruncate(self, size: int) -> None:
+        self._count = size // PAGE
+
+    def xFileSize(self) -> int:
+        return self._count * PAGE
+
+    def xLock(self, level: int) -> None:
+        if level >= apsw.SQLITE_LOCK_RESERVED and not self.writable:
+            self.wants_lock = True
+            raise apsw.ReadOnlyError("the session does not hold the write lock")
+        self.pinned = True
+        # Only a writer may fill the disk. The memory limit bounds what a reader sorts.
+        self._scratch.enabled = self.writable
+
+    def xUnlock(self, level: int) -> None:
+        self.pinned = level > apsw.SQLITE_LOCK_NONE
+
+    def xClose(self) -> None:
+        self._written.xClose()
+        self.outer.close()
+
+
+def cost(edits: Edits) -> int:
+    """What it takes to replicate these edits, in bytes."""
+    return sum(map(len, edits.values())) + _EDIT_BYTES * len(edits)
+
+
+def _after(counter: int) -> int:
+    return (counter + 1) % (1 << 31)
+
+
+def _without_lock_byte_page(count: int) -> int:
+    return count - (count >= format.LOCK_BYTE_PAGE)
+
+
+def _with_counters(first_page: bytes, counter: int) -> bytes:
+    value = counter.to_bytes(4)
+    return b"".join((first_page[:24], value, first_page[28:92], value, first_page[96:]))
+
+
+def _normalized(number: int, page: bytes, *, is_trunk: bool) -> bytes:
+    """The bytes of a page that are stored."""
+    if number == 1:  # without its counters, most commits leave this page unchanged
+        page = _with_counters(page, 0)
+    elif is_trunk:  # after the list come the deleted rows that the page had before it was freed
+        page = page[: 8 + 4 * len(format.read_trunk(page)[1])].ljust(USABLE, b"\0")
+    return page[:USABLE]
+
+
+def _difference(number: int, old: bytes, new: bytes) -> Edits:
+    """The edits for one page: its changed ranges, or the whole page if that is not much more."""
+    at, checksum = number * PAGE, format.checksum(number, new)
+    differing = int.from_bytes(old[:USABLE], "little") ^ int.from_bytes(new, "little")
+    mask = differing.to_bytes(USABLE, "little") + _GAP
+    edits, size, end = {at + USABLE: checksum + old[USABLE:]}, 0, 0
+    while change := _find_change(mask, end):
+        begin = change.start()
+        end = mask.find(_GAP, begin)
+        edits[at + begin] = new[begin:end]
+        size += end - begin + _EDIT_BYTES
+        if size > USABLE * 3 // 4 or len(edits) > _MAX_RANGES:
+            return {at: new + checksum}
+    return edits

@@ -1,0 +1,280 @@
+"""Reads the pages of the inner file out of the outer file, and verifies each one.
+
+The table ``pages`` is searched here, by its B-tree (https://sqlite.org/fileformat2.html#btree),
+because a query for each page would be several times slower. SQLite reads the other tables.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from bisect import bisect_left
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import closing, contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import apsw
+
+from runtime.pages import format
+from runtime.pages.format import PAGE, STORED, USABLE, AppliedMigration, State
+from runtime.pages.snapshot import FilesReplaced, Snapshot, SnapshotLost
+from runtime.pages.vfs import Scratch, connect
+
+FREE: Final = bytes(STORED)
+"""What a page reads as if it has no row."""
+_INTERIOR, _LEAF = 5, 13
+_MAX_DEPTH: Final = 20
+_ALL_KEYS: Final = 1, 1 << 32
+_RECORD_HEADER: Final = 4
+"""The bytes between the key of a page's row and its data."""
+_INTEGER_BYTES: Final = (0, 1, 2, 3, 4, 6, 8, 8, 0, 0)
+"""By serial type. The types 8 and 9 stand for the values 0 and 1."""
+_TRIES: Final = 500
+_PAUSE_S: Final = 0.001
+
+
+class Damaged(Exception):
+    """The replica has missed a batch, or its bytes are wrong. The text says what was found."""
+
+
+class OuterFile:
+    """One version of a replica's contents, which is the newest as of the last :meth:`refresh`.
+
+    Methods that read raise :class:`Damaged`. They raise :class:`SnapshotLost` if rqlited has
+    overwritten that version. A checkpoint alone does not do that: while the head is the same, the
+    reader moves on to the newer state of the outer file.
+
+    Args:
+        files: As for :class:`Snapshot`.
+    """
+
+    def __init__(self, files: Sequence[int]) -> None:
+        self._snapshot = Snapshot(files)
+        self._db: Any = None
+        self.state = State(0, 0, 0, 0, 1, None)
+        self._current = False
+        """The snapshot has the version that the last refresh found."""
+        self._first: bytes | None = None
+        self._interior: dict[int, tuple[object, bytes]] = {}
+        """Interior pages by their number, each with its version."""
+        self._parent: tuple[int, int, bytes] = (1, 0, b"")
+        """The lowest interior page of the last search, after the range of its keys."""
+        self._trunks: set[int] = set()
+        self._free: set[int] = set()
+        self._next_trunk = 0
+        """The part of the freelist that has been read, and the trunk page that follows it."""
+
+    def close(self) -> None:
+        if self._db is not None:
+            self._db.close(True)
+        self._snapshot.close()
+
+    def is_newest(self) -> bool:
+        """Whether nothing has been committed since this state."""
+        return self._current and self._snapshot.is_newest()
+
+    def refresh(self) -> None:
+        """Move to the newest committed state. Also raises :class:`FilesReplaced`."""
+        for _ in range(_TRIES):
+            was_current, self._current = self._current, False
+            try:
+                if self._snapshot.refresh() or not was_current:
+                    self._load()
+            except SnapshotLost:
+                time.sleep(_PAUSE_S)  # rqlited is committing, or resetting its log
+            else:
+                self._current = True
+                return
+        raise SnapshotLost
+
+    def _load(self) -> None:
+        if self.state.head is None and not format.is_outer_file(self._snapshot.page(1)):
+            raise Damaged("its file is not in the format of this release")
+        state = _read_state(self._snapshot.page(format.STATE_ROOT))
+        if state.head is None:
+            raise Damaged("it has missed a write")
+        self._parent = (1, 0, b"")
+        if state.head != self.state.head:
+            first = self._search(1)
+            if first is None and state.head:
+                raise Damaged("its first page is missing")
+            self._first, self._next_trunk = first, format.first_trunk(first or FREE)
+            self._trunks, self._free = set(), set()
+        self.state = state
+
+    def _follow_checkpoint(self) -> None:
+        """Go on with the newest state of the outer file, if that has the same contents."""
+        head = self.state.head
+        try:
+            self.refresh()
+        except FilesReplaced:
+            raise SnapshotLost from None
+        if self.state.head != head:
+            self._current = False
+
+    # Pages.
+
+    @property
+    def page_count(self) -> int:
+        return format.page_count(self.page(1))
+
+    def row(self, number: int) -> bytes | None:
+        """The verified bytes of a page with its checksum, or None if it has no row."""
+        while self._current:
+            try:
+                return self._first if number == 1 else self._search(number)
+            except SnapshotLost:
+                self._follow_checkpoint()
+        raise SnapshotLost
+
+    def page(self, number: int) -> bytes:
+        """As :meth:`row`, or :data:`FREE` for a page that is not in use. Zeros are valid contents of
+        an overflow page, so SQLite would not notice if they replaced a row that was lost."""
+        if (row := self.row(number)) is not None:
+            return row
+        unused = number in (1, format.LOCK_BYTE_PAGE) or number > self.page_count
+        if not unused and not self._is_free(number):
+            raise Damaged(f"its page {number} is missing")
+        return FREE
+
+    def pages(self) -> Iterator[bytes]:
+        """All pages in order, as :meth:`page` gives them."""
+        return map(self.page, range(1, self.page_count + 1))
+
+    def _is_free(self, number: int) -> bool:
+        """Reads the freelist only as far as needed. SQLite takes pages from its beginning."""
+        while number not in self._free and (trunk := self._next_trunk):
+            if (page := self.row(trunk)) is None or trunk in self._trunks:
+                raise Damaged(f"its freelist is broken at page {trunk}")
+            self._next_trunk, leaves = format.read_trunk(page)
+            self._trunks.add(trunk)
+            self._free.update(leaves)
+        return number in self._free
+
+    def _search(self, number: int) -> bytes | None:
+        try:
+            leaf = self._leaf(number)
+            if not _cell_count(leaf):
+                return None
+            _, at = _varint(leaf, leaf[8] << 8 | leaf[9])  # the size of the only cell
+            key, at = _varint(leaf, at)
+        except IndexError:
+            raise Damaged(f"the path to its page {number} is malformed") from None
+        if key != number:
+            return None
+        row = leaf[at + _RECORD_HEADER : at + _RECORD_HEADER + STORED]
+        if format.checksum(number, row[:USABLE]) != row[USABLE:]:
+            raise Damaged(f"its page {number} has a wrong checksum")
+        return row
+
+    def _leaf(self, key: int) -> bytes:
+        """The leaf that has this key, if any has. Raises IndexError for a malformed tree."""
+        low, high, page = self._parent
+        if not low <= key <= high:
+            (low, high), page = _ALL_KEYS, self._tree_page(format.PAGES_ROOT)
+        for _ in range(_MAX_DEPTH):
+            if page[0] != _INTERIOR:
+                break
+            self._parent = low, high, page
+            count, index = _cell_count(page), key - low
+            # Unless pages are free, the lowest level has a cell for each key.
+            if index >= count or _key(page, index) != key:
+                index = bisect_left(range(count), key, key=partial(_key, page))
+            at = _cell(page, index) if index < count else 8
+            child = self._tree_page(int.from_bytes(page[at : at + 4]))
+            if child[0] == _INTERIOR:
+                low = _key(page, index - 1) + 1 if index else low
+                high = _key(page, index) if index < count else high
+            page = child
+        if page[0] != _LEAF:
+            raise IndexError
+        return page
+
+    def _tree_page(self, number: int) -> bytes:
+        cached = self._interior.get(number)
+        if cached is not None and cached[0] == self._snapshot.version(number):
+            return cached[1]
+        page = self._snapshot.page(number) if number else b""
+        if page[0] == _INTERIOR:
+            self._interior[number] = self._snapshot.version(number), page
+        return page
+
+    # The other tables.
+
+    def query(self, sql: str, *arguments: object) -> list[Any]:
+        """The rows of a query of the outer file."""
+        while self._current:
+            try:
+                self._db = self._db or connect(self._snapshot, Scratch())
+                return self._db.execute(sql, arguments).fetchall()
+            except SnapshotLost:
+                self._follow_checkpoint()
+            except (apsw.Error, UnicodeDecodeError) as error:
+                raise Damaged(f"SQLite cannot read its file: {error}") from None
+        raise SnapshotLost
+
+    def migrations(self) -> list[AppliedMigration]:
+        return [AppliedMigration(*row) for row in self.query("SELECT * FROM migrations")]
+
+
+@contextmanager
+def opened(*paths: Path) -> Generator[OuterFile]:
+    """The newest state of the files at these paths, which are those of a :class:`Snapshot`. Raises
+    OSError, and what :meth:`OuterFile.refresh` raises."""
+    files: list[int] = []
+    try:
+        for path in paths:
+            files.append(os.open(path, os.O_RDONLY))  # noqa: PERF401 (an error must find them)
+    except OSError:
+        Snapshot(files).close()
+        raise
+    with closing(OuterFile(files)) as outer:
+        outer.refresh()
+        yield outer
+
+
+def verify(path: Path) -> None:
+    """Read every page of an outer file that nobody has open. Raises :class:`Damaged` and OSError."""
+    with opened(path) as outer:
+        for _ in outer.pages():
+            pass
+
+
+def _cell_count(page: bytes) -> int:
+    return page[3] << 8 | page[4]
+
+
+def _cell(interior: bytes, index: int) -> int:
+    """The offset of a cell, which has the number of a child and then the child's highest key."""
+    return interior[12 + 2 * index] << 8 | interior[13 + 2 * index]
+
+
+def _key(interior: bytes, index: int) -> int:
+    return _varint(interior, _cell(interior, index) + 4)[0]
+
+
+def _varint(page: bytes, at: int) -> tuple[int, int]:
+    """The value of a variable-length integer of up to eight bytes, and the offset after it."""
+    value = 0
+    while (byte := page[at]) > 127:
+        value, at = (value | byte & 127) << 7, at + 1
+    return value | byte, at + 1
+
+
+def _read_state(leaf: bytes) -> State:
+    """The row has only integers and NULL, so its size, its key and each type take one byte."""
+    values: list[Any] = []
+    try:
+        if len(leaf) != PAGE or leaf[0] != _LEAF or _cell_count(leaf) != 1:
+            raise IndexError
+        header = (leaf[8] << 8 | leaf[9]) + 2
+        at = header + leaf[header]
+        for kind in leaf[header + 1 : at]:
+            value = int.from_bytes(leaf[at : at + _INTEGER_BYTES[kind]], signed=True)
+            values.append(None if not kind else value + (kind == 9))
+            at += _INTEGER_BYTES[kind]
+        return State(*values)
+    except (IndexError, TypeError):
+        raise Damaged("its table of state is malformed") from None

@@ -1,0 +1,156 @@
+"""Reads one committed state of the outer file.
+
+The files may belong to a running rqlited. They are read as bytes and never locked, because a reader
+that SQLite knows of can make rqlited's snapshot fail and lose rows (P36). The index of the
+write-ahead log says which frames are committed (https://sqlite.org/walformat.html).
+
+Without a lock, rqlited may checkpoint at any time. So the index is checked after each read, and
+:class:`SnapshotLost` is raised if the bytes may belong to a later state.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+from collections.abc import Sequence
+from typing import Final
+
+from runtime.pages.format import PAGE, empty_file
+from runtime.pages.vfs import File
+
+_INDEX: Final = struct.Struct("=12xB3xII8x8s8x")
+"""A header of the index: whether it is initialized, frames, pages, salt. It is stored twice."""
+_SALT: Final = slice(32, 40)
+_BACKFILL: Final = struct.Struct("=128xI")
+"""How many frames a checkpoint has begun to copy into the database file."""
+_FIRST_FRAME: Final = 34
+"""In the first block of the index, its header takes the place of this many page numbers."""
+_BLOCK_FRAMES: Final = 4096
+_BLOCK_BYTES: Final = 1 << 15
+_LOG_HEADER: Final = 32
+_FRAME_HEADER: Final = 24
+_READ_AHEAD: Final = 32
+"""How many pages are read at once, if a read follows closely on the one before it."""
+_CLOSE: Final = 4
+
+
+class SnapshotLost(Exception):
+    """The state that the connection has been reading does not exist any more."""
+
+
+class FilesReplaced(Exception):
+    """rqlited has deleted these files. It makes new ones when it starts or installs a snapshot."""
+
+
+class Snapshot(File):
+    """A state of the outer file. SQLite can open it as a file that is only read.
+
+    Args:
+        files: Descriptors of the database, its log and the log's index; of the database alone, if
+            nobody has it open; or none, for a new database. :meth:`close` closes them.
+    """
+
+    def __init__(self, files: Sequence[int]) -> None:
+        self._files = list(files)
+        self._live = len(files) == 3
+        self._salt, self._frames, self._size = b"", 0, 0
+        self._newest: dict[int, int] = {}
+        """Page number → its last frame in this state."""
+        self._ahead = 0, b""
+        """Consecutive pages of the database file, and the number of the first."""
+        self._last_read = 0
+        self._counter = 0
+
+    def close(self) -> None:
+        files, self._files = self._files, []
+        for file in files:
+            os.close(file)
+
+    def is_newest(self) -> bool:
+        """Whether nothing has been committed since this state."""
+        try:
+            return not self._live or self._header()[:2] == (self._salt, self._frames)
+        except SnapshotLost:
+            return False
+
+    def refresh(self) -> bool:
+        """Move to the newest committed state, and return whether that is another one. Raises
+        :class:`FilesReplaced`, and :class:`SnapshotLost` if the caller has to try again."""
+        if self._live and not all(os.fstat(file).st_nlink for file in self._files[::2]):
+            raise FilesReplaced
+        salt, frames, pages = self._header() if self._live else (b"-", 0, 0)
+        if (salt, frames) == (self._salt, self._frames):
+            return False
+        if salt != self._salt or frames < self._frames:
+            self._salt, self._frames, self._newest = salt, 0, {}
+        self._ahead, self._counter = (0, b""), (self._counter + 1) % (1 << 31)
+        self._read_index(frames)
+        file_bytes = os.fstat(self._files[0]).st_size if self._files else len(empty_file())
+        self._size = pages * PAGE or file_bytes
+        return True
+
+    def version(self, number: int) -> object:
+        """A value that stays equal in later states only while this page is unchanged."""
+        return self._salt, self._newest.get(number)
+
+    def page(self, number: int) -> bytes:
+        """A page of this state. It is short if the file is. Raises :class:`SnapshotLost`."""
+        if (frame := self._newest.get(number)) is not None:
+            at = _LOG_HEADER + frame * (_FRAME_HEADER + PAGE) + _FRAME_HEADER
+            return self._checked(os.pread(self._files[1], PAGE, at))
+        first, pages = self._ahead
+        if 0 <= (at := (number - first) * PAGE) < len(pages):
+            return pages[at : at + PAGE]
+        if not self._files:
+            return empty_file()[(number - 1) * PAGE : number * PAGE]
+        count = _READ_AHEAD if 0 < number - self._last_read <= _CLOSE else 1
+        self._last_read = number + count - 1
+        pages = self._checked(os.pread(self._files[0], count * PAGE, (number - 1) * PAGE))
+        if count > 1:
+            self._ahead = number, pages
+        return pages[:PAGE]
+
+    def _checked(self, data: bytes) -> bytes:
+        """Return bytes that were just read, unless a checkpoint may have overwritten them."""
+        if self._live:
+            head = os.pread(self._files[2], _BACKFILL.size, 0)
+            if head[_SALT] != self._salt or _BACKFILL.unpack(head)[0] > self._frames:
+                raise SnapshotLost
+        return data
+
+    def _header(self) -> tuple[bytes, int, int]:
+        head = os.pread(self._files[2], 2 * _INDEX.size, 0)
+        if head and head[: _INDEX.size] == head[_INDEX.size :]:
+            initialized, frames, pages, salt = _INDEX.unpack_from(head)
+            if initialized:
+                return salt, frames, pages
+        raise SnapshotLost  # rqlited is writing it
+
+    def _read_index(self, frames: int) -> None:
+        while self._frames < frames:
+            block, at = divmod(self._frames + _FIRST_FRAME, _BLOCK_FRAMES)
+            count = min(frames - self._frames, _BLOCK_FRAMES - at)
+            numbers = os.pread(self._files[2], 4 * count, block * _BLOCK_BYTES + 4 * at)
+            if len(numbers) != 4 * count:
+                self._salt = b""
+                raise SnapshotLost
+            found = range(self._frames, self._frames + count)
+            self._newest.update(zip(memoryview(numbers).cast("I"), found, strict=True))
+            self._frames += count
+
+    # The methods of apsw.VFSFile.
+
+    def xRead(self, amount: int, offset: int) -> bytes:
+        index, begin = divmod(offset, PAGE)
+        page = self.page(index + 1)
+        if not index:
+            # SQLite must not look for the write-ahead log, so the header says that there is none.
+            # SQLite drops its page cache when the change counter differs from the last one it saw.
+            counter = self._counter.to_bytes(4)
+            page = b"".join(
+                (page[:18], b"\1\1", page[20:24], counter, page[28:92], counter, page[96:])
+            )
+        return page[begin : begin + amount]
+
+    def xFileSize(self) -> int:
+        return self._size

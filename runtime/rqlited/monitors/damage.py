@@ -1,0 +1,89 @@
+"""Repairs a running replica that has missed a batch, or has a damaged page.
+
+The gateway reports what its sandboxes find, and history what it finds before a checkpoint. Nobody
+reads a follower, so this monitor also checks the head of each replica that has been written.
+
+rqlited builds its database file from its snapshot and its log at each start, so a restart repairs
+most damage. It also makes another member the leader. If damage is found again, the snapshot has it,
+and the engine has the other members rebuild the replica (F119).
+"""
+
+from __future__ import annotations
+
+import math
+from contextlib import suppress
+from typing import Final
+
+import structlog
+import trio
+
+from runtime.machine.directories import ReplicaFiles
+from runtime.pages import outer
+from runtime.pages.snapshot import FilesReplaced, SnapshotLost
+from runtime.rqlited.running import Run
+from runtime.rqlited.supervisor import Supervisor
+
+INTERVAL_S: Final = 1.0
+RESTART_S: Final = 30.0
+"""A replica is restarted at most this often. Its intact pages are served in between."""
+REBUILD_S: Final = 600.0
+"""It is rebuilt at most this often, since the member that it is copied from may be damaged too."""
+MEMORY_S: Final = 3600.0
+"""Damage counts as found again for this long after a restart."""
+
+log = structlog.stdlib.get_logger("rqlited")
+
+
+class DamageMonitor:
+    def __init__(self, supervisor: Supervisor) -> None:
+        self._supervisor = supervisor
+        self._restarted: dict[str, float] = {}
+        self._rebuilt: dict[str, float] = {}
+        """By incarnation, when that was last done, on trio's clock."""
+        self._intact: dict[Run, int] = {}
+        """When each run's write-ahead log had last been modified, at its last good check."""
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        while True:
+            await trio.sleep(INTERVAL_S)
+            await self.check()
+
+    async def check(self) -> None:
+        checked, self._intact = self._intact, {}
+        for run in [run for run in self._supervisor.running() if run.ready]:
+            try:
+                with suppress(OSError, FilesReplaced, SnapshotLost):  # the next check tries again
+                    modified = run.files.wal.stat().st_mtime_ns
+                    if checked.get(run) != modified:
+                        await trio.to_thread.run_sync(_read, run.files, abandon_on_cancel=True)
+                    self._intact[run] = modified
+            except outer.Damaged as damage:
+                self._repair(run, str(damage))
+
+    def report(self, incarnation: str, because: str) -> None:
+        """Repair this node's replica of a database, if it is running."""
+        for run in self._supervisor.running():
+            if run.spec.incarnation == incarnation:
+                self._repair(run, because)
+
+    def _repair(self, run: Run, because: str) -> None:
+        if not run.ready or run.killed or run.terminated:
+            return
+        incarnation, now = run.spec.incarnation, trio.current_time()
+        restarted = now - self._restarted.get(incarnation, -math.inf)
+        rebuilt = now - self._rebuilt.get(incarnation, -math.inf)
+        if restarted < MEMORY_S and rebuilt > REBUILD_S and len(run.spec.sources) > 1:
+            del self._restarted[incarnation]
+            self._rebuilt[incarnation], cause, action = now, "data_damaged", "rebuild"
+        elif restarted > RESTART_S:
+            self._restarted[incarnation], cause, action = now, "crashed", "restart"
+        else:
+            return
+        log.error("replica damaged", database=run.files.name, because=because, action=action)
+        run.abort(cause, f"its replica is damaged: {because}")
+
+
+def _read(files: ReplicaFiles) -> None:
+    with outer.opened(files.database, files.wal, files.wal_index):
+        pass
