@@ -61,7 +61,6 @@ gateway:
   max_depth: 1000               # levels to which a statement may be nested
   max_rows: 10000               # of an answer
   max_result: 32MiB
-  max_change: 64MiB             # of the rows that one transaction changes
   max_session_memory: 1GiB      # of one statement or transaction
   max_parameters: 32766         # of a statement
   max_statements: 1000          # of a transaction

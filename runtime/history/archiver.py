@@ -258,7 +258,7 @@ class Archiver:
             try:
                 checkpoint = await self.long_thread(store, files, generation, self.cutoff())
             except outer.Damaged as damage:  # every later restore would have the damage too
-                log.error("snapshot damaged", database=files.name, because=str(damage))
+                log.warning("snapshot damaged", database=files.name, because=str(damage))
                 self.on_damage(files.incarnation, str(damage))
             else:
                 self.announce(files.incarnation, checkpoint)

@@ -26,7 +26,7 @@ from runtime.history.segment import Pages, Segment, Write
 from runtime.history.timeline import Plan, Step, Timeline
 from runtime.machine.directories import ReplicaFiles, sync_directory
 from runtime.pages import outer
-from runtime.pages.format import empty_file
+from runtime.pages.layout import empty_file
 from runtime.rqlited import boltdb
 from runtime.rqlited.snapshot_files import snapshot_end, snapshot_file
 
@@ -198,7 +198,9 @@ class History:
             sync_directory(self.path.parent)
         return new
 
-    def checkpoint(self, files: ReplicaFiles, generation: int, cutoff: int = 0, verify: bool = False) -> Segment | None:
+    def checkpoint(
+        self, files: ReplicaFiles, generation: int, cutoff: int = 0, verify: bool = False
+    ) -> Segment | None:
         """Store the replica's newest snapshot. Returns None if no write is new since the last
         checkpoint, or if rqlited changes the snapshot meanwhile. It never reads the live file
         (P36). A base older than ``cutoff`` (Unix nanoseconds) gets no more children, so that
@@ -367,9 +369,9 @@ class History:
     def materialize(
         self, origin: Origin, path: Path, poll: Callable[[], None] = lambda: None
     ) -> None:
-        """Write the outer file at ``origin`` to ``path``, durably and atomically. Its header says WAL
-        mode. ``poll`` is called often, and may raise to cancel.
-        Raises :class:`Gap`, :class:`Damaged` and :class:`ReplayFailed`."""
+        """Write the outer file at ``origin`` to ``path``, durably and atomically. Its header says
+        WAL mode. ``poll`` is called often, and may raise to cancel. Raises :class:`Gap`,
+        :class:`Damaged` and :class:`ReplayFailed`."""
         plan = self.timeline().plan(origin)
         with tempfile.TemporaryDirectory(dir=path.parent, prefix=f".{path.name}.") as scratch:
             file = Path(scratch, "db.sqlite").absolute()

@@ -1,9 +1,10 @@
 """Applies archived writes to a SQLite file, as rqlited did.
 
-The log holds edits of pages (:mod:`runtime.gateway.sql.batch`), so the result does not depend on the
-time or on chance. A batch that was fenced in rqlited changes nothing here either. The work is done
-by a process that can reach only the file's directory: ``python -m runtime.history.replay FILE``.
-That reads commands from its standard input, each after its length, until one has the length 0.
+The log holds edits of pages (:mod:`runtime.gateway.sql.batch`), so the result does not depend on
+the time or on chance. A batch that was fenced in rqlited changes nothing here either. The work is
+done by a process that can reach only the file's directory: ``python -m runtime.history.replay
+FILE``. That reads commands from its standard input, each after its length, until one has the length
+0.
 """
 
 from __future__ import annotations

@@ -72,8 +72,8 @@ class Executor:
     tasks, which outlives the driver's. ``names`` returns a page of an application's databases
     (R35). ``give_up`` takes a replica that the engine has removed. ``operator`` gets the answers to
     requests with negative numbers, and ``decided`` each decision. ``damaged`` gets the incarnation
-    of a replica that a worker has found damaged, and how. ``transport`` is None while this node knows
-    no other."""
+    of a replica that a worker has found damaged, and how. ``transport`` is None while this node
+    knows no other."""
 
     def __init__(
         self,

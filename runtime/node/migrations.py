@@ -43,7 +43,9 @@ class Migrations:
     """Every public method raises :class:`~runtime.operations.Rejected`. ``state`` is only read.
     ``timeout_s``: how long the migration of one database may take."""
 
-    def __init__(self, state: NodeState, store: SetStore, rehearsals: Rehearsals, timeout_s: float) -> None:
+    def __init__(
+        self, state: NodeState, store: SetStore, rehearsals: Rehearsals, timeout_s: float
+    ) -> None:
         self._timeout_s = timeout_s
         self._state, self._store, self._rehearsals = state, store, rehearsals
 

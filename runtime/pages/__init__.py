@@ -1,6 +1,6 @@
 """Stores a tenant's database as pages in the file that rqlited replicates (decision 0075).
 
-Read ``format`` first. The other modules build on it in this order:
+Read ``layout`` first. The other modules build on it in this order:
 
 - ``vfs``: gives SQLite files that are Python objects, and temporary files that spill to disk.
 - ``snapshot``: reads one committed state of rqlited's file, without locking it.

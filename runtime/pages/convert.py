@@ -19,8 +19,8 @@ from typing import Any, BinaryIO, Final
 import apsw
 import msgspec
 
-from runtime.pages import format
-from runtime.pages.format import PAGE, USABLE, AppliedMigration
+from runtime.pages import layout
+from runtime.pages.layout import PAGE, USABLE, AppliedMigration
 from runtime.pages.outer import OuterFile
 
 _FOOTER: Final = struct.Struct(">II16s")
@@ -45,14 +45,14 @@ def reserve_bytes(db: Any) -> None:
 def wrap(inner: Path, into: Path, metadata: Metadata) -> None:
     """Write a new outer file. ``inner`` must have been created after :func:`reserve_bytes`. Raises
     apsw.Error and OSError."""
-    into.write_bytes(format.empty_file())
+    into.write_bytes(layout.empty_file())
     db: Any = apsw.Connection(str(into))
     with closing(db), inner.open("rb") as file:
         db.execute("PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = OFF").fetchall()
         db.execute("PRAGMA synchronous = OFF; BEGIN")
         db.executemany("INSERT INTO pages VALUES (?, ?)", _rows(file))
         db.executemany("INSERT INTO migrations VALUES (?, ?, ?, ?, ?, ?)", metadata.migrations)
-        head = format.new_head() if inner.stat().st_size else 0
+        head = layout.new_head() if inner.stat().st_size else 0
         db.execute("UPDATE state SET foreign_keys = ?, head = ?", (metadata.foreign_keys, head))
         db.execute("COMMIT")
 
@@ -64,14 +64,14 @@ def _rows(file: BinaryIO) -> Iterator[tuple[int, bytes]]:
 
     first = read(1)
     assert not first or first[20] == PAGE - USABLE
-    unused, trunk = {format.LOCK_BYTE_PAGE}, format.first_trunk(first)
+    unused, trunk = {layout.LOCK_BYTE_PAGE}, layout.first_trunk(first)
     while trunk:
-        trunk, leaves = format.read_trunk(read(trunk))
+        trunk, leaves = layout.read_trunk(read(trunk))
         unused.update(leaves)
-    for number in range(1, format.page_count(first) + 1):
+    for number in range(1, layout.page_count(first) + 1):
         if number not in unused:
             page = read(number)
-            yield number, page + format.checksum(number, page)
+            yield number, page + layout.checksum(number, page)
 
 
 def unwrap(outer: OuterFile, into: Path) -> Metadata:
@@ -97,7 +97,7 @@ def read_trailer(plain: Path) -> Metadata | None:
     """The metadata of an untrusted SQLite file. None: it has no trailer, or a program has written
     pages over it."""
     with plain.open("rb") as file:
-        pages = format.page_count(file.read(PAGE))
+        pages = layout.page_count(file.read(PAGE))
         room = file.seek(0, 2) - pages * PAGE - _FOOTER.size
         if room < 0:
             return None

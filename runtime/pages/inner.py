@@ -13,8 +13,8 @@ from typing import Final
 
 import apsw
 
-from runtime.pages import format
-from runtime.pages.format import PAGE, STORED, USABLE, Edits
+from runtime.pages import layout
+from runtime.pages.layout import PAGE, STORED, USABLE, Edits
 from runtime.pages.outer import FREE, OuterFile
 from runtime.pages.vfs import File, Scratch, TemporaryFile
 
@@ -63,7 +63,7 @@ class InnerFile(File):
     @property
     def growth(self) -> int:
         """How many more pages are in use because of its own writes. It may be negative."""
-        return format.pages_in_use(self._page(1)) - format.pages_in_use(self.outer.page(1))
+        return layout.pages_in_use(self._page(1)) - layout.pages_in_use(self.outer.page(1))
 
     @property
     def schema_cookie(self) -> int:
@@ -107,17 +107,18 @@ class InnerFile(File):
     # The difference.
 
     def edits(self) -> Iterator[Edits]:
-        """The edits that turn the stored contents into those that SQLite has committed, for one page
-        at a time. The caller must use none of them unless the iterator ends without an error."""
+        """The edits that turn the stored contents into those that SQLite has committed, for one
+        page at a time. The caller must use none of them unless the iterator ends without an
+        error."""
         if not self._offsets:
             return
         count, stored_count = self._count, self._stored_count
         first = self._page(1)
-        assert not count or (first[16:21], format.page_count(first)) == (_LAYOUT, count)
+        assert not count or (first[16:21], layout.page_count(first)) == (_LAYOUT, count)
         trunks, free, was_free = self._freelists()
         rows = 0  # how many more there will be
         for number in sorted({*free, *range(count + 1, stored_count + 1)} - was_free):
-            if number <= stored_count and number != format.LOCK_BYTE_PAGE:
+            if number <= stored_count and number != layout.LOCK_BYTE_PAGE:
                 rows -= 1
                 yield {number * PAGE: b""}
         for number in sorted(self._offsets):
@@ -145,14 +146,14 @@ class InnerFile(File):
             The trunk pages and the leaves of that part of the new list, and the leaves of that part
             of the stored list."""
         trunks, free, was_free = set[int](), set[int](), set[int]()
-        common = format.first_trunk(self._page(1)) if self._count else 0
+        common = layout.first_trunk(self._page(1)) if self._count else 0
         while common in self._offsets:
             trunks.add(common)
-            common, leaves = format.read_trunk(self._page(common))
+            common, leaves = layout.read_trunk(self._page(common))
             free.update(leaves)
-        trunk = format.first_trunk(self.outer.page(1))
+        trunk = layout.first_trunk(self.outer.page(1))
         while trunk not in (0, common):
-            trunk, leaves = format.read_trunk(self.outer.page(trunk))
+            trunk, leaves = layout.read_trunk(self.outer.page(trunk))
             was_free.update(leaves)
         return trunks, free, was_free
 
@@ -207,7 +208,7 @@ def _after(counter: int) -> int:
 
 
 def _without_lock_byte_page(count: int) -> int:
-    return count - (count >= format.LOCK_BYTE_PAGE)
+    return count - (count >= layout.LOCK_BYTE_PAGE)
 
 
 def _with_counters(first_page: bytes, counter: int) -> bytes:
@@ -220,13 +221,13 @@ def _normalized(number: int, page: bytes, *, is_trunk: bool) -> bytes:
     if number == 1:  # without its counters, most commits leave this page unchanged
         page = _with_counters(page, 0)
     elif is_trunk:  # after the list come the deleted rows that the page had before it was freed
-        page = page[: 8 + 4 * len(format.read_trunk(page)[1])].ljust(USABLE, b"\0")
+        page = page[: 8 + 4 * len(layout.read_trunk(page)[1])].ljust(USABLE, b"\0")
     return page[:USABLE]
 
 
 def _difference(number: int, old: bytes, new: bytes) -> Edits:
     """The edits for one page: its changed ranges, or the whole page if that is not much more."""
-    at, checksum = number * PAGE, format.checksum(number, new)
+    at, checksum = number * PAGE, layout.checksum(number, new)
     differing = int.from_bytes(old[:USABLE], "little") ^ int.from_bytes(new, "little")
     mask = differing.to_bytes(USABLE, "little") + _GAP
     edits, size, end = {at + USABLE: checksum + old[USABLE:]}, 0, 0

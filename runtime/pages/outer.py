@@ -17,8 +17,8 @@ from typing import Any, Final
 
 import apsw
 
-from runtime.pages import format
-from runtime.pages.format import PAGE, STORED, USABLE, AppliedMigration, State
+from runtime.pages import layout
+from runtime.pages.layout import PAGE, STORED, USABLE, AppliedMigration, State
 from runtime.pages.snapshot import FilesReplaced, Snapshot, SnapshotLost
 from runtime.pages.vfs import Scratch, connect
 
@@ -90,9 +90,9 @@ class OuterFile:
         raise SnapshotLost
 
     def _load(self) -> None:
-        if self.state.head is None and not format.is_outer_file(self._snapshot.page(1)):
+        if self.state.head is None and not layout.is_outer_file(self._snapshot.page(1)):
             raise Damaged("its file is not in the format of this release")
-        state = _read_state(self._snapshot.page(format.STATE_ROOT))
+        state = _read_state(self._snapshot.page(layout.STATE_ROOT))
         if state.head is None:
             raise Damaged("it has missed a write")
         self._parent = (1, 0, b"")
@@ -100,7 +100,7 @@ class OuterFile:
             first = self._search(1)
             if first is None and state.head:
                 raise Damaged("its first page is missing")
-            self._first, self._next_trunk = first, format.first_trunk(first or FREE)
+            self._first, self._next_trunk = first, layout.first_trunk(first or FREE)
             self._trunks, self._free = set(), set()
         self.state = state
 
@@ -118,7 +118,7 @@ class OuterFile:
 
     @property
     def page_count(self) -> int:
-        return format.page_count(self.page(1))
+        return layout.page_count(self.page(1))
 
     def row(self, number: int) -> bytes | None:
         """The verified bytes of a page with its checksum, or None if it has no row."""
@@ -130,11 +130,11 @@ class OuterFile:
         raise SnapshotLost
 
     def page(self, number: int) -> bytes:
-        """As :meth:`row`, or :data:`FREE` for a page that is not in use. Zeros are valid contents of
-        an overflow page, so SQLite would not notice if they replaced a row that was lost."""
+        """As :meth:`row`, or :data:`FREE` for a page that is not in use. Zeros are valid contents
+        of an overflow page, so SQLite would not notice if they replaced a row that was lost."""
         if (row := self.row(number)) is not None:
             return row
-        unused = number in (1, format.LOCK_BYTE_PAGE) or number > self.page_count
+        unused = number in (1, layout.LOCK_BYTE_PAGE) or number > self.page_count
         if not unused and not self._is_free(number):
             raise Damaged(f"its page {number} is missing")
         return FREE
@@ -148,7 +148,7 @@ class OuterFile:
         while number not in self._free and (trunk := self._next_trunk):
             if (page := self.row(trunk)) is None or trunk in self._trunks:
                 raise Damaged(f"its freelist is broken at page {trunk}")
-            self._next_trunk, leaves = format.read_trunk(page)
+            self._next_trunk, leaves = layout.read_trunk(page)
             self._trunks.add(trunk)
             self._free.update(leaves)
         return number in self._free
@@ -165,7 +165,7 @@ class OuterFile:
         if key != number:
             return None
         row = leaf[at + _RECORD_HEADER : at + _RECORD_HEADER + STORED]
-        if format.checksum(number, row[:USABLE]) != row[USABLE:]:
+        if layout.checksum(number, row[:USABLE]) != row[USABLE:]:
             raise Damaged(f"its page {number} has a wrong checksum")
         return row
 
@@ -173,7 +173,7 @@ class OuterFile:
         """The leaf that has this key, if any has. Raises IndexError for a malformed tree."""
         low, high, page = self._parent
         if not low <= key <= high:
-            (low, high), page = _ALL_KEYS, self._tree_page(format.PAGES_ROOT)
+            (low, high), page = _ALL_KEYS, self._tree_page(layout.PAGES_ROOT)
         for _ in range(_MAX_DEPTH):
             if page[0] != _INTERIOR:
                 break
@@ -236,7 +236,8 @@ def opened(*paths: Path) -> Generator[OuterFile]:
 
 
 def verify(path: Path) -> None:
-    """Read every page of an outer file that nobody has open. Raises :class:`Damaged` and OSError."""
+    """Read every page of an outer file that nobody has open. Raises :class:`Damaged` and
+    OSError."""
     with opened(path) as outer:
         for _ in outer.pages():
             pass

@@ -15,7 +15,7 @@ import struct
 from collections.abc import Sequence
 from typing import Final
 
-from runtime.pages.format import PAGE, empty_file
+from runtime.pages.layout import PAGE, empty_file
 from runtime.pages.vfs import File
 
 _INDEX: Final = struct.Struct("=12xB3xII8x8s8x")

@@ -16,7 +16,8 @@ import apsw
 from attrs import define
 
 STEP: Final = 4 << 20
-"""A temporary file stays in memory up to this many bytes, and then takes disk space in such steps."""
+"""A temporary file stays in memory up to this many bytes, and then takes disk space in such
+steps."""
 _NAMES: Final = count()
 
 

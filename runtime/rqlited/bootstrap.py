@@ -27,7 +27,7 @@ import msgspec
 import trio
 
 from runtime.machine.directories import Directories, ReplicaFiles, make_durable
-from runtime.pages.format import empty_file
+from runtime.pages.layout import empty_file
 from runtime.rqlited.preparation import StartSpec
 
 Materialize = Callable[[Path], Awaitable[None]]

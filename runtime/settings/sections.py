@@ -317,8 +317,8 @@ class GatewaySettings:
     max_session_memory: int = setting(
         size(64 << 20, 1 << 40),
         1 << 30,
-        "How much memory one statement or transaction may take. A write moves its changed pages and "
-        "its temporary data to the disk. A read sorts in memory.",
+        "How much memory one statement or transaction may take. A write moves its changed pages "
+        "and its temporary data to the disk. A read sorts in memory.",
     )
     max_parameters: int = setting(
         integer(1, 32_766),

@@ -27,7 +27,7 @@ from runtime.gateway.sandbox.import_check import check_whole
 from runtime.gateway.sandbox.sqlite_file import HEADER, MAGIC, Database, connected, immutable
 from runtime.gateway.sql.lexer import quoted
 from runtime.pages import outer
-from runtime.pages.format import is_outer_file
+from runtime.pages.layout import is_outer_file
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.rqlited.salvage import RAFT_LOG, SalvageFailed, replay, stopped
 

@@ -215,7 +215,12 @@ class Sandboxes:
         await self._processes.prepare()
 
     async def run(
-        self, tenant: _Tenant, source: Source, run: Run, deadline: float, stages: Stages | None = None
+        self,
+        tenant: _Tenant,
+        source: Source,
+        run: Run,
+        deadline: float,
+        stages: Stages | None = None,
     ) -> Reply:
         """Run requests without a session, as :meth:`Sandbox.run` does. If this is cancelled, their
         process is killed. Raises :class:`Crashed`, :class:`Retry` and :class:`ApiError`."""

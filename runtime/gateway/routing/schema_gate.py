@@ -98,7 +98,12 @@ class SchemaGate:
     """``timeout_s``: how long the migration of one database may take."""
 
     def __init__(
-        self, known: KnownSets, router: Router, queues: Queues, sandboxes: Sandboxes, timeout_s: float
+        self,
+        known: KnownSets,
+        router: Router,
+        queues: Queues,
+        sandboxes: Sandboxes,
+        timeout_s: float,
     ) -> None:
         self._timeout_s = timeout_s
         self._known, self._router, self._queues, self._sandboxes = known, router, queues, sandboxes

@@ -1,7 +1,7 @@
 """Keeps the edits of a large transaction in a temporary file, until they go to the replicas.
 
-The sandbox sends all its stages before the first is replicated. So the transaction's growth is known
-in time, and the outer file does not change while the sandbox compares pages with it.
+The sandbox sends all its stages before the first is replicated. So the transaction's growth is
+known in time, and the outer file does not change while the sandbox compares pages with it.
 """
 
 from __future__ import annotations

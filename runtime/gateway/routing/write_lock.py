@@ -391,7 +391,9 @@ class Writer:
 
     def _check_quota(self, changes: ChangeSet | None, *, keyed: bool) -> None:
         gate, growth = self._replica.gate, growth_of(changes, keyed=keyed)
-        if growth and (failure := self._services.storage.failure(gate.app, gate.incarnation, growth)):
+        if growth and (
+            failure := self._services.storage.failure(gate.app, gate.incarnation, growth)
+        ):
             raise _OverQuota(failure)
 
     async def _stage(self, call: Call, permit: Permit, changes: ChangeSet | None) -> None:

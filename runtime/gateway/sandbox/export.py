@@ -1,8 +1,8 @@
 """The process that writes a database as a plain SQLite file, for an export.
 
-The inner file is not sent as it is, because its pages reserve bytes, and may have remains of deleted
-rows. Copying it makes SQLite evaluate the tenant's definitions, so this process reads only its files
-and writes in one folder.
+The inner file is not sent as it is, because its pages reserve bytes, and may have remains of
+deleted rows. Copying it makes SQLite evaluate the tenant's definitions, so this process reads only
+its files and writes in one folder.
 """
 
 from __future__ import annotations

@@ -27,10 +27,12 @@ from runtime.gateway.sql.lexer import ROWIDS, literal, quoted
 from runtime.machine import landlock
 from runtime.machine.uploads import BUILT, UPLOADED
 from runtime.pages import convert, outer
-from runtime.pages.format import PAGE, is_outer_file
+from runtime.pages.layout import PAGE, is_outer_file
 
 _WRITABLE: Final = "PRAGMA writable_schema = ON"
-_RELOAD: Final = "CREATE VIEW _torpor_ AS SELECT 1; DROP VIEW _torpor_; PRAGMA writable_schema = RESET"
+_RELOAD: Final = (
+    "CREATE VIEW _torpor_ AS SELECT 1; DROP VIEW _torpor_; PRAGMA writable_schema = RESET"
+)
 """Follows direct writes to ``sqlite_schema``. It changes the schema cookie."""
 _MEMORY: Final = 1 << 30
 _SECONDS: Final = 5

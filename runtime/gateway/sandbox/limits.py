@@ -26,8 +26,9 @@ _DEATH_SIGNAL: Final = 1  # prctl
 
 
 def confine(limits: Limits, given: int) -> None:
-    """Confine a process that runs SQL, for ever. Call it when everything is imported. Only the three
-    standard files stay open. ``given``: how many files another process may give it at one time."""
+    """Confine a process that runs SQL, for ever. Call it when everything is imported. Only the
+    three standard files stay open. ``given``: how many files another process may give it at one
+    time."""
     scratch = ((Path(limits.scratch), landlock.UNNAMED),) if limits.scratch else ()
     confine_to(scratch, limits.memory_bytes)
     if limits.scratch_bytes or not scratch:
@@ -37,8 +38,8 @@ def confine(limits: Limits, given: int) -> None:
 
 
 def confine_to(files: tuple[tuple[Path, int], ...], memory: int) -> None:
-    """Confine a process to these paths, with their rights in Landlock. ``memory``: the bytes that it
-    may take in addition to what it has."""
+    """Confine a process to these paths, with their rights in Landlock. ``memory``: the bytes that
+    it may take in addition to what it has."""
     with suppress(OSError):  # if the machine runs out of memory, this process goes first
         Path("/proc/self/oom_score_adj").write_text("1000")
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))

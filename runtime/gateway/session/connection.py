@@ -41,7 +41,7 @@ from runtime.gateway.sql.messages import (
     Statement,
 )
 from runtime.gateway.sql.plans import Plan
-from runtime.pages import format
+from runtime.pages import layout
 from runtime.pages.convert import reserve_bytes
 from runtime.pages.inner import InnerFile, cost
 from runtime.pages.outer import Damaged, OuterFile
@@ -156,7 +156,7 @@ class Connection:
             if not self._configured:
                 self._query(
                     f"PRAGMA cache_size = -{_CACHE_KIB}; PRAGMA secure_delete = FAST; "
-                    f"PRAGMA max_page_count = {self._limits.database_bytes // format.PAGE}"
+                    f"PRAGMA max_page_count = {self._limits.database_bytes // layout.PAGE}"
                 )
         except apsw.Error as error:
             raise failed(error) from None
@@ -172,17 +172,17 @@ class Connection:
     def change_set(self, send_stage: Callable[[format.Edits], None]) -> ChangeSet | None:
         """Return what it has committed under the write lock, if anything, and give up the lock.
         ``send_stage`` gets the edits that do not fit into the change set itself."""
-        edits, size, stages = format.Edits(), 0, 0
+        edits, size, stages = layout.Edits(), 0, 0
         for of_page in self.file.edits():
             if size >= STAGE_BYTES:
                 send_stage(edits)
-                edits, size, stages = format.Edits(), 0, stages + 1
+                edits, size, stages = layout.Edits(), 0, stages + 1
             edits |= of_page
             size += cost(of_page)
         base, changes = self.file.head, None
         assert base is not None
         if edits or self._record.changed is not None:
-            head, growth = format.new_head(), self.file.growth
+            head, growth = layout.new_head(), self.file.growth
             changes = ChangeSet(base, head, stages, edits, growth, self._record.changed)
         self.unlock(changes and changes.head)
         return changes
@@ -325,9 +325,9 @@ class Connection:
                 error = failure
             self._counted = self._counted or verb in lexer.DML or db.total_changes() != total
             self._created = self._created or verb in lexer.DDL
-            if verb not in _CACHED and verb not in lexer.CONTROL:
-                self._age += 1
-            elif self._created and (error is not None or verb.startswith("rollback")):
+            if (verb not in _CACHED and verb not in lexer.CONTROL) or (
+                self._created and (error is not None or verb.startswith("rollback"))
+            ):
                 self._age += 1
             counts = self._counts(verb, last_id, cursor)
             has_written = self.file.writes > writes or self._changed.tables

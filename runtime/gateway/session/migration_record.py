@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 
 from runtime.gateway.sql.plans import Migration, Plan
-from runtime.pages.format import AppliedMigration
+from runtime.pages.layout import AppliedMigration
 from runtime.pages.outer import OuterFile
 
 

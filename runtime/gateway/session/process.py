@@ -1,7 +1,7 @@
 """The main loop of the sandbox that runs one application's SQL, one request at a time.
 
-It can open only new temporary files, so it requests a database's files from the worker, which passes
-read-only descriptors. It caches the most recently used connections.
+It can open only new temporary files, so it requests a database's files from the worker, which
+passes read-only descriptors. It caches the most recently used connections.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from runtime.gateway.sandbox.limits import confine
 from runtime.gateway.session.connection import Connection
 from runtime.gateway.session.runner import Runner
 from runtime.gateway.sql.messages import Limits, Reply, Run, encode
-from runtime.pages.format import Edits
+from runtime.pages.layout import Edits
 from runtime.pages.snapshot import FilesReplaced
 
 CONNECTIONS: Final = 32

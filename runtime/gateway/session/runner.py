@@ -38,7 +38,7 @@ from runtime.gateway.sql.messages import (
     Status,
     encode,
 )
-from runtime.pages.format import Edits
+from runtime.pages.layout import Edits
 from runtime.pages.outer import Damaged
 from runtime.pages.snapshot import FilesReplaced, SnapshotLost
 from runtime.pages.vfs import NoRoom

@@ -16,7 +16,7 @@ from runtime.gateway.session import tool_tables
 from runtime.gateway.session.migration_record import is_of
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.plans import NO_MIGRATION, Plan, repetition
-from runtime.pages.format import AppliedMigration
+from runtime.pages.layout import AppliedMigration
 
 _DEFINITIONS: Final = (
     "SELECT type, name, tbl_name, sql, rootpage FROM main.sqlite_schema "
@@ -108,7 +108,9 @@ def standing_of(db: Any, record: Record, plan: Plan, database: str, expected: Ex
     return standing
 
 
-def _by_evidence(db: Any, entries: Record, plan: Plan, database: str, expected: Expected) -> Standing:
+def _by_evidence(
+    db: Any, entries: Record, plan: Plan, database: str, expected: Expected
+) -> Standing:
     standing = Standing()
     digests = {entry.digest: entry.number for entry in entries.values()}
     for migration in plan.migrations:

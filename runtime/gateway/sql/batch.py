@@ -1,4 +1,4 @@
-"""Writes the requests with which rqlited changes the outer file (:mod:`runtime.pages.format`).
+"""Writes the requests with which rqlited changes the outer file (:mod:`runtime.pages.layout`).
 
 A *batch* is one transaction, and one entry of the Raft log. All its SQL is written here. What comes
 from a tenant or a sandbox is only ever an argument.
@@ -32,13 +32,13 @@ import orjson
 from attrs import frozen
 
 from runtime.gateway.sql.messages import ChangeSet, Position
-from runtime.pages.format import Edits, is_valid_edit
+from runtime.pages.layout import Edits, is_valid_edit
 
 Sql = list[Any]
 """A statement in rqlite's format: its text, then its arguments."""
 
 POSITION: Final = "SELECT epoch, batches, began, writer FROM state"
-"""See :class:`runtime.pages.format.State`."""
+"""See :class:`runtime.pages.layout.State`."""
 
 _NEXT_EPOCH: Final = "UPDATE state SET epoch = epoch + 1, began = batches, writer = "
 _STAGE_ROWS: Final = 1 << 20
@@ -135,12 +135,12 @@ def _fence(after: Position, changes: ChangeSet | None, origins: Sequence[object]
     base, head = ("head", "head") if changes is None else (changes.base, changes.head)
     stale = f"batches > {batches} OR batches = {batches} AND head <> {base}"
     in_step = f"epoch = {epoch} AND batches = {batches} AND head NOT NULL"
-    return [
-        f"{_NEXT_EPOCH}0 WHERE epoch = {epoch} AND head NOT NULL AND ({stale}); "
+    reject = f"{_NEXT_EPOCH}0 WHERE epoch = {epoch} AND head NOT NULL AND ({stale})"
+    count = (
         f"UPDATE state SET head = iif({in_step}, {head}, NULL), epoch = {epoch}, "
-        f"batches = max(batches, {batches}) + 1 WHERE epoch <= {epoch} AND ? NOT NULL",
-        orjson.dumps(origins).decode(),
-    ]
+        f"batches = max(batches, {batches}) + 1 WHERE epoch <= {epoch} AND ? NOT NULL"
+    )
+    return [f"{reject}; {count}", orjson.dumps(origins).decode()]
 
 
 def _accepted(after: Position) -> str:
@@ -166,7 +166,7 @@ def _apply(changes: ChangeSet, accepted: str) -> Iterator[Sql]:
 
 
 def _as_json(edits: Edits) -> str:
-    """rqlited 8.26 has no arguments that are blobs. One long argument is cheaper for it than many
+    """Rqlited 8.26 has no arguments that are blobs. One long argument is cheaper for it than many
     short ones, and than a long statement, which it would compress."""
     if len(edits) >= _STAGE_ROWS or not all(map(is_valid_edit, edits, edits.values())):
         raise Invalid("an edit is outside its page")

@@ -1,8 +1,8 @@
 """The messages between a worker and its sandboxes, in MessagePack.
 
 The worker sends a :class:`Run` and gets a :class:`Reply`. It trusts nothing in a reply: answers go
-only to the application that the sandbox serves, and :mod:`runtime.gateway.sql.batch` passes a change
-set to rqlited as arguments.
+only to the application that the sandbox serves, and :mod:`runtime.gateway.sql.batch` passes a
+change set to rqlited as arguments.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 from msgspec import Meta, Struct
 
-from runtime.pages.format import AppliedMigration, Edits
+from runtime.pages.layout import AppliedMigration, Edits
 
 BEHIND: Final = "schema-behind"
 STAGE_BYTES: Final = 512 << 10
@@ -170,7 +170,7 @@ class Outcome(Struct, array_like=True):
 
 class ChangeSet(Struct, frozen=True, array_like=True):
     """What a session has committed. It turns the contents named ``base`` into those named
-    ``head``; see :mod:`runtime.pages.format`."""
+    ``head``; see :mod:`runtime.pages.layout`."""
 
     base: Annotated[int, Meta(ge=0, le=2**62)]
     head: Annotated[int, Meta(ge=0, le=2**62)]

@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from runtime.history.errors import HistoryError
 
 BLOCK: Final = 1 << 20
-_MAGIC: Final = b"torpor\x00\x01"
+_MAGIC: Final = b"torpor\x00\x02"
 _ID: Final = 8
 _SALT: Final = 32
 _TAG: Final = 16

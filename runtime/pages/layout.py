@@ -166,6 +166,7 @@ def first_trunk(first_page: bytes) -> int:
 
 
 def read_trunk(page: bytes) -> tuple[int, tuple[int, ...]]:
-    """The next trunk page of the freelist (0 after the last), and the leaves that this one lists."""
+    """The next trunk page of the freelist (0 after the last), and the leaves that this one
+    lists."""
     following, count = struct.unpack_from(">II", page)
     return following, struct.unpack_from(f">{min(count, USABLE // 4 - 2)}I", page, 8)

@@ -1,0 +1,131 @@
+"""A replica without a cluster. A SQLite connection applies the batches, in rqlited's place."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Generator, Sequence
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+import apsw
+import msgspec
+
+from runtime.gateway.sandbox.export import export
+from runtime.gateway.session.connection import Connection
+from runtime.gateway.session.runner import Runner
+from runtime.gateway.sql import batch, lexer
+from runtime.gateway.sql.messages import (
+    Form,
+    Limits,
+    Position,
+    Reply,
+    Request,
+    Run,
+    Statement,
+    encode,
+)
+from runtime.pages import layout, outer
+
+LIMITS = Limits(
+    rows=100_000,
+    result_bytes=32 << 20,
+    memory_bytes=1 << 30,
+    database_bytes=0,
+    depth=1000,
+    parameters=32766,
+)
+
+
+def request(*texts: str, fetch: int = 0) -> Request:
+    statements = [Statement(sql, lexer.verb(sql), entry=0) for sql in texts]
+    return Request(statements, Form(rows=True), fetch=fetch, seconds=60)
+
+
+def rows_of(reply: Reply) -> list[tuple[Any, ...]]:
+    """The rows of the last statement of a reply's last request."""
+    outcome = reply.outcomes[-1]
+    assert outcome.error is None, outcome.error
+    return [*map(tuple, msgspec.json.decode(outcome.results[-1].json())["rows"])]
+
+
+class Replica:
+    """The outer file at ``path``, which is created if it does not exist."""
+
+    def __init__(self, path: Path) -> None:
+        if not path.exists():
+            path.write_bytes(layout.empty_file())
+        self.paths = [Path(f"{path}{ending}") for ending in ("", "-wal", "-shm")]
+        self.db: Any = apsw.Connection(str(path))
+        self.db.execute("PRAGMA journal_mode = WAL; PRAGMA wal_autocheckpoint = 0").fetchall()
+        self.db.execute("PRAGMA synchronous = OFF; SELECT * FROM state").fetchall()
+
+    def close(self) -> None:
+        self.db.close()
+
+    @property
+    def position(self) -> Position:
+        return Position(*self.db.execute("SELECT epoch, batches FROM state").get)
+
+    def apply(self, statements: Sequence[batch.Sql]) -> bool:
+        """Run a batch, and return whether it has passed the fence."""
+        results = []
+        with self.db:
+            for sql, *arguments in statements:
+                self.db.execute(sql, arguments).fetchall()
+                results.append({"rows_affected": self.db.changes()})
+        return batch.is_accepted(results)
+
+    def checkpoint(self, mode: str = "TRUNCATE") -> None:
+        self.db.execute(f"PRAGMA wal_checkpoint({mode})").fetchall()
+
+    def export(self, into: Path) -> Path:
+        into.unlink(missing_ok=True)
+        with outer.opened(*self.paths) as file:
+            export(file, into)
+        return into
+
+
+class Sandbox:
+    """A session's connection to a replica."""
+
+    def __init__(self, replica: Replica, limits: Limits = LIMITS) -> None:
+        self._replica, self._stages = replica, list[bytes]()
+        files = [os.open(path, os.O_RDONLY) for path in replica.paths]
+        self.runner = Runner(
+            Connection(files, limits), limits, lambda edits: self._stages.append(encode(edits))
+        )
+
+    def close(self) -> None:
+        self.runner.close()
+
+    def run(self, run: Run) -> Reply:
+        self._stages = []
+        reply = self.runner.run(msgspec.msgpack.decode(encode(run), type=Run))
+        return msgspec.msgpack.decode(encode(reply), type=Reply)
+
+    def read(self, *texts: str) -> Reply:
+        return self.run(Run("", [request(*texts)]))
+
+    def prepare(self, *requests: Request) -> Reply:
+        """Run requests under the write lock. Nothing is replicated."""
+        return self.run(Run("", [*requests], self._replica.position))
+
+    def batches(self, reply: Reply, after: Position) -> list[list[batch.Sql]]:
+        """What a writer at this position would send for the last reply."""
+        at = [Position(after.epoch, after.batches + n) for n in range(len(self._stages) + 1)]
+        stages = [batch.stage(at[n], n, edits) for n, edits in enumerate(self._stages)]
+        return [*stages, batch.Batch((), reply.changes).statements(at[-1])]
+
+    def write(self, *requests: Request) -> Reply:
+        """Run requests under the write lock, and replicate their changes."""
+        reply = self.prepare(*requests)
+        for statements in self.batches(reply, self._replica.position):
+            assert self._replica.apply(statements)
+        return reply
+
+
+@contextmanager
+def replica_with_sandbox(path: Path, limits: Limits = LIMITS) -> Generator[tuple[Replica, Sandbox]]:
+    with closing(Replica(path)) as replica, closing(Sandbox(replica, limits)) as sandbox:
+        yield replica, sandbox
