@@ -6,21 +6,24 @@ import base64
 import itertools
 import json
 import math
-import shutil
 import tempfile
 import time
-from collections.abc import Sequence
-from contextlib import closing
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, ExitStack, closing, suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import apsw
 import httpx
 
-from runtime.gateway.session.connection import load_vector_search
+from runtime.gateway.sql.functions import add_functions
 from runtime.gateway.sql.lexer import quoted
+from runtime.pages import convert, outer
+from runtime.pages.layout import State
+from runtime.pages.snapshot import FilesReplaced, SnapshotLost
 from tests.launcher import Node
 
+T = TypeVar("T")
 Step = str | tuple[str, Any]
 """A statement, alone or with its arguments."""
 
@@ -91,18 +94,28 @@ class Database:
         return [*map(rows_of, answer["results"])]
 
     def files(self) -> list[Path]:
-        """The database file of each member."""
+        """The outer file of each member."""
         pattern = f"{self.nodes[0].app}_{self.name}/*/rqlite/db.sqlite"
         return [file for node in self.nodes for file in node.data.glob(pattern)]
 
+    def states(self) -> list[State]:
+        """Each member's row of the table ``state``, once all have applied the same batches."""
+        return self._on_each_member(lambda file: file.state)
+
     def replicas(self) -> list[dict[str, Any]]:
-        """What each member's files have, once they have applied the same batches."""
+        """The :func:`contents` of each member's inner file, once all have applied the same
+        batches. Raises :class:`outer.Damaged`."""
+        return self._on_each_member(_inner_contents)
+
+    def _on_each_member(self, read: Callable[[outer.OuterFile], T]) -> list[T]:
+        """The files are read as bytes: a connection to one could make rqlited's snapshot fail."""
         until = time.monotonic() + 30
         self.must("database/query", sql="SELECT 1", consistency="strong")
         while True:
-            found = [_copy_of(file) for file in self.files()]
-            if all(found) and len({one[0] for one in found if one}) == 1:
-                return [one[1] for one in found if one]
+            with suppress(FileNotFoundError, FilesReplaced, SnapshotLost), ExitStack() as stack:
+                members = [stack.enter_context(opened(file)) for file in self.files()]
+                if len({(member.state.epoch, member.state.batches) for member in members}) == 1:
+                    return [*map(read, members)]
             assert time.monotonic() < until, "the members do not reach the same batch"
             time.sleep(0.05)
 
@@ -140,34 +153,32 @@ class Session:
 def plain(file: str = ":memory:") -> Any:
     """SQLite itself, as a program would open it that wants foreign keys."""
     connection: Any = apsw.Connection(file, statementcachesize=0)
-    load_vector_search(connection)
+    add_functions(connection)
     connection.execute("PRAGMA foreign_keys = ON")
     return connection
 
 
-def _copy_of(file: Path) -> tuple[int, dict[str, Any]] | None:
-    """The count of batches, and the contents. A connection to the file itself could make rqlited's
-    snapshot fail. None: the copy was torn by one."""
+def opened(file: Path) -> AbstractContextManager[outer.OuterFile]:
+    """The outer file of a running rqlited."""
+    return outer.opened(*(Path(f"{file}{ending}") for ending in ("", "-wal", "-shm")))
+
+
+def _inner_contents(file: outer.OuterFile) -> dict[str, Any]:
     with tempfile.TemporaryDirectory() as directory:
-        before = file.stat().st_mtime_ns
-        for ending in ("", "-wal"):
-            shutil.copyfile(f"{file}{ending}", f"{directory}/copy{ending}")
-        if file.stat().st_mtime_ns != before:
-            return None
-        with closing(plain(f"{directory}/copy")) as copy:
-            written = copy.table_exists("main", "sqlite_torpor")
-            return written and copy.execute("SELECT batches FROM sqlite_torpor").get, contents(copy)
+        convert.unwrap(file, inner := Path(directory, "inner"))
+        with closing(plain(str(inner))) as connection:
+            return contents(connection)
 
 
 def contents(connection: Any) -> dict[str, Any]:
-    """Schema, header and every stored value with its type, without Torpor's own tables."""
+    """The whole schema, the header, the result of ``integrity_check``, and every stored value with
+    its type."""
 
     def select(sql: str, *args: Any) -> list[tuple[Any, ...]]:
         return connection.execute(sql, args).fetchall()
 
     schema = select(
-        "SELECT type, name, tbl_name, sql, rootpage > 0 FROM main.sqlite_schema "
-        "WHERE tbl_name NOT GLOB 'sqlite_torpor*' ORDER BY type, name"
+        "SELECT type, name, tbl_name, sql, rootpage > 0 FROM main.sqlite_schema ORDER BY type, name"
     )
     found: dict[str, Any] = {
         "schema": schema,
