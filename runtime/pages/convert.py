@@ -29,6 +29,10 @@ _MAGIC: Final = b"Torpor metadata\n"
 _MAX_TRAILER: Final = 16 << 20
 
 
+class DamagedTrailer(Exception):
+    """A file ends with the footer of a trailer, but the metadata cannot be read."""
+
+
 class Metadata(msgspec.Struct, frozen=True):
     """The settings and the record of migrations of a database."""
 
@@ -95,19 +99,23 @@ def append_trailer(plain: Path, metadata: Metadata) -> None:
 
 def read_trailer(plain: Path) -> Metadata | None:
     """The metadata of an untrusted SQLite file. None: it has no trailer, or a program has written
-    pages over it."""
+    pages over all of it. Raises :class:`DamagedTrailer` and OSError."""
     with plain.open("rb") as file:
-        pages = layout.page_count(file.read(PAGE))
-        room = file.seek(0, 2) - pages * PAGE - _FOOTER.size
-        if room < 0:
+        header = file.read(PAGE)
+        room = file.seek(0, 2) - layout.page_count(header) * PAGE - _FOOTER.size
+        if room < 0 or header[16:18] != PAGE.to_bytes(2):
             return None
         file.seek(-_FOOTER.size, 2)
         size, checksum, magic = _FOOTER.unpack(file.read())
-        if magic != _MAGIC or size > min(room, _MAX_TRAILER):
+        if magic != _MAGIC:
             return None
+        if size > min(room, _MAX_TRAILER):
+            raise DamagedTrailer
         file.seek(-_FOOTER.size - size, 2)
         body = file.read(size)
+    if zlib.crc32(body) != checksum:
+        raise DamagedTrailer
     try:
-        return msgspec.json.decode(body, type=Metadata) if zlib.crc32(body) == checksum else None
-    except msgspec.MsgspecError:
-        return None
+        return msgspec.json.decode(body, type=Metadata)
+    except (msgspec.MsgspecError, UnicodeError, RecursionError):
+        raise DamagedTrailer from None

@@ -49,12 +49,20 @@ class InnerFile(File):
         """If SQLite's cache still has a change set that was sent: its head and change counter."""
         self.writes = 0
         """How many pages SQLite has written so far."""
-        self.writable = False
-        """The session holds the write lock."""
         self.wants_lock = False
-        """SQLite has tried to write without it."""
+        """SQLite has tried to write without the write lock."""
         self.pinned = False
         """SQLite has a transaction on the file, so its contents must not change."""
+
+    @property
+    def writable(self) -> bool:
+        """Whether the session holds the write lock. Only then may its temporary files move to the
+        disk. The memory limit bounds what a reader sorts."""
+        return self._scratch.enabled
+
+    @writable.setter
+    def writable(self, writable: bool) -> None:
+        self._scratch.enabled = writable
 
     @property
     def written_bytes(self) -> int:
@@ -187,8 +195,6 @@ class InnerFile(File):
             self.wants_lock = True
             raise apsw.ReadOnlyError("the session does not hold the write lock")
         self.pinned = True
-        # Only a writer may fill the disk. The memory limit bounds what a reader sorts.
-        self._scratch.enabled = self.writable
 
     def xUnlock(self, level: int) -> None:
         self.pinned = level > apsw.SQLITE_LOCK_NONE

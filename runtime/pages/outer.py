@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import apsw
+import msgspec
 
 from runtime.pages import layout
 from runtime.pages.layout import PAGE, STORED, USABLE, AppliedMigration, State
@@ -216,7 +217,10 @@ class OuterFile:
         raise SnapshotLost
 
     def migrations(self) -> list[AppliedMigration]:
-        return [AppliedMigration(*row) for row in self.query("SELECT * FROM migrations")]
+        try:
+            return msgspec.convert(self.query("SELECT * FROM migrations"), list[AppliedMigration])
+        except msgspec.ValidationError:
+            raise Damaged("its record of migrations is malformed") from None
 
 
 @contextmanager

@@ -13,12 +13,14 @@ import pytest
 
 from runtime.gateway.problems import ApiError
 from runtime.gateway.sandbox import files
+from runtime.gateway.sandbox.export import export
 from runtime.gateway.sandbox.import_build import build
 from runtime.gateway.sandbox.sqlite_file import connected
 from runtime.machine import uploads
+from runtime.pages import outer
 from tests.gateway.odd_file import contents, the_file
 
-NAMES = "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB '*sqlite_torpor*' ORDER BY name"
+NAMES = "SELECT type, name FROM sqlite_schema ORDER BY name"
 ONE_ROW = "CREATE TABLE t (a); INSERT INTO t VALUES (1)"
 EDIT = "PRAGMA writable_schema = ON; UPDATE sqlite_schema SET"
 ROWS = "WITH n(i) AS (SELECT 1 UNION SELECT i + 1 FROM n LIMIT {})"
@@ -30,11 +32,17 @@ def made(place: Path, script: str) -> Path:
     return place / uploads.UPLOADED
 
 
+def exported(built: Path) -> Path:
+    with outer.opened(built) as file:
+        export(file, plain := built.with_name("exported"))
+    return plain
+
+
 def test_R80_everything_is_copied_exactly(tmp_path: Path) -> None:
     """Values, rowids, sequences, statistics, and the contents of virtual tables."""
     file = the_file(tmp_path)
     build(tmp_path / "given.db", tmp_path / "built")
-    given, got = contents(tmp_path / "given.db"), contents(tmp_path / "built")
+    given, got = contents(tmp_path / "given.db"), contents(exported(tmp_path / "built"))
     assert got.keys() == given.keys()
     for name, expected in given.items():
         assert got[name] == expected, name
@@ -56,13 +64,33 @@ def test_R80_everything_is_copied_exactly(tmp_path: Path) -> None:
         "CREATE TABLE upload (a CHECK (upload.a > 0)); INSERT INTO upload VALUES (1)",
         "PRAGMA journal_mode = WAL",
         "CREATE INDEX i ON t (date(a)) WHERE a > -1 AND a < 2.5 AND lower(a) IS NOT NULL",
+        "ALTER TABLE t ADD d AS (date(a)); CREATE INDEX i ON t (a) WHERE d < '2025'",
+        "CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT RAISE(FAIL, 'a' || 1); END",
+        "CREATE TABLE _torpor_mine (key); CREATE TABLE _torpor_ (a); CREATE TABLE pages (n)",
+        "CREATE TABLE u (v CHECK (sqrt(v) > 0), w AS (ln(v)) STORED); INSERT INTO u VALUES (4)",
+        "CREATE TABLE u (v CHECK (v REGEXP '^a+$')); INSERT INTO u VALUES ('aa')",
+        "CREATE TABLE u (v CHECK (vec_length(v) = 2)); INSERT INTO u VALUES ('[1, 2]')",
+        "CREATE INDEX i ON t (vec_length(json_array(a)))",
+        "DROP TABLE t",
     ],
 )
 def test_F265_a_healthy_database_is_not_refused(script: str, tmp_path: Path) -> None:
     source = made(tmp_path, f"{ONE_ROW}; {script}")
     build(source, tmp_path / "built")
-    with connected(source) as given, connected(tmp_path / "built") as got:
+    with connected(source) as given, connected(exported(tmp_path / "built")) as got:
         assert got.execute(NAMES).fetchall() == given.execute(NAMES).fetchall()
+
+
+def test_export_of_0_2_0_is_imported_without_its_own_tables(tmp_path: Path) -> None:
+    own = """PRAGMA writable_schema = ON;
+        CREATE TABLE sqlite_torpor (epoch NOT NULL, batches, began, writer, foreign_keys);
+        CREATE TABLE sqlite_torpor_keys (key PRIMARY KEY, at, digest, outcome, UNIQUE (at, key))
+            WITHOUT ROWID;
+        INSERT INTO sqlite_torpor VALUES (1, 2, 0, 3, 1);
+        INSERT INTO sqlite_torpor_keys VALUES ('key', 1, 'digest', x'00')"""
+    build(made(tmp_path, f"{ONE_ROW}; {own}"), tmp_path / "built")
+    with connected(exported(tmp_path / "built")) as got:
+        assert got.execute("SELECT name, a FROM sqlite_schema, t").fetchall() == [("t", 1)]
 
 
 def test_F265_the_largest_numbers_stay_what_they_are(tmp_path: Path) -> None:
@@ -70,14 +98,14 @@ def test_F265_the_largest_numbers_stay_what_they_are(tmp_path: Path) -> None:
     with connected(tmp_path / "file") as given:
         given.execute("CREATE TABLE t AS SELECT ? AS a, ? AS b, ? AS c", largest)
     build(tmp_path / "file", tmp_path / "built")
-    with connected(tmp_path / "built") as got:
+    with connected(exported(tmp_path / "built")) as got:
         assert got.execute("SELECT * FROM t").fetchall() == [largest]
 
 
 def test_a_file_in_UTF_16_comes_in(tmp_path: Path) -> None:
     table = 'CREATE TABLE "tü" (v); INSERT INTO "tü"(rowid, v) VALUES (7, \'grüße 🦊\')'
     build(made(tmp_path, f"PRAGMA encoding = 'UTF-16le'; {table}"), tmp_path / "built")
-    with closing(sqlite3.connect(tmp_path / "built")) as got:
+    with closing(sqlite3.connect(exported(tmp_path / "built"))) as got:
         found = got.execute('SELECT rowid, CAST(v AS BLOB) FROM "tü"').fetchall()
     assert found == [(7, "grüße 🦊".encode())]
 
@@ -93,12 +121,6 @@ def test_F423_no_page_of_the_upload_is_kept(tmp_path: Path) -> None:
     ("script", "reason"),
     [
         ("CREATE VIRTUAL TABLE pages USING dbstat", "not available"),
-        ("CREATE TABLE u (v CHECK (sqrt(v) > 0))", "sqrt"),
-        ("CREATE TABLE _torpor_mine (key)", "reserved"),
-        # rqlited's SQLite could not read these schemas.
-        ("CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT RAISE(FAIL, 'a' || 1); END", "RAISE"),
-        ("CREATE INDEX i ON t (iif(a, 1))", "iif"),
-        (f"CREATE VIEW v AS SELECT max({200 * '1, '}1)", "too many arguments"),
         # The rows break their constraints.
         (
             (
@@ -147,9 +169,8 @@ def test_F85_the_confined_process_sorts_on_disk_and_keeps_its_limit(tmp_path: Pa
     with pytest.raises(ApiError) as rejected:
         asyncio.run(files.build(tmp_path, 1 << 20, foreign_keys=True))
     assert rejected.value.type == "file-too-large"
-    (tmp_path / uploads.BUILT).unlink()
     asyncio.run(files.build(tmp_path, 1 << 30, foreign_keys=True))
-    assert contents(tmp_path / uploads.BUILT)["integrity_check"] == [(("text", b"ok"),)]
+    assert contents(exported(tmp_path / uploads.BUILT))["integrity_check"] == [(("text", b"ok"),)]
 
 
 def test_only_the_uploads_of_a_dead_worker_are_swept(tmp_path: Path) -> None:
@@ -160,18 +181,3 @@ def test_only_the_uploads_of_a_dead_worker_are_swept(tmp_path: Path) -> None:
         uploads.sweep(tmp_path)
         assert [*tmp_path.iterdir()] == [used]
     assert not [*tmp_path.iterdir()]
-
-
-@pytest.mark.parametrize(
-    "index",
-    [
-        "CREATE INDEX i ON t (a) WHERE date(a) < '2025'",
-        "CREATE INDEX i ON t (a) WHERE a ->> -1 IS NULL",
-        "ALTER TABLE t ADD d AS (date(a)); CREATE INDEX i ON t (a) WHERE d < '2025'",
-    ],
-)
-def test_F463_a_partial_index_that_the_replicas_might_fill_differently_is_not_imported(
-    index: str, tmp_path: Path
-) -> None:
-    with pytest.raises(ApiError, match="create it after the import"):
-        build(made(tmp_path, f"{ONE_ROW}; {index}"), tmp_path / "built")

@@ -14,15 +14,17 @@ import pytest
 import trio
 
 from runtime.gateway.frames import DatabaseRequest
-from runtime.machine.quota import KEYED, NOTHING, TRIGGERED, Full
+from runtime.machine.quota import KEYED, NOTHING, Full
 from tests.gateway.gateway_world import World, gateway, kind_of, post, rqliteds
 from tests.gateway.pair_world import USERS, certificate, pair
 from tests.gateway.proxy import behind_proxy
-from tests.gateway.transactions_world import rows
+from tests.gateway.transactions_world import Tx, rows
 
 USERS_FULL = Full({"one-users": KEYED})
 """By the incarnation that the keeper gives."""
 KEY = {"Idempotency-Key": "k"}
+GROWS = "INSERT INTO t(v) VALUES (zeroblob(5000))"
+"""It needs another page. A full database accepts a row that fits into a page that it has."""
 
 
 @pytest.fixture
@@ -66,30 +68,40 @@ async def test_F144_a_full_database_takes_only_writes_that_make_room(served: Wor
     served.host.limit(full)
     async with served.client() as client, served.client("two") as neighbour:
         for endpoint, members in (
-            ("exec", {"sql": "INSERT INTO t(v) VALUES (1)"}),
-            ("exec", {"sql": "INSERT INTO t(v) VALUES (1) RETURNING id"}),
-            ("exec", {"sql": "UPDATE t SET v = 'much longer'"}),
+            ("exec", {"sql": GROWS}),
+            ("exec", {"sql": f"{GROWS} RETURNING id"}),
+            ("exec", {"sql": "UPDATE t SET v = zeroblob(1000)"}),
             ("exec", {"sql": "CREATE INDEX i ON t(v)"}),
-            ("transaction", {"queries": ["DELETE FROM t", "INSERT INTO t(v) VALUES (1)"]}),
+            ("transaction", {"queries": ["DELETE FROM t", GROWS]}),
             ("create-table", {"schema": "CREATE TABLE u (n)"}),
         ):
             for key in (False, True):
                 assert await outcome(client, endpoint, key, **members) == "quota-reached", members
-        refused = await post(client, "exec", sql="INSERT INTO t(v) VALUES (1)")
+        refused = await post(client, "exec", sql=GROWS)
         assert (refused.status_code, kind_of(refused)) == (409, "quota-reached")
         assert "database.max_size allows: delete rows or drop tables" in refused.json()["detail"]
         by_rqlite = await client.post(
             f"{served.host.rqlite_url}/db/execute",
             auth=("users", served.keys["one"]),
-            json=["INSERT INTO t(v) VALUES (1)"],
+            json=[GROWS],
         )
         assert (by_rqlite.status_code, by_rqlite.text[:14]) == (409, "quota-reached:")
+        transaction = Tx(client)
+        await transaction.do("UPDATE t SET v = 0")
+        await transaction.do(GROWS)
+        assert kind_of(await transaction.end("commit")) == "quota-reached"
+        assert (await transaction.end("outcome")).json() == {"committed": False}
+        step = await post(client, "session", queries=["BEGIN", GROWS, "COMMIT"], n=1)
+        assert step.json()["error"]["type"].endswith("quota-reached")
+        assert len(step.json()["results"]) == 2, "the COMMIT has failed"
 
-        await write(neighbour, "INSERT INTO t(v) VALUES (7)")
+        await write(neighbour, GROWS)
         await served.host.restart()  # a new worker gets the limits too
-        assert await outcome(client, "exec", False, sql="UPDATE t SET v = 1") == "quota-reached"
-        assert await outcome(client, "query", False, sql="SELECT * FROM t") == "done"
+        assert await outcome(client, "exec", False, sql=GROWS) == "quota-reached"
+        assert await rows(client, "SELECT v FROM t") == [[1], [2], [3], [4], [5], [6]]
+        assert await rows(client, "SELECT name FROM sqlite_schema") == [["t"]]
         for endpoint, members in (
+            ("exec", {"sql": "INSERT INTO t(v) VALUES ('it fits')"}),
             ("exec", {"sql": "DELETE FROM t WHERE id = 1"}),
             ("exec", {"sql": "DELETE FROM t WHERE id = 2 RETURNING v"}),
             ("exec", {"sql": "WITH c AS (SELECT 3 AS n) DELETE FROM t WHERE id IN c"}),
@@ -103,21 +115,34 @@ async def test_F144_a_full_database_takes_only_writes_that_make_room(served: Wor
 
 
 @pytest.mark.real
-async def test_F151_what_deletes_add_is_refused_when_the_database_has_grown_by_it(
+async def test_F151_database_that_keys_have_grown_stores_one_only_for_a_write_that_frees_a_page(
     served: World,
 ) -> None:
-    delete = {"sql": "DELETE FROM t WHERE id = 1"}
+    async def stored_keys() -> int:
+        async with served.client("", base_url=served.engine.urls["one", "users"]) as rqlited:
+            answer = await rqlited.post("/db/query", json=["SELECT count(*) FROM keys"])
+        return answer.json()["results"][0]["values"][0][0]
+
+    async def commit(sql: str) -> httpx.Response:
+        """The outcome of a transaction is stored as a key too."""
+        transaction = Tx(client)
+        await transaction.do(sql)
+        return await transaction.end("commit")
+
+    small = "DELETE FROM t WHERE id = 1"
     async with served.client() as client:
-        for still, plain, keyed in (
-            (NOTHING, "quota-reached", "quota-reached"),
-            (TRIGGERED, "done", "quota-reached"),
-            (KEYED, "done", "done"),
-        ):
-            served.host.limit(Full({"one-users": still}))
-            assert await outcome(client, "exec", False, **delete) == plain
-            assert await outcome(client, "exec", True, **delete) == keyed
+        await write(client, f"{GROWS}; {GROWS}")
         served.host.limit(Full({"one-users": NOTHING}))
-        assert await outcome(client, "drop-table", False, table_name="t") == "done"
+        for sql in (small, "DELETE FROM t WHERE 0", "DELETE FROM nowhere"):
+            assert await outcome(client, "exec", True, sql=sql) == "quota-reached", sql
+        assert kind_of(await commit(small)) == "quota-reached"
+        assert await stored_keys() == 0
+        assert await outcome(client, "exec", False, sql=small) == "done"
+        assert await outcome(client, "exec", True, sql="DELETE FROM t WHERE id = 7") == "done"
+        assert (await commit("DELETE FROM t WHERE id = 8")).is_success
+        served.host.limit(USERS_FULL)
+        assert (await commit("DELETE FROM t WHERE id = 2")).is_success
+        assert await stored_keys() == 3
 
 
 @pytest.mark.real
@@ -138,7 +163,7 @@ async def test_F144_a_full_application_creates_no_more_databases(
         asked = {(ask.app, ask.name) for ask in served.engine.of(DatabaseRequest) if ask.creates}
         assert (("one", "new") in asked, ("two", "new") in asked) == (False, True)
         assert await outcome(client, "exec", False, sql="DELETE FROM t") == "done"
-        insert = {"sql": "INSERT INTO t(v) VALUES (1)"}
+        insert = {"sql": GROWS}
         assert await outcome(client, "exec", False, **insert) == "quota-reached"
         assert await outcome(neighbour, "exec", False, **insert) == "done"
 
@@ -147,7 +172,7 @@ async def test_F144_a_full_application_creates_no_more_databases(
 async def test_F152_a_write_that_is_repeated_at_the_limit_gets_its_first_answer(
     served: World,
 ) -> None:
-    insert = {"database": "users", "sql": "INSERT INTO t(v) VALUES (7)"}
+    insert = {"database": "users", "sql": GROWS}
     async with served.client() as client:
         served.host.limit(USERS_FULL)
         refused = await client.post("/v1/database/exec", json=insert, headers=KEY)
@@ -168,9 +193,9 @@ async def test_F144_a_write_through_the_gateway_of_another_node_meets_the_limit(
     with rqliteds(tmp_path, "one") as running:
         await running["one"].ready()
         async with pair(certificates, running["one"].url) as two, two.outside.client() as client:
-            await write(client, "CREATE TABLE t (n)")
+            await write(client, "CREATE TABLE t (v)")
             two.member.host.limit(Full({"-".join(USERS): KEYED}))
-            refused = await post(client, "exec", sql="INSERT INTO t VALUES (1)")
+            refused = await post(client, "exec", sql=GROWS)
             assert kind_of(refused) == "quota-reached"
             await write(client, "DELETE FROM t")
 
@@ -179,19 +204,20 @@ async def test_F144_a_write_through_the_gateway_of_another_node_meets_the_limit(
 async def test_F144_writes_that_wait_when_their_database_becomes_full_are_not_sent(
     tmp_path: Path,
 ) -> None:
-    """A thousand clients may wait. What they would add has passed the limit once already."""
+    """A thousand clients may wait. They run as one group, and only those that need pages fail."""
     outcomes: dict[str, str] = {}
     expected = {
         "INSERT INTO t VALUES (1), (2)": "done",
-        "INSERT INTO t VALUES (3)": "quota-reached",
+        "UPDATE t SET v = 3 WHERE v = 2": "done",
+        GROWS: "quota-reached",
         "CREATE TABLE u (n)": "quota-reached",
-        "DELETE FROM t WHERE n = 1": "done",
+        "DELETE FROM t WHERE v = 1": "done",
     }
 
     async def send(sql: str) -> None:
         outcomes[sql] = await outcome(client, "exec", False, sql=sql)
 
-    async with behind_proxy(tmp_path, "CREATE TABLE t (n)") as (world, client, proxy):
+    async with behind_proxy(tmp_path, "CREATE TABLE t (v)") as (world, client, proxy):
         batch = proxy.inject(hold="request")
         async with trio.open_nursery() as nursery:
             for sql in expected:
@@ -202,4 +228,4 @@ async def test_F144_writes_that_wait_when_their_database_becomes_full_are_not_se
             await world.engine.acknowledged(world.engine.gate("one", "users", is_open=True))
             batch.release.set()
         assert outcomes == expected
-        assert await rows(client, "SELECT n FROM t") == [[2]]
+        assert await rows(client, "SELECT v FROM t") == [[3]]

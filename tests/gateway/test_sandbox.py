@@ -3,22 +3,30 @@ F121)."""
 
 from __future__ import annotations
 
+import os
 import signal
 import sqlite3
 import subprocess
 import sys
+import tempfile
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+import msgspec
 import psutil
 import pytest
 import trio
 from attrs import evolve
+from msgspec.structs import replace
 
+from runtime.gateway.node_side.settings import worker_config
 from runtime.machine import landlock
+from runtime.machine.directories import Directories
+from runtime.settings.sections import Settings
 from tests.gateway.gateway_world import ENDLESS, World, gateway, kind_of, one_database, post
 from tests.gateway.sealed_world import sealed_copy
+from tests.page_file.replica import LIMITS, replica_with_sandbox, request, rows_of
 
 pytestmark = pytest.mark.real
 
@@ -35,23 +43,40 @@ SLOW_FILE = (
 
 
 CONFINED = """
-import os, socket, sys, time
+import os, sys
+import msgspec
 from runtime.gateway.sandbox import limits
-limits.confine(64 << 20)
+from runtime.gateway.sql.messages import Limits
+from runtime.pages.vfs import Scratch
+
+given, kept = msgspec.json.decode(sys.argv[1], type=Limits), sys.argv[2]
+limits.confine(given, given=3)
 limits.allow_seconds(1)
-refused = 0
-for harm in (
-    lambda: open("/etc/hostname"),
-    lambda: open("/tmp/torpor-escaped", "w"),
-    lambda: socket.create_connection(("127.0.0.1", 9)),
-    lambda: os.unlink(sys.argv[1]),
-    lambda: bytearray(1 << 30),
-):
+unnamed = Scratch(given.scratch, enabled=True).open()
+assert os.pwrite(unnamed, b"pages", 0) and os.pread(unnamed, 5, 0) == b"pages"
+
+def link(descriptor):
+    os.link(f"/proc/self/fd/{descriptor}", f"{given.scratch}/linked", src_dir_fd=descriptor)
+
+for name, harm in {
+    "read": lambda: open(kept),
+    "create": lambda: open(f"{kept}-new", "w"),
+    "delete": lambda: os.unlink(kept),
+    "create-in-scratch": lambda: open(f"{given.scratch}/named", "w"),
+    "list-scratch": lambda: os.listdir(given.scratch),
+    "link": lambda: link(unnamed),
+    "link-linkable": lambda: link(os.open(given.scratch, os.O_TMPFILE | os.O_RDWR)),
+    "link-into-scratch": lambda: os.link(kept, f"{given.scratch}/linked"),
+    "unnamed-elsewhere": lambda: os.open(os.path.dirname(kept), os.O_TMPFILE | os.O_RDWR),
+    "unnamed-of-another": lambda: open(sys.argv[3]),
+    "large-file": lambda: os.pwrite(unnamed, b"x", given.scratch_bytes),
+    "memory": lambda: bytearray(given.memory_bytes + (64 << 20)),
+}.items():
     try:
         harm()
     except (OSError, MemoryError):
-        refused += 1
-os.write(2, b"%d refused" % refused)
+        continue
+    print(name, flush=True)
 while True:
     pass
 """
@@ -114,17 +139,37 @@ async def test_F121_a_file_that_breaks_its_reader_is_refused_and_others_are_serv
     assert refused == ["invalid-file"]
 
 
-def test_F121_a_sandbox_can_open_nothing_and_is_ended_in_time(
-    tmp_path: Path,
-) -> None:
-    """Also without Landlock no file or socket can be opened."""
-    kept = tmp_path / "kept"
+def test_F121_sandbox_has_only_unnamed_temporary_files_and_is_ended_in_time(tmp_path: Path) -> None:
+    """The process prints each attempt that was allowed. Without Landlock, only the kernel's
+    resource limits hold."""
+    directories, kept = Directories(tmp_path / "data"), tmp_path / "kept"
+    directories.prepare()
     kept.touch()
-    done = subprocess.run(
-        [sys.executable, "-c", CONFINED, str(kept)], capture_output=True, check=False, timeout=60
-    )
+    limits = evolve(worker_config(Settings()), scratch=str(directories.scratch)).of_sessions
+    with tempfile.TemporaryFile(dir=directories.scratch) as of_another:
+        arguments = msgspec.json.encode(limits), kept, f"/proc/{os.getpid()}/fd/{of_another.name}"
+        command = [sys.executable, "-c", CONFINED, *arguments]
+        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
     assert done.returncode == -signal.SIGXCPU, done.stderr
-    assert done.stderr == b"5 refused" if landlock.abi() >= landlock.LEAST else b"4 refused"
+    allowed = {*done.stdout.split()}
+    if landlock.abi() < landlock.LEAST:
+        allowed &= {"large-file", "memory"}
+    assert not allowed
+
+
+def test_only_a_write_spills_its_temporary_data_to_disk(tmp_path: Path) -> None:
+    """The disk has no room, so a statement fails exactly if it tries to spill."""
+    limits = replace(LIMITS, scratch=str(tmp_path), keep_free=1 << 62)
+    numbers = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 200)"
+    large = "SELECT count(*) FROM (SELECT DISTINCT x, zeroblob(100000) FROM {})"
+    with replica_with_sandbox(tmp_path / "db", limits) as (_, sandbox):
+        sandbox.write(request(f"CREATE TABLE t AS {numbers} SELECT x FROM c"))
+        # SQLite takes no lock on the database for the first of these.
+        for sql in (f"{numbers} {large.format('c')}", large.format("t")):
+            assert rows_of(sandbox.read(sql)) == [(200,)]
+        (outcome,) = sandbox.prepare(request(f"INSERT INTO t {large.format('t')}")).outcomes
+    assert outcome.error is not None
+    assert outcome.error.type == "storage-low"
 
 
 def running(world: World) -> list[psutil.Process]:
@@ -151,14 +196,14 @@ async def test_F121_sandboxes_are_confined_not_shared_and_replaced(
             assert answer.json()["items"] == [{"n": 100}]
 
     monkeypatch.setenv("TZ", "XYZ-7")
-    async with gateway() as world, world.client() as client:
+    async with gateway(database_bytes=1 << 20) as world, world.client() as client:
         for app in ("one", "two"):
             copy = sealed_copy(tmp_path, f"{app} with ?% space")
             world.engine.sealed[app, "users"] = evolve(copy, app=app, incarnation=app)
         await count("one")
         (first,) = world.sandboxes()
         assert "NoNewPrivs:\t1" in await trio.Path(f"/proc/{first.pid}/status").read_text()
-        assert first.rlimit(psutil.RLIMIT_FSIZE) == (0, 0)
+        assert first.rlimit(psutil.RLIMIT_FSIZE) == (4 << 20, 4 << 20)
         assert first.rlimit(psutil.RLIMIT_AS)[0] < 2 << 30
         sql = "SELECT datetime(0, 'unixepoch', 'localtime') AS at"
         local = await post(client, "query", sql=sql, max_stale="1h")
@@ -190,11 +235,13 @@ async def test_F181_F288_large_answers_are_exact_or_rejected(tmp_path: Path) -> 
         assert kind_of(escaped) == "result-too-large"
 
 
-async def test_F281_a_small_request_does_not_become_a_huge_batch(tmp_path: Path) -> None:
+async def test_F281_small_request_cannot_write_more_than_its_database_may_hold(
+    tmp_path: Path,
+) -> None:
     insert = "INSERT INTO t VALUES " + ",".join(["(randomblob(1024))"] * 50)
     async with (
-        one_database(tmp_path, "CREATE TABLE t (a)", change_bytes=1 << 20) as world,
+        one_database(tmp_path, "CREATE TABLE t (a)", database_bytes=1 << 20) as world,
         world.client() as client,
     ):
-        assert kind_of(await post(client, "transaction", queries=[insert] * 50)) == "limit-exceeded"
+        assert kind_of(await post(client, "transaction", queries=[insert] * 50)) == "quota-reached"
         assert (await post(client, "exec", sql=insert)).json()["last_insert_id"] == 50

@@ -129,3 +129,11 @@ class Sandbox:
 def replica_with_sandbox(path: Path, limits: Limits = LIMITS) -> Generator[tuple[Replica, Sandbox]]:
     with closing(Replica(path)) as replica, closing(Sandbox(replica, limits)) as sandbox:
         yield replica, sandbox
+
+
+def stored(path: Path, *texts: str) -> Path:
+    """Commit statements to the outer file at ``path``, and leave it as a stopped rqlited does."""
+    with replica_with_sandbox(path) as (_, sandbox):
+        (outcome,) = sandbox.write(request(*texts)).outcomes
+    assert outcome.error is None, outcome.error
+    return path

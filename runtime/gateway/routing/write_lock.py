@@ -373,7 +373,7 @@ class Writer:
         """With the lock, after :meth:`run`: replicate a change set. Raises :class:`Retry` if
         nothing has happened, :class:`Crashed` and :class:`ApiError`."""
         try:
-            self._check_quota(changes, keyed=False)
+            self._check_quota(changes, keyed=bool(keys))
         except _OverQuota as error:
             raise ApiError(error.failure.type, error.failure.detail) from None
         await self._stage(call, permit, changes)

@@ -30,10 +30,12 @@ from runtime.pages import convert, outer
 from runtime.pages.layout import PAGE, is_outer_file
 
 _WRITABLE: Final = "PRAGMA writable_schema = ON"
-_RELOAD: Final = (
-    "CREATE VIEW _torpor_ AS SELECT 1; DROP VIEW _torpor_; PRAGMA writable_schema = RESET"
+_RELOAD: Final = "PRAGMA writable_schema = RESET"
+"""Follows direct writes to ``sqlite_schema``."""
+_DAMAGED_TRAILER: Final = (
+    "its settings and its record of migrations, which follow its last page, are damaged: export it "
+    "again, or run VACUUM on it to import it without them"
 )
-"""Follows direct writes to ``sqlite_schema``. It changes the schema cookie."""
 _MEMORY: Final = 1 << 30
 _SECONDS: Final = 5
 _BYTES_A_SECOND: Final = 1 << 20
@@ -62,6 +64,8 @@ def build(source: Path, into: Path, max_bytes: int = 0, *, foreign_keys: bool = 
     try:
         if is_outer:
             with outer.opened(source) as replica:
+                if 0 < 2 * max_bytes < replica.page_count * PAGE:  # free pages have no rows
+                    raise ApiError("file-too-large", f"it has more than {max_bytes} bytes of pages")
                 metadata = convert.unwrap(replica, unwrapped)
         else:
             metadata = convert.read_trailer(source) or convert.Metadata(foreign_keys)
@@ -73,6 +77,8 @@ def build(source: Path, into: Path, max_bytes: int = 0, *, foreign_keys: bool = 
         raise ApiError("invalid-file", f"SQLite cannot copy it: {error}") from None
     except outer.Damaged as damage:
         raise ApiError("invalid-file", f"it is the file of a damaged replica: {damage}") from None
+    except convert.DamagedTrailer:
+        raise ApiError("invalid-file", _DAMAGED_TRAILER) from None
     finally:
         unwrapped.unlink(missing_ok=True)
         inner.unlink(missing_ok=True)
