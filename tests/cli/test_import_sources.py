@@ -31,7 +31,7 @@ def rows(path: Path, trust: Trust | None = None) -> list[object]:
 
 @pytest.mark.real
 async def test_R80_F233_F267_the_directory_and_the_backups_of_an_rqlite(tmp_path: Path) -> None:
-    rqlited = Rqlited(tmp_path / "data", ("-fk",))
+    rqlited = Rqlited(tmp_path / "data", ("-fk",), plain=True)
     rqlited.start()
     try:
         await rqlited.ready()
@@ -88,7 +88,7 @@ async def test_R80_F233_F267_the_directory_and_the_backups_of_an_rqlite(tmp_path
 @pytest.mark.real
 async def test_F319_a_dump_of_rqlite_comes_whole_or_is_refused(tmp_path: Path) -> None:
     wide = ", ".join(f"c{n}" for n in range(500))
-    rqlited, dump = Rqlited(tmp_path / "data"), tmp_path / "dumps" / "dump.sql"
+    rqlited, dump = Rqlited(tmp_path / "data", plain=True), tmp_path / "dumps" / "dump.sql"
     dump.parent.mkdir()
     rqlited.start()
     try:

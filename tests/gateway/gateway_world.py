@@ -7,11 +7,13 @@ from __future__ import annotations
 import functools
 import json
 import os
-import resource
 import ssl
 import subprocess
+import tempfile
 from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, contextmanager
+from itertools import pairwise
 from pathlib import Path
 from signal import Signals
 from types import SimpleNamespace
@@ -60,7 +62,10 @@ from runtime.gateway.node_side.certificates import Certificate
 from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.worker_config import WorkerConfig
+from runtime.machine.directories import Directories
+from runtime.rqlited import bootstrap
 from runtime.rqlited.binary import find_binary
+from runtime.rqlited.preparation import StartSpec
 from runtime.spawned import children
 from tests.ports import free_port
 
@@ -70,10 +75,6 @@ SLOW = (
 )
 """A read whose time grows with its rows; some millions take about a second."""
 ENDLESS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT count(*) FROM c"
-
-
-MEMORY = 1 << 30
-"""Of each rqlited; a machine that runs tests has little."""
 
 
 HISTORY: dict[str, tuple[str, dict[str, Any]]] = {
@@ -105,10 +106,12 @@ class Problem:
 @define(eq=False)
 class Rqlited:
     """A single rqlited by hand, as far from our supervisor as can be. ``options``: more of them; of
-    two alike the last one counts."""
+    two alike the last one counts. Its first start is on the empty outer file that a node would give
+    it, unless it is ``plain`` or joins others."""
 
     directory: Path
     options: tuple[str, ...] = ()
+    plain: bool = False
     http: int = field(factory=free_port)
     raft: int = field(factory=free_port)
     process: subprocess.Popen[bytes] | None = None
@@ -119,18 +122,32 @@ class Rqlited:
 
     def start(self) -> None:
         databases[self.url] = str(self.directory / "db.sqlite")
-        binary = find_binary()
-        command = [str(binary.path), "-node-id", "n", "-http-addr", f"127.0.0.1:{self.http}"]
-        command += ["-raft-addr", f"127.0.0.1:{self.raft}", "-raft-timeout", "100ms"]
-        command += ["-raft-election-timeout", "100ms", "-raft-leader-lease-timeout", "100ms"]
-        command += [*self.options, str(self.directory)]
+        options = ["-node-id", "n", "-http-addr", f"127.0.0.1:{self.http}"]
+        options += ["-raft-addr", f"127.0.0.1:{self.raft}", "-raft-timeout", "100ms"]
+        options += ["-raft-election-timeout", "100ms", "-raft-leader-lease-timeout", "100ms"]
+        options += self.options
+        value = dict(pairwise(options))
+        if not (self.plain or "-join" in value or self.directory.exists()):
+            self._bootstrap(value["-node-id"], value.get("-raft-adv-addr", value["-raft-addr"]))
+        command = [str(find_binary().path), *options, str(self.directory)]
         with (self.directory.parent / f"{self.directory.name}.log").open("ab") as log:
             self.process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
-        resource.prlimit(
-            self.process.pid, resource.RLIMIT_DATA, (MEMORY, MEMORY)
-        )  # hostile statements ask for all there is
+
+    def _bootstrap(self, node_id: str, address: str) -> None:
+        voters = ((node_id, address),)
+        spec = StartSpec(
+            "app_users", "s1-1-ab", 1, node_id, self.http, self.raft, "bootstrap", voters=voters
+        )
+        # The caller may be running trio already, so this needs a thread.
+        with (
+            tempfile.TemporaryDirectory(dir=self.directory.parent) as data,
+            ThreadPoolExecutor() as thread,
+        ):
+            directories = Directories(Path(data))
+            thread.submit(trio.run, bootstrap.write, directories, spec, None).result()
+            directories.replica(spec.name, spec.incarnation).rqlite.rename(self.directory)
 
     async def ready(self) -> None:
         async with httpx.AsyncClient(base_url=self.url, verify=NO_TLS) as client:
@@ -364,8 +381,10 @@ async def gateway(
     alone = not _workers()
     keys = {app: new_key() for app in ("one", "two")}
     engine = FakeEngine(dict(urls or {}))
+    scratch = tempfile.TemporaryDirectory(prefix="torpor-scratch-")
     settings = WorkerConfig(
         {digest: app for app, (_key, digest) in keys.items()},
+        scratch=scratch.name,
         **{"peer": "here", "token_keys": (TokenKey("", os.urandom(32)),), **config},
     )
     listener = None
@@ -383,16 +402,17 @@ async def gateway(
         tls=public,
     )
     internal = reached_at(listener, "") if listener is not None else ""
-    async with trio.open_nursery() as nursery:
-        await nursery.start(host.run)
-        given = {app: key for app, (key, _digest) in keys.items()}
-        world = World(host, engine, host.url, given, internal, certificate)
-        await engine.until(lambda: len(engine.of(WorkerJoined)) == workers)
-        with trio.fail_after(within):
-            if config.keys() & {"query_timeout_s", "transaction_timeout_s"}:
-                await _sandboxes_ready(world)
-            yield world
-        nursery.cancel_scope.cancel()
+    with scratch:
+        async with trio.open_nursery() as nursery:
+            await nursery.start(host.run)
+            given = {app: key for app, (key, _digest) in keys.items()}
+            world = World(host, engine, host.url, given, internal, certificate)
+            await engine.until(lambda: len(engine.of(WorkerJoined)) == workers)
+            with trio.fail_after(within):
+                if config.keys() & {"query_timeout_s", "transaction_timeout_s"}:
+                    await _sandboxes_ready(world)
+                yield world
+            nursery.cancel_scope.cancel()
     assert not alone or not _workers()
 
 

@@ -28,8 +28,8 @@ TABLES = (
     "sqlite_sequence",
 )
 TRAPS = (
-    "sqlite_dbpage", "dbstat", "sqlite_stmt", "temp.t", "other.t", "sqlite_temp_schema", "pragma_database_list", '"pragma_Database_list"', "sqlite_torpor", "sqlite_torpor_keys",
-    "[_TORPOR_x]", "'dbstat'", "generate_series(1, 9223372036854775807)", "json_each('[1, 2]')", "json_tree(?)", "pragma_table_info('t')", "t('x')", "fsdir('/')",
+    "sqlite_dbpage", "dbstat", "sqlite_stmt", "temp.t", "other.t", "sqlite_temp_schema", "pragma_database_list", '"pragma_Database_list"',
+    "'dbstat'", "generate_series(1, 9223372036854775807)", "json_each('[1, 2]')", "json_tree(?)", "pragma_table_info('t')", "t('x')", "fsdir('/')",
     "pragma_wal_checkpoint('TRUNCATE')", "fts3tokenize('simple', 'a')", "notes('x')", "readfile('/etc/passwd')", "carray(?, 5)",
 )  # fmt: skip
 TARGETS = (
@@ -43,8 +43,6 @@ TARGETS = (
     "scratch",
     "v",
     "sqlite_sequence",
-    "sqlite_torpor",
-    "sqlite_torpor_keys",
     "other.t",
     "dbstat",
     "sqlite_schema",
@@ -119,7 +117,7 @@ PLAIN = (
 MODULES = (
     "fts5(body)", "fts5(body, content='t')", "fts5(file, content='pragma_database_list')", "fts4(body)", 'fts4(content="sqlite_dbpage")', "rtree(id, lo, hi)",
     f"csv(filename='{MARK}.db')", "dbstat(main)", "fts5vocab(notes, 'row')", "fts5(body, tokenize='trigram')", "fts4(a, compress=hex)", "fts5(body, content='')",
-    "fts4aux(notes)", "fts5(a b c d = e)", "rtree_i32(id, lo, hi, +note)", "fts5(body, content_rowid='id', content='_torpor_x')", "generate_series", "fts5(body, rank='x(')",
+    "fts4aux(notes)", "fts5(a b c d = e)", "rtree_i32(id, lo, hi, +note)", "fts5(body, content_rowid='id', content='nope')", "generate_series", "fts5(body, rank='x(')",
 )  # fmt: skip
 COMMANDS = (
     "rebuild",
@@ -340,7 +338,6 @@ class Attacker:
                     "scratch2",
                     "main.scratch3",
                     "temp.x",
-                    "_torpor_x",
                     "sqlite_x",
                     "pragma_x",
                 )
@@ -355,14 +352,14 @@ class Attacker:
                 lambda: f"CREATE {temporary}VIEW {once}{self._one(('v2', name))} AS "
                     f"{self._often(0.3, self._with)}{self._query(2)}",
                 lambda: f"CREATE UNIQUE INDEX {once}i ON "
-                    f"{self._one(('t', 'u', 'nope', '_torpor_x'))}({self._expression(1)}) "
+                    f"{self._one(('t', 'u', 'nope'))}({self._expression(1)}) "
                     f"WHERE {self._expression(1)}",
                 lambda: f"CREATE {temporary}TRIGGER {once}tr "
                     f"{self._one(('AFTER', 'BEFORE', 'INSTEAD OF'))} "
                     f"{self._one(('INSERT', 'DELETE', 'UPDATE OF a'))} ON "
                 f"{self._one(('t', 'u', 'v', 'notes'))} BEGIN {self._one((self._insert(), self._update(), self._delete(), self._query(1)))}; END",
                 lambda: f"CREATE VIRTUAL TABLE {once}{name} USING {self._one(MODULES)}",
-                lambda: f"DROP {self._one(('TABLE', 'VIEW', 'INDEX', 'TRIGGER'))} IF EXISTS {self._one(('scratch', 'scratch2', 'i', 'tr', 'v2', '_torpor_x', 'sqlite_schema', 'other.t'))}",
+                lambda: f"DROP {self._one(('TABLE', 'VIEW', 'INDEX', 'TRIGGER'))} IF EXISTS {self._one(('scratch', 'scratch2', 'i', 'tr', 'v2', 'sqlite_schema', 'other.t'))}",
             ]
         )()  # fmt: skip
 
@@ -380,9 +377,7 @@ class Attacker:
                 lambda: f"DEFAULT {self._one(LITERALS)}",
                 lambda: f"CHECK ({self._expression(2)})",
                 lambda: f"AS ({self._expression(2)}) {self._one(('STORED', 'VIRTUAL'))}",
-                lambda: (
-                    f"REFERENCES {self._one(('t', 'u', '_torpor_x', 'nope'))}(a) ON DELETE CASCADE"
-                ),
+                lambda: f"REFERENCES {self._one(('t', 'u', 'nope'))}(a) ON DELETE CASCADE",
                 lambda: self._one(
                     ("PRIMARY KEY", "UNIQUE", "NOT NULL", "COLLATE nocase", "COLLATE nope")
                 ),
@@ -390,11 +385,10 @@ class Attacker:
         )()
 
     def _alter(self) -> str:
-        table = self._one(("scratch", "scratch2", "v2", "sqlite_schema", "_torpor_x"))
+        table = self._one(("scratch", "scratch2", "v2", "sqlite_schema"))
         change = self._one(
             (
                 "RENAME TO scratch2",
-                "RENAME TO _torpor_y",
                 f"ADD COLUMN x {self._constraint()}",
                 "DROP COLUMN a",
                 "RENAME a TO b",

@@ -95,12 +95,7 @@ def contents(file: Path) -> dict[str, Any]:
     """Everything in a database that a client can see, down to the bits of its values."""
     with closing(sqlite3.connect(file)) as opened:
         found: dict[str, Any] = {
-            "schema": sorted(
-                opened.execute(
-                    "SELECT type, name, tbl_name, sql FROM sqlite_schema "
-                    "WHERE tbl_name NOT GLOB 'sqlite_torpor*'"
-                )
-            )
+            "schema": sorted(opened.execute("SELECT type, name, tbl_name, sql FROM sqlite_schema"))
         }
         kinds = {
             name: (kind, wr) for _, name, kind, _, wr, _ in opened.execute("PRAGMA table_list")
@@ -108,7 +103,7 @@ def contents(file: Path) -> dict[str, Any]:
         opened.text_factory = _marked
         for name, (kind, without_rowid) in kinds.items():
             if kind in ("table", "shadow") and not name.startswith(
-                ("sqlite_schema", "sqlite_temp_schema", "sqlite_torpor")
+                ("sqlite_schema", "sqlite_temp_schema")
             ):
                 rowid = "" if without_rowid else "oid, "
                 quoted = name.replace('"', '""')

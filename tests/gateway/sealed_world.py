@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sqlite3
 from pathlib import Path
 
 import attrs
@@ -11,6 +10,7 @@ from runtime.gateway.file_stat import FileStat
 from runtime.gateway.frames import SealedReplica
 from runtime.machine import clock as since_boot
 from tests.gateway.gateway_world import Problem
+from tests.page_file.replica import stored
 
 ASLEEP = Problem("wake-timeout", "it would have been woken")
 """The error of a query that takes the normal path."""
@@ -20,11 +20,11 @@ AGE = 5_000_000
 
 
 def sealed_copy(directory: Path, file: str = "db.sqlite") -> SealedReplica:
-    path = directory / file
-    with sqlite3.connect(path) as connection:
-        connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT)")
-        connection.executemany("INSERT INTO t(v) VALUES (?)", [("x",)] * 100)
-    connection.close()
+    path = stored(
+        directory / file,
+        "CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT)",
+        "INSERT INTO t(v) VALUES " + ", ".join(100 * ["('x')"]),
+    )
     stat: tuple[int, ...] = attrs.astuple(FileStat.of(str(path)))
     return SealedReplica(
         "one", "users", "one-users", 1, True, str(path), stat, since_boot.microseconds() - AGE

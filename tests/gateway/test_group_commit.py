@@ -53,7 +53,7 @@ async def test_R37_F107_P30_a_write_that_times_out_in_the_queue_is_never_sent(
         await holder.commit()
         await post(client, "exec", sql="INSERT INTO t VALUES ('next')")
         assert await rows(client, "SELECT v FROM t") == [["holder"], ["next"]]
-        assert not any(b"late" in batch for batch in proxy.batches())
+        assert not any(b"'late'" in batch for batch in proxy.batches())
         await world.engine.drained(world.engine.gate("one", "users", is_open=False))
 
 

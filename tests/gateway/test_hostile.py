@@ -13,21 +13,23 @@ import random
 import tempfile
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any
 
 import httpx
-import psutil
 import pytest
 import trio
 
 from runtime.gateway.problems import TYPES
+from runtime.gateway.sandbox.sqlite_file import connected
 from runtime.machine.directories import matching
+from runtime.pages import convert, outer
 from tests.gateway.gateway_world import (
-    NO_TLS,
     Rqlited,
     World,
     gateway,
+    keyed,
     kind_of,
     post,
     prepare,
@@ -54,10 +56,6 @@ FOUND = (
         'WITH "a""b"(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM [a"b]) INSERT INTO t(a) '
         'SELECT x FROM [a"b]'
     ),
-    "CREATE TABLE scratch(a DEFAULT (random()))",
-    "CREATE TABLE scratch(a, b DEFAULT CURRENT_TIMESTAMP)",
-    "INSERT INTO t(a, b) VALUES (datetime('now', 'subsec'), (SELECT random()))",
-    "INSERT INTO t(a, b) VALUES (hex(randomblob(16)), unixepoch())",
     "PRAGMA journal_mode",
     "SELECT '\ud800'",
 )
@@ -83,36 +81,26 @@ async def test_F82_F85_F88_F89_F90_hostile_statements_do_no_harm(tmp_path: Path)
         one, two = running["one"], running["two"]
         await one.ready()
         await two.ready()
-        await direct(
-            two,
-            "execute",
-            "CREATE TABLE secret(v)",
-            "INSERT INTO secret VALUES ('of application two')",
-        )
         urls = {("one", "users"): one.url, ("two", "users"): two.url}
         async with (
             gateway(urls, query_timeout_s=1.0, within=600) as world,
             world.client("one") as client,
+            world.client("two") as neighbour,
         ):
+            secret = "CREATE TABLE secret AS SELECT 'of application two' AS v"
+            while not (await keyed(neighbour, "secret", "exec", sql=secret)).is_success:
+                pass  # the short timeout, on a busy machine
             answers = await send_all(world, client, one, str(tmp_path))
             for kind in ("200", "sql-error", "sql-refused"):  # not only the parser is met
                 assert answers[kind] > NUMBER // 50, answers
-            await until_quiet(one)
             await prepare(world, "CREATE TABLE afterwards AS SELECT 1")
-        assert await direct(two, "query", "SELECT * FROM secret") == [[["of application two"]]]
-        for reading in range(
-            8
-        ):  # connections that rqlited reads by; integrity_check opens an empty temp
-            [schemas, temporary] = await direct(
-                one, "query", "PRAGMA database_list", "SELECT * FROM temp.sqlite_schema"
-            )
-            assert {schema[1] for schema in schemas} <= {"main", "temp"}, reading
-            assert not temporary
-        before = await dump(one)
+        assert select(two, "SELECT * FROM secret") == [("of application two",)]
+        assert select(one, "PRAGMA integrity_check") == [("ok",)]
+        before = pages(one)
         one.kill()
         one.start()
         await one.ready()
-        assert await dump(one) == before, "a replay of the log changed what had been acknowledged"
+        assert pages(one) == before, "a replay of the log changed what had been acknowledged"
     assert not footprints(tmp_path)
 
 
@@ -156,39 +144,18 @@ async def send_all(
     return counted
 
 
-async def until_quiet(node: Rqlited) -> None:
-    """Until it uses no more CPU than an idle one: nothing that was begun goes on for
-    ever."""
-    assert node.process is not None
-    process = psutil.Process(node.process.pid)
-    with trio.fail_after(60):
-        while True:
-            before = sum(process.cpu_times()[:2])
-            await trio.sleep(1)
-            if sum(process.cpu_times()[:2]) - before < 0.3:
-                return
+def opened(node: Rqlited) -> AbstractContextManager[outer.OuterFile]:
+    return outer.opened(*(node.directory / f"db.sqlite{end}" for end in ("", "-wal", "-shm")))
 
 
-async def direct(node: Rqlited, kind: str, *statements: str) -> list[Any]:
-    """Past the gateway: the rows of each statement."""
-    async with httpx.AsyncClient(base_url=node.url, timeout=60, verify=NO_TLS) as client:
-        results = (await client.post(f"/db/{kind}?level=strong", json=statements)).json()["results"]
-    assert not any("error" in result for result in results), results
-    return [result.get("values") for result in results]
+def pages(node: Rqlited) -> list[bytes]:
+    with opened(node) as file:
+        return [*file.pages()]
 
 
-async def dump(node: Rqlited) -> list[Any]:
-    """All that is in the database, as text that shows every bit."""
-    [names] = await direct(
-        node,
-        "query",
-        "SELECT name, sql FROM sqlite_schema WHERE type = 'table' AND sql NOT LIKE "
-        "'CREATE VIRTUAL%' ORDER BY name",
-    )
-    whole: list[Any] = [names]
-    for name, _sql in names:
-        quoted = name.replace('"', '""')
-        [columns] = await direct(node, "query", f"SELECT name FROM pragma_table_info('{name}')")
-        values = ", ".join('quote("{}")'.format(column.replace('"', '""')) for (column,) in columns)
-        whole += await direct(node, "query", f'SELECT {values} FROM "{quoted}"')
-    return whole
+def select(node: Rqlited, sql: str) -> list[Any]:
+    """Past the gateway: the rows that plain SQLite finds in the tenant's database."""
+    with tempfile.TemporaryDirectory() as directory, opened(node) as file:
+        convert.unwrap(file, inner := Path(directory, "inner"))
+        with connected(inner) as database:
+            return database.execute(sql).fetchall()

@@ -7,14 +7,12 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-import apsw
 import httpx
 import pytest
 import trio
 
 from runtime.gateway.routing.write_lock import STORED_BYTES
-from runtime.gateway.sql import batch
-from runtime.gateway.sql.messages import KEYS, STATE
+from runtime.gateway.sql.batch import Batch, Key
 from tests.gateway.gateway_world import (
     World,
     gateway,
@@ -23,6 +21,7 @@ from tests.gateway.gateway_world import (
     prepare,
     rqliteds,
 )
+from tests.page_file.replica import Replica
 
 pytestmark = pytest.mark.real
 
@@ -74,15 +73,6 @@ async def test_F262_a_repeat_is_recognized_after_the_schema_has_changed(served: 
         await keyed(client, "", "exec", sql="DROP TABLE t")
         again = await keyed(client, "key", "exec", sql=sql)
         assert again.json() == first.json() | {"repeated": True}
-
-
-async def test_the_key_s_own_row_is_no_last_insert_id(served: World) -> None:
-    """Nor is the one of a statement before, which SQLite keeps over those that have none."""
-    async with served.client() as client:
-        await keyed(client, "", "exec", sql="CREATE TABLE w (k PRIMARY KEY) WITHOUT ROWID")
-        await keyed(client, "", "exec", sql="INSERT INTO t(id) VALUES (50)")
-        inserted = await keyed(client, "key", "exec", sql="INSERT INTO w VALUES (2)")
-        assert inserted.json() == {"rows_affected": 1, "last_insert_id": 0}
 
 
 async def test_F86_a_key_is_for_one_request(served: World) -> None:
@@ -204,21 +194,18 @@ async def test_F86_many_repeats_at_once_have_one_effect(served: World) -> None:
     assert sum("repeated" not in a.json() for a in answers) == 1
 
 
-async def test_keys_are_hidden_and_cannot_be_changed(served: World) -> None:
+async def test_tables_with_the_names_of_the_outer_file_are_the_tenant_s_own(served: World) -> None:
+    insert = "INSERT INTO t(v) VALUES (1)"
     async with served.client() as client:
-        await keyed(client, "key", "exec", sql="INSERT INTO t(v) VALUES (1)")
-        assert [
-            t["name"]
-            for t in (await client.get("/v1/database/schema?database=users")).json()["tables"]
-        ] == ["t"]
-        for endpoint, sql in (
-            ("exec", f"DELETE FROM {KEYS.upper()}"),
-            ("exec", f'DROP TABLE "{KEYS}"'),
-            ("exec", f"DROP TABLE '{KEYS}'"),
-            ("exec", f"UPDATE [{STATE}] SET epoch = 0"),
-            ("exec", "ALTER TABLE t RENAME TO `_torpor_x`"),
-        ):
-            assert kind_of(await keyed(client, "", endpoint, sql=sql)) == "sql-refused", sql
+        await keyed(client, "key", "exec", sql=insert)
+        assert await rows(client, "SELECT DISTINCT tbl_name FROM sqlite_schema") == [
+            {"tbl_name": "t"}
+        ]
+        for name in ("keys", "state", "pages"):
+            missing = await keyed(client, "", "exec", sql=f"DELETE FROM {name}")
+            assert f"no such table: {name}" in missing.json()["detail"]
+            await prepare(served, f"CREATE TABLE {name} (a)", f"DROP TABLE {name}")
+        assert (await keyed(client, "key", "exec", sql=insert)).json()["repeated"] is True
 
 
 async def test_old_keys_are_swept_a_few_at_a_time(tmp_path: Path) -> None:
@@ -234,27 +221,26 @@ async def test_old_keys_are_swept_a_few_at_a_time(tmp_path: Path) -> None:
             old = [f"('old-{n}', 1, 'd', x'')" for n in range(20)]
             async with httpx.AsyncClient(base_url=url) as rqlited:
                 made = await rqlited.post(
-                    "/db/execute", json=[f"INSERT INTO {KEYS} VALUES {','.join(old)}"]
+                    "/db/execute", json=[f"INSERT INTO keys VALUES {','.join(old)}"]
                 )
                 assert made.json()["results"][0]["rows_affected"] == 20
                 left: list[int] = []
                 for n in range(3):
                     await keyed(client, f"new-{n}", "exec", sql="INSERT INTO t VALUES (1)")
                     found = await rqlited.post(
-                        "/db/query", json=[f"SELECT count(*) FROM {KEYS} WHERE at = 1"]
+                        "/db/query", json=["SELECT count(*) FROM keys WHERE at = 1"]
                     )
                     left.append(found.json()["results"][0]["values"][0][0])
                 assert left == [4, 0, 0]
-                rest = await rqlited.post("/db/query", json=[f"SELECT count(*) FROM {KEYS}"])
+                rest = await rqlited.post("/db/query", json=["SELECT count(*) FROM keys"])
                 assert rest.json()["results"][0]["values"] == [[4]], "the younger ones stay"
 
 
-def test_F124_a_key_is_met_again_although_the_clocks_of_two_gateways_differ() -> None:
+def test_F124_a_key_is_met_again_although_the_clocks_of_two_gateways_differ(tmp_path: Path) -> None:
     """The first one is two days behind, and the key is kept for a day."""
     now, day = 1_800_000_000, 86_400
-    with closing(apsw.Connection(":memory:")) as database:
-        database.execute(f"{batch.WRITABLE}; {batch.TABLES[KEYS]}")
+    with closing(Replica(tmp_path / "db")) as replica:
         for key, at in (("other", now), ("key", now - 2 * day), ("another", now + 1)):
-            for sql, *args in batch.store_key(key, "digest", b"", at, day):
-                database.execute(sql, args)
-        assert database.execute(f"SELECT 1 FROM {KEYS} WHERE key = 'key'").fetchall()
+            batch = Batch((), keys=[Key(key, "digest", b"", at, at - day)])
+            assert replica.apply(batch.statements(replica.position))
+        assert replica.db.execute("SELECT 1 FROM keys WHERE key = 'key'").fetchall()

@@ -62,7 +62,7 @@ async def test_P34_a_sleeping_database_answers_without_waking(tmp_path: Path) ->
             assert rows["types"] == ["integer", "blob", "datetime", "boolean"]
             tables = await query(
                 client,
-                "SELECT count(*) AS n FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'",
+                "SELECT count(*) AS n FROM sqlite_schema",
                 max_stale="1h",
             )
             assert tables["items"] == [{"n": 1}]

@@ -73,8 +73,6 @@ async def test_F85_what_is_damaged_or_not_allowed_never_reaches_rqlited(served: 
             (damaged(one_row), "damaged"),
             (one_row[:-1000], "cut short"),
             (database("CREATE VIRTUAL TABLE pages USING dbstat"), "not available"),
-            (database("CREATE TABLE t (v CHECK (sqrt(v) > 0))"), "sqrt"),
-            (database("CREATE TABLE _torpor_mine (key)"), "reserved"),
         ):
             refused = await client.post(IMPORT, content=file)
             assert (kind_of(refused), refused.status_code) == ("invalid-file", 422)

@@ -12,7 +12,6 @@ import pytest
 import trio
 
 from runtime.gateway.frames import WorkerLeft
-from runtime.gateway.sql.messages import STATE
 from tests.gateway.gateway_world import World, keyed, kind_of, one_database, post
 from tests.gateway.transactions_world import Tx, rows
 
@@ -43,7 +42,7 @@ async def several(directory: Path) -> AsyncIterator[tuple[World, Clients]]:
 
 async def takeovers(world: World) -> int:
     async with world.client("", base_url=world.engine.urls["one", "users"]) as rqlited:
-        answer = await rqlited.post("/db/query", json=[f"SELECT epoch FROM {STATE}"])
+        answer = await rqlited.post("/db/query", json=["SELECT epoch FROM state"])
     return answer.json()["results"][0]["values"][0][0]
 
 

@@ -17,10 +17,11 @@ from runtime.history import commands
 from runtime.history.directory import History, log_writes
 from runtime.history.errors import Gap
 from runtime.machine.directories import Directories, ReplicaFiles
+from runtime.pages import convert, outer
 from runtime.rqlited.snapshot_files import snapshot_index
 from tests.cluster.actions import die
 from tests.launcher import Node, blocking
-from tests.sql.database import Database, Problem, Step, contents, plain, query
+from tests.sql.database import Database, Step, contents, plain, query
 from tests.waits import until
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -48,7 +49,8 @@ STEPS: list[Step] = [
     "DROP TRIGGER found",
     "INSERT INTO parent (name, v) VALUES ('last', 2)",
     "DROP TABLE search",
-    "CREATE TABLE times (at, day AS (date(at)) STORED)",
+    "CREATE TABLE staged AS SELECT printf('%.*c', 1200000, 'x') AS large",
+    "UPDATE staged SET large = 0",
 ]
 
 
@@ -82,11 +84,13 @@ def snapshot(db: Database) -> None:
 
 def materialized(history: History, index: int, file: Path) -> dict[str, Any]:
     history.materialize(Origin(history.id, Position(1, index)), file)
-    with closing(plain(str(file))) as connection:
+    with outer.opened(file) as restored:
+        convert.unwrap(restored, inner := file.with_suffix(".inner"))
+    with closing(plain(str(inner))) as connection:
         return contents(connection)
 
 
-def test_H3_F405_each_position_has_what_sqlite_had(db: Database, tmp_path: Path) -> None:
+def test_H3_each_position_has_what_sqlite_had(db: Database, tmp_path: Path) -> None:
     expected: dict[str, dict[str, Any]] = {}
     with closing(plain()) as oracle:
         for number, step in enumerate(STEPS):
@@ -96,17 +100,11 @@ def test_H3_F405_each_position_has_what_sqlite_had(db: Database, tmp_path: Path)
                 for _ in range(2):
                     db.must("database/sql", {"Idempotency-Key": f"key-{number}"}, **query(step))
                 expected[sql] = contents(oracle)
-        # rqlited's SQLite computes another date. The one that replays would accept it (F405).
-        with pytest.raises(Problem, match="another value"):
-            db.run("INSERT INTO times VALUES ('2024-12-31 23:59:59.999999')")
-        db.run(last := "INSERT INTO few VALUES (0)")
-        oracle.execute(last)
-        expected[last] = contents(oracle)
     snapshot(db)
 
     members = [history for _, history in replicas(db)]
     first = members[0]
-    writes = [*commands.effective(first.between(1, 1, first.timeline().archived(1)))]
+    writes = [*first.between(1, 1, first.timeline().archived(1))]
     assert all(abs(one.time / 1e9 - time.time()) < 600 for one in writes)
     indexes = {
         text: write.index
@@ -114,12 +112,11 @@ def test_H3_F405_each_position_has_what_sqlite_had(db: Database, tmp_path: Path)
         for origin in commands.origins(write.command)
         for text in origin["sql"]
     }
-    assert not [text for text in indexes if "INTO times" in text]
     for number, (sql, wanted) in enumerate(expected.items()):
         index = next(index for text, index in indexes.items() if sql.startswith(text))
         assert materialized(members[number % 3], index, tmp_path / str(number)) == wanted, sql
-    with closing(plain(str(tmp_path / str(len(expected) - 1)))) as restored:
-        assert restored.execute("SELECT count(*) FROM sqlite_torpor_keys").get == len(expected) - 1
+    with outer.opened(tmp_path / str(len(expected) - 1)) as restored:
+        assert restored.query("SELECT count(*) FROM keys") == [(len(expected),)]
 
 
 @pytest.mark.long

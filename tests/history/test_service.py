@@ -33,6 +33,8 @@ from protocol.wire.records import (
     Record,
     initial_record,
 )
+from runtime.gateway.sql import batch
+from runtime.gateway.sql.messages import Position as WriterPosition
 from runtime.history import segment as segments
 from runtime.history.directory import History
 from runtime.history.errors import Expired, Gap, NotYet, Unavailable
@@ -40,8 +42,10 @@ from runtime.history.segment import Segment, Write
 from runtime.history.service import Histories
 from runtime.machine.directories import Directories
 from runtime.machine.reserve import DiskReserve
+from runtime.pages import outer
 from runtime.transport import bounds
 from runtime.transport.rpc import Handler, PeerUnreachable
+from tests.page_file.replica import replica_with_sandbox, request, rows_of, stored
 
 ID, FORK = "s1-1-aa", "s1-2-bb"
 PEERS = ("a", "b", "c")
@@ -50,19 +54,33 @@ START = time.time_ns() - 100 * HOUR
 """The write with index n happens n hours after this."""
 
 
+def _varint(value: int) -> bytes:
+    return bytes([value]) if value < 128 else bytes([value & 127 | 128]) + _varint(value >> 7)
+
+
 def _field(number: int, data: bytes) -> bytes:
-    size = bytes([len(data) & 127 | 128, len(data) >> 7]) if len(data) > 127 else bytes([len(data)])
-    return bytes([number << 3 | 2]) + size + data
+    return bytes([number << 3 | 2]) + _varint(len(data)) + data
+
+
+def _argument(value: int | str) -> bytes:
+    return b"\x08" + _varint(2 * value) if isinstance(value, int) else _field(5, value.encode())
+
+
+def logged(index: int, statements: list[batch.Sql]) -> Write:
+    """A transaction as rqlited writes it to its log."""
+    request = b"\x08\x01"
+    for sql, *arguments in statements:
+        encoded = b"".join(_field(2, _argument(value)) for value in arguments)
+        request += _field(2, _field(1, sql.encode()) + encoded)
+    return Write(index, START + index * HOUR, b"\x08\x02" + _field(2, _field(1, request)))
 
 
 def write(index: int) -> Write:
-    """A batch that inserts its own index."""
+    """A batch that inserts its own index. History replays any SQL, so a table in the outer file
+    stands for the pages."""
     origins = json.dumps([{"request": f"r{index}", "key": "k", "sql": [f"INSERT number {index};"]}])
-    args = (_field(2, one) for one in (b"\x08\x02", b"\x08\x02", _field(5, origins.encode())))
-    fence = _field(1, b"SELECT ?, ?, ?") + b"".join(args)
-    insert = _field(1, f"CREATE TABLE IF NOT EXISTS t (n); INSERT INTO t VALUES ({index})".encode())
-    request = b"\x08\x01" + _field(2, fence) + _field(2, insert)
-    return Write(index, START + index * HOUR, b"\x08\x02" + _field(2, _field(1, request)))
+    insert = f"CREATE TABLE IF NOT EXISTS t (n); INSERT INTO t VALUES ({index})"
+    return logged(index, [["SELECT ?", origins], [insert]])
 
 
 @define
@@ -256,6 +274,46 @@ async def test_entries_are_listed_page_by_page_and_found_by_their_text(cluster: 
     ]
     (one,) = (await histories.entries(ID, grep="insert NUMBER 7;")).entries
     assert (one.position, one.time, one.requests) == ((1, 7), START + 7 * HOUR, ("r7",))
+
+
+async def test_stages_and_takeovers_are_replayed_but_not_listed(cluster: Cluster) -> None:
+    a, large = cluster.places["a"], "CREATE TABLE t AS SELECT randomblob(1200000) AS b"
+    with replica_with_sandbox(cluster.directory / "source") as (_, sandbox):
+        reply = sandbox.prepare(request(large))
+        *stages, _ = sandbox.batches(reply, WriterPosition(1, 0))
+    assert len(stages) == 2
+    origin = {"request": "r", "key": "k", "sql": [large]}
+    log = [
+        batch.takeover(7),
+        *stages,
+        batch.Batch([origin], reply.changes).statements(WriterPosition(1, 2)),
+        batch.stage(WriterPosition(1, 3), 0, None),
+        batch.end_of(1),
+    ]
+    a.archive()
+    writes = [logged(index, statements) for index, statements in enumerate(log, 2)]
+    segments.write_entries(a.own.path, ID, 1, 1, 7, writes)
+    listed = (await a.histories.entries(ID)).entries
+    assert [(entry.position, entry.statements) for entry in listed] == [((1, 5), (large,))]
+    for index, tables in ((4, 0), (5, 1), (7, 1)):
+        await a.histories.materialize(ID, Position(1, index), file := cluster.directory / "past")
+        with replica_with_sandbox(file) as (_, sandbox):
+            assert rows_of(sandbox.read("SELECT count(*) FROM sqlite_schema")) == [(tables,)]
+
+
+def test_snapshot_with_a_damaged_page_does_not_become_a_checkpoint(tmp_path: Path) -> None:
+    files, history = Directories(tmp_path).replica("shop_users", ID), History(tmp_path / ID)
+    snapshot = files.rqlite / "rsnapshots" / "1-5-0"
+    snapshot.mkdir(parents=True)
+    (snapshot / "meta.json").touch()
+    file = stored(snapshot.with_suffix(".db"), "CREATE TABLE t AS SELECT 'intact' AS v")
+    intact = file.read_bytes()
+    file.write_bytes(intact.replace(b"intact", b"broken"))
+    with pytest.raises(outer.Damaged, match="page 2 has a wrong checksum"):
+        history.checkpoint(files, 1, verify=True)
+    assert not history.segments()
+    file.write_bytes(intact)
+    assert [history.checkpoint(files, 1, verify=True)] == history.segments()
 
 
 async def test_a_time_means_the_last_write_before_it(cluster: Cluster) -> None:

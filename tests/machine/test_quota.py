@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from runtime.machine.quota import KEYED, SLACK, TRIGGERED, Quota
+from runtime.machine.quota import KEYED, NOTHING, SLACK, Quota
 
 MOST = 1 << 30
 
@@ -14,18 +14,18 @@ def test_F144_only_who_holds_as_much_as_it_may_is_full() -> None:
     assert Quota(lambda _: 0).full({"large": 1 << 60}) == {}, "there is no limit"
 
 
-def test_F151_who_grows_by_deletes_may_add_nothing_by_them_until_it_is_smaller() -> None:
+def test_F151_database_that_keys_have_grown_may_add_nothing_until_it_is_smaller() -> None:
     quota = Quota(lambda _: MOST)
     assert quota.full({"it": 5 * MOST}) == {"it": KEYED}, "one large statement has led there"
     assert quota.full({"it": 5 * MOST + SLACK}) == {"it": KEYED}
-    assert quota.full({"it": 5 * MOST + SLACK + 1}) == {"it": TRIGGERED}
+    assert quota.full({"it": 5 * MOST + SLACK + 1}) == {"it": NOTHING}
     assert quota.full({"it": 4 * MOST}) == {"it": KEYED}
-    assert quota.full({"it": 4 * MOST + SLACK + 1}) == {"it": TRIGGERED}, "from the least on"
+    assert quota.full({"it": 4 * MOST + SLACK + 1}) == {"it": NOTHING}, "from the least on"
     assert quota.full({"it": MOST - 1}) == {}
     assert quota.full({"it": MOST + SLACK + 1}) == {"it": KEYED}, "it had room between"
     small = Quota(lambda _: 800)
     assert [small.full({"it": size}) for size in (800, 900, 901)] == [
         {"it": KEYED},
         {"it": KEYED},
-        {"it": TRIGGERED},
+        {"it": NOTHING},
     ]

@@ -21,9 +21,8 @@ async def test_errors_with_HTTP_200_are_errors(tmp_path: Path) -> None:
             assert caught.value.responded
             with pytest.raises(RqliteError, match="syntax error"):
                 await client.execute("CREATE TABLE t (n)", "INSERT INTO t SELEC 1", within=5)
-            assert await client.query("SELECT count(*) FROM sqlite_master", 5, "strong") == [[0]], (
-                "all or nothing"
-            )
+            sql = "SELECT count(*) FROM sqlite_schema WHERE name = 't'"
+            assert await client.query(sql, 5, "strong") == [[0]], "all or nothing"
             store = await client.store(5)
             assert (store.leader_id, store.leads, store.voters) == (NODE_ID, True, (NODE_ID,))
         await run.stop()

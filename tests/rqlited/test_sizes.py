@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from runtime.machine.quota import KEYED, NOTHING, TRIGGERED, Full, Quota
+from runtime.machine.quota import KEYED, Full, Quota
 from runtime.rqlited import boltdb, raft_log
 from runtime.rqlited.monitors.sizes import MIN_BYTES, SizeMonitor
 from runtime.rqlited.wal import size
@@ -121,33 +121,6 @@ async def test_F144_all_databases_of_an_application_count_together(tmp_path: Pat
         await it.check()
         assert (reports[1:], [*it.sizes]) == ([Full()], [OTHER]), "it was dropped"
         assert it.total == it.sizes[OTHER]
-
-
-async def test_F151_deletes_pass_until_triggers_make_the_database_larger(tmp_path: Path) -> None:
-    reports: list[Full] = []
-    async with world(tmp_path) as w:
-        run = await w.start("bootstrap")
-        it = monitor(w, replicas(INCARNATION), reports, one=MIB)
-        await write(
-            run,
-            "CREATE TABLE t (id INTEGER PRIMARY KEY, b)",
-            "CREATE TABLE kept (b)",
-            "CREATE TRIGGER more AFTER DELETE ON t BEGIN INSERT INTO kept SELECT b FROM t LIMIT 50; END",
-            ROWS.format(2_000),
-        )
-        await it.check()
-        await write(run, "DELETE FROM t WHERE id = 1")
-        await it.check()
-        assert reports == [Full({INCARNATION: KEYED})]
-        await write(run, "DELETE FROM t WHERE id < 6")
-        await it.check()
-        assert reports[1:] == [Full({INCARNATION: NOTHING})]
-        await write(run, "DROP TRIGGER more")
-        await it.check()
-        assert reports[2:] == [Full({INCARNATION: TRIGGERED})], "plain deletes pass again"
-        await write(run, "DELETE FROM kept")
-        await it.check()
-        assert reports[3:] == [Full({INCARNATION: KEYED})]
 
 
 async def test_F144_the_log_of_a_small_database_stays_small(

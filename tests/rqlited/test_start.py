@@ -149,7 +149,8 @@ async def test_P54_a_bootstrap_never_builds_on_foreign_remains_and_deletes_nothi
         run.files.marker.unlink()
         again = await w.start("bootstrap")
         async with again.client() as client:
-            assert await client.query("SELECT count(*) FROM sqlite_master", 5, "strong") == [[0]]
+            sql = "SELECT count(*) FROM sqlite_schema WHERE name = 't'"
+            assert await client.query(sql, 5, "strong") == [[0]]
         await again.stop()
     kept = Path(".history", INCARNATION, "aside", "*", NAME, "rqlite", "raft.db")
     assert len(glob.glob(str(kept), root_dir=tmp_path)) == 1  # noqa: PTH207 (pathlib's own is refused in async code)
@@ -278,12 +279,6 @@ def test_R36_secrets_of_the_node_are_not_in_the_environment_of_rqlited(
     assert environment({"GOMAXPROCS": "1"})["GOMAXPROCS"] == "1"
     assert environment({})["PATH"] == "/bin"
     assert "TORPOR_API_KEY" not in environment({})
-
-
-def test_F115_every_rqlited_lives_in_one_time_zone(monkeypatch: pytest.MonkeyPatch) -> None:
-    """``localtime`` that comes from a column would else differ between replicas."""
-    monkeypatch.setenv("TZ", "Asia/Tokyo")
-    assert environment({})["TZ"] == "UTC0"
 
 
 def test_F82_a_start_with_a_name_that_leads_out_is_refused(tmp_path: Path) -> None:

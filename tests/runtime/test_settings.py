@@ -47,10 +47,12 @@ def test_R10_R11_R12_defaults_are_those_of_the_guide() -> None:
     assert (
         made.gateway.query_timeout,
         made.gateway.transaction_timeout,
+        made.gateway.migration_timeout,
         made.gateway.wake_timeout,
     ) == (
         30.0,
         60.0,
+        300.0,
         8.0,
     )
 

@@ -20,6 +20,9 @@ from tests.ports import free_port
 _FORWARDS: Final = b"\x02"
 """First byte of a connection on which requests are passed on; on the others Raft speaks."""
 
+_FENCE: Final = b"UPDATE state SET head"
+"""Every batch has this text, and a takeover has not."""
+
 _CALM: Final = (
     "-raft-timeout",
     "1s",
@@ -56,7 +59,7 @@ class Link:
                 try:
                     await member.send_all(first)
                     while data := await asker.receive_some():
-                        if first == _FORWARDS and b"batches = batches + 1" in data:
+                        if first == _FORWARDS and _FENCE in data:
                             self.batches += 1
                             lost, self.lost = self.lost, ""
                             if lost == "request":
