@@ -29,7 +29,7 @@ database:
   replace_after: 10m            # a node that is down or unhealthy for this long is replaced; 0 = only after `torpor node retire`
   rebalance_after: 10m          # hibernating replicas move to emptier nodes once all were up for this long; 0 = never
   max_databases: 100            # awake on this node at one time; asleep they count for nothing but disk
-  max_size: 10GiB               # of one database; then it takes only writes that make room; 0B = no limit
+  max_size: 10GiB               # of one database; then it takes only writes that need no more pages; 0B = no limit
   max_size_per_app: 0B          # of all databases of one application together, on this node; 0B = no limit
   port_range_http_start: 5001   # rqlited's HTTP, on loopback only
   port_range_http_end: 5999
@@ -53,6 +53,7 @@ gateway:
   workers: 1                    # one saturates about one core
   query_timeout: 30s
   transaction_timeout: 60s
+  migration_timeout: 5m         # of the migration of one database, including its replication
   transfer_timeout: 10m         # of an export or import
   idempotency_ttl: 1d           # how long the Idempotency-Key of a write is kept
   wake_timeout: 8s              # queries that wait for a sleeping database fail after this
@@ -61,7 +62,7 @@ gateway:
   max_depth: 1000               # levels to which a statement may be nested
   max_rows: 10000               # of an answer
   max_result: 32MiB
-  max_session_memory: 1GiB      # of one statement or transaction
+  max_session_memory: 1GiB      # of one statement or transaction; a write moves its changed pages to the disk
   max_parameters: 32766         # of a statement
   max_statements: 1000          # of a transaction
   max_transfers: 4              # exports of one worker at one time, and as many imports

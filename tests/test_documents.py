@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 
+import apsw
 import pytest
 
 from protocol.wire import messages
@@ -19,6 +20,7 @@ from runtime.operations import OPERATIONS
 from runtime.settings.load import fields_of
 from runtime.settings.sections import GatewaySettings
 from specs import commands, shown
+from torpor import dbapi
 
 ROOT = Path(__file__).resolve().parent.parent
 CODE = ("protocol", "runtime", "sim", "tests", "configs")
@@ -240,6 +242,12 @@ def test_the_changelog_covers_this_version() -> None:
         (ROOT / "CHANGELOG.md").read_text("utf-8"),
         re.MULTILINE,
     )
+
+
+def test_the_reference_and_the_client_name_the_sqlite_that_runs_statements() -> None:
+    version = apsw.sqlite_lib_version()
+    assert f"SQLite {version} " in (ROOT / "specs/reference/sql.md").read_text("utf-8")
+    assert dbapi.sqlite_version == version
 
 
 def test_nothing_points_to_the_machine_it_was_written_on() -> None:

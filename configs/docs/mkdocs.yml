@@ -71,6 +71,7 @@ nav:
       - Command line: reference/cli.md
       - Settings: reference/settings.md
       - Messages: reference/messages.md
+      - reference/file-format.md
       - reference/limitations.md
       - reference/glossary.md
   - Design:

@@ -2,7 +2,7 @@
 
 A write arrives in ``edge/``, is authenticated in ``callers/`` and decoded in ``api/``. ``routing/``
 takes it to the Raft leader's node, where it gets its lock in ``routing/write_lock.py``. It runs in
-``session/``, and its changed rows go to rqlited through ``sql/`` and ``upstream/``.
+``session/``, and its changed pages go to rqlited through ``sql/`` and ``upstream/``.
 
 - ``edge/``: listening sockets, connections and their limits.
 - ``callers/``: API keys, tokens, rate limits, fair scheduling.

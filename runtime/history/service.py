@@ -245,7 +245,7 @@ class Histories:
         sources: Sequence[Peer] = (),
     ) -> None:
         """Write the database at exactly this position (H3) to ``path``, durably and atomically: a
-        SQLite file as rqlited had it, in WAL mode and with Torpor's own tables. ``term``: see
+        file as rqlited had it: an outer file, in WAL mode. ``term``: see
         :class:`Origin`. The first position of a generation has the contents of its origin."""
         origin, own = Origin(history, position, term), self.history(history)
         poll = trio.from_thread.check_cancelled

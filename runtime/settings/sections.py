@@ -60,8 +60,8 @@ class NodeSettings:
         size(0, 1 << 40),
         256 << 20,
         "Disk space to keep free in `data_dir`. Below it, the node rejects writes. Below half of "
-        "it, the node also stops its replicas of replicated databases until there is space. 0: no "
-        "reserve.",
+        "it, the node also stops its replicas of replicated databases until there is space. A "
+        "large transaction must leave twice as much free. 0: no reserve.",
     )
     maintenance: float = setting(
         duration(1.0, 30 * 86400.0, zero="nobody waits"),
@@ -147,8 +147,8 @@ class DatabaseSettings:
     max_size: int = setting(
         size(0, 1 << 50),
         10 << 30,
-        "The maximum size of a database. At the limit, only writes that free space are accepted. "
-        "0: no limit.",
+        "The maximum size of a database. At the limit, only writes that need no more pages are "
+        "accepted. 0: no limit.",
     )
     max_size_per_app: int = setting(
         size(0, 1 << 50),

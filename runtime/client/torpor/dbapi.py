@@ -71,7 +71,7 @@ threadsafety: Final = 1
 """Threads may share the module, but not a connection, because it has one transaction."""
 paramstyle: Final = "qmark"
 """``:name`` works too, with a mapping of arguments."""
-sqlite_version_info: Final = (3, 51, 3)
+sqlite_version_info: Final = (3, 55, 0)
 """The version of SQLite that runs statements on the server."""
 sqlite_version: Final = ".".join(map(str, sqlite_version_info))
 

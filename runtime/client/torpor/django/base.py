@@ -90,7 +90,7 @@ class DatabaseFeatures(SQLiteFeatures):
 
 class DatabaseIntrospection(SQLiteIntrospection):
     def get_table_list(self, cursor: Any) -> list[Any]:
-        """Without the gateway's own tables, whose names SQLite reserves."""
+        """Without SQLite's own tables, such as those of its statistics."""
         tables = super().get_table_list(cursor)
         return [table for table in tables if not table.name.startswith("sqlite_")]
 

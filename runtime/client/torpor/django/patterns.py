@@ -65,7 +65,7 @@ WHOLE_DAYS: Final = "({0} - ({0} %% 86400000000 + 86400000000) %% 86400000000)"
 _REPEAT: Final = "replace(hex(zeroblob({1})), '00', {0})"
 _FILLING: Final = f"substr({_REPEAT.format('{2}', '{1}')}, 1, max(0, {{1}} - length({{0}})))"
 FUNCTIONS: Final = {
-    # Queries have these six, but the replicas' SQLite does not, so a definition could not use them.
+    # SQLite has these six only if it was built with its math functions.
     "FLOOR": "(CAST({0} AS INTEGER) - ({0} < CAST({0} AS INTEGER)))",
     "CEILING": "(CAST({0} AS INTEGER) + ({0} > CAST({0} AS INTEGER)))",
     "MOD": "({0} - {1} * CAST(1.0 * {0} / {1} AS INTEGER))",
