@@ -26,7 +26,6 @@ from runtime.spawned_cluster import node_rpc
 from tests.cluster.actions import die
 from tests.gateway.gateway_world import NO_TLS, kind_of
 from tests.launcher import Node, blocking, blocking_cluster
-from tests.migrations.sandbox import script
 from tests.sql import hrana
 from tests.waits import until_asleep, until_live
 from torpor import (
@@ -292,7 +291,8 @@ def test_database_without_a_record_is_not_migrated_however_it_enters_a_set(
     )
     advice = f"no record of the first migration, 1_step: .* baseline {fleet.app}/t-"
     file, admin = tmp_path_factory.mktemp("import") / "by-hand.sqlite", fleet.admin()
-    script(file, by_hand)
+    with closing(sqlite3.connect(file)) as source:
+        source.executescript(by_hand)
     fleet.torpor("forget")
     fleet.database("t-pushed").import_file(file)
     fleet.write(first, PLANS)

@@ -1,69 +1,83 @@
-"""Migrates an SQLite file without a cluster, as a writer does: a session runs the migrations on the
-file as it is, and its change set is then stored as rqlited would. As a program: FOLDER FILE."""
+"""Migrates a database without a cluster, as a writer does. ``file`` is a replica's outer file, which
+is created if it does not exist.
+
+As a program, this migrates a plain SQLite file: FOLDER FILE."""
 
 from __future__ import annotations
 
 import os
-import sqlite3
 import sys
-from collections.abc import Sequence
-from contextlib import closing
+import tempfile
+from collections.abc import Generator, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
 import apsw
 import msgspec
 
-from runtime.gateway.session.connection import Connection
+from runtime.gateway.sandbox import import_build
 from runtime.gateway.session.rehearsal import Rehearsal
-from runtime.gateway.session.runner import Runner
-from runtime.gateway.sql import batch
-from runtime.gateway.sql.messages import (
-    Limits,
-    Outcome,
-    Position,
-    Request,
-    Run,
-    Statement,
-    encode,
-)
+from runtime.gateway.sql.messages import Outcome, Request, Statement
 from runtime.gateway.sql.plans import Finding, Plan, Task
 from runtime.migrations import changes, folders
+from runtime.pages import convert, outer
+from runtime.pages.layout import AppliedMigration
+from tests.page_file.replica import LIMITS, Replica, replica_with_sandbox
 from torpor.managed import migration_files
 
 FOLDERS = Path(__file__).with_name("folders")
 DATABASE = "shop/t-1"
 TOOLS = sorted(path.name for path in FOLDERS.iterdir() if path.is_dir())
-LIMITS = Limits(1000, 1 << 20, 64 << 20, 1 << 30, 0, 1000, 32766)
 
 
 def run(file: Path, statements: Sequence[Statement]) -> Outcome:
     """One request under the write lock."""
-    with closing(apsw.Connection(str(file))) as replica:
-        replica.execute("VACUUM")  # a file without pages is no database
-        request = Run("", [Request([*statements], seconds=60)], Position())
-        with closing(Runner(Connection([os.open(file, os.O_RDONLY)], LIMITS), LIMITS)) as runner:
-            reply = runner.run(msgspec.msgpack.decode(encode(request), type=Run))
-        with replica:
-            for sql, *args in batch.statements(reply.changes)[0]:
-                replica.execute(sql, args).fetchall()
-    return reply.outcomes[0]
+    with replica_with_sandbox(file) as (_, sandbox):
+        return sandbox.write(Request([*statements], seconds=60)).outcomes[0]
+
+
+@contextmanager
+def _in_plain_sqlite(file: Path, *, writes: bool = False) -> Generator[Any]:
+    """A connection to a copy of the inner file. Its foreign keys are off, as in most tools."""
+    Replica(file).close()
+    inner = file.with_name(f"{file.name}.inner")
+    with outer.opened(file) as replica:
+        metadata = convert.unwrap(replica, inner)
+    with closing(apsw.Connection(str(inner))) as db:
+        convert.reserve_bytes(db)
+        db.execute("PRAGMA synchronous = OFF")
+        yield db
+    if writes:
+        convert.wrap(inner, file, metadata)
 
 
 def script(file: Path, *texts: str) -> None:
-    with closing(sqlite3.connect(file)) as db:
+    """Change the database as another program would. The record of migrations stays as it is."""
+    with _in_plain_sqlite(file, writes=True) as db:
         for text in texts:
-            db.executescript(text)
+            db.execute(text).fetchall()
 
 
 def rows(file: Path, sql: str) -> list[Any]:
-    with closing(sqlite3.connect(file)) as db:
+    with _in_plain_sqlite(file) as db:
         return db.execute(sql).fetchall()
 
 
-def dump(file: Path) -> list[str]:
-    with closing(sqlite3.connect(file)) as db:
-        return [*db.iterdump()]
+def record(file: Path) -> list[AppliedMigration]:
+    with outer.opened(file) as replica:
+        return replica.migrations()
+
+
+def delete_record(file: Path) -> None:
+    """Make it look as if only the folder's own tool had migrated the database."""
+    with closing(Replica(file)) as replica:
+        replica.db.execute("DELETE FROM migrations")
+
+
+def _stored(file: Path) -> tuple[list[bytes], list[AppliedMigration]]:
+    with outer.opened(file) as replica:
+        return [*replica.pages()], replica.migrations()
 
 
 def plan_of(files: dict[str, str], baseline: str = "") -> Plan:
@@ -93,10 +107,10 @@ def ran(file: Path, plan: Plan, number: int = 0) -> int:
 
 def rejected(file: Path, plan: Plan) -> str:
     """The error of :func:`migrate`, which has to change nothing, and which a rehearsal predicts."""
-    before, predicted = dump(file), rehearsed(file, plan).error
+    before, predicted = _stored(file), rehearsed(file, plan).error
     error = migrate(file, plan).error
     assert error is not None
-    assert (dump(file), error.detail) == (before, predicted)
+    assert (_stored(file), error.detail) == (before, predicted)
     return error.detail
 
 
@@ -108,6 +122,17 @@ def rehearsed(file: Path, plan: Plan, *, runs: bool = True, seconds: float = 60)
     return finding
 
 
+def main(folder: str, plain: Path) -> str | None:
+    """Import the file, migrate it, and replace it with its export. Returns the error."""
+    with tempfile.TemporaryDirectory() as directory:
+        file = Path(directory, "db.sqlite")
+        if plain.exists():
+            import_build.build(plain, file)
+        error = migrate(file, plan_of(migration_files(folder))).error
+        with closing(Replica(file)) as replica:
+            replica.export(plain)
+    return error and error.detail
+
+
 if __name__ == "__main__":
-    error = migrate(Path(sys.argv[2]), plan_of(migration_files(sys.argv[1]))).error
-    sys.exit(error and error.detail)
+    sys.exit(main(sys.argv[1], Path(sys.argv[2])))

@@ -5,6 +5,7 @@ The expected database is the one that the tool itself has made, or plain SQLite.
 from __future__ import annotations
 
 import re
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +14,7 @@ from msgspec.structs import replace
 
 from runtime.gateway.sandbox import import_build
 from runtime.gateway.sql import lexer
-from runtime.gateway.sql.messages import Outcome, Statement
+from runtime.gateway.sql.messages import Outcome, Request, Statement
 from tests.migrations.sandbox import (
     DATABASE,
     FOLDERS,
@@ -23,12 +24,14 @@ from tests.migrations.sandbox import (
     of,
     plan_of,
     ran,
+    record,
     rehearsed,
     rejected,
     rows,
     run,
     script,
 )
+from tests.page_file.replica import Replica, replica_with_sandbox
 
 UNMARKED = ("golang-migrate", "sqlx")
 """Their files do not show the tool, so its table is kept only where it exists."""
@@ -61,7 +64,7 @@ def as_the_tool_sees_it(file: Path) -> list[Any]:
         "_sqlx_migrations": "version, description, success, checksum",
         "__diesel_schema_migrations": "version",
     }
-    schema = rows(file, "SELECT name, sql FROM sqlite_schema WHERE name NOT GLOB '_torpor_*'")
+    schema = rows(file, "SELECT name, sql FROM sqlite_schema")
     (table,) = own.keys() & dict(schema)
     if "applied_at TEXT" in dict(schema)[table]:  # Drizzle 1
         own[table] = "id, hash, created_at, name"
@@ -262,8 +265,6 @@ def test_F460_a_failure_names_its_row_and_changes_nothing(
             'CREATE TABLE __new_u (nick); INSERT INTO `__new_u`("nick") SELECT "nick" FROM users',
             "no such column",
         ),
-        ("DELETE FROM _torpor_migrations", "may not be modified"),
-        ("CREATE TABLE _torpor_x (a)", "reserved"),
         ("SAVEPOINT s; RELEASE s; SELECT nothing_at_all()", "no such function"),
     ],
 )
@@ -344,16 +345,37 @@ def test_F461_a_client_can_neither_forge_nor_change_the_record(file: Path) -> No
     def client(sql: str) -> Outcome:
         return run(file, [Statement(sql, lexer.verb(sql))])
 
-    assert "reserved" in error(client("CREATE TABLE _torpor_migrations (number)"))
-    migrate(file, numbered(TABLES))
-    assert "may not be modified" in error(client("DROP TABLE _torpor_migrations"))
+    ran(file, plan := numbered(TABLES, "CREATE TABLE more (x)"), 1)
+    before = record(file)
+    assert rows(file, "SELECT name FROM sqlite_schema") == [("users",), ("orders",)]
+    assert "no such table" in error(client("DELETE FROM migrations"))
+    assert client("CREATE TABLE migrations AS SELECT '2' AS name, 2 AS number").error is None
     assert "syntax error" in error(client(lexer.MIGRATE))
+    assert (record(file), ran(file, plan)) == (before, 1)
 
 
-def test_F461_an_imported_database_keeps_its_migrations(file: Path) -> None:
+@pytest.mark.parametrize("sql", ["CREATE TABLE more (x)", "SELECT 'changes no page'"])
+def test_migration_is_not_recorded_if_its_change_set_is_lost(sql: str, file: Path) -> None:
+    ran(file, plan := numbered(TABLES, sql), 1)
+    migration = Request([plan.statement(2, DATABASE)], seconds=60)
+    needs_it = Request([Statement("SELECT 1", "select")], seconds=60, schema=(2, ""))
+    with replica_with_sandbox(file) as (replica, sandbox):
+        recorded = "SELECT max(number) FROM migrations"
+        assert sandbox.prepare(migration).changes is not None
+        assert replica.db.execute(recorded).get == 1
+        # The connection that has run the migration must not remember it either.
+        assert sandbox.prepare(needs_it).outcomes[0].behind
+        assert b'"rows_affected":1' in sandbox.write(migration).outcomes[0].results[0].counts
+        assert replica.db.execute(recorded).get == 2
+        assert sandbox.prepare(needs_it).outcomes[0].error is None
+
+
+def test_F461_an_exported_and_imported_database_keeps_its_migrations(file: Path) -> None:
     ran(file, plan := numbered(TABLES))
-    import_build.build(file, built := file.with_name("built"))
-    assert rehearsed(built, plan, runs=False).recorded == 1
+    with closing(Replica(file)) as replica:
+        exported = replica.export(file.with_name("exported"))
+    import_build.build(exported, built := file.with_name("built"))
+    assert (record(built), rehearsed(built, plan, runs=False).recorded) == (record(file), 1)
 
 
 def test_a_migration_leaves_no_setting_and_no_temporary_table_behind(file: Path) -> None:

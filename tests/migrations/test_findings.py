@@ -2,11 +2,26 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
 
-from tests.migrations.sandbox import FOLDERS, TOOLS, migrate, numbered, of, ran, rehearsed, script
+from runtime.gateway.sql.messages import Request
+from runtime.pages.inner import cost
+from tests.migrations.sandbox import (
+    DATABASE,
+    FOLDERS,
+    TOOLS,
+    migrate,
+    numbered,
+    of,
+    ran,
+    rehearsed,
+    script,
+)
+from tests.page_file.replica import replica_with_sandbox
+from tests.sql.scripts import COUNT
 
 
 @pytest.mark.parametrize("tool", TOOLS)
@@ -59,3 +74,31 @@ def test_F462_a_migration_that_never_ends_is_a_failure(tmp_path: Path) -> None:
     script(file := tmp_path / "db", "CREATE TABLE a (x)")
     endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n"
     assert "timeout" in rehearsed(file, numbered(endless, baseline="none"), seconds=0.2).error
+
+
+@pytest.mark.parametrize(
+    ("sql", "is_staged"),
+    [
+        ("ALTER TABLE t ADD note", False),
+        ("DROP TABLE t", False),
+        ("CREATE INDEX i ON t (v); UPDATE t SET v = v || id", True),
+    ],
+)
+def test_rehearsal_predicts_the_size_of_the_change_set(
+    sql: str, is_staged: bool, tmp_path: Path
+) -> None:
+    fill = f"CREATE TABLE t AS {COUNT.format(2000)} SELECT i AS id, printf('%0300d', i) AS v FROM n"
+    ran(file := tmp_path / "db", plan := numbered(fill, sql), 1)
+    predicted = rehearsed(file, plan).changed_bytes
+    with replica_with_sandbox(file) as (replica, sandbox):
+        reply = sandbox.prepare(Request([plan.statement(2, DATABASE)], seconds=60))
+        batches = sandbox.batches(reply, replica.position)
+    sent = [
+        json.loads(statement[1])
+        for batch in batches
+        for statement in batch
+        if "unhex(value)" in statement[0]
+    ]
+    size = sum(cost({int(at): bytes.fromhex(data) for at, data in part.items()}) for part in sent)
+    assert (predicted, len(batches) > 1) == (size, is_staged)
+    assert size > 0

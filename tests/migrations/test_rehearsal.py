@@ -69,4 +69,4 @@ def test_F462_each_database_is_rehearsed_on_its_current_rows_and_none_wakes(tmp_
 
         assert blocking(until_asleep, nodes, "t-sealed")["epoch"] == sealed["epoch"]
         assert not any(node.rqliteds(f"{APP}_t-fork") for node in nodes)
-        assert run("t-awake", "SELECT name FROM sqlite_schema WHERE name GLOB '_torpor*'") == []
+        assert run("t-awake", "SELECT count(*) FROM __drizzle_migrations") == [(1,)]

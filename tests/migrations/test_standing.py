@@ -18,7 +18,17 @@ from runtime.migrations import changes
 from runtime.migrations.folders import FolderError, parse
 from runtime.node.migrations import Migrations
 from runtime.operations import Rejected
-from tests.migrations.sandbox import LIMITS, plan_of, ran, rehearsed, rejected, rows, script
+from tests.migrations.sandbox import (
+    delete_record,
+    plan_of,
+    ran,
+    record,
+    rehearsed,
+    rejected,
+    rows,
+    script,
+)
+from tests.page_file.replica import LIMITS
 
 CREATE = "CREATE TABLE IF NOT EXISTS prices (cents)"
 CONVERT = "UPDATE prices SET cents = cents * 100"
@@ -111,7 +121,7 @@ async def test_baseline_of_a_set_does_not_count_for_an_import(baseline: str, fil
     async def check_import(of_set: MigrationSet) -> None:
         store: Any = SimpleNamespace(load=trio.lowlevel.checkpoint, of_app={"shop": (of_set,)})
         rehearsals: Any = SimpleNamespace(of_file=in_this_process)
-        migrations = Migrations(cast("Any", None), store, rehearsals)
+        migrations = Migrations(cast("Any", None), store, rehearsals, 60)
         await migrations.check_import(DatabaseName("shop", "t-1"), file)
 
     async def in_this_process(_: DatabaseName, path: Path, task: Task) -> Finding:
@@ -137,7 +147,8 @@ def journal(*entries: tuple[int, str]) -> dict[str, str]:
 
 def by_drizzle(file: Path, *entries: tuple[int, str]) -> None:
     ran(file, plan_of(journal(*entries)))
-    script(file, "DROP TABLE _torpor_migrations; INSERT INTO prices VALUES (5)")
+    delete_record(file)
+    script(file, "INSERT INTO prices VALUES (5)")
 
 
 def test_drizzle_entries_with_one_time_each_run_once(file: Path) -> None:
@@ -145,7 +156,7 @@ def test_drizzle_entries_with_one_time_each_run_once(file: Path) -> None:
     assert ran(file.with_name("new"), plan) == 2
     by_drizzle(file, (7, CREATE))
     assert (ran(file, plan), rows(file, PRICE)) == (1, [(500,)])
-    script(file, "DROP TABLE _torpor_migrations")
+    delete_record(file)
     assert ran(file, plan) == 0
 
 
@@ -221,12 +232,14 @@ def test_squash_keeps_rows_and_numbers_and_later_migrations_run(file: Path) -> N
     # goose's table has this version from before the squash.
     plan = released(SQUASHED | goose({"0002_again.sql": f"{CONVERT} WHERE 1"}), squashed).plan
     assert (ran(file, plan, 3), ran(file, plan), rows(file, PRICE)) == (0, 1, [(500,)])
-    assert ran(new := file.with_name("new"), plan) == 2
-    for sql in (
-        "SELECT number, name, digest FROM _torpor_migrations",
-        "SELECT version_id FROM goose_db_version",
-    ):
-        assert rows(file, sql) == rows(new, sql)
+    new = file.with_name("new")
+    assert ran(new, plan) == 2
+    old_entries, new_entries = (
+        [(entry.number, entry.name, entry.digest) for entry in record(db)] for db in (file, new)
+    )
+    assert old_entries == new_entries
+    versions = "SELECT version_id FROM goose_db_version"
+    assert rows(file, versions) == rows(new, versions)
 
 
 def test_squash_of_the_first_migrations_keeps_the_later_ones(file: Path) -> None:
@@ -242,7 +255,8 @@ def test_database_that_lacks_a_squashed_migration_needs_its_own_baseline(
 ) -> None:
     """The schema does not show that it lacks the conversion."""
     ran(file, (old := released(goose(PRICES))).plan, 1)
-    script(file, "" if has_record else "DROP TABLE _torpor_migrations")
+    if not has_record:
+        delete_record(file)
     squashed = released(goose({"0001_init.sql": f"{CREATE}; SELECT 1"}), old, baseline="0001_init")
     assert "torpor migrate baseline shop/t-1" in rejected(file, squashed.plan)
     assert ran(file, changes.with_baseline(squashed, "t-1", "0001_init").plan) == 0

@@ -21,9 +21,11 @@ from runtime.gateway.sql.lexer import quoted
 from runtime.pages import convert, outer
 from runtime.pages.layout import State
 from runtime.pages.snapshot import FilesReplaced, SnapshotLost
-from tests.launcher import Node
+from tests.launcher import Node, event
 
 T = TypeVar("T")
+_PAGE_ROWS = 2000
+"""So many rows are within the limits of one result."""
 Step = str | tuple[str, Any]
 """A statement, alone or with its arguments."""
 
@@ -93,6 +95,24 @@ class Database:
         answer = self.must("database/transaction", format="rows", queries=[*map(query, steps)])
         return [*map(rows_of, answer["results"])]
 
+    def contents(self, **options: str) -> dict[str, Any]:
+        """The :func:`contents` that a client reads. ``options``: those of ``database/query``."""
+
+        def select(sql: str, *args: Any) -> list[tuple[Any, ...]]:
+            asked = query((sql, args)) | options
+            return rows_of(self.must("database/query", format="rows", **asked))
+
+        return _contents(select)
+
+    def get(self, path: str, **parameters: str) -> httpx.Response:
+        """Raises ``httpx.HTTPStatusError``."""
+        node = next(self._round_robin)
+        return self.http.get(
+            f"{node.gateway}/v1/{path}",
+            params={"database": self.name} | parameters,
+            headers={"Authorization": f"Bearer {self.key or node.key}"},
+        ).raise_for_status()
+
     def files(self) -> list[Path]:
         """The outer file of each member."""
         pattern = f"{self.nodes[0].app}_{self.name}/*/rqlite/db.sqlite"
@@ -100,15 +120,16 @@ class Database:
 
     def states(self) -> list[State]:
         """Each member's row of the table ``state``, once all have applied the same batches."""
-        return self._on_each_member(lambda file: file.state)
+        return self.on_each_member(lambda file: file.state)
 
     def replicas(self) -> list[dict[str, Any]]:
         """The :func:`contents` of each member's inner file, once all have applied the same
         batches. Raises :class:`outer.Damaged`."""
-        return self._on_each_member(_inner_contents)
+        return self.on_each_member(_inner_contents)
 
-    def _on_each_member(self, read: Callable[[outer.OuterFile], T]) -> list[T]:
-        """The files are read as bytes: a connection to one could make rqlited's snapshot fail."""
+    def on_each_member(self, read: Callable[[outer.OuterFile], T]) -> list[T]:
+        """Read each member's outer file, once all have applied the same batches. The files are read
+        as bytes, because a connection to one could make rqlited's snapshot fail."""
         until = time.monotonic() + 30
         self.must("database/query", sql="SELECT 1", consistency="strong")
         while True:
@@ -173,10 +194,10 @@ def _inner_contents(file: outer.OuterFile) -> dict[str, Any]:
 def contents(connection: Any) -> dict[str, Any]:
     """The whole schema, the header, the result of ``integrity_check``, and every stored value with
     its type."""
+    return _contents(lambda sql, *args: connection.execute(sql, args).fetchall())
 
-    def select(sql: str, *args: Any) -> list[tuple[Any, ...]]:
-        return connection.execute(sql, args).fetchall()
 
+def _contents(select: Callable[..., list[tuple[Any, ...]]]) -> dict[str, Any]:
     schema = select(
         "SELECT type, name, tbl_name, sql, rootpage > 0 FROM main.sqlite_schema ORDER BY type, name"
     )
@@ -196,15 +217,28 @@ def contents(connection: Any) -> dict[str, Any]:
         values = ",".join(
             f"typeof({c}), iif(typeof({c}) = 'text', CAST({c} AS BLOB), {c})" for c in columns
         )
-        found[name] = sorted(
-            map(repr, select(f"SELECT {values} FROM main.{quoted(name)} NOT INDEXED"))
-        )
+        scan = f"SELECT {values} FROM main.{quoted(name)} NOT INDEXED LIMIT {_PAGE_ROWS} OFFSET ?"
+        rows = select(scan, 0)
+        while rows and len(rows) % _PAGE_ROWS == 0 and (more := select(scan, len(rows))):
+            rows += more
+        found[name] = sorted(map(repr, rows))
     return found
 
 
+def assert_same(found: dict[str, Any], wanted: dict[str, Any], where: str) -> None:
+    """Compare two results of :func:`contents`. pytest would take minutes to explain a difference
+    between large tables."""
+    for part in wanted | found:
+        for got, expected in itertools.zip_longest(found.get(part, ()), wanted.get(part, ())):
+            if got != expected:
+                raise AssertionError(f"{part} in {where}: {got!s:.500}, not {expected!s:.500}")
+
+
 def assert_replicas_equal(database: Database, connection: Any) -> None:
+    """Each member has the contents of this connection, and has not needed a repair for that."""
     wanted, replicas = contents(connection), database.replicas()
-    assert len(replicas) == 3
+    assert (len(replicas), wanted["integrity"]) == (3, [("ok",)])
     for replica in replicas:
-        for part in wanted | replica:
-            assert replica.get(part) == wanted.get(part), part
+        assert_same(replica, wanted, "a member's file")
+    damaged = event("replica damaged", database=f"{database.nodes[0].app}_{database.name}")
+    assert not any(node.count(damaged) for node in database.nodes)

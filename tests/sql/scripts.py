@@ -4,6 +4,7 @@ Neither side may depend on the time or on random numbers, since the two cannot s
 
 from __future__ import annotations
 
+from itertools import count
 from random import Random
 from typing import Any
 
@@ -21,6 +22,16 @@ FAMILY = [
 ]
 REBUILD = ["CREATE TABLE q(id INTEGER PRIMARY KEY, n NOT NULL)", "INSERT INTO q SELECT * FROM p", "DROP TABLE p", "ALTER TABLE q RENAME TO p"]
 COUNT = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {})"
+END_OF_DAY = "'2024-12-31 23:59:59.999999'"
+"""rqlited's SQLite 3.45 would round this to the next day."""
+CATALOGUE = ["SELECT rowid, * FROM sqlite_schema", "SELECT * FROM pragma_table_list ORDER BY schema, name", "PRAGMA page_count", "PRAGMA freelist_count", "PRAGMA page_size", "PRAGMA auto_vacuum", "PRAGMA schema_version"]
+
+COUNTER = ["CREATE TABLE counter AS SELECT 0 AS n", "CREATE TABLE twin AS SELECT 0 AS n"]
+"""A counter whose value is the greater of two rows on different pages. So one increment can be lost
+to another without a conflict between the checksums of their pages."""
+VALUE = "SELECT max(counter.n, twin.n) AS n FROM counter, twin"
+INCREMENT = f"UPDATE counter SET n = ({VALUE}) + 1"
+INCREMENT_TWIN = f"UPDATE twin SET n = ({VALUE}) + 1"
 
 STATELESS: dict[str, list[Step]] = {
     "columns after DROP COLUMN": ["CREATE TABLE t(id, old, hash, name)", "INSERT INTO t VALUES (1,'x','HASH','Ada')", ALL, "ALTER TABLE t DROP COLUMN old", ALL, ALL, ALL, "ALTER TABLE t ADD b DEFAULT 2", ALL, "ALTER TABLE t RENAME hash TO h", ALL, 'ALTER TABLE main."t" DROP [name] -- c', ALL],
@@ -47,6 +58,8 @@ STATELESS: dict[str, list[Step]] = {
     "statistics": [T, ROWS, "CREATE INDEX i ON t(v)", "ANALYZE", "SELECT * FROM sqlite_stat1", ROWS, "ANALYZE t", "REINDEX", "DROP INDEX i", "SELECT * FROM sqlite_stat1"],
     "computed values": ["CREATE TABLE t(id INTEGER PRIMARY KEY, j TEXT, at, n REAL AS (j->>'n') STORED, v AS (date(at)))", """INSERT INTO t(j, at) VALUES ('{"n": 1}', '2024-01-02 10:00'), (NULL, 'x')""", "CREATE INDEX a ON t(j->>'$.n' DESC, lower(at) COLLATE NOCASE) WHERE json_valid(t.j) -- c", "CREATE UNIQUE INDEX b ON t(v)", "UPDATE t SET id = id + 5, j = '{\"n\": 2.5}'", "CREATE TABLE w(a, b, PRIMARY KEY (a COLLATE NOCASE, b)) WITHOUT ROWID", "CREATE INDEX c ON w(a || 'x', b * 1.5)", "INSERT INTO w VALUES ('a', 1), (x'ff', 2.0)", "UPDATE w SET a = upper(a)", ALL],
     "large changes": [T, f"{COUNT.format(30000)} INSERT INTO t(v) SELECT i FROM n", ("UPDATE t SET v = v * ?", [1.1]), "UPDATE t SET v = floor(v) WHERE id % 2", "DELETE FROM t WHERE id % 2", "VACUUM", "SELECT sum(v) FROM t"],
+    "the catalogue": [*CATALOGUE, T, ROWS, *CATALOGUE, "SELECT * FROM state", "DELETE FROM pages", "DROP TABLE sqlite_torpor", "CREATE TABLE pages(n UNIQUE)", "CREATE TABLE _torpor_migrations(n)", "ALTER TABLE t RENAME TO state", *CATALOGUE, "DROP TABLE pages", *CATALOGUE, "VACUUM", *CATALOGUE],
+    "definitions that need a recent SQLite": [T, ROWS, "CREATE INDEX i ON t(floor(v))", "CREATE VIEW w AS SELECT 1_000", "SELECT * FROM w", "ALTER TABLE t ADD g AS (concat_ws(v, 1, 2))", "CREATE TABLE x(d CHECK (iif(d, 1)), week AS (strftime('%G-%V', d)) STORED, day AS (date(d)) STORED)", f"INSERT INTO x VALUES ({END_OF_DAY})", "CREATE INDEX j ON x(date(d)) WHERE date(d) < '2025'", "SELECT * FROM x WHERE date(d) < '2025'", "CREATE TABLE u(j, last AS (j ->> -1) STORED)", "INSERT INTO u VALUES ('[1, 2]') RETURNING last", "CREATE TABLE y(rowid, _rowid_, oid)", "INSERT INTO y VALUES (1, 1, 1), (1, 1, 2)", "DELETE FROM y WHERE oid = 1", ALL],
     "only a comment": ["-- nothing", "/* a */ ;; SELECT 1 ; -- b", "SELEKT 1", "SELECT 'a"],
 }
 """These give the same with a request for each statement as in a session."""
@@ -61,6 +74,16 @@ STATEFUL: dict[str, list[Step]] = {
     "savepoints": [T, "SAVEPOINT a", ROWS, 'SAVEPOINT "B"', "ALTER TABLE t ADD w", "DELETE FROM t", ALL, "ROLLBACK TO b", ALL, "VACUUM", "RELEASE SAVEPOINT A", ALL],
     "settings": [T, "PRAGMA case_sensitive_like = 1", "SELECT 'a' LIKE 'A'", "PRAGMA query_only = yes", ROWS, "PRAGMA query_only = 0", "PRAGMA recursive_triggers = ON", "CREATE TRIGGER g AFTER INSERT ON t WHEN new.v < 5 BEGIN INSERT INTO t(v) VALUES (new.v + 1); END", ROWS, "PRAGMA busy_timeout = 70", "PRAGMA busy_timeout"],
 }
+
+REGRESSIONS: dict[str, list[Step]] = {
+    "triggers fire once beside a new index": ["CREATE TABLE docs(id INTEGER PRIMARY KEY, data, state)", "CREATE TABLE account AS SELECT 100 AS credits", "CREATE VIRTUAL TABLE search USING fts5(data, content=docs, content_rowid=id)", "CREATE TRIGGER charge AFTER INSERT ON docs BEGIN UPDATE account SET credits = credits - 1; INSERT INTO search(rowid, data) VALUES (new.id, new.data); END", "INSERT INTO docs(data) VALUES (json_object('k', 1)), (json_object('k', 2)), (json_object('k', 3))", "BEGIN", "CREATE INDEX by_k ON docs(json_extract(data, '$.k'))", "UPDATE docs SET state = 'new'", "COMMIT", "SELECT credits FROM account", "INSERT INTO search(search, rank) VALUES ('integrity-check', 1)"],
+    "a unique generated column": ["CREATE TABLE days(at, day AS (date(at)) UNIQUE)", "INSERT INTO days VALUES ('2025-01-01 10:00:00'), ('2024-12-31 10:00:00')", f"UPDATE days SET at = {END_OF_DAY} WHERE rowid = 2", "SELECT * FROM days"],
+    "defaults of added columns": ["CREATE TABLE roles(id INTEGER PRIMARY KEY, old)", "INSERT INTO roles VALUES (1, 1)", "ALTER TABLE roles ADD mask INTEGER NOT NULL DEFAULT 0xFFFFFFFF", "ALTER TABLE roles ADD weight DEFAULT 4.0", "CREATE INDEX by_mask ON roles(mask)", "SELECT id FROM roles WHERE mask = 0xFFFFFFFF", "ALTER TABLE roles DROP COLUMN old", "SELECT *, mask & 1 FROM roles"],
+    "a large change reads a decimal": ["CREATE TABLE places(data, lat)", f"""{COUNT.format(10_001)} INSERT INTO places(data) SELECT '{{"lat": 81.4087733}}' FROM n""", "UPDATE places SET lat = json_extract(data, '$.lat') * 1_000", "SELECT DISTINCT lat FROM places"],
+    "row ids with a gap": ["CREATE TABLE notes(body)", "INSERT INTO notes VALUES ('a'), ('b')", "DELETE FROM notes WHERE body = 'a'"],
+}
+"""The replicas, a fork or an export once had other contents than SQLite after these. They can run
+in one database."""
 # fmt: on
 
 _TABLES = ["t0", "t1", "t2", "t3"]
@@ -165,6 +188,12 @@ class Generator:
             [f"DELETE FROM {t}"],
         )
 
+    def trigger(self, t: str, n: int) -> str:
+        one = self.one
+        when = f"{one('BEFORE', 'AFTER', 'AFTER')} {one('INSERT', 'UPDATE', 'DELETE')}"
+        body = one(self.change(), self.change(), "SELECT RAISE(IGNORE)")
+        return f"CREATE TRIGGER g{n} {when} ON {t} WHEN (SELECT count(*) FROM {t}) % 3 BEGIN {body}; END"
+
     def script(self, length: int) -> list[Step]:
         r, one = self.random, self.one
         script: list[Step] = [
@@ -186,17 +215,116 @@ class Generator:
                 "SELECT * FROM sqlite_sequence ORDER BY name",
                 f"REPLACE INTO {t}(k, a, b) SELECT * FROM s",
             )
-            when = f"{one('BEFORE', 'AFTER', 'AFTER')} {one('INSERT', 'UPDATE', 'DELETE')}"
-            body = one(self.change(), self.change(), "SELECT RAISE(IGNORE)")
-            trigger = f"CREATE TRIGGER g{n} {when} ON {t} WHEN (SELECT count(*) FROM {t}) % 3 BEGIN {body}; END"
             choices: list[list[Step]] = [
                 [(insert + returning, values)],
                 [(upsert + returning, values[:3])],
                 [self.change() + returning],
                 [read],
                 [one(*_CONTROL)],
-                [trigger],
+                [self.trigger(t, n)],
                 self.definition(t, n),
             ]
             script += r.choices(choices, [22, 8, 30, 12, 14, 3, 9])[0]
         return script
+
+
+class Workload(Generator):
+    """Statements without arguments or settings, so that any kind of request can have them. Besides
+    the small tables there is ``big``, which fills a file of about ``size`` bytes."""
+
+    _COLUMNS = "(id INTEGER PRIMARY KEY, data, state, body)"
+    _DEPENDENTS = (
+        "CREATE INDEX by_state ON big(state)",
+        "CREATE TRIGGER charge AFTER INSERT ON big BEGIN UPDATE account SET credits = credits - 1; END",
+    )
+
+    def __init__(self, seed: int, size: int) -> None:
+        super().__init__(seed)
+        self.rows = size // 2150
+        self.numbers = count(1)
+
+    def schema(self) -> list[str]:
+        return [
+            *map(self.table, _TABLES),
+            "CREATE VIRTUAL TABLE f USING fts5(x)",
+            "CREATE TABLE account AS SELECT 0 AS credits",
+            f"CREATE TABLE big {self._COLUMNS}",
+            *self._DEPENDENTS,
+            self.fill(),
+        ]
+
+    def body(self, key: str) -> str:
+        """Texts of up to 12 kB, so some overflow. Each differs throughout from all others."""
+        seed = f"({key} * {self.random.randrange(10**6, 10**7)} % 99991)"
+        words = f"iif({seed} % 5, {seed} % 200, {seed} % 1500)"
+        return f"replace(printf('%.*c', {words}, 'x'), 'x', printf('%07d ', {seed}))"
+
+    def fill(self) -> str:
+        values = f"i, json_object('k', i % 97 / 7.0), 0, {self.body('i')}"
+        return f"{COUNT.format(self.rows)} INSERT OR IGNORE INTO big(id, data, state, body) SELECT {values} FROM n"
+
+    def large_change(self) -> list[str]:
+        first = self.random.randrange(self.rows)
+        some = self.one(
+            f"id BETWEEN {first} AND {first + self.rows // 4}",
+            f"id % 17 = {self.digit()}",
+            f"id = {first}",
+        )
+        return self.one(
+            [self.fill()],
+            [f"DELETE FROM big WHERE {some}"],
+            [f"DELETE FROM big WHERE {some}", self.fill()],
+            [f"UPDATE big SET body = {self.body('id')} WHERE {some}"],
+            [f"UPDATE big SET state = state + 1, data = json_set(data, '$.k', id) WHERE {some}"],
+            ["SAVEPOINT undone", f"UPDATE big SET body = id WHERE {some}", "ROLLBACK TO undone", "RELEASE undone"],
+            # This fails at the end, when SQLite has spilled the other rows.
+            [f"UPDATE big SET body = upper(hex(id)), id = iif(id < {self.rows - 3}, id, 'x')"],
+            ["SELECT sum(length(body) * id) FROM (SELECT * FROM big ORDER BY id DESC LIMIT -1)"],
+        )  # fmt: skip
+
+    def large_definition(self) -> list[str]:
+        n = self.digit() % 2
+        key = self.one("json_extract(data, '$.k')", "substr(body, 1, 200)", "state * 1.1, id")
+        return self.one(
+            [f"DROP INDEX IF EXISTS by{n}", f"CREATE INDEX by{n} ON big({key})"],
+            [f"ALTER TABLE big ADD c{n} DEFAULT {self.one('0xFFFFFFFF', '4.0')}"],
+            [f"ALTER TABLE big ADD c{n} AS (length(body))", f"CREATE INDEX on{n} ON big(c{n})"],
+            [f"DROP INDEX IF EXISTS on{n}", f"ALTER TABLE big DROP c{n}"],
+            ["DROP TABLE IF EXISTS part", "CREATE TABLE part AS SELECT * FROM big WHERE id % 20 = 0"],
+            [
+                "SAVEPOINT rebuild",
+                f"CREATE TABLE rebuilt {self._COLUMNS}",
+                "INSERT INTO rebuilt SELECT id, data, state, body FROM big",
+                "DROP TABLE big",
+                "ALTER TABLE rebuilt RENAME TO big",
+                *self._DEPENDENTS,
+                "RELEASE rebuild",
+            ],
+            ["ANALYZE"],
+            ["VACUUM"],
+        )  # fmt: skip
+
+    def small_change(self) -> list[str]:
+        values = f"{self.random.randint(0, 12)}, {self.digit()}, {self.expression('7')}"
+        insert = f"INSERT OR IGNORE INTO {self.one(*_TABLES)}(k, a, b) VALUES ({values})"
+        return [self.one(insert, self.change())]
+
+    def small_definition(self) -> list[str]:
+        """Dropping a parent table may be rejected; ``test_rebuilds.py`` has that."""
+        t, n = self.one(*_TABLES), next(self.numbers)
+        steps = [*map(str, self.definition(t, n))]
+        if steps[0].startswith(("DROP TABLE", "PRAGMA foreign_keys")):
+            return [self.trigger(t, n)]
+        return steps
+
+    def statements(self, *, large: bool) -> list[str]:
+        """A few changes and a definition, in any order. Changes of the small tables often fail, so
+        none comes with the large ones, which it would roll back."""
+        row = f"{self.random.randrange(self.rows)}, '{{}}', 1, {self.body('1')}"
+        parts = [[f"REPLACE INTO big(id, data, state, body) VALUES ({row})"]]
+        if large:
+            parts += [self.large_change(), self.large_definition()]
+        else:
+            parts += [self.small_change(), self.small_change(), self.small_definition()]
+        self.random.shuffle(parts)
+        return [sql for part in parts for sql in part]

@@ -1,6 +1,6 @@
 """The rules that keep two writers, or one with old rows, from losing updates (decision 0048). Each
 test runs on three real nodes with the rule on, where the counter is right, and with it off, where it
-is not (``ablations/sitecustomize.py``)."""
+is not (``ablations/sitecustomize.py``). ``test_fence.py`` has each rule of the fence itself."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import os
 import time
 from collections.abc import Callable, Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 import apsw
@@ -16,17 +16,16 @@ import pytest
 import trio
 
 from runtime.machine.directories import Directories
+from runtime.pages.outer import Damaged
 from runtime.rqlited import raft
 from runtime.rqlited.tls import server_name
 from tests.launcher import APP, Line, Node, blocking, blocking_cluster, event
 from tests.sql.database import Database, Problem, Session
 from tests.sql.hrana import Stream
-from tests.waits import until_leader
+from tests.sql.scripts import COUNTER, INCREMENT, INCREMENT_TWIN, VALUE
+from tests.waits import until, until_leader
 
 pytestmark = pytest.mark.real
-
-INCREMENT = "UPDATE counter SET n = n + 1"
-COUNT = "SELECT n FROM counter"
 
 Counter = Callable[[str], tuple[Database, Node, Database]]
 
@@ -47,8 +46,8 @@ def counter(three: list[Node]) -> Iterator[Counter]:
 
     def make(name: str) -> tuple[Database, Node, Database]:
         made.append(Database(three, name))
-        made[0].run("CREATE TABLE counter (n)", "INSERT INTO counter VALUES (0)")
-        made[0].replicas()
+        made[0].batch(*COUNTER)
+        made[0].states()
         leader = blocking(until_leader, three, name)
         made.append(Database([leader], name))
         made.append(Database([node for node in three if node is not leader], name))
@@ -68,7 +67,7 @@ def deposed(three: list[Node], leader: Node, name: str) -> Generator[None]:
     try:
         for other in (node for node in three if node is not leader):
             with closing(Database([other], name)) as database:
-                database.must("database/query", sql=COUNT, consistency="strong")
+                database.must("database/query", sql=VALUE, consistency="strong")
         yield
     finally:
         process.resume()
@@ -98,15 +97,22 @@ async def elect(node: Node, name: str) -> None:
                 await node.until(leads, since=since)
 
 
-def miss_a_batch(three: list[Node], name: str, node: Node) -> None:
-    """Undo the last increment on one member, as if its disk had been full."""
+def increment_without(three: list[Node], name: str, node: Node) -> None:
+    """Increment the counter, and undo that batch on one member, as if its disk had been full."""
     with closing(Database(three, name)) as database:
-        database.replicas()
-    (file,) = [file for file in database.files() if file.is_relative_to(node.data)]
-    with closing(apsw.Connection(str(file))) as connection:
-        connection.execute(
-            "UPDATE counter SET n = n - 1; UPDATE sqlite_torpor SET batches = batches - 1"
+        (state, pages), *_ = database.on_each_member(
+            lambda file: (file.state, file.query("SELECT * FROM pages"))
         )
+        database.run(INCREMENT)
+        database.states()
+    (file,) = [file for file in database.files() if file.is_relative_to(node.data)]
+    with closing(apsw.Connection(str(file))) as connection, connection:
+        connection.executemany("REPLACE INTO pages VALUES (?, ?)", pages)
+        connection.execute("UPDATE state SET batches = ?, head = ?", (state.batches, state.head))
+
+
+def is_damaged(name: str) -> Callable[[Line], bool]:
+    return event("replica damaged", database=f"{APP}_{name}")
 
 
 @pytest.mark.parametrize("name", ["fence", "without-fence"])
@@ -117,10 +123,10 @@ def test_rule_6_a_replaced_writer_cannot_commit(
     session = Session(old)
     session.run("BEGIN IMMEDIATE", INCREMENT)
     with deposed(three, leader, name):
-        others.run(INCREMENT)
-    old.must("database/query", sql=COUNT, consistency="strong")
+        others.run(INCREMENT_TWIN)
+    old.must("database/query", sql=VALUE, consistency="strong")
     with closing(Database(three, name)) as everywhere:
-        everywhere.replicas()  # now the old leader follows, and passes the batch on
+        everywhere.states()  # now the old leader follows, and passes the batch on
     try:
         session.run("COMMIT")
         acknowledged = 2
@@ -128,46 +134,59 @@ def test_rule_6_a_replaced_writer_cannot_commit(
         assert (problem.type, problem.may_have_committed) == ("transaction-gone", False)  # noqa: PT017
         acknowledged = 1
     if name == "fence":
-        assert others.run(COUNT) == [(acknowledged,)]
+        assert others.run(VALUE) == [(acknowledged,)]
     elif acknowledged == 2:
-        assert others.run(COUNT) == [(1,)]
+        assert others.run(VALUE) == [(1,)]
     else:
         raise AssertionError("the commit has failed without the fence, too")
 
 
-def test_F464_a_member_that_has_missed_a_batch_applies_later_ones_and_is_not_read(
+def test_F464_a_member_that_has_missed_a_batch_is_not_read_and_is_repaired(
     three: list[Node], counter: Counter
 ) -> None:
     database, _, others = counter("token")
-    database.run(INCREMENT)
-    miss_a_batch(three, "token", others.nodes[0])
-    database.run("INSERT INTO counter VALUES (7)")
-    until, found = time.monotonic() + 20, []
-    with closing(Database(others.nodes[:1], "token")) as follower:
-        while len(found) < 2:
-            found = follower.must("database/query", sql=COUNT, consistency="none")["items"]
-            assert time.monotonic() < until
-    assert found == [{"n": 1}, {"n": 7}]
+    stale = others.nodes[0]
+    increment_without(three, "token", stale)
+    database.run(INCREMENT_TWIN)
+
+    def shows_both() -> bool:
+        sql = "SELECT counter.n, twin.n FROM counter, twin"
+        (row,) = follower.must("database/query", sql=sql, consistency="none", format="rows")["rows"]
+        assert row in ([0, 0], [1, 0], [1, 2]), "the database has never had these values"
+        return row == [1, 2]
+
+    def are_equal() -> bool:
+        with suppress(Damaged):
+            first, *rest = everywhere.replicas()
+            return rest == [first, first]
+        return False
+
+    with closing(Database([stale], "token")) as follower:
+        until(shows_both)
+    blocking(stale.until, is_damaged("token"))
+    with closing(Database(three, "token")) as everywhere:
+        until(are_equal)
+    assert [node for node in three if node.count(is_damaged("token"))] == [stale]
 
 
 @pytest.mark.parametrize("name", ["position", "without-position"])
 def test_rule_7_a_stand_in_waits_until_its_replica_has_its_own_batches(
     three: list[Node], counter: Counter, name: str
 ) -> None:
-    """The leader's gateway cannot be reached, and its rqlited goes on leading."""
+    """The leader's gateway cannot be reached, and its rqlited goes on leading. The fence would
+    reject changes of old pages, but not a write that finds no row to change in them."""
     _, leader, others = counter(name)
-    increment = f"{INCREMENT} /* cannot reach {leader.peer} */"
-    others.run(increment)
-    with ThreadPoolExecutor(4) as threads:
-        list(threads.map(others.run, [increment] * 39))
-    assert (others.run(COUNT) == [(40,)]) == (name == "position")
+    increment = f"{INCREMENT} WHERE n = ? /* cannot reach {leader.peer} */ RETURNING n"
+    with closing(Database(others.nodes[:1], name)) as stand_in:
+        all_found = all(stand_in.run((increment, [n])) == [(n + 1,)] for n in range(40))
+    assert all_found == (name == "position")
 
 
 @pytest.mark.parametrize("name", ["settling", "without-settling"])
 def test_rule_8_a_write_whose_answer_is_lost_happens_once(counter: Counter, name: str) -> None:
     database, _, _ = counter(name)
-    assert database.run(f"{INCREMENT} /* lose the answer */ RETURNING n") == database.run(COUNT)
-    assert (database.run(COUNT) == [(1,)]) == (name == "settling")
+    assert database.run(f"{INCREMENT} /* lose the answer */ RETURNING n") == database.run(VALUE)
+    assert (database.run(VALUE) == [(1,)]) == (name == "settling")
 
 
 def test_rule_8_a_batch_that_arrives_late_has_no_effect(
@@ -176,36 +195,33 @@ def test_rule_8_a_batch_that_arrives_late_has_no_effect(
     database, leader, _ = counter("late")
     database.run(f"{INCREMENT} /* delay the batch */", INCREMENT)
     blocking(leader.until, event("delayed batch delivered"))
-    assert database.run(COUNT) == [(2,)]
+    assert database.run(VALUE) == [(2,)]
 
 
 @pytest.mark.parametrize("name", ["comparison", "without-comparison"])
 def test_rule_9_a_leader_that_has_missed_a_batch_does_not_write(
     three: list[Node], counter: Counter, name: str
 ) -> None:
-    database, leader, others = counter(name)
-    since = len(leader.lines)
-    database.run(INCREMENT)
-    miss_a_batch(three, name, leader)
+    _, leader, others = counter(name)
+    increment_without(three, name, leader)
     others.run(INCREMENT)
-    assert (others.run(COUNT) == [(2,)]) == (name == "comparison")
-    assert bool(leader.count(event("replica has missed a write"), since=since)) == (
-        name == "comparison"
-    )
+    assert others.run(VALUE) == [(2 if name == "comparison" else 1,)]
+    # Even a stale writer that nothing stops cannot make the intact replicas look damaged.
+    repaired = [node for node in three if node.count(is_damaged(name))]
+    assert repaired == ([leader] if name == "comparison" else [])
 
 
 @pytest.mark.parametrize("name", ["read-comparison", "read-without-comparison"])
 def test_F464_a_follower_that_has_missed_the_last_batch_is_not_read_after_its_election(
     three: list[Node], counter: Counter, name: str
 ) -> None:
-    database, _, others = counter(name)
+    _, _, others = counter(name)
     stale = others.nodes[0]
-    database.run(INCREMENT)
-    miss_a_batch(three, name, stale)
+    increment_without(three, name, stale)
     with closing(Database([stale], name)) as elected:
-        assert elected.run(COUNT) == [(1,)]
+        assert elected.run(VALUE) == [(1,)]
         blocking(elect, stale, name)
-        assert (elected.run(COUNT) == [(1,)]) == (name == "read-comparison")
+        assert (elected.run(VALUE) == [(1,)]) == (name == "read-comparison")
 
 
 @pytest.mark.long
@@ -214,25 +230,24 @@ def test_F464_a_new_leader_that_no_member_confirms_does_not_write(
 ) -> None:
     database, _, others = counter("unanswered")
     stale = others.nodes[0]
-    database.run(INCREMENT)
-    miss_a_batch(three, "unanswered", stale)
+    increment_without(three, "unanswered", stale)
     with closing(Database([stale], "unanswered")) as elected:
-        elected.run(COUNT)
+        elected.run(VALUE)
         blocking(elect, stale, "unanswered")
         with pytest.raises(Problem, match="unavailable"):
             elected.run(INCREMENT)
-    assert database.must("database/query", sql=COUNT, consistency="none")["items"] == [{"n": 1}]
+    assert database.must("database/query", sql=VALUE, consistency="none")["items"] == [{"n": 1}]
 
 
 def test_rule_11_a_leader_that_was_frozen_gives_no_old_rows(
     three: list[Node], counter: Counter
 ) -> None:
     old, leader, others = counter("frozen")
-    assert old.run(COUNT) == [(0,)]
+    assert old.run(VALUE) == [(0,)]
     with ThreadPoolExecutor(1) as thread:
         with deposed(three, leader, "frozen"):
             others.run(INCREMENT)
-            reading = thread.submit(old.run, COUNT)
+            reading = thread.submit(old.run, VALUE)
             time.sleep(0.3)
         assert reading.result() == [(1,)]
 
@@ -254,7 +269,7 @@ def test_a_write_that_the_gateway_retries_for_a_libSQL_client_happens_once(
         stream.run(INCREMENT)
         if name == "serial":
             stream.run("COMMIT /* lose the response */")
-            assert (first, others.run(COUNT)) == ([["1"]], [(4,)])
+            assert (first, others.run(VALUE)) == ([["1"]], [(4,)])
         else:
             stream.run("COMMIT")
-            assert (first, others.run(COUNT)) == ([["2"]], [(6,)])
+            assert (first, others.run(VALUE)) == ([["2"]], [(6,)])

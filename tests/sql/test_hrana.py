@@ -60,7 +60,7 @@ def code_of(work: Any, *args: Any, **named: Any) -> str:
 
 def batches(db: Database) -> int:
     """How many Raft entries with changes the database has."""
-    return db.run("SELECT batches FROM sqlite_torpor")[0][0]
+    return db.states()[0].batches
 
 
 def new_key(three: list[Node], scope: str) -> dict[str, str]:
@@ -164,7 +164,8 @@ def test_a_batch_is_one_Raft_entry_and_the_gateways_keys_do_not_pile_up(db: Data
         stream.request(transaction(*(f"INSERT INTO t VALUES ({at + n})" for n in range(100))))
     assert batches(db) == before + 10
     assert db.run("SELECT count(*) FROM t") == [(1_000,)]
-    assert db.run("SELECT count(*) FROM sqlite_torpor_keys") == [(len(db.nodes),)]
+    keys = db.on_each_member(lambda file: file.query("SELECT count(*) FROM keys"))
+    assert keys == [[(len(db.nodes),)]] * 3
 
 
 def test_a_stream_keeps_pragmas_temporary_tables_and_stored_texts(db: Database) -> None:
@@ -236,11 +237,12 @@ def test_REGEXP(db: Database) -> None:
         "SELECT 'a' REGEXP '[[:alpha:]]'",
         "CREATE INDEX i ON t (a) WHERE a REGEXP 'a'",
         "ALTER TABLE t ADD b AS (a REGEXP 'a')",
-        "ALTER TABLE t ADD b CHECK (b REGEXP 'a')",
-        "CREATE TABLE u (b CHECK (regexp('a', b)))",
     ):
         with pytest.raises(Failed, match=r"REGEXP|non-deterministic"):
             stream.run(sql)
+    stream.run("ALTER TABLE t ADD b CHECK (b REGEXP '^a')")
+    stream.run("INSERT INTO t (b) VALUES ('ab')")
+    assert code_of(stream.run, "INSERT INTO t (b) VALUES ('ba')") == "SQLITE_CONSTRAINT"
 
 
 def test_ALTER_COLUMN_keeps_rows_children_indexes_triggers_and_the_sequence(db: Database) -> None:
@@ -274,7 +276,7 @@ def test_ALTER_COLUMN_keeps_rows_children_indexes_triggers_and_the_sequence(db: 
             ("c ALTER COLUMN note TO note, more", "SQL_PARSE_ERROR"),
             ("c ALTER COLUMN missing TO missing", "SQLITE_UNKNOWN"),
             ("v ALTER COLUMN x TO x", "SQLITE_UNKNOWN"),
-            ("sqlite_torpor ALTER COLUMN epoch TO epoch", "SQL_PARSE_ERROR"),
+            ("sqlite_sequence ALTER COLUMN seq TO seq", "SQL_PARSE_ERROR"),
         ):
             assert code_of(stream.run, f"ALTER TABLE {change}") == code
         for run in (expected.execute, stream.run):

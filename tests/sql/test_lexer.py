@@ -1,19 +1,14 @@
-"""The worker splits and classifies texts as SQLite does, and knows which functions rqlited lacks."""
+"""The worker splits and classifies texts as SQLite does."""
 
 from __future__ import annotations
 
 from contextlib import closing
-from pathlib import Path
 
-import httpx
 import pytest
-import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
 from runtime.gateway.sql import lexer
-from runtime.gateway.sql.definitions import is_unavailable
-from tests.gateway.gateway_world import rqliteds
 from tests.sql.database import plain
 
 STATEMENTS = [
@@ -47,18 +42,6 @@ def test_texts_are_split_and_classified_as_by_sqlite(parts: list[tuple[str, str]
     # A definition that is there already writes nothing.
     for (_, verb), write in zip(found, writes, strict=True):
         assert (verb in lexer.WRITES) == write or verb == "create"
-
-
-@pytest.mark.real
-def test_the_functions_that_rqlited_lacks_are_known(tmp_path: Path) -> None:
-    scalar = "SELECT DISTINCT name FROM pragma_function_list WHERE type = 's' AND flags & 2048"
-    with rqliteds(tmp_path, "one") as running:
-        trio.run(running["one"].ready)
-        answer = httpx.post(f"{running['one'].url}/db/query", json=[scalar]).json()
-    theirs = {name for (name,) in answer["results"][0]["values"]}
-    with closing(plain()) as connection:
-        ours = {name for (name,) in connection.execute(scalar)}
-    assert {*filter(is_unavailable, ours)} == ours - theirs | {"concat_ws", "quote"}
 
 
 @pytest.mark.parametrize(

@@ -2,23 +2,19 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import libsql
 import pytest
 
-from runtime.gateway.session.connection import Connection
-from runtime.gateway.session.runner import Runner
 from runtime.gateway.sql import lexer
-from runtime.gateway.sql.messages import Limits, Position, Reply, Request, Run, Statement
+from runtime.gateway.sql.messages import Reply, Request, Statement
+from tests.page_file.replica import replica_with_sandbox
 from tests.sql import hrana
-from tests.sql.database import Database, Problem, Session, plain
+from tests.sql.database import Database, Problem, Session
 
-LIMITS = Limits(1000, 1 << 20, 64 << 20, 1 << 30, 0, 1000, 32766)
 LOSES_ROWS = "deletes or changes rows of posts"
 POSTS = "SELECT author FROM posts"
 
@@ -59,11 +55,11 @@ def request(
     file: Path, before: list[str], statements: list[str], **options: Any
 ) -> tuple[Reply, str]:
     """The reply to one request, and its error. Earlier requests have committed ``before``."""
-    with closing(plain(str(file))) as earlier:
-        earlier.execute(";".join(before))
+    earlier = [Statement(sql, verb) for sql, verb in lexer.split(";".join(before), 100)]
     steps = [Statement(sql, lexer.verb(sql)) for sql in statements]
-    with closing(Runner(Connection([os.open(file, os.O_RDONLY)], LIMITS), LIMITS)) as runner:
-        reply = runner.run(Run("", [Request(steps, seconds=60, **options)], Position()))
+    with replica_with_sandbox(file) as (_, sandbox):
+        assert sandbox.write(Request(earlier, seconds=60)).outcomes[0].error is None
+        reply = sandbox.prepare(Request(steps, seconds=60, **options))
     error = reply.outcomes[0].error
     return reply, error.detail if error else ""
 
@@ -77,7 +73,7 @@ def test_rebuild_in_one_request_is_rolled_back_whatever_its_new_table_is(
     steps = ["BEGIN", *order(*UNLIKE), "COMMIT"] if wrapped else order(*UNLIKE)
     reply, error = request(tmp_path / "db", [family(action)], steps)
     assert LOSES_ROWS in error
-    assert (reply.status, reply.changes) == ("aborted", [])
+    assert (reply.status, reply.changes) == ("aborted", None)
 
 
 @pytest.mark.parametrize("order", [new_first, old_first])
@@ -101,7 +97,7 @@ def test_drop_in_a_request_of_its_own_is_rejected_if_the_table_has_a_copy(
     drop = next(n for n, sql in enumerate(steps) if sql.startswith("DROP"))
     reply, error = request(tmp_path / "db", [family(), *steps[:drop]], [steps[drop]])
     assert LOSES_ROWS in error
-    assert reply.changes == []
+    assert reply.changes is None
 
 
 def test_rebuild_through_rqlites_interface_is_rolled_back_although_errors_do_not_end_it(
@@ -109,7 +105,7 @@ def test_rebuild_through_rqlites_interface_is_rolled_back_although_errors_do_not
 ) -> None:
     reply, error = request(tmp_path / "db", [family()], new_first(*UNLIKE), keep_going=True)
     assert LOSES_ROWS in error
-    assert reply.changes == []
+    assert reply.changes is None
 
 
 @pytest.mark.parametrize("name", ["new_users", "tmp"])

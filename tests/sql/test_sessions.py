@@ -4,21 +4,18 @@ from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from pathlib import Path
 
-import httpx
 import psutil
 import pytest
 
 from runtime.spawned_cluster import node_rpc
 from tests.launcher import Node, blocking
-from tests.sql.database import Database, Problem, Session, plain, query
+from tests.sql.database import Database, Problem, Session, query
 from tests.sql.scripts import ALL, COUNT, FAMILY, REBUILD, ROWS, T
 from tests.waits import until_leader
 
 pytestmark = pytest.mark.real
 
-END_OF_DAY = "'2024-12-31 23:59:59.999999'"
 CHILDREN = "SELECT count(*) FROM c"
 
 
@@ -252,81 +249,17 @@ BAD_STATEMENTS = [
     ("DELETE FROM r_node", "sql-refused"),
     ("DROP TABLE f_idx", "sql-refused"),
     ("DELETE FROM e_vector_chunks00", "sql-refused"),
-    ("UPDATE sqlite_torpor SET epoch = 0", "sql-refused"),
-    ("DROP TABLE sqlite_torpor_keys", "sql-refused"),
-    ("CREATE TRIGGER g AFTER DELETE ON c BEGIN DELETE FROM sqlite_torpor; END; DELETE FROM c", "sql-refused"),
-    ("ALTER TABLE c RENAME TO _torpor_c", "sql-refused"),
-    ("CREATE INDEX i ON p (floor(n))", "sql-refused"),
-    ("CREATE TABLE x (d, week AS (strftime('%G-%V', d)) STORED)", "sql-refused"),
-    ("CREATE VIEW v AS SELECT 1_000", "sql-refused"),
-    ("ALTER TABLE p ADD g AS (concat_ws(n, 1))", "sql-refused"),
-    ("CREATE TABLE x (a CHECK (iif(a, 1)))", "sql-refused"),
-    (f"DELETE FROM c; CREATE TABLE x (v, d AS (date(v)) STORED); INSERT INTO x VALUES ({END_OF_DAY})", "sql-refused"),
-    ("CREATE TABLE x (rowid, _rowid_, oid)", "sql-refused"),
     ("SELECT CAST(x'ff' AS TEXT)", "value-not-exact"),
     ("DELETE FROM c RETURNING CAST(x'ff' AS TEXT)", "value-not-exact"),
     (f"DELETE FROM c; {COUNT.format(10_001)} INSERT INTO p(n) SELECT i FROM n RETURNING id", "too-many-rows"),
     ("UPDATE p SET n = concat_ws(printf('%.*c', 34359739, 'x')" + ", 1" * 126 + ")", "limit-exceeded"),
-    ("UPDATE p SET n = randomblob(40000000)", "limit-exceeded"),
 ]  # fmt: skip
 
 
 def test_a_bad_statement_fails_alone_and_the_next_write_works(family: Database) -> None:
     for sql, kind in BAD_STATEMENTS:
         assert problem(family.run, sql).type == kind, sql
-        family.run("DROP TRIGGER IF EXISTS g")
         assert family.run("UPDATE c SET p = p RETURNING id") == [(1,), (2,)], sql
-
-
-@pytest.mark.parametrize(
-    "sql",
-    [
-        f"CREATE INDEX i ON t(date(v)); INSERT INTO t(v) VALUES ({END_OF_DAY})",
-        f"INSERT INTO t(v) VALUES ({END_OF_DAY}); CREATE INDEX i ON t(id) WHERE date(v) < '2025'",
-        f"ALTER TABLE t ADD d AS (date(v)); CREATE INDEX i ON t(d); REPLACE INTO t VALUES (1, {END_OF_DAY})",
-        "CREATE TABLE u (j, last AS (j ->> -1) STORED); INSERT INTO u VALUES ('[1, 2]')",
-    ],
-)
-def test_a_value_that_the_replicas_compute_differently_is_not_stored(
-    db: Database, sql: str
-) -> None:
-    db.run(T)
-    assert "another value" in problem(db.run, sql).detail
-    assert db.run(
-        ROWS, "SELECT count(*) FROM t UNION ALL SELECT * FROM pragma_integrity_check"
-    ) == [(3,), ("ok",)]
-
-
-def test_F463_an_imported_row_that_the_replicas_index_differently_is_never_answered_wrongly(
-    db: Database, tmp_path: Path
-) -> None:
-    with closing(plain(str(tmp_path / "file"))) as source:
-        source.execute(f"{T}; CREATE INDEX i ON t(date(v)); INSERT INTO t VALUES (1, {END_OF_DAY})")
-        found = source.execute(by_day := "SELECT id FROM t WHERE date(v) = '2024-12-31'").fetchall()
-    node = db.nodes[0]
-    httpx.post(
-        f"{node.gateway}/v1/database/import?database={db.name}",
-        headers={"X-API-Key": node.key, "Content-Type": "application/vnd.sqlite3"},
-        content=(tmp_path / "file").read_bytes(),
-        timeout=60,
-    ).raise_for_status()
-    for write in ("UPDATE t SET v = '2020-01-01'", "DELETE FROM t WHERE id = 1"):
-        assert problem(db.run, write).type == "storage-failed"
-    assert db.run(by_day) == found == [(1,)]
-    assert db.run("DROP INDEX i", "DELETE FROM t RETURNING id") == [(1,)]
-
-
-def test_an_export_keeps_the_ids_of_rows(db: Database, tmp_path: Path) -> None:
-    db.run(
-        "CREATE TABLE n (body); INSERT INTO n VALUES ('a'), ('b'); DELETE FROM n WHERE body = 'a'"
-    )
-    node = db.nodes[0]
-    url = f"{node.gateway}/v1/database/export?database={db.name}"
-    (tmp_path / "file").write_bytes(
-        httpx.get(url, headers={"X-API-Key": node.key}, timeout=60).content
-    )
-    with closing(plain(str(tmp_path / "file"))) as exported:
-        assert exported.execute("SELECT rowid, body FROM n").fetchall() == [(2, "b")]
 
 
 def test_a_write_that_crashes_its_sandbox_fails_alone(three: list[Node], db: Database) -> None:

@@ -6,7 +6,14 @@ workers and their sandboxes, and only for databases whose names ask for it."""
 from __future__ import annotations
 
 import asyncio
+import re
 import sys
+
+
+def without_fence(body: bytes) -> bytes:
+    """A batch that every replica applies, whatever its epoch, its batch count and its head are."""
+    body = re.sub(rb"epoch <?= \d+ AND (batches = \d+ AND )?", b"", body)
+    return re.sub(rb"\(batches > \d+ OR [^)]*\)", b"0", body)
 
 
 def in_worker() -> None:
@@ -20,7 +27,7 @@ def in_worker() -> None:
     async def faulty_post(self, permit, target, body, deadline, attempt):
         name = self.gate.name
         if "without-fence" in name:
-            body = body.replace(b"iif(epoch > ?, NULL, ?)", b"max(epoch, ?, ?)")
+            body = without_fence(body)
         fault = next((one for one in (b"lose the answer", b"delay the batch") if one in body), None)
         if fault is None or name in lost:
             return await post(self, permit, target, body, deadline, attempt)
@@ -95,7 +102,7 @@ def in_sandbox() -> None:
         self._connection.forgets = "without-serial" in run.source
         if "without-position" in run.source and run.lock is not None:
             self._connection.refresh()
-            self._connection.snapshot.writable = True
+            self._connection.file.writable = True
         position(self, run)
 
     def maybe_stored(self, key):

@@ -1,0 +1,81 @@
+"""rqlited never runs a tenant's SQL. What it has run is in each member's Raft log."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from runtime.gateway.sql import batch
+from runtime.gateway.sql.messages import ChangeSet, Position, encode
+from runtime.history import commands
+from runtime.pages.layout import PAGE
+from runtime.rqlited.boltdb import between
+from tests.sql.database import Database, Session
+from tests.sql.hrana import Stream
+
+pytestmark = pytest.mark.real
+
+MARK = "tenant"
+"""Every name and value of the workload has this word."""
+MIGRATION = """CREATE TABLE tenant_t (tenant_a DEFAULT 'tenant', tenant_g AS (length(tenant_a)));
+    CREATE VIRTUAL TABLE tenant_f USING fts5(tenant_x);
+    CREATE TRIGGER tenant_add AFTER INSERT ON tenant_t BEGIN
+        INSERT INTO tenant_f VALUES ('tenant');
+    END"""
+INSERT = "INSERT INTO tenant_t VALUES ('tenant')"
+READ = "SELECT count(*) FROM tenant_t"
+
+
+def shape(sql: str) -> str:
+    return re.sub(r"\d+", "0", sql)
+
+
+def shapes(*batches: list[batch.Sql]) -> set[str]:
+    return {shape(sql) for statements in batches for sql, *_ in statements}
+
+
+def run_workload(db: Database) -> None:
+    """Use each kind of request, and make each kind of change."""
+    db.must("database/settings", foreign_keys=False)
+    db.must("admin/migration/push", match=db.name, files={"1.sql": MIGRATION}, eager=True)
+    db.must("database/sql", {"Idempotency-Key": "key"}, sql=INSERT)
+    db.batch("CREATE INDEX tenant_i ON tenant_t (lower(tenant_a))", INSERT)
+    Session(db).run("BEGIN", "ALTER TABLE tenant_t ADD tenant_b", INSERT, "COMMIT")
+    Stream(db).run(INSERT)
+    db.run(
+        "CREATE TABLE tenant_big AS SELECT randomblob(700000) AS tenant_v",
+        "DROP TABLE tenant_big; ANALYZE tenant_t; PRAGMA user_version = 7",
+        "VACUUM",
+    )
+    assert db.must("database/query", sql=READ, consistency="strong", format="rows")["rows"] == [[4]]
+
+
+def test_every_statement_that_rqlited_gets_is_one_of_ours(db: Database) -> None:
+    at, edits = Position(), {PAGE: b""}
+    changes, key = ChangeSet(0, 0, 1, edits, 0, []), batch.Key("", "", b"", 0, 0)
+    ours = shapes(
+        batch.takeover(0),
+        batch.stage(at, 0, encode(edits)),
+        batch.Batch((), changes, [key], foreign_keys=True).statements(at),
+    )
+    after_a_fault = shapes(batch.end_of(0))
+
+    run_workload(db)
+    db.states()
+    assert len(db.files()) == 3
+    for file in db.files():
+        texts = set[str]()
+        for entry in between(file.with_name("raft.db"), 1, 2**62):
+            command = entry.command()
+            if command is None:
+                continue
+            if not commands.is_write(command):
+                assert MARK.encode() not in command
+                continue
+            for n, statement in enumerate(commands.request(command).statements):
+                sql, arguments = commands.statement(statement)
+                texts.add(sql)
+                # The argument of the fence is the origin, which only `torpor history` reads.
+                assert MARK not in sql + (repr(arguments) if n else "")
+        assert ours <= {*map(shape, texts)} <= ours | after_a_fault
