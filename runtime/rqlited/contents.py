@@ -5,7 +5,9 @@ WAL override those in the database file.
 
 Replicas that applied the same log have the same bytes, apart from SQLite's counters and free pages,
 which are ignored. A large transaction can also leave different garbage between rows. So if digests
-differ, a thorough comparison vacuums a copy first, which preserves rows and schema."""
+differ, a thorough comparison vacuums a copy first, which preserves rows and schema. It also
+verifies the tenant's pages, so that two copies of the same damage cannot outvote an intact
+replica."""
 
 from __future__ import annotations
 
@@ -21,6 +23,8 @@ import apsw
 from attrs import frozen
 
 from runtime.machine.directories import ReplicaFiles
+from runtime.pages import outer
+from runtime.pages.layout import is_outer_file
 
 _INDEX: Final = struct.Struct("=14xHII")
 """From the log's index: page size, last frame, pages of the database."""
@@ -164,6 +168,8 @@ def _of_rows(database: _Database, scratch: Path) -> bytes:
                 file.write(pages)
             file.seek(18)
             file.write(b"\1\1")  # so that SQLite opens it without a write-ahead log
+        if is_outer_file(database.one(1)):
+            outer.verify(copy)
         packed.unlink(missing_ok=True)
         with closing(apsw.Connection(str(copy))) as connection:
             for statement, bindings in (
@@ -178,7 +184,7 @@ def _of_rows(database: _Database, scratch: Path) -> bytes:
             while more := file.read(_RUN):
                 found.update(more)
             return found.digest()
-    except (apsw.CorruptError, apsw.NotADBError):
+    except (apsw.CorruptError, apsw.NotADBError, outer.Damaged):
         raise _Damaged from None
     except apsw.Error as error:
         raise Unreadable(f"SQLite cannot read its copy: {error}") from error

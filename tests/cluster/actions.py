@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Generator
+from collections.abc import AsyncIterator, Generator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -84,10 +84,23 @@ async def until_written(written: list[int], more: int) -> None:
             await trio.sleep(POLL_INTERVAL)
 
 
-async def answer(node: Node, sql: str, **members: object) -> dict[str, object]:
+async def answer(node: Node, sql: str, **members: object) -> dict[str, Any]:
     """The whole response to a read of ``users``, which need not wake it."""
     async with node.client() as client:
         body = {"database": "users", "sql": sql, "format": "rows"} | members
         reply = await client.post("/v1/database/query", json=body)
     assert reply.status_code == 200, reply.text
     return reply.json()
+
+
+async def import_file(node: Node, path: Path, within: float) -> None:
+    """Import a file of any size as ``users``, within so many seconds."""
+
+    async def pieces() -> AsyncIterator[bytes]:
+        async with await trio.open_file(path, "rb") as file:
+            while piece := await file.read(1 << 20):
+                yield piece
+
+    async with node.client(timeout=within) as client:
+        reply = await client.post("/v1/database/import?database=users", content=pieces())
+    assert reply.status_code == 200, reply.text

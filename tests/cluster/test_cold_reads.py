@@ -78,7 +78,7 @@ async def test_F390_a_rolling_restart_leaves_a_hibernating_database_readable(
             if node is nodes[2]:
                 (file,) = node.data.glob("*/*/rqlite/db.sqlite")
                 with closing(sqlite3.connect(file, isolation_level=None)) as changed:
-                    changed.execute("UPDATE t SET n = 2")
+                    changed.executescript("DELETE FROM pages; UPDATE state SET head = 0")
             await node.start()
             await node.until(merged, since=at)
         for node in nodes[:2]:

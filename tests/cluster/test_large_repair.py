@@ -7,15 +7,15 @@ from __future__ import annotations
 import os
 import shutil
 import sqlite3
-from collections.abc import AsyncIterator, Generator
+from collections.abc import Generator
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 import trio
 
-from tests.cluster.actions import answer, die, write_on
-from tests.launcher import Node, cluster, event
+from tests.cluster.actions import answer, die, import_file, write_on
+from tests.launcher import cluster, event
 from tests.waits import inspected, members, until_all, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow, pytest.mark.long]
@@ -39,21 +39,10 @@ def make_file(path: Path) -> None:
         database.executemany("INSERT INTO ballast VALUES (zeroblob(1000000))", [()] * MEGABYTES)
 
 
-async def import_file(node: Node, path: Path) -> None:
-    async def pieces() -> AsyncIterator[bytes]:
-        async with await trio.open_file(path, "rb") as file:
-            while piece := await file.read(1 << 20):
-                yield piece
-
-    async with node.client(timeout=WITHIN) as client:
-        reply = await client.post("/v1/database/import?database=users", content=pieces())
-    assert reply.status_code == 200, reply.text
-
-
 async def test_member_of_a_large_database_is_replaced_under_writes(directory: Path) -> None:
     await trio.to_thread.run_sync(make_file, directory / "users.db")
     async with cluster(directory, 4, database={"replace_after": "3s"}) as nodes:
-        await import_file(nodes[0], directory / "users.db")
+        await import_file(nodes[0], directory / "users.db", WITHIN)
         await until_all(nodes, lambda view: len(view["members"]) == 3)
         (dead, *survivors), (spare,) = members(nodes, await inspected(nodes[0]))
         # This first wake takes longer than one query may wait.

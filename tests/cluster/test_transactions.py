@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import sqlite3
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 import trio
 
-from runtime.gateway.sql.messages import KEYS
 from runtime.machine.directories import Directories
+from runtime.pages import outer
 from tests.cli.command import torpor
 from tests.cluster.actions import die
 from tests.gateway.gateway_world import kind_of
@@ -82,13 +80,12 @@ async def test_F314_a_gateway_without_a_replica_reports_the_outcome_of_a_transac
             await until_leader([one for one in having if one is not holder])
             await done.commit()
             assert kind_of(await open_.send("SELECT 1")) == "transaction-gone"
-        kept = f"SELECT count(*) FROM {KEYS}"  # one has committed, and the other never can
-        left = next(one for one in having if one is not holder)
+        left = await until_leader([node for node in having if node is not holder])
         (place,) = Directories(left.data).replicas()
-        with trio.fail_after(20), closing(sqlite3.connect(place.database)) as copy:
-            while copy.execute(kept).fetchall() != [(2,)]:
-                await trio.lowlevel.checkpoint()
-            assert copy.execute("SELECT n FROM t").fetchall() == [(1,)]
+        with outer.opened(place.database, place.wal, place.wal_index) as file:
+            # After the definition, one transaction has committed, and the other never can.
+            assert file.query("SELECT count(*) FROM keys") == [(3,)]
+        assert await left.rows("users", "SELECT n FROM t") == [{"n": 1}]
 
 
 async def test_F315_a_transaction_does_not_commit_into_the_next_database_of_its_name(

@@ -6,6 +6,8 @@ cancellation. Only killed processes are left for the service manager and the nod
 
 from __future__ import annotations
 
+import os
+import random
 import signal
 import subprocess
 import sys
@@ -17,7 +19,9 @@ from typing import Final, Literal, TypeAlias
 import psutil
 import trio
 
+from runtime.pages.layout import PAGE, STORED
 from tests.harness.machines import Machine
+from tests.launcher import APP
 
 Target: TypeAlias = Literal["machine", "node", "worker", "rqlited"]
 
@@ -158,3 +162,25 @@ async def fill_disk(machine: Machine, *steps: tuple[int, float]) -> None:
             await trio.sleep(seconds)
     finally:
         machine.empty_disk()
+
+
+def flip_bytes(machine: Machine, chance: random.Random) -> None:
+    """Flip a byte of a tenant's page in some of the machine's database files and snapshots."""
+    files = [*machine.node.data.glob(f"{APP}_*/*/rqlite/db.sqlite")]
+    files += machine.node.data.glob(f"{APP}_*/*/rqlite/rsnapshots/*.db")
+    for path in chance.sample(sorted(files), min(3, len(files))):
+        with suppress(OSError), path.open("r+b", 0) as file:  # rqlited may have replaced it
+            contents = file.read()
+            # Only the row of a tenant's page fills a leaf.
+            leaves = [
+                at
+                for at in range(0, len(contents) - PAGE + 1, PAGE)
+                if contents[at : at + 5] == b"\x0d\0\0\0\1"
+                and int.from_bytes(contents[at + 8 : at + 10]) < PAGE - STORED
+            ]
+            if leaves:
+                at = chance.choice(leaves) + chance.randrange(PAGE - STORED, PAGE)
+                os.pwrite(file.fileno(), bytes([contents[at] ^ 0xFF]), at)
+                record(
+                    machine, "flip", f"a byte of {path.relative_to(machine.node.data)} is flipped"
+                )

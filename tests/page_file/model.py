@@ -116,11 +116,12 @@ class Model:
         self.commit([f"CREATE TABLE {name} (kept)"], sandbox=winner)
         assert rows_of(loser.read(f"SELECT count(kept) FROM {name}")) == [(0,)]
 
-    def abandon_a_commit(self) -> None:
+    def commit_late(self, sql: str = "INSERT INTO t VALUES (NULL, 7, '')") -> None:
         """SQLite reads the old contents between a commit and its arrival at the replica."""
-        sandbox, sql = self.sandbox(), f"INSERT INTO t VALUES (NULL, {self.random.random()}, '')"
+        sandbox = self.sandbox()
         batches = sandbox.batches(sandbox.prepare(request(sql)), self.replica.position)
-        self.check(sandbox)
+        count = "SELECT count(*) FROM sqlite_schema"
+        assert rows_of(sandbox.read(count)) == self.oracle.execute(count).fetchall()
         assert all(map(self.replica.apply, batches))
         self.oracle.execute(sql)
         self.check(sandbox)
@@ -138,6 +139,14 @@ class Model:
             assert not self.replica.apply(sent.statements(Position(stale.epoch, count + n)))
         assert self.replica.db.execute("SELECT count(*) FROM keys").get == 0
         self.replica.apply(batch.takeover(1))
+
+    def roll_back_a_spill_into_free_pages(self) -> None:
+        """The transaction takes pages from the second trunk page, which it never writes itself."""
+        self.commit(["CREATE TABLE freed AS SELECT zeroblob(1040 * 4048)"])
+        self.commit(["DROP TABLE freed"])
+        insert = "INSERT INTO t VALUES (NULL, 0, randomblob(900000))"
+        self.commit(["PRAGMA cache_size = 10", "BEGIN", insert, "ROLLBACK"])
+        self.check_rows()
 
     def checkpoint(self) -> None:
         self.replica.checkpoint(self.random.choice(("TRUNCATE", "PASSIVE")))
@@ -177,8 +186,10 @@ class Model:
         with closing(apsw.Connection(str(self.replica.export(self.place / "export")))) as copy:
             everything = "SELECT * FROM t"
             assert copy.execute(everything).fetchall() == self.oracle.execute(everything).fetchall()
+        self.check_rows()
 
-        # Exactly the pages in use and the trunks of the freelist have a row.
+    def check_rows(self) -> None:
+        """Exactly the pages in use and the trunks of the freelist have a row."""
         stored = dict(self.replica.db.execute("SELECT n, data FROM pages"))
         unused, trunk = set[int](), layout.first_trunk(stored[1])
         while trunk:
@@ -206,6 +217,7 @@ class Model:
     def check_that_damage_is_found(self) -> None:
         """Zeros are the right contents of this row's overflow pages, so SQLite notices nothing."""
         self.commit(["VACUUM"], ["CREATE TABLE blank AS SELECT zeroblob(20000) AS zeros"])
+        self.check_rows()
         last = "n = (SELECT max(n) FROM pages)"
         for name, damage in {
             "flipped": "UPDATE pages SET data = CAST(substr(data, 1, 99) || 'x' "
@@ -247,14 +259,15 @@ def play(seed: int) -> None:
         stack.enter_context(mock.patch.multiple(runner, GROUP_S=60, SLOW_S=60, GROUP_BYTES=1 << 40))
         model = Model(seed, place, stack)
         model.sandboxes[0].prepare(request("CREATE TABLE lost (a)"))
-        model.commit(["CREATE TABLE t (id INTEGER PRIMARY KEY, k, v)"])
-        # More than a thousand free pages need a second trunk page.
+        model.commit_late("CREATE TABLE t (id INTEGER PRIMARY KEY, k, v)")
+        if seed % 2:
+            model.roll_back_a_spill_into_free_pages()
         rows = model.random.choice((0, 250, 600))
         model.commit([f"{series(rows)} INSERT INTO t SELECT 8 * i, i, hex(zeroblob(4500)) FROM s"])
         steps = (
             *[model.write] * 8,
             *[model.lose_a_commit, model.checkpoint, model.read_during_a_checkpoint] * 2,
-            *(model.lose_a_definition, model.abandon_a_commit, model.write_from_a_stale_replica),
+            *(model.lose_a_definition, model.commit_late, model.write_from_a_stale_replica),
         )
         for _ in range(STEPS):
             model.random.choice(steps)()

@@ -26,7 +26,7 @@ from runtime.rqlited.supervisor import Supervisor
 INTERVAL_S: Final = 1.0
 RESTART_S: Final = 30.0
 """A replica is restarted at most this often. Its intact pages are served in between."""
-REBUILD_S: Final = 600.0
+REBUILD_S: Final = 120.0
 """It is rebuilt at most this often, since the member that it is copied from may be damaged too."""
 MEMORY_S: Final = 3600.0
 """Damage counts as found again for this long after a restart."""

@@ -44,9 +44,10 @@ LIST: Final = 20.0
 PAGE: Final = 5_000
 """Rows of one answer."""
 LOAD_INTERVAL: Final = (5.0, 40.0)
-LOAD_ROWS: Final = 16
-LOAD_ROW_BYTES: Final = 300_000
-"""A load writes more than the 4 MB of WAL after which rqlited takes a snapshot."""
+LOAD_ROWS: Final = 4
+LOAD_ROW_BYTES: Final = 1_600_000
+"""Each row takes three stages. A load writes more than the 4 MB of WAL after which rqlited takes a
+snapshot."""
 LONG_READ: Final = 18.0
 """The most seconds for which a reader keeps its state. rqlited checks every ten whether a snapshot
 is due, and a snapshot waits five for its readers."""
@@ -199,7 +200,7 @@ class Database:
             if ballast is None:
                 await database.execute(insert, [number, write.value], idempotency_key=key)
             else:
-                filler = f"{write.value:08}" * (LOAD_ROW_BYTES // 8)
+                filler = ballast_of(write.value)
                 overwrite = "REPLACE INTO ballast VALUES (?, ?)", [ballast, filler]
                 steps = [(insert, [number, write.value]), overwrite]
                 await database.transaction(steps, idempotency_key=key)
@@ -329,6 +330,11 @@ class Database:
         self.history.add(kind, Operation(of, client, begun, ended, did), outcome, because)
         self.journal.counts[f"{kind}: {outcome}"] += 1
         return outcome == "acknowledged"
+
+
+def ballast_of(value: int) -> str:
+    """A large text that begins with the value. Each page of it differs from another value's."""
+    return f"{value:08}{random.Random(value).randbytes(LOAD_ROW_BYTES // 2).hex()}"
 
 
 def _integer(value: Value) -> int:

@@ -1,20 +1,24 @@
 """What must hold after the last fault: every database regains all its replicas, hibernates, wakes
-with all its rows, and has the same rows in every replica."""
+with all its rows, has no damaged page left, and has the same rows in every replica and in the
+bucket."""
 
 from __future__ import annotations
 
 import sqlite3
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 from runtime.node.rpc import Rejected, Unreachable
+from runtime.pages import convert, outer
 from runtime.spawned_cluster import node_rpc
-from tests.harness.chaos.clients import Database
+from tests.harness.chaos.clients import Database, ballast_of
 from tests.harness.journal import Journal
-from tests.harness.machines import Machines, until
+from tests.harness.machines import Machine, Machines, until
 from tests.launcher import APP
+from torpor import TorporError
 
 REPLICAS: Final = 3
 TIMEOUT: Final = 180.0
@@ -46,14 +50,39 @@ async def heal(machines: Machines, databases: Sequence[Database], journal: Journ
                 journal.fail(f"{database.name} does not answer after {TIMEOUT:g} s without faults")
                 break
     await expect("all databases were read, and hibernate again", asleep)
+    await expect("all damage is repaired", partial(_repaired, machines, databases))
     for database in databases:
-        replicas = _rows_by_node(machines, database.name)
+        replicas = {
+            machine.number: _rows_of_replica(file, machines.directory / "inner.sqlite")
+            for machine, file in _files(machines, database.name)
+        }
         journal.counts["replicas compared"] += len(replicas)
-        for number, rows in replicas.items():
-            if rows != next(iter(replicas.values())):
-                journal.fail(
-                    f"{database.name}: the replica on node {number} differs from the first"
-                )
+        for number, (integrity, *_, ballast) in replicas.items():
+            where = f"{database.name}: the replica on node {number}"
+            if replicas[number] != next(iter(replicas.values())):
+                journal.fail(f"{where} differs from the first")
+            if integrity != [("ok",)]:
+                journal.fail(f"{where} is corrupt: {integrity}")
+            if any(filler != ballast_of(int(filler[:8])) for _, filler in ballast):
+                journal.fail(f"{where} has a part of a staged transaction")
+
+
+async def _repaired(machines: Machines, databases: Sequence[Database]) -> bool:
+    """Whether all replicas hibernate, and are intact. A node finds damage by reading it, so a damaged
+    replica is read."""
+    if machines.awake():
+        return False
+    repaired = True
+    for database in databases:
+        for machine, file in _files(machines, database.name):
+            try:
+                for copy in (file, *file.parent.glob("rsnapshots/*.db")):
+                    outer.verify(copy)
+            except (outer.Damaged, OSError):
+                repaired, client = False, database.gateways.of([machine]).database(database.name)
+                with suppress(TorporError):
+                    await client.query("PRAGMA integrity_check", consistency="none", wake=True)
+    return repaired and await fully_replicated(machines, databases)
 
 
 async def fully_replicated(machines: Machines, databases: Sequence[Database]) -> bool:
@@ -76,17 +105,24 @@ async def fully_replicated(machines: Machines, databases: Sequence[Database]) ->
     )
 
 
-def _rows_by_node(machines: Machines, name: str) -> dict[int, list[list[Any]]]:
-    """The rows of each replica that stopped cleanly. Another may have rows only in its WAL."""
-    found: dict[int, list[list[Any]]] = {}
-    for machine in machines.present:
-        for replica in machine.node.data.glob(f"{APP}_{name}/*/rqlite"):
-            file, wal = replica / "db.sqlite", replica / "db.sqlite-wal"
-            if not file.exists() or (wal.exists() and wal.stat().st_size):
-                continue
-            with closing(sqlite3.connect(f"file:{file}?immutable=1", uri=True)) as connection:
-                found[machine.number] = [
-                    connection.execute(f"SELECT * FROM {table} ORDER BY id").fetchall()
-                    for table in _TABLES
-                ]
-    return found
+def _files(machines: Machines, name: str) -> list[tuple[Machine, Path]]:
+    """The file of each replica that stopped cleanly. Another may have rows only in its WAL."""
+    return [
+        (machine, file)
+        for machine in machines.present
+        for file in machine.node.data.glob(f"{APP}_{name}/*/rqlite/db.sqlite")
+        if not (wal := Path(f"{file}-wal")).exists() or not wal.stat().st_size
+    ]
+
+
+def _rows_of_replica(file: Path, scratch: Path) -> list[list[Any]]:
+    with outer.opened(file) as replica:
+        convert.unwrap(replica, scratch)
+    return _rows(scratch)
+
+
+def _rows(plain: Path) -> list[list[Any]]:
+    """The result of ``integrity_check``, and then the rows of each table."""
+    queries = ["PRAGMA integrity_check", *(f"SELECT * FROM {name} ORDER BY id" for name in _TABLES)]
+    with closing(sqlite3.connect(f"file:{plain}?immutable=1", uri=True)) as connection:
+        return [connection.execute(sql).fetchall() for sql in queries]

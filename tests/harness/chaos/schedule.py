@@ -1,7 +1,8 @@
 """Derives the faults of a run from its seed, and injects them.
 
 No schedule exceeds what the cluster promises to survive. At most two machines are disturbed at a
-time, and a machine is only lost while every database has three replicas.
+time, and a machine is only lost while every database has three replicas. Only the oldest machine's disk
+flips bytes, because damage lasts until somebody reads it.
 """
 
 from __future__ import annotations
@@ -22,7 +23,17 @@ from tests.harness.journal import Journal
 from tests.harness.machines import Machine, until
 
 Kind: TypeAlias = Literal[
-    "kill", "restart", "freeze", "power", "one-way", "partition", "disk", "ports", "loss", "join"
+    "kill",
+    "restart",
+    "freeze",
+    "power",
+    "one-way",
+    "partition",
+    "disk",
+    "ports",
+    "flip",
+    "loss",
+    "join",
 ]
 
 
@@ -35,6 +46,7 @@ WEIGHTS: Final[dict[Kind, int]] = {
     "partition": 2,
     "disk": 2,
     "ports": 2,
+    "flip": 3,
 }
 """Of the transient faults. Losses and joins have fixed times."""
 TARGETS: Final[dict[Target, int]] = {"machine": 1, "node": 2, "worker": 1, "rqlited": 4}
@@ -109,6 +121,8 @@ def _transient(
     seconds = min(room, chance.choice(SHORT_OR_LONG) * chance.uniform(0.1, 1))
     target = chance.choices(list(TARGETS), list(TARGETS.values()))[0]
     others = tuple(sorted(chance.sample([each for each in present if each != one], 2)))
+    if kind == "flip":
+        return Fault(at, kind, (present[0],), seconds)
     if kind == "partition":
         return Fault(at, kind, (one, others[0]), seconds)
     if kind == "one-way":
@@ -172,6 +186,8 @@ class Injector:
                 self.journal.log(f"node {machine.number} is down, so its disk is not filled")
             case "disk":
                 await faults.fill_disk(machine, ALMOST_FULL, (0, seconds))
+            case "flip":
+                faults.flip_bytes(machine, random.Random(fault.at))
             case "ports":
                 await faults.take_ports(machine, seconds)
             case _:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import secrets
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -58,7 +59,11 @@ class Run:
 
     async def play(self) -> None:
         journal, checker = self.journal, build(self.directory)
-        machines = Machines(self.directory, journal, SETTINGS, self.delay)
+        (bucket := self.directory / "bucket").mkdir()
+        (secret := self.directory / "bucket.secret").touch(0o600)
+        secret.write_text(secrets.token_hex(32))
+        settings = SETTINGS | {"history": {"url": str(bucket), "secret_file": str(secret)}}
+        machines = Machines(self.directory, journal, settings, self.delay)
         self._history = History(self.directory / "history.jsonl")
         past = Past(self._databases, self._history, self._chance("past"), journal)
         async with machines.started(NODES), trio.open_nursery() as counting:

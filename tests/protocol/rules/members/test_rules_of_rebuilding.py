@@ -87,6 +87,12 @@ def test_F119_a_damaged_copy_is_tried_again_after_three_requests() -> None:
     assert "JoinRequest" not in trial.emitted
 
 
+def test_F119_replica_with_damaged_pages_is_rebuilt_at_once() -> None:
+    starts = Moment(stories.woken, "p2", on=ip.ProcessReady)
+    assert starts.when(exits("data_damaged")).replica.membership.lost == "damaged"
+    assert not starts.when(exits()).replica.membership.lost
+
+
 def test_F119_a_copy_is_of_no_use_once_five_starts_have_crashed() -> None:
     starts = Moment(stories.woken, "p2", on=ip.ProcessReady)
     fifth = both(exits(), database(failures=limits.DAMAGED - 1))
