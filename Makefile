@@ -64,7 +64,8 @@ test-real: dev test-tools ## The other tests with real processes: clusters, othe
 long: dev test-tools django-tests ## What is too long for CI: more seeds, crash sweeps, Django's and SQLAlchemy's suites, chaos (at most 75 minutes)
 	$(COMPUTE) --tier long-slow --timeout 1200
 	$(MAKE) seeds SEEDS=500
-	$(REAL) --tier long-real --timeout 1200
+	$(REAL) --tier long-real --timeout 1200 -m "not alone"
+	$(PY) -m pytest --tier long-real --timeout 1200 -m alone
 	$(MAKE) chaos
 
 lint: $(VENV)/.dev ## Check style, terms, import rules, and that generated pages are up to date

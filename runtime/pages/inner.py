@@ -118,6 +118,8 @@ class InnerFile(File):
         """The edits that turn the stored contents into those that SQLite has committed, for one
         page at a time. The caller must use none of them unless the iterator ends without an
         error."""
+        if self._scratch.failure is not None:
+            raise self._scratch.failure
         if not self._offsets:
             return
         count, stored_count = self._count, self._stored_count

@@ -22,8 +22,8 @@ _NAMES: Final = count()
 
 
 class NoRoom(Exception):
-    """A temporary file cannot grow. The connection must be closed, because SQLite may have been
-    unable to roll back. ``disk``: the disk is short, as opposed to the connection's allowance."""
+    """A temporary file cannot grow, and the connection must be closed. ``disk``: the disk is short,
+    as opposed to the connection's allowance."""
 
     def __init__(self, detail: str, *, disk: bool) -> None:
         super().__init__(detail)
@@ -70,6 +70,9 @@ class Scratch:
         max_bytes: The limit for all files together; 0 means no limit.
         keep_free: The bytes that must stay free on the disk.
         enabled: Whether files may move to the disk at present.
+        used: The bytes that they have taken there.
+        failure: The exception of a write that has failed, if any has. SQLite may then have been
+            unable to roll back, so nothing that the connection has written can be trusted.
     """
 
     directory: str = ""
@@ -77,6 +80,7 @@ class Scratch:
     keep_free: int = 0
     enabled: bool = False
     used: int = 0
+    failure: Exception | None = None
 
     def open(self) -> int | None:
         """The descriptor of a new file, or None if the data has to stay in memory."""
@@ -112,14 +116,18 @@ class TemporaryFile(File):
 
     def xWrite(self, data: bytes, offset: int) -> None:
         end = offset + len(data)
-        if end > self._capacity:
-            self._grow(end)
-        if self._descriptor is not None:
-            self._write(self._descriptor, data, offset)
-        else:
-            if offset > self._size:
-                self._buffer += bytes(offset - self._size)
-            self._buffer[offset:end] = data
+        try:
+            if end > self._capacity:
+                self._grow(end)
+            if self._descriptor is not None:
+                self._write(self._descriptor, data, offset)
+            else:
+                if offset > self._size:
+                    self._buffer += bytes(offset - self._size)
+                self._buffer[offset:end] = data
+        except (NoRoom, MemoryError) as error:
+            self._scratch.failure = error
+            raise
         if end > self._size:
             self._size = end
 

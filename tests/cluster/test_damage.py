@@ -11,7 +11,7 @@ import trio
 
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import two_replicas
-from tests.launcher import APP, Node, cluster
+from tests.launcher import APP, Node, cluster, outcome
 from tests.waits import inspected, until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -50,6 +50,7 @@ async def test_F330_one_of_two_replicas_is_damaged(tmp_path: Path) -> None:
     async with cluster(tmp_path, 2, hibernation_timeout="2s") as nodes:
         place = await damage(nodes, "**/*.db", GARBAGE, f"move {APP}_users out of this node's data")
         place.rename(tmp_path / "damaged")
+        await nodes[0].until(outcome("ProcessExited", cause="data_missing"))  # at its next start
         await brings_back(nodes[1], "recover", NAME, "--yes")
         assert (await inspected(nodes[1]))["replication_factor"] == 2
 

@@ -18,7 +18,7 @@ from tests.cluster.actions import answer, die, import_file, write_on
 from tests.launcher import cluster, event
 from tests.waits import inspected, members, until_all, until_rows
 
-pytestmark = [pytest.mark.real, pytest.mark.slow, pytest.mark.long]
+pytestmark = [pytest.mark.real, pytest.mark.long, pytest.mark.alone]
 
 MEGABYTES = int(os.environ.get("TORPOR_TEST_MEGABYTES", "2000"))
 WITHIN = 240.0

@@ -85,6 +85,7 @@ REBUILD = """CREATE TABLE new_t (id INTEGER PRIMARY KEY, v TEXT NOT NULL, versio
 
 
 @pytest.mark.long
+@pytest.mark.alone
 async def test_large_table_is_rebuilt_with_default_memory_limits_while_reads_go_on(
     tmp_path: Path,
 ) -> None:

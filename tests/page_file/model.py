@@ -109,8 +109,10 @@ class Model:
         self.write()
 
     def lose_a_definition(self) -> None:
-        """Another definition then gets the same schema cookie."""
+        """The connection forgets it, also if another definition then gets the same cookie."""
         loser, winner = self.random.sample(self.sandboxes, 2)
+        loser.prepare(request("ALTER TABLE t ADD COLUMN lost"))
+        assert b"lost" not in loser.read("SELECT * FROM t LIMIT 0").outcomes[0].results[0].rows
         name = f"t{self.random.randrange(10**9)}"
         loser.prepare(request(f"CREATE TABLE {name} (lost)"))
         self.commit([f"CREATE TABLE {name} (kept)"], sandbox=winner)

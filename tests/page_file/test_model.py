@@ -33,7 +33,7 @@ class Mistake(NamedTuple):
     module: ModuleType
     right: str
     wrong: str
-    seed: int = 0
+    seed: int = 2
     """The search begins with this seed, which is known to find the mistake soon."""
 
 
@@ -74,16 +74,16 @@ MISTAKES = {
     "cache is kept for any head": Mistake(inner, " and self._cached[0] == head", ""),
     "cache is kept after a read": Mistake(inner, "self._cached = None  # SQLite", "pass  # SQLite"),
     "cache survives another writer": Mistake(
-        inner, "self._counter = _after(self._counter)", "pass"
+        inner, "self._counter = _after(self._counter)", "pass", 5
     ),
     "cache survives a lost commit": Mistake(
         inner, "_after(max(counter, self._counter))", "counter"
     ),
     "freed pages keep their rows": Mistake(inner, 'yield {number * PAGE: b""}', "pass"),
     "truncation is ignored": Mistake(inner, "self._count = size // PAGE", "pass"),
-    "rolled-back spill is stored": Mistake(inner, "if old is FREE and not allocated:", "if False:"),
+    "rolled-back spill is stored": Mistake(inner, "if old is FREE and not allocated:", "if False:", 1),
     "only one trunk page is read": Mistake(
-        inner, "while common in self._offsets:", "if common in self._offsets:"
+        inner, "while common in self._offsets:", "if common in self._offsets:", 1
     ),
     "trunk page keeps deleted rows": Mistake(inner, "elif is_trunk:", "elif False:"),
     "page of zeros gets no row": Mistake(inner, "if allocated or new !=", "if new !="),
@@ -134,6 +134,7 @@ def plant(mistake: Mistake, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(layout, "empty_file", changed["empty_file"])
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.parametrize("name", MISTAKES)
 def test_model_finds_a_planted_mistake(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -147,6 +148,7 @@ def test_model_finds_a_planted_mistake(name: str, monkeypatch: pytest.MonkeyPatc
     assert survived < 20
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("module", [layout, inner])
 def test_planting_alone_does_not_fail_the_model(
     module: ModuleType, monkeypatch: pytest.MonkeyPatch
