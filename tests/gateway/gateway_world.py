@@ -173,9 +173,9 @@ class Rqlited:
 
 
 @contextmanager
-def rqliteds(directory: Path, *names: str) -> Iterator[dict[str, Rqlited]]:
+def rqliteds(directory: Path, *names: str, plain: bool = False) -> Iterator[dict[str, Rqlited]]:
     """Started, one for each name; killed at the end."""
-    running = {name: Rqlited(directory / name) for name in names}
+    running = {name: Rqlited(directory / name, plain=plain) for name in names}
     try:
         for each in running.values():
             each.start()

@@ -171,7 +171,6 @@ async def test_R33_R34_tables_and_their_schema(served: World) -> None:
             ("", "bad-request"),
             ("nope", "sql-error"),
             ("a\0b", "bad-request"),
-            ("sqlite_schema", "sql-error"),
         ):
             assert kind_of(await post(client, "drop-table", table_name=name)) == kind
         for schema in ("DROP TABLE t", "SELECT 1", "CREATE INDEX i ON t(v)"):

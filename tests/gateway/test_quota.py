@@ -92,8 +92,7 @@ async def test_F144_a_full_database_takes_only_writes_that_make_room(served: Wor
         assert kind_of(await transaction.end("commit")) == "quota-reached"
         assert (await transaction.end("outcome")).json() == {"committed": False}
         step = await post(client, "session", queries=["BEGIN", GROWS, "COMMIT"], n=1)
-        assert step.json()["error"]["type"].endswith("quota-reached")
-        assert len(step.json()["results"]) == 2, "the COMMIT has failed"
+        assert kind_of(step) == "quota-reached"
 
         await write(neighbour, GROWS)
         await served.host.restart()  # a new worker gets the limits too

@@ -41,7 +41,7 @@ async def ours(empty: World) -> AsyncIterator[httpx.AsyncClient]:
 
 @pytest.fixture
 async def both(empty: World, ours: httpx.AsyncClient, tmp_path: Path) -> AsyncIterator[Both]:
-    with rqliteds(tmp_path, "bare") as running:
+    with rqliteds(tmp_path, "bare", plain=True) as running:
         await running["bare"].ready()
         async with empty.client("", base_url=running["bare"].url) as bare:
             yield Both(ours, bare)
