@@ -37,6 +37,7 @@ SECTIONS: Final = {
         "settings": ("database_commands:settings", "Show or change whether foreign keys apply."),
         "export": ("database_commands:export_", "Write a database to a SQLite file."),
         "import": ("importing.command:import_", "Fill a database from SQLite or rqlite."),
+        "extract": ("extracting.command:extract", "Get SQLite files out of a disk or a bucket."),
         "migrate": ("migrate_commands:migrate", "Change the schema of many databases."),
         "key": ("key_commands:key", "Make, list and revoke API keys."),
         "token": ("token_commands:token", "Issue and revoke the tokens of one database."),

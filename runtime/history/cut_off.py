@@ -130,7 +130,8 @@ class CutOff:
                 "writes-cut-off",
                 f"{self._name(file.parent.name)} may lack acknowledged writes",
                 "It was served from a data directory that had been put back to an older state. "
-                f"This node's rows from before are in {file}. Copy what is missing, and delete it.",
+                f"This node's rows from before are in {file}, which `torpor extract` turns into a "
+                "plain SQLite file. Copy what is missing, and delete it.",
                 databases=1,
             )
             for file in self.files()

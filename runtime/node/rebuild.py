@@ -103,7 +103,7 @@ def prepare(
         survey = backup.survey(source, spool, request.advance)
         new = settle(survey.profile)
         copier = Copier(source, spool, Directories(data_dir).histories, new.prefix, request.at)
-        losses = [*survey.losses, *_dropped_since(survey, copier)]
+        losses = [*survey.losses, *copier.dropped_since(survey.dropped)]
         _check(losses, request)  # before the copy, which may take long
         if new.prefix is not None:
             _clear(new.prefix, source)
@@ -127,15 +127,6 @@ def prepare(
         if copied.generation is None and not copied.losses
     ]
     return Prepared(founding, survey.profile, _report(request, survey, founding, younger, losses))
-
-
-def _dropped_since(survey: Survey, copier: Copier) -> list[str]:
-    """The catalog forgets the name of a dropped database, so that one cannot be restored."""
-    return [
-        f"the database {incarnation} was dropped at {backup.utc(dropped)}, and is left out"
-        for incarnation, dropped in sorted(survey.dropped.items())
-        if copier.at is not None and dropped * 1e9 > copier.at and copier.existed(incarnation)
-    ]
 
 
 def _check(losses: list[str], request: Request) -> None:

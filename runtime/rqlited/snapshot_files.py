@@ -70,6 +70,23 @@ def snapshot_file(files: ReplicaFiles) -> Path | None:
     return folder / f"{found[0]}.db"
 
 
+def newest_snapshot(files: ReplicaFiles) -> tuple[Path, Path] | None:
+    """The SQLite file of a stopped replica's newest snapshot, and its write-ahead log, which need
+    not exist. None if it has no complete snapshot.
+
+    rqlited publishes an incremental snapshot as a write-ahead log. Then it renames the previous
+    snapshot's file, and checkpoints. A crash may have come before either step.
+    """
+    folders = (path.parent for path in files.rqlite.joinpath(SNAPSHOTS).glob(f"*-*-*/{META}"))
+    found = sorted((order, path) for path in folders if (order := _order(path)) is not None)
+    databases = [Path(f"{path}.db") for _, path in reversed(found)]
+    if not databases:
+        return None
+    wal = Path(f"{databases[0]}-wal")
+    candidates = databases[:2] if wal.exists() else databases[:1]
+    return next(((file, wal) for file in candidates if file.exists()), None)
+
+
 def repair(files: ReplicaFiles) -> None:
     """Repair an interrupted snapshot before a start. Raises OSError (disk)."""
     if repaired := _repair(files):

@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import os
-import secrets
 import shlex
 import shutil
 import signal
 import ssl
 import sys
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import AsyncExitStack, closing, suppress
+from collections.abc import Iterator
+from contextlib import AsyncExitStack, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-import apsw
 import httpx
 import pytest
 import trio
@@ -27,13 +25,23 @@ from protocol.wire.records import Origin
 from runtime.gateway.callers.key_ring import new_key
 from runtime.history.bucket import backup, objects
 from runtime.history.bucket.catalog import Catalog
-from runtime.history.bucket.encryption import BucketError, Secret
 from runtime.history.bucket.prefix import Prefix
 from runtime.history.directory import History
 from runtime.history.timeline import Timeline
 from runtime.machine.directories import Directories
 from runtime.spawned import sections, write_settings
 from runtime.spawned_cluster import formed, node_rpc
+from tests.bucket.backups import (
+    ROWS,
+    eventually,
+    fill,
+    opened,
+    restorable,
+    rows_of,
+    settings,
+    sleep,
+    until_backed_up,
+)
 from tests.bucket.conftest import S3
 from tests.bucket.seaweed import Seaweed
 from tests.cli.command import torpor
@@ -41,17 +49,9 @@ from tests.cluster.actions import die
 from tests.launcher import APP, Node, cluster, event, is_live, joining, merged, single_node
 from tests.pages.blocks import BUCKET_PAGE, ROOT, blocks
 from tests.ports import free_port
-from tests.waits import inspected, until_asleep, until_leader, until_rows
+from tests.waits import inspected, until_leader, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
-
-ROWS = "SELECT n FROM t ORDER BY n"
-
-
-async def eventually(holds: Callable[[], Awaitable[object]], within: float = 40.0) -> None:
-    with trio.fail_after(within):
-        while not await holds():  # noqa: ASYNC110 (other processes)
-            await trio.sleep(0.1)
 
 
 async def problems(node: Node, kind: str) -> list[str]:
@@ -65,35 +65,6 @@ async def about(node: Node) -> dict[str, Any]:
 
 async def numbers(node: Node, database: str) -> list[int]:
     return [row["n"] for row in await node.rows(database, ROWS)]
-
-
-async def fill(node: Node, database: str, *values: object) -> None:
-    await node.execute(database, "CREATE TABLE IF NOT EXISTS t (n)")
-    for value in values:
-        await node.execute(database, "INSERT INTO t VALUES (?)", [value])
-
-
-async def sleep(nodes: list[Node], database: str) -> None:
-    await node_rpc(nodes[0], "sleep", app=APP, name=database)
-    await until_asleep(nodes, database)
-
-
-def settings(directory: Path, url: str, **more: str) -> dict[str, str]:
-    file = directory / "history.secret"
-    if not file.exists():
-        file.touch(0o600)
-        file.write_text(secrets.token_hex(32))
-    return {"url": url, "secret_file": str(file), "lag": "200ms", **more}
-
-
-def opened(directory: Path, url: str) -> Prefix:
-    return backup.locate(url, Secret.read(directory / "history.secret")).open()
-
-
-def rows_of(file: Path) -> list[Any]:
-    with closing(apsw.Connection(str(file))) as connection:
-        has_table = connection.table_exists(None, "t")
-        return [n for (n,) in connection.execute(ROWS)] if has_table else []
 
 
 def bytes_of(node: Node, incarnation: str) -> int:
@@ -111,28 +82,6 @@ def bytes_of(node: Node, incarnation: str) -> int:
 def _size(file: Path) -> Iterator[int]:
     with suppress(FileNotFoundError):
         yield file.stat().st_size
-
-
-def restorable(directory: Path, url: str) -> dict[str, list[Any]]:
-    """The rows that the bucket alone gives for each database, by plain SQLite."""
-    prefix, found = opened(directory, url), dict[str, list[Any]]()
-    survey = backup.survey(prefix, spool := directory / "spool", lambda _: None)
-    for database, origin in survey.databases:
-        (history := History(spool / origin.history)).create()
-        for segment, copies in prefix.listing(origin.history).items():
-            prefix.get(copies, history.file(segment))
-        history.materialize(origin, file := spool / f"{database.name}.sqlite")
-        found[database.name] = rows_of(file)
-    return found
-
-
-async def until_backed_up(directory: Path, url: str, **rows: list[Any]) -> None:
-    async def there() -> bool:
-        with suppress(BucketError):  # it has no catalog yet, or a compaction has overtaken this
-            return await trio.to_thread.run_sync(restorable, directory, url) == rows
-        return False
-
-    await eventually(there)
 
 
 async def shell(text: str, directory: Path, data: Path) -> str:
@@ -583,6 +532,11 @@ async def test_H7_H8_the_bucket_keeps_only_the_window_and_an_evicted_database_co
             return (kinds, histories, prefix.journal()) == (["checkpoint"], {users}, [])
 
         await eventually(tidy)
+        (copy := tmp_path / "copy").mkdir()  # of all that an idle node has of an evicted database
+        for file in node.data.glob("torpor.db*"):
+            shutil.copy(file, copy)
+        code, said = await torpor(node, "extract", str(copy), str(tmp_path / "out"))
+        assert (code, f"{APP}/users is not extracted: only the bucket" in said) == (1, True), said
         away = await trio.Path(directory).rename(tmp_path / "away")
         reply = await node.post("query", "users", ROWS)
         assert (reply.status_code, "create or mount it" in reply.text) == (503, True), reply.text
@@ -675,6 +629,10 @@ async def test_F424_a_recovery_takes_from_the_bucket_what_its_survivor_has_misse
         await fill(lost[0], "users", 2)
         await until_backed_up(tmp_path, directory, users=[1, 2])
         await die(*lost)
+        for node, rows in zip(nodes, ([1], [1, 2], [1, 2]), strict=True):
+            code, said = await torpor(node, "extract", str(node.data), str(node.directory / "out"))
+            assert (code, "may lack the last writes" in said) == (0, True), said
+            assert rows_of(node.directory / "out" / APP / "users.sqlite") == rows
         await behind.start()
         for node in lost:
             await node_rpc(behind, "retire", peer=node.peer)

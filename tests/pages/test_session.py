@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from runtime.spawned_cluster import formed
-from tests.pages.blocks import BUCKET_PAGE, MACHINES_PAGE, Block, blocks
+from tests.pages.blocks import BUCKET_PAGE, EXTRACT_PAGE, MACHINES_PAGE, Block, blocks
 from tests.pages.machines import end, machines
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -27,7 +27,7 @@ NOT_HERE = {
     STARTS: "tests/runtime/test_demo.py runs the first, and CI the second",
     INSTALLS: "tests/wheels/test_wheels.py runs it",
 }
-ELSEWHERE = (BUCKET_PAGE, MACHINES_PAGE)
+ELSEWHERE = (BUCKET_PAGE, EXTRACT_PAGE, MACHINES_PAGE)
 FOUNDS = "torpor init"
 JOINS = "torpor join"
 CREATES_KEY = "torpor key create --app myapp --scope"

@@ -55,6 +55,8 @@ class Survey(msgspec.Struct):
     """The time of the last write, in Unix seconds."""
     losses: list[str] = []
     """What the prefix should have and lacks, one line each."""
+    gaps: dict[str, str] = {}
+    """By incarnation, the losses of those databases that can be restored only up to a gap."""
 
 
 def locate(url: str, secret: Secret) -> Address:
@@ -169,6 +171,7 @@ def survey(
                 times = [one.time / 1e9 for one in own if one.position <= head]
                 found.newest = max([found.newest, *times])
                 if head < last:
-                    found.losses.append(f"{name} had reached {last}, but has a gap after {head}")
+                    found.gaps[key] = f"{name} had reached {last}, but has a gap after {head}"
+                    found.losses.append(found.gaps[key])
             advance(1)
     return found

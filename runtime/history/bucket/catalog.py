@@ -109,7 +109,7 @@ class Catalog(msgspec.Struct):
     compacted: dict[str, int] = {}
     """Node → the highest number of its journal objects that a compaction has deleted."""
     profiles: dict[str, Profile] = {}
-    """By the id in the CA's name, so there is one. Version 0.2.0 has stored none."""
+    """By the id in the CA's name, so there is one."""
 
     def __bool__(self) -> bool:
         return any(msgspec.structs.astuple(self))

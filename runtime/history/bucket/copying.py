@@ -7,7 +7,7 @@ begins with the contents to restore. Everything here blocks.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -19,6 +19,7 @@ from attrs import define, frozen
 from protocol.wire.records import Generation, LogEnd, Origin, Position, Record
 from runtime.history import search
 from runtime.history import segment as segments
+from runtime.history.bucket.backup import utc
 from runtime.history.bucket.encryption import Damaged, WrongSecret
 from runtime.history.bucket.objects import Missing, Stored
 from runtime.history.bucket.prefix import Prefix
@@ -74,7 +75,16 @@ class Copier:
                 advance(1)
             return found
 
-    def existed(self, incarnation: str) -> bool:
+    def dropped_since(self, dropped: Mapping[str, float]) -> list[str]:
+        """A loss for each database that was dropped after the time to restore. The catalog forgets
+        its name, so it cannot be restored. ``dropped``: as in a survey."""
+        return [
+            f"the database {incarnation} was dropped at {utc(seconds)}, and is left out"
+            for incarnation, seconds in sorted(dropped.items())
+            if self.at is not None and seconds * 1e9 > self.at and self._existed(incarnation)
+        ]
+
+    def _existed(self, incarnation: str) -> bool:
         """Whether a dropped database may have existed at the time to restore. One that was erased
         does not count."""
         history = History(self.histories / incarnation)

@@ -24,6 +24,8 @@ from runtime.history.errors import HistoryError
 
 BLOCK: Final = 1 << 20
 _MAGIC: Final = b"torpor\x00\x02"
+_MAGIC_OF_0_2_0: Final = b"torpor\x00\x01"
+"""That release replicated rows instead of pages, so its histories cannot be replayed."""
 _ID: Final = 8
 _SALT: Final = 32
 _TAG: Final = 16
@@ -40,6 +42,11 @@ class Damaged(BucketError):
 
 class WrongSecret(BucketError):
     """The secret cannot be read, or it is not the one that encrypted an object."""
+
+
+class WrongRelease(WrongSecret):
+    """An object is in a format that this release does not read. Like one with another secret, it is
+    not damaged, and a prefix that has only such catalogs is neither read nor written."""
 
 
 @frozen
@@ -85,6 +92,12 @@ class Secret:
         rest, head = iter(chunks), b""
         while len(head) < HEAD and (chunk := next(rest, None)) is not None:
             head += chunk
+        if head.startswith(_MAGIC_OF_0_2_0):
+            raise WrongRelease(
+                "the backup has the formats of Torpor 0.2.0; restore it with `torpor init --from` "
+                "of 0.2.0, save each database with `torpor export`, and load the files into a new "
+                "cluster with `torpor import`"
+            )
         if len(head) < HEAD or not head.startswith(_MAGIC):
             raise Damaged(f"the object {name} is damaged")
         # The tag decides, so that a damaged key id is not taken for another secret.

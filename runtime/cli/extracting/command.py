@@ -1,0 +1,144 @@
+"""``torpor extract``: exports each database of a source, and reports what is missing."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import tempfile
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Final
+
+import apsw
+import click
+
+from runtime.cli.extracting import sources
+from runtime.cli.extracting.sources import Built, Failed, Source
+from runtime.gateway.problems import ApiError
+from runtime.gateway.sandbox.files import exported
+from runtime.history.bucket import backup
+from runtime.history.bucket.encryption import Secret
+from runtime.history.errors import HistoryError
+from runtime.machine.directories import sync_directory
+from runtime.node.version_file import WrongRelease
+from runtime.operations import Rejected
+from runtime.pages.outer import Damaged
+from runtime.settings.kinds import InvalidValue, bucket_url
+
+_ERRORS: Final = (Failed, HistoryError, apsw.Error, OSError)
+_SCRATCH: Final = ".extracting-"
+
+
+@click.command()
+@click.argument("source")
+@click.argument("output", metavar="OUTPUT_DIR", type=click.Path(path_type=Path, file_okay=False))
+@click.option("--secret-file", type=click.Path(path_type=Path), help="The secret of a bucket.")
+@click.option("--match", default="*", metavar="APP/PATTERN", help="Only these, such as 'shop/t-*'.")
+@click.option(
+    "--at",
+    metavar="TIME",
+    help="From a bucket, the rows of this time: 10m ago, or 2026-01-31T12:00:00Z.",
+)
+@click.option("--partial", is_flag=True, help="Also write databases that are known to lack writes.")
+def extract(
+    source: str,
+    output: Path,
+    secret_file: Path | None,
+    match: str,
+    at: str | None,
+    *,
+    partial: bool,
+) -> None:
+    """Write databases as plain SQLite files, OUTPUT_DIR/APP/NAME.sqlite. No node has to run.
+
+    SOURCE is a stopped node's data directory, one replica's directory, a file in a replica's
+    format, or a bucket with --secret-file. It is only read, and no file is overwritten. The exit
+    code is 1 if a database could not be written; the others still are."""
+    if secret_file is None and (at is not None or source.startswith("s3://")):
+        raise click.UsageError("a bucket needs --secret-file, and --at needs a bucket")
+    if "://" not in source:
+        source = str(Path(source).resolve())
+    if output.resolve().is_relative_to(source.removeprefix("file://")):
+        raise click.UsageError("OUTPUT_DIR must be outside SOURCE, which is never changed")
+    try:
+        output.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with ExitStack() as stack:
+            scratch = Path(stack.enter_context(_scratch(output)))
+            if secret_file is None:
+                found = sources.local(Path(source), scratch, stack)
+            else:
+                address = backup.locate(bucket_url(source), Secret.read(secret_file))
+                found = sources.bucket(address.open(), _moment(at), scratch)
+            complete = _write_all(found, match, output, partial)
+    except (*_ERRORS, InvalidValue, WrongRelease) as error:
+        raise click.ClickException(str(error)) from None
+    if not complete:
+        raise click.exceptions.Exit(1)
+
+
+def _scratch(output: Path) -> tempfile.TemporaryDirectory[str]:
+    """The work is done on the disk that the operator has chosen for the results."""
+    return tempfile.TemporaryDirectory(dir=output.absolute(), prefix=_SCRATCH)
+
+
+def _moment(at: str | None) -> int | None:
+    if at is None:
+        return None
+    from runtime.node.past import moment  # it takes long to load
+
+    try:
+        return moment(at, time.time_ns())
+    except Rejected:
+        forms = "a duration (10m), or a past time with its zone (2026-01-31T12:00:00Z)"
+        raise click.UsageError(f"--at takes {forms}") from None
+
+
+def _write_all(source: Source, match: str, output: Path, partial: bool) -> bool:
+    """Write the matching databases, and print a line for each. Returns whether all is there."""
+    names = sorted(name for name in source.databases if fnmatchcase(name, match))
+    errors = [] if names else [f"the source has no database that matches {match}"]
+    for name in names:
+        try:
+            click.echo(_write(source.databases[name], output, name, partial))
+        except Damaged as damage:
+            errors.append(f"{name} is not extracted, because it is damaged: {damage}")
+        except _ERRORS as error:
+            errors.append(f"{name} is not extracted: {error}")
+    click.echo(source.caveat)
+    for loss in source.losses:
+        click.echo(f"{'Warning' if partial else 'Error'}: {loss}", err=True)
+    for error in errors:
+        click.echo(f"Error: {error}", err=True)
+    return not errors and (partial or not source.losses)
+
+
+def _write(build: Callable[[Path], Built | None], output: Path, name: str, partial: bool) -> str:
+    """Write one database durably, and return a line about it. The file appears only when it is
+    complete. Raises :class:`Damaged` and :data:`_ERRORS`."""
+    file = output / f"{name}.sqlite"
+    if os.path.lexists(file):
+        raise Failed(f"{file} is there already")
+    with _scratch(output) as scratch:
+        # The sandboxes of a replay and of an export expect the directories of a replica.
+        (rebuilt := Path(scratch, "rqlite", "db.sqlite")).parent.mkdir()
+        if (built := build(rebuilt)) is None:
+            return f"{name} was created after that time, and is left out"
+        if built.loss and not partial:
+            raise Failed(f"{built.loss}; --partial writes what is there")
+        try:
+            plain = asyncio.run(exported([str(rebuilt)]))
+        except ApiError as error:
+            raise (Damaged if error.type == "storage-failed" else Failed)(error.detail) from None
+        with plain, tempfile.NamedTemporaryFile(dir=scratch) as draft:
+            shutil.copyfileobj(plain, draft)
+            draft.flush()
+            os.fsync(draft.fileno())
+            file.parent.mkdir(mode=0o700, exist_ok=True)
+            os.link(draft.name, file)  # unlike a rename, this never replaces what is there
+    for directory in {file.parent, output}:
+        sync_directory(directory)
+    return f"{file}: {built.state}" + (built.loss and f"; it may lack writes: {built.loss}")
