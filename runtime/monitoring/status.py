@@ -86,10 +86,6 @@ def problems(
 
 def of_monitors(about: Mapping[str, Any]) -> Iterator[Finding]:
     """What the monitors of the rqlited processes, the disk and the certificate report now."""
-    for one in about["stuck"]:
-        summary = f"{one['database']} answers no strong read for {one['seconds']:.0f} s"
-        usage = f"Its rqlited (pid {one['pid']}) uses {one['cores']:.1f} cores"
-        yield Finding("critical", "stuck", summary, f"{usage}: a very long or endless write.")
     for one in about["stalled"]:
         process = f"The rqlited of {one['database']} (pid {one['pid']})"
         then = "It survives SIGKILL: check the disk." if one["killed"] else "Check the disk."

@@ -98,7 +98,6 @@ from runtime.rqlited.monitors.logs import LogMonitor
 from runtime.rqlited.monitors.program import ProgramMonitor
 from runtime.rqlited.monitors.sizes import SizeMonitor
 from runtime.rqlited.monitors.stall import StallMonitor
-from runtime.rqlited.monitors.stuck import StuckMonitor
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.supervisor import StartSpec, Supervisor, Timers
 from runtime.settings import saved
@@ -143,7 +142,6 @@ class Prerequisites:
 class Monitors:
     """The monitors of the running rqlited processes, and of what they need."""
 
-    stuck: StuckMonitor
     stalls: StallMonitor
     logs: LogMonitor
     bounds: BoundsMonitor
@@ -160,7 +158,6 @@ class Monitors:
         async with AsyncExitStack() as stack, trio.open_nursery() as nursery:
             stack.callback(self.probe_port.close)
             for each in (
-                self.stuck,
                 self.stalls,
                 self.logs,
                 self.bounds,
@@ -346,7 +343,6 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
             monitors.sizes.changed(history)
 
     monitors = Monitors(
-        StuckMonitor(supervisor),
         StallMonitor(supervisor),
         LogMonitor(supervisor, gateway.snapshots.unpinned),
         BoundsMonitor(
@@ -703,7 +699,6 @@ def _about(
         else {"ends": gateway.tls.ends.isoformat(), "problem": gateway.tls.problem},
         "ca": gateway.tls.ca.pem if isinstance(gateway.tls, IssuedTls) else "",
         "addresses": list(config.addresses),
-        "stuck": named(monitors.stuck.found()),
         "stalled": named(monitors.stalls.found()),
         "shortage": monitors.bounds.shortage,
         "full": [

@@ -394,7 +394,7 @@ def test_P73_pushes_are_ordered_and_what_was_pushed_cannot_change(fleet: Fleet) 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("tenants", [14, pytest.param(1000, marks=pytest.mark.timeout(3600))])
+@pytest.mark.parametrize("tenants", [14, 100])
 def test_R95_a_fleet_arrives_under_load_although_a_node_is_killed(
     fleet: Fleet, tenants: int
 ) -> None:

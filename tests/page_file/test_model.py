@@ -81,7 +81,9 @@ MISTAKES = {
     ),
     "freed pages keep their rows": Mistake(inner, 'yield {number * PAGE: b""}', "pass"),
     "truncation is ignored": Mistake(inner, "self._count = size // PAGE", "pass"),
-    "rolled-back spill is stored": Mistake(inner, "if old is FREE and not allocated:", "if False:", 1),
+    "rolled-back spill is stored": Mistake(
+        inner, "if old is FREE and not allocated:", "if False:", 1
+    ),
     "only one trunk page is read": Mistake(
         inner, "while common in self._offsets:", "if common in self._offsets:", 1
     ),

@@ -91,23 +91,21 @@ async def test_F100_P36_the_snapshot_waits_for_a_moment_without_a_long_read(tmp_
         )
 
 
-async def test_F100_P36_where_long_reads_never_end_they_give_way(
+async def test_long_transaction_in_rqlited_is_left_alone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """The last batch of a large change looks the same, and would be killed at every start."""
     monkeypatch.setattr(rqlited_logs, "READER_WAIT_S", 0.5)
     monkeypatch.setattr(rqlited_logs, "TOO_LONG", 2)
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("bootstrap")
         await write(run)
-        w.nursery.start_soon(report, run, 20.0)
+        w.nursery.start_soon(report, run, 2.0)
         await trio.sleep(0.5)
         await write(run, 4)
         await LogMonitor(w.supervisor).check()
-        ended = await run.until_ended()
-        assert (ended.cause, "long reads left no moment" in ended.detail) == ("crashed", True)
-        again = await w.start("restart")
-        assert again.files.wal_bytes < LONG, "the snapshot came before anybody could read"
-        assert await count(again) == 500
+        assert run.files.wal_bytes > 2 * LONG
+        assert await count(run) == 500
 
 
 async def test_F103_P38_what_may_have_been_refused_here_alone_stays_in_the_log_for_longer(

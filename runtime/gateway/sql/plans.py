@@ -14,7 +14,7 @@ from runtime.gateway.sql.messages import Statement
 
 NO_MIGRATION: Final = "none"
 """The baseline of a database whose tables come from none of the migrations, so that all run."""
-REPLICATED_BYTES_PER_S: Final = 10e6
+REPLICATED_BYTES_PER_S: Final = 3e6
 """How fast a large change set reaches three replicas; see the guide's page on capacity."""
 
 

@@ -1,5 +1,6 @@
 """Periodic checks of the running rqlited processes, for faults that rqlited does not report.
 
 ``bounds``: memory and disk. ``cpu_share``: CPU fairness. ``deleted``: missing files. ``logs``:
-snapshots. ``sizes``: quotas. ``stall``: frozen processes. ``stuck``: endless writes. Each monitor
-has ``check``, which makes one pass, and ``run``, which repeats it until cancelled."""
+snapshots. ``sizes``: quotas. ``stall``: frozen processes. ``damage``: missed batches and wrong
+pages. Each monitor has ``check``, which makes one pass, and ``run``, which repeats it until
+cancelled."""

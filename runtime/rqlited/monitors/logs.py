@@ -10,8 +10,8 @@ next comparison (P38).
 
 A leader also takes one if a follower cannot continue from the last one (F403).
 
-If long reads overlap until the log is very long, the process is killed. The other members serve
-meanwhile, and it takes the snapshot at its next start, before it is ready."""
+While rqlited applies a large transaction, that counts as a long read. So the log may grow as large
+as the transaction."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ ENTRIES_EVERY: Final = 12
 LONG_ENTRIES: Final = 8_192
 """Log entries since the last snapshot. Strong reads make some too, although they write nothing."""
 TOO_LONG: Final = 16
-"""At this multiple of a long log the reads give way to the snapshot."""
+"""At this multiple of a long log sessions give way to the snapshot."""
 READER_WAIT_S: Final = 4.0
 """How long each check waits for a moment without a long read."""
 SNAPSHOT_S: Final = 8.0
@@ -97,11 +97,6 @@ class LogMonitor:
                 log.warning(
                     "snapshot failed", database=files.name, because=taken.error, invariant="P36"
                 )
-        elif size >= TOO_LONG * long:
-            run.abort(
-                "crashed",
-                f"its log has {size >> 20} MiB, and long reads left no moment for a snapshot",
-            )
 
 
 async def _many_entries(run: Run) -> bool:

@@ -19,7 +19,6 @@ from typing import Any, Final
 from django.core.exceptions import ImproperlyConfigured
 from django.db.backends.sqlite3 import base as sqlite
 from django.db.backends.sqlite3.features import DatabaseFeatures as SQLiteFeatures
-from django.db.backends.sqlite3.introspection import DatabaseIntrospection as SQLiteIntrospection
 from django.utils.dateparse import parse_date, parse_datetime, parse_time
 
 from torpor import dbapi
@@ -88,18 +87,10 @@ class DatabaseFeatures(SQLiteFeatures):
     test_db_allows_multiple_connections = True
 
 
-class DatabaseIntrospection(SQLiteIntrospection):
-    def get_table_list(self, cursor: Any) -> list[Any]:
-        """Without SQLite's own tables, such as those of its statistics."""
-        tables = super().get_table_list(cursor)
-        return [table for table in tables if not table.name.startswith("sqlite_")]
-
-
 class DatabaseWrapper(sqlite.DatabaseWrapper):
     display_name = "Torpor"
     Database = dbapi
     features_class = DatabaseFeatures
-    introspection_class = DatabaseIntrospection
     ops_class = DatabaseOperations
     creation_class = DatabaseCreation
 
