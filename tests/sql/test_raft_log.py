@@ -13,6 +13,7 @@ from runtime.pages.layout import PAGE
 from runtime.rqlited.boltdb import between
 from tests.sql.database import Database, Session
 from tests.sql.hrana import Stream
+from tests.waits import until
 
 pytestmark = pytest.mark.real
 
@@ -38,7 +39,10 @@ def shapes(*batches: list[batch.Sql]) -> set[str]:
 def run_workload(db: Database) -> None:
     """Use each kind of request, and make each kind of change."""
     db.must("database/settings", foreign_keys=False)
-    db.must("admin/migration/push", match=db.name, files={"1.sql": MIGRATION}, eager=True)
+    node, push = db.nodes[0], {"match": db.name, "files": {"1.sql": MIGRATION}, "eager": True}
+    url = f"{node.gateway}/v1/admin/migration/push"
+    db.http.post(url, json=push, headers={"X-API-Key": node.key}).raise_for_status()
+    until(lambda: db.run("SELECT * FROM sqlite_schema"))
     db.must("database/sql", {"Idempotency-Key": "key"}, sql=INSERT)
     db.batch("CREATE INDEX tenant_i ON tenant_t (lower(tenant_a))", INSERT)
     Session(db).run("BEGIN", "ALTER TABLE tenant_t ADD tenant_b", INSERT, "COMMIT")
