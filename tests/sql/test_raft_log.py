@@ -24,7 +24,7 @@ MIGRATION = """CREATE TABLE tenant_t (tenant_a DEFAULT 'tenant', tenant_g AS (le
     CREATE TRIGGER tenant_add AFTER INSERT ON tenant_t BEGIN
         INSERT INTO tenant_f VALUES ('tenant');
     END"""
-INSERT = "INSERT INTO tenant_t VALUES ('tenant')"
+INSERT = "INSERT INTO tenant_t (tenant_a) VALUES ('tenant')"
 READ = "SELECT count(*) FROM tenant_t"
 
 

@@ -252,7 +252,8 @@ BAD_STATEMENTS = [
     ("SELECT CAST(x'ff' AS TEXT)", "value-not-exact"),
     ("DELETE FROM c RETURNING CAST(x'ff' AS TEXT)", "value-not-exact"),
     (f"DELETE FROM c; {COUNT.format(10_001)} INSERT INTO p(n) SELECT i FROM n RETURNING id", "too-many-rows"),
-    ("UPDATE p SET n = concat_ws(printf('%.*c', 34359739, 'x')" + ", 1" * 126 + ")", "limit-exceeded"),
+    ("UPDATE p SET n = concat_ws(printf('%.*c', 34359739, 'x')" + ", 1" * 126 + ")", "sql-error"),
+    ("UPDATE p SET n = randomblob(900000000)", "limit-exceeded"),
 ]  # fmt: skip
 
 
