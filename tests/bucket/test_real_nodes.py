@@ -217,6 +217,11 @@ async def test_F420_cluster_that_is_lost_twice_stays_the_same_to_its_clients(
 
         old = opened(tmp_path, url).objects
         before = old.list("")
+        secret = f"--secret-file={tmp_path / 'history.secret'}"
+        code, said = await torpor(first, "extract", url, str(tmp_path / "out"), secret)
+        assert code == 0, said
+        files = (tmp_path / "out" / APP).iterdir()
+        assert {file.stem: rows_of(file) for file in files} == {"asleep": [1, 2], "crashed": [3, 4]}
         first, printed = await site.machine("b", restore)
         assert "2 databases and 1 API keys" in printed
         assert "history.keep=30d" in printed
