@@ -397,11 +397,15 @@ async def _stop(nodes: list[Node]) -> None:
 
 
 async def _check_nothing_is_left(node: Node) -> None:
-    # A killed node's replay of history ends only when it next reads its pipe.
+    # A killed node's sandboxes end after their workers, and a replay when it next reads its pipe.
     with trio.move_on_after(10):
-        while any(replay.__name__ in text for text in node.leftovers()):  # noqa: ASYNC110
+        while any(map(_ends_by_itself, node.leftovers())):  # noqa: ASYNC110
             await trio.sleep(POLL_INTERVAL)
     assert node.leftovers() == []
+
+
+def _ends_by_itself(command_line: str) -> bool:
+    return replay.__name__ in command_line or "runtime.gateway.session.process" in command_line
 
 
 def check_recording(node: Node) -> None:

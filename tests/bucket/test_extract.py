@@ -24,7 +24,7 @@ from runtime.rqlited.boltdb import backwards
 from runtime.rqlited.snapshot_files import SNAPSHOTS, snapshot_file
 from runtime.spawned_cluster import node_rpc
 from tests import formats
-from tests.bucket.backups import eventually, fill, settings, sleep, until_backed_up
+from tests.bucket.backups import fill, settings, sleep, until_backed_up
 from tests.cli.command import torpor
 from tests.cluster.actions import die
 from tests.fork_server import run_command
@@ -86,11 +86,6 @@ async def run_and_kill(place: Path) -> Remains:
             for source in (node.data, replica(node.data, "asleep").path)
         ]
         await die(node)
-
-        async def has_no_worker() -> bool:
-            return not node.leftovers()
-
-        await eventually(has_no_worker)
     return Remains(place, early, refused)
 
 
