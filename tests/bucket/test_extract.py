@@ -36,10 +36,11 @@ from tests.pages.blocks import EXTRACT_PAGE, blocks
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 LARGE = "a" * 3_000_000
-"""Its transaction is staged."""
+"""Its transaction is staged. It may cause a snapshot, so it has a database of its own."""
 EXPECTED = {
     "asleep": ["only in the snapshot"],
-    "users": [1, 2, LARGE, "the last write"],
+    "large": [LARGE],
+    "users": [1, 2, "the last write"],
     "users-fork": [1, 2],
     "imported": [1, 2],
     "restored": [1],
@@ -78,7 +79,8 @@ async def run_and_kill(place: Path) -> Remains:
         for words in (("export", f"{APP}/users", file), ("import", file, f"{APP}/imported")):
             code, said = await torpor(node, *words)
             assert code == 0, said
-        await node.execute("users", "INSERT INTO t VALUES (printf('%.*c', ?, 'a'))", [len(LARGE)])
+        await fill(node, "large")
+        await node.execute("large", "INSERT INTO t VALUES (printf('%.*c', ?, 'a'))", [len(LARGE)])
         await fill(node, "users", "the last write")
         await until_backed_up(place, str(bucket), **EXPECTED)
         refused = [
@@ -230,7 +232,9 @@ def test_each_database_that_cannot_be_extracted_is_named_and_the_others_are_writ
         assert text in said
     assert existing.read_text() == "kept"
     existing.unlink()
-    assert extracted(tmp_path / "out") == {"restored": [1], "users-fork": [1, 2]}
+    assert extracted(tmp_path / "out") == {
+        name: EXPECTED[name] for name in ("large", "restored", "users-fork")
+    }
 
 
 def test_database_that_has_lost_its_replica_is_taken_from_history_only_on_request(
