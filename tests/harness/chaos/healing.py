@@ -5,11 +5,14 @@ bucket."""
 from __future__ import annotations
 
 import sqlite3
+import sys
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
+
+import trio
 
 from runtime.node.rpc import Rejected, Unreachable
 from runtime.pages import convert, outer
@@ -51,12 +54,17 @@ async def heal(machines: Machines, databases: Sequence[Database], journal: Journ
                 break
     await expect("all databases were read, and hibernate again", asleep)
     await expect("all damage is repaired", partial(_repaired, machines, databases))
+    await expect("the bucket has every write", partial(_is_backed_up, machines))
+    extracted = await _extract(machines, journal)
     for database in databases:
         replicas = {
             machine.number: _rows_of_replica(file, machines.directory / "inner.sqlite")
             for machine, file in _files(machines, database.name)
         }
         journal.counts["replicas compared"] += len(replicas)
+        file = extracted / APP / f"{database.name}.sqlite"
+        if not file.exists() or _rows(file) not in replicas.values():
+            journal.fail(f"{database.name}: the bucket has other rows than the replicas")
         for number, (integrity, *_, ballast) in replicas.items():
             where = f"{database.name}: the replica on node {number}"
             if replicas[number] != next(iter(replicas.values())):
@@ -65,6 +73,26 @@ async def heal(machines: Machines, databases: Sequence[Database], journal: Journ
                 journal.fail(f"{where} is corrupt: {integrity}")
             if any(filler != ballast_of(int(filler[:8])) for _, filler in ballast):
                 journal.fail(f"{where} has a part of a staged transaction")
+
+
+async def _is_backed_up(machines: Machines) -> bool:
+    try:
+        backup = await node_rpc(machines.present[0].node, "backup")
+    except (Rejected, Unreachable):
+        return False
+    lags = [node["lag_seconds"] for node in backup["nodes"] if node["responds"]]
+    return lags == [0] * len(machines.present)
+
+
+async def _extract(machines: Machines, journal: Journal) -> Path:
+    """Run ``torpor extract`` on the bucket, and return the directory of its files."""
+    bucket, into = machines.settings["history"], machines.directory / "extracted"
+    arguments = [bucket["url"], str(into), "--secret-file", bucket["secret_file"]]
+    command = [sys.executable, "-m", "runtime.cli.torpor", "extract", *arguments]
+    done = await trio.run_process(command, capture_stdout=True, capture_stderr=True, check=False)
+    if done.returncode:
+        journal.fail(f"the bucket cannot be extracted: {done.stderr.decode()}")
+    return into
 
 
 async def _repaired(machines: Machines, databases: Sequence[Database]) -> bool:
