@@ -9,6 +9,7 @@ header has the number of pages. A trailer consists of JSON, spaces up to the end
 from __future__ import annotations
 
 import ctypes
+import os
 import struct
 import zlib
 from collections.abc import Iterator
@@ -21,7 +22,7 @@ import msgspec
 
 from runtime.pages import layout
 from runtime.pages.layout import PAGE, USABLE, AppliedMigration
-from runtime.pages.outer import OuterFile
+from runtime.pages.outer import FREE, OuterFile
 
 _FOOTER: Final = struct.Struct(">II16s")
 """The size and the CRC-32 of the JSON with its spaces, and :data:`_MAGIC`."""
@@ -56,7 +57,7 @@ def wrap(inner: Path, into: Path, metadata: Metadata) -> None:
         db.execute("PRAGMA synchronous = OFF; BEGIN")
         db.executemany("INSERT INTO pages VALUES (?, ?)", _rows(file))
         db.executemany("INSERT INTO migrations VALUES (?, ?, ?, ?, ?, ?)", metadata.migrations)
-        head = layout.new_head() if inner.stat().st_size else 0
+        head = layout.new_head() if inner.stat().st_size else layout.EMPTY_HEAD
         db.execute("UPDATE state SET foreign_keys = ?, head = ?", (metadata.foreign_keys, head))
         db.execute("COMMIT")
 
@@ -83,7 +84,11 @@ def unwrap(outer: OuterFile, into: Path) -> Metadata:
     ``outer`` raise."""
     with into.open("wb") as file:
         for page in outer.pages():
-            file.write(page[:USABLE].ljust(PAGE, b"\0"))
+            if page is FREE:
+                file.seek(PAGE, os.SEEK_CUR)  # a hole takes no disk space
+            else:
+                file.write(page[:USABLE].ljust(PAGE, b"\0"))
+        file.truncate()
     return Metadata(bool(outer.state.foreign_keys), outer.migrations())
 
 

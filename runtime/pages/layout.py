@@ -46,6 +46,8 @@ LOCK_BYTE_PAGE: Final = (1 << 30) // PAGE + 1
 APPLICATION_ID: Final = int.from_bytes(b"Trpr")
 VERSION: Final = 1
 """The outer file's ``user_version``."""
+EMPTY_HEAD: Final = 0
+"""The head of an inner file without pages."""
 STATE_ROOT, PAGES_ROOT = 3, 4
 """The root pages of the first two tables. The schema never changes, so they never move."""
 
@@ -75,7 +77,7 @@ CREATE TRIGGER apply INSTEAD OF INSERT ON edits BEGIN
       substr(data, 1, {_OFFSET}) || {_BYTES} || substr(data, {_OFFSET} + length(new.bytes) + 1)
       AS BLOB);
 END;
-INSERT INTO state VALUES (0, 0, 0, 0, 1, 0);
+INSERT INTO state VALUES (0, 0, 0, 0, 1, {EMPTY_HEAD});
 """
 """``staged`` has the edits of a large transaction until it commits, and ``keys`` has idempotency
 keys. With ``auto_vacuum``, the file gives the space of deleted rows back at each commit."""

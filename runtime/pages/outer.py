@@ -99,7 +99,7 @@ class OuterFile:
         self._parent = (1, 0, b"")
         if state.head != self.state.head:
             first = self._search(1)
-            if first is None and state.head:
+            if first is None and state.head != layout.EMPTY_HEAD:
                 raise Damaged("its first page is missing")
             self._first, self._next_trunk = first, layout.first_trunk(first or FREE)
             self._trunks, self._free = set(), set()
@@ -212,6 +212,8 @@ class OuterFile:
                 return self._db.execute(sql, arguments).fetchall()
             except SnapshotLost:
                 self._follow_checkpoint()
+            except apsw.NoMemError:
+                raise MemoryError from None
             except (apsw.Error, UnicodeDecodeError) as error:
                 raise Damaged(f"SQLite cannot read its file: {error}") from None
         raise SnapshotLost

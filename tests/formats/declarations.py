@@ -18,7 +18,8 @@ import msgspec
 from protocol.wire import codec
 from protocol.wire.versions import Since
 from runtime.gateway.api.hrana import stream
-from runtime.gateway.sql import batch, messages
+from runtime.gateway.sql import messages
+from runtime.pages import layout
 from runtime.transport import direct, gossip, rpc
 from tests.formats import ROOT
 
@@ -129,8 +130,7 @@ def as_of(version: int) -> dict[str, Any]:
                 case _:
                     pass
     found["libp2p"] = [direct.PROTOCOL, rpc.PROTOCOL, gossip.TOPIC]
-    found |= {f"table {name}": sql for name, sql in batch.TABLES.items()}
-    found[f"table {messages.MIGRATIONS}"] = messages.MIGRATIONS_SQL
+    found["outer file"] = layout.SCHEMA
     return dict(sorted(found.items()))
 
 

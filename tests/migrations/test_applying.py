@@ -384,3 +384,9 @@ def test_a_migration_leaves_no_setting_and_no_temporary_table_behind(file: Path)
     delete = Statement("DELETE FROM u WHERE id = 1", "delete")
     assert run(file, [plan.statement(2, DATABASE), delete]).error is None
     assert rows(file, "SELECT id FROM orders") == [(11,)]
+
+
+@pytest.mark.parametrize("first", ["PRAGMA journal_mode = WAL", "DROP TABLE IF EXISTS old"])
+def test_first_migration_may_write_no_page(tmp_path: Path, first: str) -> None:
+    file, plan = tmp_path / "new", numbered(first, "CREATE TABLE t (n)")
+    assert [ran(file, plan, 1), ran(file, plan), ran(file, plan)] == [1, 1, 0]

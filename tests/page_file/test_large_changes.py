@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 import subprocess
 import sys
+from bisect import bisect_left
+from functools import partial
+from itertools import count
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
+from runtime.gateway.problems import ApiError
+from runtime.gateway.routing.stages import Stages
+from runtime.gateway.routing.storage import Storage
 from runtime.gateway.sql import batch
-from runtime.gateway.sql.messages import ChangeSet, Position, encode
+from runtime.gateway.sql.messages import ChangeSet, Position, Run, encode
+from runtime.pages import convert, outer
 from runtime.pages.layout import PAGE, STORED, USABLE
 from tests.page_file.model import series
 from tests.page_file.replica import LIMITS, replica_with_sandbox, request, rows_of
@@ -81,6 +89,47 @@ def test_file_shrinks_after_a_staged_transaction_and_a_delete(tmp_path: Path) ->
         sandbox.write(request("DELETE FROM t"))
         replica.checkpoint()
         assert replica.paths[0].stat().st_size < 20 * PAGE
+
+
+def test_free_pages_take_no_disk_space_in_an_unwrapped_file(tmp_path: Path) -> None:
+    with replica_with_sandbox(tmp_path / "db") as (replica, sandbox):
+        sandbox.write(request(FILL, "DELETE FROM t"))
+        with outer.opened(*replica.paths) as file:
+            convert.unwrap(file, tmp_path / "inner")
+    written = (tmp_path / "inner").stat()
+    assert written.st_blocks * 512 < written.st_size / 10
+
+
+def test_small_change_set_is_rejected_if_its_pages_do_not_fit_on_the_disk(tmp_path: Path) -> None:
+    with replica_with_sandbox(tmp_path / "db") as (_, sandbox):
+        sandbox.write(request(FILL))
+        changes = sandbox.prepare(request("DROP TABLE t")).changes
+    assert changes is not None
+    assert not changes.stages
+    limits = replace(LIMITS, scratch=str(tmp_path), keep_free=2 * shutil.disk_usage(tmp_path).free)
+    with pytest.raises(ApiError, match="change less at a time"):
+        asyncio.run(Stages(limits, Storage()).check_room(changes.pages))
+
+
+def test_session_write_that_times_out_while_it_commits_has_no_effect(tmp_path: Path) -> None:
+    """SQLite checks the deadline after so many instructions, which may be after the commit."""
+    with replica_with_sandbox(tmp_path / "db") as (replica, sandbox):
+        sandbox.write(request("CREATE TABLE t (n)"))
+
+        def timed_out(rows: int, width: int) -> bool:
+            # A cached statement would keep its count of instructions, so each text is new.
+            late = request(
+                f"{series(rows)} INSERT INTO t SELECT {next(unique)}{' + i' * width} FROM s"
+            )
+            late.seconds = 0
+            reply = sandbox.run(Run("", [late], replica.position, session="open"))
+            sandbox.runner.reset()
+            assert (reply.outcomes[0].error is None) == (reply.changes is not None)
+            return reply.changes is None
+
+        unique = count()
+        for width in range(6):
+            assert 0 < bisect_left(range(1, 3000), True, key=partial(timed_out, width=width)) < 2999
 
 
 @pytest.mark.parametrize(

@@ -103,6 +103,15 @@ async def test_F144_a_database_is_full_until_rows_are_deleted_and_also_while_it_
         assert reports[2:] == [Full()], "without a VACUUM"
 
 
+async def test_stages_do_not_count_towards_a_quota(tmp_path: Path) -> None:
+    async with world(tmp_path) as w:
+        run = await w.start("bootstrap")
+        sizes = monitor(w, replicas(INCARNATION), [], app=MIB)
+        await write(run, "INSERT INTO staged VALUES (1, 1, zeroblob(2000000))")
+        await sizes.check()
+        assert (sizes.sizes, sizes.full) == ({INCARNATION: 0}, Full())
+
+
 async def test_F144_all_databases_of_an_application_count_together(tmp_path: Path) -> None:
     reports: list[Full] = []
     async with world(tmp_path) as w:

@@ -7,12 +7,15 @@ known in time, and the outer file does not change while the sandbox compares pag
 from __future__ import annotations
 
 import asyncio
+import shutil
 import tempfile
 from typing import IO
 
 from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.storage import Storage
 from runtime.gateway.sql.messages import Limits
+from runtime.pages.layout import PAGE
+from runtime.pages.vfs import STEP
 
 
 class Stages:
@@ -56,6 +59,16 @@ class Stages:
         except OSError as error:
             detail = f"the transaction cannot be read back: {error.strerror}"
             raise ApiError("storage-low", detail) from None
+
+    async def check_room(self, pages: int) -> None:
+        """Check that the disk has room to write or free so many pages. Each takes a frame of
+        rqlited's write-ahead log however small its edit is, and a committed batch cannot wait."""
+        directory, needed = self._limits.scratch, pages * PAGE
+        if directory and needed > STEP:
+            disk = await asyncio.to_thread(shutil.disk_usage, directory)
+            if disk.free - needed < self._limits.keep_free:
+                detail = f"the disk has no room to change {needed >> 20} MiB: change less at a time"
+                raise ApiError("storage-low", detail)
 
     def clear(self) -> None:
         file, self._file, self._offsets = self._file, None, [0]

@@ -51,7 +51,7 @@ class Storage:
     def check_quota(self, app: str) -> None:
         """Raises :class:`ApiError` if this application has no room for another database. This
         node's disk does not matter, because a new database's replicas go to healthy nodes."""
-        if (failure := self._over_quota(app, "", ANYTHING)) is not None:
+        if (failure := self.over_quota(app, "", ANYTHING)) is not None:
             raise ApiError(failure.type, failure.detail)
 
     def failure(self, app: str, incarnation: str, growth: int) -> Failure | None:
@@ -59,9 +59,10 @@ class Storage:
         :data:`ANYTHING`."""
         if not self.takes_writes:
             return Failure("storage-low", "the leader's node takes no writes until there is room")
-        return self._over_quota(app, incarnation, growth)
+        return self.over_quota(app, incarnation, growth)
 
-    def _over_quota(self, app: str, incarnation: str, growth: int) -> Failure | None:
+    def over_quota(self, app: str, incarnation: str, growth: int) -> Failure | None:
+        """As :meth:`failure`, whatever room the disk has."""
         of_database = self.full.databases.get(incarnation, ANYTHING)
         of_application = self.full.applications.get(app, ANYTHING)
         if growth > min(of_database, of_application):

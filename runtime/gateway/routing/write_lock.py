@@ -391,20 +391,22 @@ class Writer:
 
     def _check_quota(self, changes: ChangeSet | None, *, keyed: bool) -> None:
         gate, growth = self._replica.gate, growth_of(changes, keyed=keyed)
-        if growth and (
-            failure := self._services.storage.failure(gate.app, gate.incarnation, growth)
-        ):
+        if failure := self._services.storage.over_quota(gate.app, gate.incarnation, growth):
             raise _OverQuota(failure)
 
     async def _stage(self, call: Call, permit: Permit, changes: ChangeSet | None) -> None:
         """Send the stages of a change set. They commit nothing, whatever their outcome is."""
-        count, gate = changes.stages if changes else 0, self._replica.gate
+        if changes is None:
+            return
+        count, gate = changes.stages, self._replica.gate
         if count > len(self.stages):
             raise Crashed(late=False)
+        await self.stages.check_room(changes.pages)
         try:
             for number in range(count):
                 if seconds_until(call.deadline) <= 0:
                     raise ApiError("query-timeout", call.too_late)
+                await self.yield_to_healthy(call.deadline)
                 self._services.storage.check(gate.app, gate.incarnation, NOTHING)
                 edits = await self.stages.read(len(self.stages) - count + number)
                 write = partial(batch.stage, number=number, edits=edits)

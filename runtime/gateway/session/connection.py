@@ -172,18 +172,19 @@ class Connection:
     def change_set(self, send_stage: Callable[[format.Edits], None]) -> ChangeSet | None:
         """Return what it has committed under the write lock, if anything, and give up the lock.
         ``send_stage`` gets the edits that do not fit into the change set itself."""
-        edits, size, stages = layout.Edits(), 0, 0
+        edits, size, stages, pages = layout.Edits(), 0, 0, 0
         for of_page in self.file.edits():
             if size >= STAGE_BYTES:
                 send_stage(edits)
                 edits, size, stages = layout.Edits(), 0, stages + 1
             edits |= of_page
-            size += cost(of_page)
+            size, pages = size + cost(of_page), pages + 1
         base, changes = self.file.head, None
         assert base is not None
         if edits or self._record.changed is not None:
-            head, growth = layout.new_head(), self.file.growth
-            changes = ChangeSet(base, head, stages, edits, growth, self._record.changed)
+            head = layout.new_head() if self.file.xFileSize() else layout.EMPTY_HEAD
+            growth, record = self.file.growth, self._record.changed
+            changes = ChangeSet(base, head, stages, edits, growth, record, pages)
         self.unlock(changes and changes.head)
         return changes
 

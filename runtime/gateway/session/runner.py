@@ -308,6 +308,10 @@ class Runner:
         except Aborted:
             raise
         except Failed as error:
+            # SQLite may notice the deadline just after the statement has committed.
+            has_ended = connection.file.writable and not connection.in_transaction
+            if has_ended and error.failure.type == "query-timeout":
+                raise
             outcome.error = error.failure
         return self._reply("done", outcome)
 

@@ -181,6 +181,8 @@ class ChangeSet(Struct, frozen=True, array_like=True):
     """How many more pages are in use afterwards. It may be negative."""
     migrations: list[AppliedMigration] | None = None
     """The new record of migrations, if that has changed."""
+    pages: int = 0
+    """How many pages it writes or frees."""
 
 
 Status = Literal["done", "files", "stage", "lock", "behind", "damaged", "fenced", "aborted"]

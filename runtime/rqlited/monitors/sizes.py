@@ -17,6 +17,8 @@ from protocol.state.replica import Replica
 from protocol.wire.records import Record
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.quota import Full, Quota
+from runtime.pages import layout, outer
+from runtime.pages.snapshot import FilesReplaced, SnapshotLost
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
 from runtime.rqlited.wal import size
@@ -28,6 +30,9 @@ SLEEPING_BATCH: Final = 500
 """Hibernating databases measured per check. After a start, none is known."""
 MAX_REPORTED: Final = 10_000
 """The most full databases in one message to the gateway."""
+_SMALL_GROWTH: Final = 256 << 10
+"""Less than a stage."""
+_UNREADABLE: Final = (OSError, FilesReplaced, SnapshotLost, outer.Damaged)
 
 
 class SizeMonitor:
@@ -106,11 +111,11 @@ class SizeMonitor:
 
     def _measure_running(self, running: Mapping[str, Run]) -> None:
         for key, run in running.items():
-            with contextlib.suppress(OSError):  # it has only just begun, or changes: check again
+            with contextlib.suppress(*_UNREADABLE):  # the next check tries again
                 log = run.files.wal.stat()
                 written = (log.st_size, log.st_mtime_ns)
                 if written != self._logs.get(key):
-                    self._record(key, size(run.files))
+                    self._record(key, _committed_size(run.files, self.sizes.get(key, 0)))
                     self._logs[key] = written
 
     async def _measure_sleeping(self, running: Mapping[str, Run]) -> None:
@@ -154,6 +159,17 @@ class SizeMonitor:
             self.total -= self.sizes.pop(key)
             self._large.pop(key, None)
             self._held[self._apps.pop(key)] -= self._counts.pop(key)
+
+
+def _committed_size(files: ReplicaFiles, before: int) -> int:
+    """The bytes of a running replica, without stages: those would make its application look full
+    while a large transaction is replicated. ``before``: the last result."""
+    found = size(files)
+    if found > before + _SMALL_GROWTH:
+        with outer.opened(files.database, files.wal, files.wal_index) as file:
+            if file.query("SELECT 1 FROM staged LIMIT 1"):
+                return max(before, layout.pages_in_use(file.page(1)) * layout.PAGE)
+    return found
 
 
 def _last(full: dict[str, int]) -> dict[str, int]:
