@@ -170,7 +170,7 @@ def assert_every_copy_equal(
 
     blocking(node_rpc, db.nodes[0], "sleep", app=db.nodes[0].app, name=db.name)
     sealed = blocking(until_asleep, db.nodes, db.name, sealed=True)
-    assert_same(db.contents(), now, "the hibernating database")
+    assert_same(db.contents(wake="never"), now, "the hibernating database")
     assert blocking(until_asleep, db.nodes, db.name)["epoch"] == sealed["epoch"], "it has woken"
 
 

@@ -144,8 +144,9 @@ def test_any_batch_gives_what_SQLite_gives_step_by_step(db: Database, seed: int)
         for sql in (TABLE, "CREATE TABLE child (n REFERENCES t DEFERRABLE INITIALLY DEFERRED)"):
             expected.execute(sql)
             stream.run(sql)
-        for _ in range(1_000 if seed else 150):
-            steps = _random_steps(rng)
+        ends_itself = transaction("INSERT OR ROLLBACK INTO t VALUES (1), (1)")["batch"]["steps"]
+        for n in range(1_000 if seed else 150):
+            steps = _random_steps(rng) if n else ends_itself
             if expected.in_transaction and rng.random() < 0.5:
                 steps = [{"stmt": stmt("ROLLBACK")}]
             got, mode = stream.pipeline({"type": "batch", "batch": {"steps": steps}}, AUTOCOMMIT)

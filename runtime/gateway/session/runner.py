@@ -229,6 +229,7 @@ class Runner:
             if isinstance(error, Aborted) or error.failure.type == "query-timeout":
                 raise
             outcome.error = error.failure
+            outcome.left_no_transaction = not connection.in_transaction
         connection.rollback()
         outcome.state = connection.state()
 

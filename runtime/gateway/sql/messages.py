@@ -161,6 +161,9 @@ class Outcome(Struct, array_like=True):
     """The digest and the encoded outcome that its idempotency key has. Nothing has run."""
     repeated: bool = False
     """It is the stored outcome of an earlier request."""
+    left_no_transaction: bool = False
+    """Without a session: no transaction was open after SQLite's error. If there was one before,
+    SQLite itself has rolled it back, as after ``INSERT OR ROLLBACK``."""
 
     @property
     def behind(self) -> bool:

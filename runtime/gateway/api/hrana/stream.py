@@ -362,11 +362,12 @@ class Stream:
         failed = run[at]
         answers[failed:] = [*[None] * (failed - len(answers)), error]
         if not in_session and began is not None:
-            if self._rolls_back(steps, answers):
+            ended = isinstance(ran, Ran) and ran.outcome.left_no_transaction
+            if not ended and self._rolls_back(steps, answers):
                 saved.in_transaction, saved.lost = True, error.message
             else:
-                # The transaction has to outlive this error, but ended with its request. Nothing of
-                # it has happened, so it runs again, in a session.
+                # The later steps depend on what this error does to the transaction, which ended
+                # with its request. Nothing of it has happened, so it runs again, in a session.
                 del answers[began:]
         elif in_session and was_open and (isinstance(ran, ApiError) or not saved.in_transaction):
             saved.in_transaction, saved.lost = True, error.message
