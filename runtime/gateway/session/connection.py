@@ -169,7 +169,7 @@ class Connection:
             self.run(Statement("ROLLBACK", "rollback"), Form(), 0, 0)
         self.deadline = deadline
 
-    def change_set(self, send_stage: Callable[[format.Edits], None]) -> ChangeSet | None:
+    def change_set(self, send_stage: Callable[[layout.Edits], None]) -> ChangeSet | None:
         """Return what it has committed under the write lock, if anything, and give up the lock.
         ``send_stage`` gets the edits that do not fit into the change set itself."""
         edits, size, stages, pages = layout.Edits(), 0, 0, 0
