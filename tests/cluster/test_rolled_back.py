@@ -75,7 +75,10 @@ async def test_F408_P71_writes_that_were_cut_off_are_kept_and_reported(tmp_path:
         status = " ".join((await torpor(away, "status", "--json"))[1].split())
         assert f"{APP}/users may lack acknowledged writes" in status
         (file,) = {*re.findall(r"are in (\S+\.sqlite)", status)}
-        with closing(sqlite3.connect(file)) as kept:
+        code, printed = await torpor(witness, "extract", file, str(tmp_path / "extracted"))
+        assert code == 0, printed
+        (plain,) = await trio.Path(tmp_path).glob("extracted/*.sqlite")
+        with closing(sqlite3.connect(plain)) as kept:
             assert kept.execute("SELECT n FROM t").fetchall() == [(1,), (2,), (3,), (4,)]
         await trio.Path(file).unlink()
         assert "may lack" not in (await torpor(away, "status", "--json"))[1]
