@@ -678,6 +678,8 @@ def test_H4_a_restore_without_a_majority_fails_and_can_be_repeated(
     three: list[Node], clients: list[Client]
 ) -> None:
     at, database = write_story(clients, "alone").positions[1], clients[0].database("alone")
+    # A follower learns of the last commit a moment later, and a minority lists only what it knows.
+    until(lambda: rows_on(three[0], "alone") == plain(*STORY))
     blocking(die, *three[1:])
     try:
         with pytest.raises(MayHaveCommitted):

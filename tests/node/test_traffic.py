@@ -68,13 +68,13 @@ async def test_F40_direct_connections_to_rqlite_keep_it_awake(tmp_path: Path) ->
         samples = outcome("Probed", ok=True)
         (place,) = Directories(w.data).replicas()
         async with RqliteHttp("127.0.0.1", port, credentials.password_of(place)) as direct:
-            for n in range(12):
-                await direct.execute(f"INSERT INTO t VALUES ({n})", within=5)
+            for _ in range(12):
+                await direct.query("SELECT batches FROM state", 5, "none")
                 # Until the node has read rqlite's counters again: a quarter of the timeout.
                 await w.until(samples, since=len(w.lines))
         assert w.count(event("hibernated")) == 0
         await w.until(event("hibernated"))
-        assert await w.rows("orders", "SELECT count(*) AS n FROM t") == [{"n": 12}]
+        assert await w.rows("orders", "SELECT count(*) AS n FROM t") == [{"n": 0}]
 
 
 async def test_F41_queries_during_the_whole_way_into_sleep_are_answered(tmp_path: Path) -> None:
