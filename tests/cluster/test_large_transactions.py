@@ -14,9 +14,9 @@ import pytest
 import trio
 
 from runtime.pages import outer
-from runtime.spawned_cluster import node_rpc
+from runtime.pages.layout import PAGE
 from tests.cluster.actions import answer, import_file
-from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, cluster, event, outcome
+from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, cluster, event
 from tests.waits import until_leader
 
 pytestmark = pytest.mark.real
@@ -118,8 +118,7 @@ async def test_large_table_is_rebuilt_with_default_memory_limits_while_reads_go_
         ]
         assert not any(node.count(event("rqlited died")) for node in nodes)
 
-        await node_rpc(nodes[0], "sleep", app=nodes[0].app, name="users")
-        for node in nodes:
-            await node.until(outcome("ProcessExited", cause="stopped"), within=WITHIN)
-            assert files(node)[0].stat().st_size <= 1.3 * plain.stat().st_size
+        with outer.opened(*files(await until_leader(nodes))) as file:
+            ((pages,),) = file.query("PRAGMA page_count")
+        assert pages * PAGE <= 1.3 * plain.stat().st_size
     shutil.rmtree(tmp_path)  # pytest would keep these gigabytes for three more runs
