@@ -54,6 +54,7 @@ nav:
       - guide/fork.md
       - guide/backup.md
       - guide/cluster-backup.md
+      - guide/extract.md
       - guide/machine-down.md
       - guide/maintenance.md
       - guide/secret.md
