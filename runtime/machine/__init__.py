@@ -1,5 +1,6 @@
 """Operating system resources of a node, apart from the decisions on how to use them.
 
 - Disk: ``directories`` (layout), ``reserve`` (free space), ``quota`` (size limits).
-- Processes: ``processes`` (identify, measure, kill), ``landlock`` and ``confined_start`` (sandbox).
+- Processes: ``processes`` (identify, measure, kill); ``landlock``, ``seccomp`` and
+  ``confined_start`` (confinement).
 - CPU, network and time: ``priority``, ``saturation``, ``ports``, ``clock``."""
