@@ -31,6 +31,8 @@ FORWARDED: Final = b"x-torpor-call"
 _FLAGS: Final = ("awake", "relay", "stand_in", "settling")
 INCARNATION: Final = b"x-torpor-incarnation"
 """Between gateways: :attr:`Caller.incarnation`."""
+CREDENTIAL: Final = b"x-torpor-credential"
+"""Between gateways: :attr:`Caller.credential`."""
 SCHEMA: Final = b"x-torpor-schema"
 """From a client: the number of the migration that its database must have, or ``any``. Between
 gateways: the number, and perhaps its digest."""
@@ -87,6 +89,9 @@ class Caller(msgspec.Struct, frozen=True):
     operator: bool = False
     """The key is an operator's. It acts as an admin key of the application that the request names,
     and ``app`` is :data:`NO_APP` if there is none."""
+    credential: str = ""
+    """A digest of its key or token, in 24 hexadecimal digits. Unlike ``key_id``, it tells two
+    tokens apart. Empty for the node's own calls."""
 
     @property
     def who(self) -> tuple[str, str, str, str]:
@@ -229,6 +234,7 @@ class Call(msgspec.Struct, frozen=True):
             f"{APPLICATION.decode()}: {self.app}\r\n{REQUEST_ID.decode()}: {self.request_id}\r\n"
             f"{MILLISECONDS.decode()}: {max(1, int(seconds_left * 1000))}\r\n"
             f"{FORWARDED.decode()}: {self.caller.scope} {quote(self.key_id) or '-'} {flags}\r\n"
+            f"{CREDENTIAL.decode()}: {self.caller.credential}\r\n"
         )
         if self.caller.incarnation:
             headers += f"{INCARNATION.decode()}: {self.caller.incarnation}\r\n"

@@ -271,7 +271,7 @@ def test_R36_F87_each_bad_key_has_one_clear_error() -> None:
     text, digest = new_key()
     key_id, sha256 = text[7:15], bytes.fromhex(digest)
     good = Key(sha256, "shop", "read", 0, False)
-    assert of(callers(good), text) == Caller("shop", "read", key_id)
+    assert of(callers(good), text).who == (key_id, "shop", "read", "*")
     assert of(callers(Key(sha256, "shop", "read", int(NOW) + 1, False)), text).app == "shop"
     for known, presents, why in (
         ((good,), new_key()[0], "is not known"),

@@ -125,7 +125,6 @@ async def _a_read_key_only_reads(reader: httpx.AsyncClient) -> None:
     for refused in (
         await tx.send(CREATE),
         await post(reader, "transaction", queries=["SELECT 1", CREATE]),
-        await post(reader, "session", queries=["BEGIN IMMEDIATE"]),
         await post(reader, "sql", sql="PRAGMA user_version = 1"),
         await post(reader, "settings", foreign_keys=False),
     ):

@@ -63,6 +63,7 @@ from runtime.gateway.callers.rate_limits import RateLimits
 from runtime.gateway.callers.scheduler import ANONYMOUS
 from runtime.gateway.calls import (
     APPLICATION,
+    CREDENTIAL,
     INCARNATION,
     MEMBERS,
     MILLISECONDS,
@@ -333,8 +334,13 @@ class Gateway:
         left = headers.get(MILLISECONDS, b"")
         if left.isdigit():
             scope[LEFT] = int(left[:9]) / 1000
-        incarnation = headers.get(INCARNATION, b"").decode("latin-1")
-        caller = Caller(app, forwarded_with(headers)[0], forwarded=True, incarnation=incarnation)
+        caller = Caller(
+            app,
+            forwarded_with(headers)[0],
+            forwarded=True,
+            incarnation=headers.get(INCARNATION, b"").decode("latin-1"),
+            credential=headers.get(CREDENTIAL, b"").decode("latin-1"),
+        )
         return caller, self._internal
 
     async def _hello(self, _call: Call) -> bytes:

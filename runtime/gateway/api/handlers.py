@@ -1,8 +1,8 @@
 """Handlers for the endpoints that need no session (R30–R35).
 
 Every statement takes the same path, :meth:`Handlers.execute`: to the leader's node, and there into
-a sandbox. One that may write goes through the write lock. A hibernating database serves reads from
-a sealed replica.
+a sandbox. One that may write goes through the write lock, unless its caller may only read. A
+hibernating database serves reads from a sealed replica.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.replica import Replica
 from runtime.gateway.routing.router import Local, Router
-from runtime.gateway.routing.sandboxes import EMPTY, Crashed, Sandboxes, Source, seconds_until
+from runtime.gateway.routing.sandboxes import EMPTY, Crashed, Sandboxes, Source, restrict
 from runtime.gateway.routing.schema_gate import SchemaGate
 from runtime.gateway.routing.sealed import SealedReader
 from runtime.gateway.routing.storage import Storage
@@ -101,7 +101,7 @@ class Handlers:
         self, call: Call, name: str, request: Request, render: Render, reading: Reading
     ) -> bytes:
         request.schema = call.schema, call.schema_digest
-        if statements.writes(request.statements):
+        if call.caller.may("write") and statements.writes(request.statements):
             return await self._write(call, name, request, render)
         if call.writes:
             # A program may begin with pragmas, and SQLite makes its file for these too.
@@ -193,7 +193,7 @@ class Handlers:
     async def _in_sandbox(
         self, call: Call, name: str, source: Source, request: Request, batches: int = 0
     ) -> Reply:
-        request.seconds = seconds_until(call.deadline)
+        restrict(request, call)
         run = Run(source.name, [request], None, batches)
         try:
             reply = await self.sandboxes.run((call.app, name), source, run, call.deadline)
@@ -217,7 +217,7 @@ class Handlers:
     async def _text(self, call: Call, body: bodies.Query | bodies.Exec) -> bytes:
         name = checked(call, body.database)
         await self.scheduler.yield_if_large(call.app, call.body)
-        parsed = statements.parse(call, [statements.given(body.sql, body.args)], self.config)
+        parsed = statements.parse([statements.given(body.sql, body.args)], self.config)
         at = body.at if isinstance(body, bodies.Query) else None
         if call.endpoint == "query" and at is None and statements.writes(parsed):
             raise ApiError("wrong-endpoint", "this statement writes: send it to /v1/database/exec")
@@ -251,9 +251,7 @@ class Handlers:
         body = bodies.decode(call.body, bodies.Transaction)
         name = checked(call, body.database)
         await self.scheduler.yield_if_large(call.app, call.body)
-        parsed = statements.parse(
-            call, statements.all_given(body.queries, self.config), self.config
-        )
+        parsed = statements.parse(statements.all_given(body.queries, self.config), self.config)
         parsed = statements.in_transaction(parsed, begins=True, ends=True)
 
         def render(outcome: Outcome, more: bytes) -> bytes:
@@ -290,7 +288,7 @@ class Handlers:
     async def create_table(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.CreateTable)
         name = checked(call, body.database)
-        parsed = statements.parse(call, [(body.schema, None)], self.config)
+        parsed = statements.parse([(body.schema, None)], self.config)
         head = lexer.words(parsed[0].sql, 3)
         if len(parsed) > 1 or parsed[0].verb != "create" or "table" not in head[1:]:
             raise ApiError("wrong-endpoint", "schema must be one CREATE TABLE statement")
@@ -302,9 +300,7 @@ class Handlers:
         if "\0" in body.table_name:
             raise ApiError("bad-request", "table_name must be the name of a table")
         sql = f"DROP TABLE {lexer.quoted(body.table_name)}"
-        return await self._definition(
-            call, name, statements.parse(call, [(sql, None)], self.config)
-        )
+        return await self._definition(call, name, statements.parse([(sql, None)], self.config))
 
     async def _definition(self, call: Call, name: str, parsed: list[Statement]) -> bytes:
         def render(outcome: Outcome, more: bytes) -> bytes:

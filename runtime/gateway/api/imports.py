@@ -6,6 +6,9 @@
 Nothing changes before the last step, which is atomic. Without ``replace``, an existing database
 must be empty at some position, and is restored only if its log still ends there. The engine decides
 that after the fence, so no write is overwritten, whatever happens to this worker (F122).
+
+Turso's upload needs only the scope ``write``. So it creates no database, and leaves the settings
+and the record of migrations as they are.
 """
 
 from __future__ import annotations
@@ -27,6 +30,7 @@ from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.calls import Call, Caller, checked
 from runtime.gateway.problems import ApiError
 from runtime.gateway.sandbox import files
+from runtime.gateway.sql.messages import BEHIND
 from runtime.machine import uploads
 
 _TRIES: Final = 3
@@ -57,11 +61,12 @@ class Imports:
                 await self._receive(upload, place / uploads.UPLOADED)
                 now = asyncio.get_running_loop().time()
                 call = msgspec.structs.replace(call, deadline=now + call.timeout_s)
-                await self._build(call, place, foreign_keys=await self._target(call, given))
+                foreign_keys = await self._target(call, given)
+                await self._build(call, place, foreign_keys=foreign_keys)
                 staged = await self._operate(call, "import stage", name, upload=place.name)
         except OSError as error:
             raise ApiError("storage-low", f"the file cannot be stored: {error.strerror}") from None
-        return await self._finish(call, given, orjson.loads(staged))
+        return await self._finish(call, given, orjson.loads(staged), foreign_keys)
 
     async def _receive(self, upload: AsyncIterator[bytes], path: Path) -> None:
         limit, size, pending = _FREE_PAGES * self.sql.config.import_bytes, 0, bytearray()
@@ -84,19 +89,24 @@ class Imports:
         try:
             if not given.replace:
                 await self._check_empty(call, given.database)
-            read = _derived(call, "settings", database=given.database)
-            return orjson.loads(await self.sql.settings(read))["foreign_keys"]
+            return await self._foreign_keys(call, given.database)
         except ApiError as problem:
             if problem.type != "no-such-database" or not call.caller.may("admin"):
                 raise
             return True
+
+    async def _foreign_keys(self, call: Call, name: str) -> bool:
+        read = _derived(call, "settings", database=name)
+        return orjson.loads(await self.sql.settings(read))["foreign_keys"]
 
     async def _build(self, call: Call, place: Path, *, foreign_keys: bool) -> None:
         room = await _room(place)
         limit = min(room, self.sql.config.import_bytes or room)
         try:
             async with self.sql.scheduler.heavy(call, "file"), asyncio.timeout_at(call.deadline):
-                await files.build(place, limit, foreign_keys=foreign_keys)
+                await files.build(
+                    place, limit, foreign_keys=foreign_keys, admin=call.caller.may("admin")
+                )
         except TimeoutError:
             raise ApiError("query-timeout", f"{call.too_late} (gateway.transfer_timeout)") from None
         except ApiError as problem:
@@ -106,17 +116,19 @@ class Imports:
                 raise ApiError("storage-low", "this node has no room for its contents") from None
             raise evolve(problem, detail=f"{problem.detail} (database.max_size)") from None
 
-    async def _finish(self, call: Call, given: bodies.Import, staged: dict[str, Any]) -> bytes:
+    async def _finish(
+        self, call: Call, given: bodies.Import, staged: dict[str, Any], foreign_keys: bool
+    ) -> bytes:
         name, in_doubt = given.database, False
         try:
             how = {"replace": given.replace, "incarnation": call.caller.incarnation}
             try:
-                if call.caller.may("admin"):  # Turso's upload needs less, and creates nothing
+                if call.caller.may("admin"):
                     return await self._operate(call, "import", name, **how, **staged)
             except ApiError as problem:
                 if problem.type != "not-empty":
                     raise
-            return await self._fill(call, name, staged)
+            return await self._fill(call, name, staged, foreign_keys)
         except ApiError as problem:
             in_doubt = call.failure(problem).may_have_committed
             raise
@@ -125,8 +137,10 @@ class Imports:
                 with suppress(ApiError):
                     await self._operate(call, "import end", name, **staged)
 
-    async def _fill(self, call: Call, name: str, staged: dict[str, Any]) -> bytes:
-        """Restore a database that is empty."""
+    async def _fill(
+        self, call: Call, name: str, staged: dict[str, Any], foreign_keys: bool
+    ) -> bytes:
+        """Restore a database that is empty. ``foreign_keys``: its setting before the build."""
         admin = msgspec.structs.replace(
             call, caller=msgspec.structs.replace(call.caller, scope="admin")
         )
@@ -135,6 +149,8 @@ class Imports:
                 await self.sql.past.resolve(_derived(call, "resolve", database=name))
             )
             await self._check_empty(admin, name, at=now["position"])
+            if not call.caller.may("admin"):
+                await self._check_metadata(call, name, foreign_keys)
             which = {"incarnation": now["id"], "unless_after": now["position"]}
             try:
                 return await self._operate(call, "import", name, replace=True, **which, **staged)
@@ -147,6 +163,20 @@ class Imports:
         read = _derived(call, "query", database=name, sql=_CONTENTS, **at)
         for one in orjson.loads(await self.sql.query(read))["items"]:
             raise _not_empty(f"it has the {one['type']} {one['name']!r}")
+
+    async def _check_metadata(self, call: Call, name: str, foreign_keys: bool) -> None:
+        """Raises :class:`ApiError` unless the database has the metadata of the new file: this
+        setting, and no record of migrations."""
+        if await self._foreign_keys(call, name) != foreign_keys:
+            raise ApiError("conflict", "its settings have changed meanwhile: upload it again")
+        read = _derived(call, "query", database=name, sql="SELECT 1")
+        try:
+            await self.sql.query(msgspec.structs.replace(read, schema=1))
+        except ApiError as problem:
+            if problem.type != BEHIND:
+                raise
+        else:
+            raise _not_empty("it has a record of migrations")
 
     async def _operate(self, call: Call, operation: str, /, name: str, **given: object) -> bytes:
         """Only ``import`` changes a database."""

@@ -124,7 +124,7 @@ class RqliteInterface:
         texts: list[statements.Given],
     ) -> bytes:
         began = time.monotonic()
-        parsed = statements.parse(call, texts, self.config)
+        parsed = statements.parse(texts, self.config)
         writing: set[int] = set()
         if operation == "query":  # only those texts fail, and the others read one snapshot anyway
             writing = {one.entry for one in parsed if statements.writes([one])}

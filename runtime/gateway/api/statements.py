@@ -50,9 +50,8 @@ def _value(value: bodies.Argument) -> Any:
     return {"Infinity": math.inf, "-Infinity": -math.inf}.get(value.real or "", value.base64)
 
 
-def parse(call: Call, texts: Sequence[Given], config: WorkerConfig) -> list[Statement]:
-    """The statements of these texts. Raises :class:`ApiError` if they exceed a limit, or need more
-    than the caller's key allows."""
+def parse(texts: Sequence[Given], config: WorkerConfig) -> list[Statement]:
+    """The statements of these texts. Raises :class:`ApiError` if they exceed a limit."""
     statements: list[Statement] = []
     limit = PER_TEXT * config.statements
     for entry, (sql, args) in enumerate(texts):
@@ -68,8 +67,6 @@ def parse(call: Call, texts: Sequence[Given], config: WorkerConfig) -> list[Stat
             detail = "a text with several statements takes only named arguments"
             raise ApiError("sql-error", detail, code="SQLITE_RANGE")
         statements += [Statement(text, verb, args, entry) for text, verb in parts]
-    if not call.caller.may("write") and writes(statements):
-        raise ApiError("forbidden", "this statement writes, and this key is for scope read")
     return statements
 
 

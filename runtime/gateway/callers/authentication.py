@@ -18,9 +18,11 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
+from msgspec.structs import replace
+
 from protocol.ids import DatabaseName, InvalidName
 from runtime.credentials import TokenKey
-from runtime.gateway.callers.key_ring import KeyRing, id_of
+from runtime.gateway.callers.key_ring import KeyRing, digest_of, id_of
 from runtime.gateway.callers.tokens import (
     DROPPED,
     Tokens,
@@ -104,6 +106,10 @@ class Callers:
     async def who(self, text: str, app: str = "") -> Caller:
         """The caller with this key or token. An operator key acts for ``app``. Raises
         :class:`ApiError`."""
+        caller = await self._authenticated(text, app)
+        return replace(caller, credential=digest_of(f"credential {text}")[:24])
+
+    async def _authenticated(self, text: str, app: str) -> Caller:
         if is_token(text):
             token = await self._verified(text)
             if token.caller.incarnation:

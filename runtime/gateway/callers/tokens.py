@@ -17,6 +17,7 @@ from __future__ import annotations
 import hmac
 import importlib
 import math
+import secrets
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
@@ -139,6 +140,7 @@ class Tokens:
         claims = {
             "aud": _AUDIENCE,
             "iat": int(now),
+            "jti": secrets.token_urlsafe(9),  # two equal tokens would reach each other's sessions
             "app": app,
             "scope": scope,
             "database": name,

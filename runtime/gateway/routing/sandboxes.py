@@ -22,7 +22,7 @@ from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing.stages import Stages
 from runtime.gateway.sandbox.child import Ended
 from runtime.gateway.sandbox.processes import Confined, Processes
-from runtime.gateway.sql.messages import Limits, Reply, Run, encode
+from runtime.gateway.sql.messages import Limits, Reply, Request, Run, encode
 
 REQUESTS: Final = 32
 """How many sandboxes of a worker run requests without a session."""
@@ -191,6 +191,13 @@ class Sandbox:
                 files.append(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
                 opened.callback(os.close, files[-1])
             self.process.give(files)
+
+
+def restrict(request: Request, call: Call) -> None:
+    """Give a request the time and the scope of its caller, right before it goes to a sandbox. This
+    cannot be forgotten, because a request has no time to run without it."""
+    request.seconds = seconds_until(call.deadline)
+    request.read_only = not call.caller.may("write")
 
 
 def seconds_until(deadline: float) -> float:

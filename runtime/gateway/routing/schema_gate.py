@@ -28,7 +28,7 @@ from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Local, Router
-from runtime.gateway.routing.sandboxes import Crashed, Sandboxes, seconds_until
+from runtime.gateway.routing.sandboxes import Crashed, Sandboxes, restrict, seconds_until
 from runtime.gateway.sql import sets
 from runtime.gateway.sql.messages import BEHIND, Request, Run, Statement
 from runtime.gateway.sql.sets import MigrationSet
@@ -223,7 +223,7 @@ class SchemaGate:
         replica = local.replica
         batches = await replica.confirm(call, permit)
         request = Request([Statement("SELECT 1", "select")], schema=schema)
-        request.seconds = seconds_until(call.deadline)
+        restrict(request, call)
         run, tenant = Run(replica.source.name, [request], None, batches), (call.app, ENDPOINT)
         try:
             reply = await replica.caught_up(

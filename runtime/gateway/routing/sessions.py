@@ -2,6 +2,8 @@
 
 - A session lives in the worker that has its database's writer. Its token names node and worker, so
   every gateway can find it. It has its own sandbox, and keeps its database awake.
+- It answers only the key or token that has opened it. The id names that credential, so this also
+  holds for its stored outcomes, and after its node has died.
 - It takes the write lock at its first write, and holds it until its transaction ends. If it idles
   for :data:`HOLDING_S` while others wait for the lock, it is rolled back.
 - Steps are idempotent: the last response is kept, and a commit stores a key in its batch. Before a
@@ -27,7 +29,7 @@ from runtime.gateway.calls import Call
 from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.router import Local, Router
-from runtime.gateway.routing.sandboxes import Crashed, Sandbox, Source, seconds_until
+from runtime.gateway.routing.sandboxes import Crashed, Sandbox, Source, restrict
 from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.write_lock import Services, origin
 from runtime.gateway.sql import lexer
@@ -48,7 +50,7 @@ _ENDED: Final = 10_000
 _ENDED_BYTES: Final = 4096
 _ORIGINS: Final = 32
 _TOKEN: Final = re.compile(
-    r"([0-9A-Za-z]+)\.([0-9a-f]{16})\.([0-9a-f]{8,9}-[0-9a-f]{32})\.([a-z0-9_-]+)"
+    r"([0-9A-Za-z]+)\.([0-9a-f]{16})\.([0-9a-f]{8,9}-[0-9a-f]{32}-[0-9a-f]{24})\.([a-z0-9_-]+)"
 )
 _INTERRUPTED: Final = Failure(
     "may-have-committed", "a part of this step was committed, and its session has ended"
@@ -65,7 +67,7 @@ class Token:
     """The worker of that node."""
     id: str
     """The time at which it began, in Unix seconds; then :func:`_short` of its incarnation, and a
-    random number."""
+    random number; then the :attr:`Caller.credential` that has opened it."""
     database: str
 
     def __str__(self) -> str:
@@ -93,6 +95,10 @@ class Token:
 
     def is_of(self, incarnation: str) -> bool:
         return self.id.partition("-")[2].startswith(_short(incarnation))
+
+    @property
+    def credential(self) -> str:
+        return self.id.rpartition("-")[2]
 
 
 def _short(incarnation: str) -> str:
@@ -157,7 +163,8 @@ class Sessions:
     async def begin(self, call: Call, name: str, local: Local, permit: Permit) -> Session:
         """A new session on this node. Raises :class:`ApiError`."""
         sandbox = await self._services.sandboxes.for_session(call.app, name)
-        id_ = f"{int(time.time()):x}-{_short(permit.incarnation)}{secrets.token_hex(12)}"
+        unique = f"{_short(permit.incarnation)}{secrets.token_hex(12)}"
+        id_ = f"{int(time.time()):x}-{unique}-{call.caller.credential}"
         token = Token(self._config.peer, self._worker_id, id_, name)
         own = self._services.gates.again(permit)
         source, now = local.replica.source, self._clock()
@@ -222,7 +229,8 @@ class Sessions:
     ) -> None:
         writer, gate = session.local.writer, session.local.replica.gate
         rest, key = request.statements, request.key
-        if any(one.verb in lexer.WRITES for one in rest):
+        writes = call.caller.may("write") and any(one.verb in lexer.WRITES for one in rest)
+        if writes:
             await writer.yield_to_healthy(call.deadline)
             outcome.error = self._services.storage.failure(gate.app, gate.incarnation, NOTHING)
         while outcome.error is None:
@@ -238,7 +246,8 @@ class Sessions:
             outcome.results += ran.results
             outcome.error, outcome.state = ran.error, ran.state or outcome.state
             if reply.status == "lock":
-                if not rest or rest[0].verb not in lexer.WRITES or session.locked_at is not None:
+                expected = writes and rest and rest[0].verb in lexer.WRITES
+                if not expected or session.locked_at is not None:
                     raise ApiError("sql-refused", "this statement cannot write")
                 await writer.acquire(call.deadline)
                 session.locked_at = self._clock()
@@ -268,7 +277,7 @@ class Sessions:
         def run(lock: Position | None, batches: int = 0) -> Awaitable[Reply]:
             if session.source is not replica.source:
                 raise Retry(ApiError("unavailable", "its replica has restarted"))
-            request.seconds = seconds_until(call.deadline)
+            restrict(request, call)
             message = Run(replica.source.name, [request], lock, batches, mode)
             stages = None if session.locked_at is None else session.local.writer.stages
             return sandbox.run(replica.source, message, call.deadline, stages)
@@ -302,6 +311,8 @@ class Sessions:
         If the session is lost, ``resolved`` gets the outcome stored under ``key``, which is final.
         Raises :class:`ApiError`.
         """
+        if token.credential != call.caller.credential:
+            raise ApiError("forbidden", "another key or token has opened this session: use that")
         call = msgspec.structs.replace(call, once=True, creates=False)
         because = "the node or the worker that had it cannot be reached"
         try:
@@ -334,9 +345,8 @@ class Sessions:
 
     def _find(self, call: Call, token: Token) -> Session | None:
         session = self._open.get(token) or self._ended.get(token)
-        if session is None or session.app != call.app:
-            return None
-        return session if call.caller.reaches(session.permit.incarnation) else None
+        # An operator's key acts for any application.
+        return session if session is not None and session.app == call.app else None
 
     async def _in_order(
         self,

@@ -37,7 +37,7 @@ from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing.divergence import DivergenceCheck
 from runtime.gateway.routing.gates import Gates, Permit
 from runtime.gateway.routing.replica import Replica, not_leading
-from runtime.gateway.routing.sandboxes import Crashed, Sandboxes, seconds_until
+from runtime.gateway.routing.sandboxes import Crashed, Sandboxes, restrict, seconds_until
 from runtime.gateway.routing.stages import Stages
 from runtime.gateway.routing.storage import Storage, growth_of
 from runtime.gateway.sql import batch
@@ -301,7 +301,7 @@ class Writer:
         gate, source, storage = self._replica.gate, self._replica.source, self._services.storage
         for write in group:
             request = write.request
-            request.seconds = seconds_until(write.call.deadline)
+            restrict(request, write.call)
             if request.statements:
                 request.rejected = storage.failure(gate.app, gate.incarnation, NOTHING)
         deadline = group[0].call.deadline

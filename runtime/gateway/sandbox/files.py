@@ -21,11 +21,13 @@ _DETAIL: Final = 65536
 """Bytes for the reason of an error."""
 
 
-async def build(place: Path, max_bytes: int, *, foreign_keys: bool) -> None:
+async def build(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> None:
     """Run :func:`runtime.gateway.sandbox.import_build.build` on the upload in ``place``, a
     directory of :mod:`runtime.machine.uploads`. Raises :class:`ApiError`."""
     try:
-        child = await Child.start(_IMPORT, str(place), str(max(1, max_bytes)), f"{foreign_keys:d}")
+        child = await Child.start(
+            _IMPORT, str(place), str(max(1, max_bytes)), f"{foreign_keys:d}", f"{admin:d}"
+        )
     except OSError as error:
         raise ApiError("busy", f"the file cannot be checked now: {error.strerror}") from None
     try:

@@ -42,7 +42,9 @@ _BYTES_A_SECOND: Final = 1 << 20
 """What a slow CPU checks and writes."""
 
 
-def build(source: Path, into: Path, max_bytes: int = 0, *, foreign_keys: bool = True) -> None:
+def build(
+    source: Path, into: Path, max_bytes: int = 0, *, foreign_keys: bool = True, admin: bool = True
+) -> None:
     """Write a new outer file with the contents of ``source``, which is not changed.
 
     Values, rowids, sequences, statistics, ``user_version`` and ``application_id`` are kept.
@@ -53,6 +55,8 @@ def build(source: Path, into: Path, max_bytes: int = 0, *, foreign_keys: bool = 
         into: The new file, which must not exist. Temporary files are written beside it.
         max_bytes: The largest size of the new database; 0: no limit.
         foreign_keys: The database's setting, unless the source brings its own.
+        admin: The caller has that scope. Otherwise the source brings neither settings nor a record
+            of migrations.
 
     Raises:
         ApiError: ``invalid-file`` or ``file-too-large``.
@@ -66,11 +70,11 @@ def build(source: Path, into: Path, max_bytes: int = 0, *, foreign_keys: bool = 
             with outer.opened(source) as replica:
                 if 0 < 2 * max_bytes < replica.page_count * PAGE:  # free pages have no rows
                     raise ApiError("file-too-large", f"it has more than {max_bytes} bytes of pages")
-                metadata = convert.unwrap(replica, unwrapped)
+                brought = convert.unwrap(replica, unwrapped)
         else:
-            metadata = convert.read_trailer(source) or convert.Metadata(foreign_keys)
+            brought = convert.read_trailer(source)
         _copy(unwrapped if is_outer else source, inner, max_bytes)
-        convert.wrap(inner, into, metadata)
+        convert.wrap(inner, into, brought if brought and admin else convert.Metadata(foreign_keys))
     except apsw.FullError:
         raise ApiError("file-too-large", f"its contents need more than {max_bytes} bytes") from None
     except (apsw.Error, UnicodeError, OverflowError) as error:
@@ -174,7 +178,7 @@ def _names_its_rowid(database: Database, table: str, described: Iterable[tuple[A
     )
 
 
-def main(place: Path, max_bytes: int, *, foreign_keys: bool) -> None:
+def main(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> None:
     """Sends one message when it is confined to ``place``. The second is empty, or has the type and
     the detail of an error, with a space between them."""
     channel = socket.socket(fileno=sys.stdin.fileno())
@@ -186,7 +190,7 @@ def main(place: Path, max_bytes: int, *, foreign_keys: bool) -> None:
     limits.confine_to(((place, landlock.OWN),), _MEMORY)
     send(channel, READY)
     try:
-        build(place / UPLOADED, place / BUILT, max_bytes, foreign_keys=foreign_keys)
+        build(place / UPLOADED, place / BUILT, max_bytes, foreign_keys=foreign_keys, admin=admin)
     except ApiError as problem:
         send(channel, f"{problem.type} {problem.detail[:1000]}".encode(errors="replace"))
     else:
@@ -194,4 +198,9 @@ def main(place: Path, max_bytes: int, *, foreign_keys: bool) -> None:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), int(sys.argv[2]), foreign_keys=sys.argv[3] == "1")
+    main(
+        Path(sys.argv[1]),
+        int(sys.argv[2]),
+        foreign_keys=sys.argv[3] == "1",
+        admin=sys.argv[4] == "1",
+    )

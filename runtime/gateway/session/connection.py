@@ -95,6 +95,8 @@ class Connection:
         """The database's default."""
         self.implicit = False
         """The gateway has begun the transaction, not the client."""
+        self.read_only = False
+        """The client may not write, not even to a temporary table."""
         self._configured = False
         self._cookie: int | None = None
         """The schema cookie for which SQLite has read the schema, if that is known."""
@@ -512,6 +514,8 @@ class Connection:
         self._compiled += 1
         if self._compiled > 1:
             raise Aborted("sql-refused", "the text could not be split into statements")
+        if self.read_only and not (cursor.is_readonly or cursor.is_explain):
+            raise NeedsLock
         self._description, self._preparing = cursor.get_description(), False
         return True
 

@@ -36,7 +36,7 @@ class Aborted(Failed):
 
 
 class NeedsLock(Exception):
-    """The statement needs the write lock. Nothing of it has happened."""
+    """The statement writes, and may not do so now. Nothing of it has happened."""
 
 
 def no_room(error: NoRoom) -> Failure:

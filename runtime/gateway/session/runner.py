@@ -6,6 +6,10 @@ behind. Under the write lock, several run in sequence and share one change set.
 A session keeps its transaction between steps, and requests the write lock at its first write. If
 others have committed since its snapshot, it replays its statements on the newest state, and has a
 conflict only if a result differs. So it is serialized at the point where it gets the lock.
+
+SQLite decides what a caller with the scope ``read`` may run: a statement fails if
+``sqlite3_stmt_readonly`` is false, or if it tries to lock the file for writing all the same, as
+FTS4's ``SELECT optimize(…)`` does. The worker never gives such a caller the write lock.
 """
 
 from __future__ import annotations
@@ -26,6 +30,7 @@ from runtime.gateway.session.errors import NO_MEMORY, Aborted, Failed, NeedsLock
 from runtime.gateway.session.results import Cursor, hrana_columns
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.messages import (
+    FORBIDDEN,
     Failure,
     Form,
     Limits,
@@ -51,6 +56,7 @@ SLOW_S: Final = 0.25
 """A request that takes longer is run again, first in a batch, so that earlier ones do not wait."""
 _HISTORY_BYTES: Final = 16 << 20
 _CHANGED: Final = "another transaction has changed what this one has read: run it again"
+_READ_ONLY: Final = "this statement writes, and this key or token has the scope read"
 _TOO_OLD: Final = "the snapshot that this transaction was reading is too old: run it again"
 
 
@@ -216,8 +222,8 @@ class Runner:
                     limit = request.fetch if pages and statement.verb in lexer.READS else 0
                     outcome.results.append(self._statement(statement, request, limit))
                 except Failed as error:
-                    fatal = isinstance(error, Aborted) or error.failure.type == "query-timeout"
-                    if fatal or not request.keep_going:
+                    ends_request = error.failure.type in ("query-timeout", FORBIDDEN)
+                    if isinstance(error, Aborted) or ends_request or not request.keep_going:
                         raise
                     outcome.results.append(Result(b'"error":%b' % orjson.dumps(str(error))))
                     failed_entry = statement.entry
@@ -236,7 +242,8 @@ class Runner:
     def _admit(self, request: Request, outcome: Outcome) -> bool:
         """Whether the request is to run."""
         connection = self._connection
-        connection.implicit, self._bytes_left = request.implicit, self._limits.result_bytes
+        connection.implicit, connection.read_only = request.implicit, request.read_only
+        self._bytes_left = self._limits.result_bytes
         if request.key and connection.file.writable:
             outcome.stored = connection.stored(request.key)
             if request.serial and outcome.stored and int(outcome.stored[0]) < request.serial:
@@ -257,9 +264,14 @@ class Runner:
         connection, form = self._connection, request.form
         began = time.monotonic() if form.timings else 0.0
         max_rows = self._max_rows(form, fetch)
-        counts, cursor, rows = connection.run(
-            statement, form, max_rows, self._bytes_left, page=page
-        )
+        try:
+            counts, cursor, rows = connection.run(
+                statement, form, max_rows, self._bytes_left, page=page
+            )
+        except NeedsLock:
+            if request.read_only:
+                raise Failed(FORBIDDEN, _READ_ONLY, "SQLITE_READONLY") from None
+            raise
         self._bytes_left -= len(rows)
         if cursor is not None and not cursor.done:
             self._cursor = cursor

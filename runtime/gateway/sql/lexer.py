@@ -2,7 +2,7 @@
 
 This is enough to route a request: whether it may write, and whether it leaves something in its
 session. SQLite itself parses the statement, in a sandbox. A wrong guess here cannot change a
-database, because a session without the write lock cannot write.
+database, because a session without the write lock cannot write. Scopes do not depend on it.
 
 All expressions are possessive, so their time is linear in the length of the text.
 """

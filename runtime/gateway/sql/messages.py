@@ -15,6 +15,7 @@ from msgspec import Meta, Struct
 from runtime.pages.layout import AppliedMigration, Edits
 
 BEHIND: Final = "schema-behind"
+FORBIDDEN: Final = "forbidden"
 STAGE_BYTES: Final = 512 << 10
 """A change set is divided into stages of about this size. Each is one entry of the Raft log, of
 which rqlited keeps the last hundreds in memory."""
@@ -116,6 +117,8 @@ class Request(Struct, array_like=True):
     counters_known: bool = True
     """False: the client has not written with this ``state``. libSQL's clients begin a new one for
     each statement, so ``last_insert_rowid()`` would miss the insert that the program means."""
+    read_only: bool = False
+    """The caller has the scope ``read``. A statement that writes fails with :data:`FORBIDDEN`."""
 
 
 class Position(Struct, frozen=True, array_like=True):

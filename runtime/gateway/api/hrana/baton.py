@@ -3,7 +3,8 @@
 It contains the whole state of the stream, so any gateway can serve the next request, and an idle
 stream costs nothing. It is signed with the client's own credential, and for one database. That
 rejects a baton that is damaged or somebody else's. Its holder could compute one, but gains nothing:
-it contains only what a client may choose anyway, and a session's token cannot be guessed.
+it contains only what a client may choose anyway, and a session answers only the credential that
+has opened it.
 """
 
 from __future__ import annotations

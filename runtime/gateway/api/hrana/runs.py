@@ -21,7 +21,6 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from runtime.gateway.api import statements
 from runtime.gateway.api.endpoint import Bounds, Endpoint
 from runtime.gateway.api.handlers import Reading
 from runtime.gateway.api.sessions import SessionEndpoints
@@ -120,8 +119,6 @@ class Runs:
 
     async def _execute(self, call: Call, run: Run) -> bytes:
         name, request, sessions = checked(call, run.database), run.request, self._sessions.sessions
-        if statements.writes(request.statements) and not call.caller.may("write"):
-            raise ApiError("forbidden", "this statement writes, and this key is for scope read")
         call = replace(call, writes=run.commits, once=run.session is None)
         # These clients cannot create a database, and read or BEGIN before their first write.
         creates = self.config.writes_create and call.caller.may("write")

@@ -4,6 +4,9 @@ The requests of one stream run in order, and streams run concurrently. Each requ
 way as an HTTP request: its token is checked again, and it counts towards the same limits. So a
 token that expires or is revoked closes the socket, which rolls back its transactions.
 
+A client may send a new token in another ``hello``, and go on with its transactions. They stay bound
+to the first token, which only this socket can still act for. So the new one needs the same scope.
+
 An idle socket holds nothing but its connection.
 """
 
@@ -19,6 +22,7 @@ from typing import Annotated, Any, Final, Protocol
 import msgspec
 from attrs import define, evolve, field, frozen
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 from wsproto.frame_protocol import CloseReason
 
 from runtime.gateway.api.endpoint import (
@@ -178,6 +182,8 @@ class Socket:
         self._shared, self._database, self._version = shared, database, version
         self._scheduler, self._limit = shared.runs.scheduler, shared.runs.config.body_bytes
         self._token = ""
+        self._first: Caller | None = None
+        """The caller of the first hello."""
         self._hello: asyncio.Task[None] | None = None
         self._texts = Texts({})
         self._streams: dict[int, _Open] = {}
@@ -272,8 +278,10 @@ class Socket:
             if isinstance(self._database, ApiError):
                 raise self._database
             tenant = caller.app, checked(Call(caller, "", "", b"", 0, 0), self._database)
-            if self.application not in ("", caller.app):
-                raise ApiError("forbidden", "this socket belongs to another application")
+            first = self._first = self._first or caller
+            if (caller.app, caller.scope) != (first.app, first.scope):
+                detail = "this socket was opened for another application or scope: open a new one"
+                raise ApiError("forbidden", detail)
             if not self.application and not self._ended:
                 if not self._shared.slots.try_take(tenant):
                     raise ApiError("rate-limited", "this database has too many sockets open here")
@@ -377,7 +385,9 @@ class Socket:
         shared, answers = self._shared, list[bytes | Error | ApiError]()
 
         async def identify(_scope: Scope) -> tuple[Caller, Application]:
-            return await shared.callers.who(self._token), run
+            assert self._first is not None
+            caller = await shared.callers.who(self._token)
+            return replace(caller, credential=self._first.credential), run
 
         async def run(scope: Scope, _receive: Receive, _send: Send) -> None:
             call = http.call_of(scope, message, shared.runs.config)

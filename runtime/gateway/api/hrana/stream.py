@@ -31,7 +31,7 @@ from runtime.gateway.calls import Call
 from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.sessions import GONE
 from runtime.gateway.sql import lexer
-from runtime.gateway.sql.messages import Form, Request, Result, State, Statement
+from runtime.gateway.sql.messages import FORBIDDEN, Form, Request, Result, State, Statement
 
 TEXTS: Final = 150
 TEXT_CHARACTERS: Final = 1 << 20
@@ -50,7 +50,7 @@ _ONE: Final = Result(
 _ONE_DESCRIBED: Final = Result(
     b'"params":[],"is_explain":false,"is_readonly":true,"cols":[{"name":"1","decltype":null}]'
 )
-_OF_STATEMENT: Final = (*SQL, *ROWS, "result-too-large")
+_OF_STATEMENT: Final = (*SQL, *ROWS, "result-too-large", FORBIDDEN)
 """Problems that concern only their statement. After any other one, the rest of the client's message
 fails too: it was written for a database that works, and BEGIN may be what has failed."""
 
@@ -223,8 +223,6 @@ class Stream:
             sql, verb = "BEGIN", "begin"
         if describe:
             return Step(Statement(sql, lexer.DESCRIBE, None, 0))
-        if verb in lexer.WRITES and not may_write:
-            raise Error("BLOCKED", "this statement writes, and this key or token may only read")
         args = messages.arguments(stmt, sql, verb)
         return Step(Statement(sql, verb, args, 0), read_only=read_only)
 
