@@ -273,9 +273,9 @@ class Worker:
         )
         loop.add_signal_handler(signal.SIGTERM, self._stop, config.drain_s)
         loop.add_signal_handler(signal.SIGINT, lambda: None)  # Ctrl-C is the node's
+        parts.sandboxes.prepare()
         async with asyncio.TaskGroup() as tasks:
             helpers = [
-                tasks.create_task(parts.sandboxes.prepare()),
                 tasks.create_task(parts.sessions.run()),
                 tasks.create_task(self._joined(serving, config.worker)),
                 tasks.create_task(self._monitor(parts, config.lease_s)),

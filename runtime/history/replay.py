@@ -9,7 +9,6 @@ FILE``. That reads commands from its standard input, each after its length, unti
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from collections.abc import Iterable, Iterator
@@ -20,10 +19,10 @@ from typing import Any, BinaryIO, Final
 
 import apsw
 
-from runtime.gateway.sandbox.limits import confine_to
+from runtime.gateway.sandbox import limits
 from runtime.history import commands
 from runtime.history.errors import ReplayFailed
-from runtime.machine import landlock, priority
+from runtime.machine import priority
 
 _MEMORY: Final = 2 << 30
 """Bytes of address space. One batch has to fit, several times."""
@@ -49,7 +48,7 @@ def replay(file: Path, writes: Iterable[bytes]) -> None:
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.PIPE,
-        env=os.environ | {"SQLITE_TMPDIR": str(file.parent)},
+        env=limits.environment() | {"SQLITE_TMPDIR": str(file.parent)},
         start_new_session=True,  # Ctrl-C is the node's
     ) as process:
         assert process.stdin is not None
@@ -101,7 +100,7 @@ def _received(source: BinaryIO) -> Iterator[bytes]:
 
 
 def _main(file: Path) -> None:
-    confine_to(((file.parent, landlock.OWN),), _MEMORY)
+    limits.confine(limits.Allowance(_MEMORY, directory=file.parent))
     with closing(_connect(file)) as db:
         for request in map(commands.request, _received(sys.stdin.buffer)):
             _apply(db, request)

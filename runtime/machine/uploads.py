@@ -21,8 +21,10 @@ DIRECTORY: Final = ".uploads"
 """In the data directory."""
 UPLOADED: Final = "uploaded"
 """The file as the client has sent it."""
+INNER: Final = "copy/inner"
+"""The inner file that a sandbox has built from that, in the only directory where it may write."""
 BUILT: Final = "built"
-"""The file that a confined process has built from that."""
+"""The outer file in which a second sandbox has stored its pages."""
 
 
 @contextmanager

@@ -85,7 +85,8 @@ def problems(
 
 
 def of_monitors(about: Mapping[str, Any]) -> Iterator[Finding]:
-    """What the monitors of the rqlited processes, the disk and the certificate report now."""
+    """What the monitors of the rqlited processes, the disk and the certificate report now,
+    and what the kernel lacks."""
     for one in about["stalled"]:
         process = f"The rqlited of {one['database']} (pid {one['pid']})"
         then = "It survives SIGKILL: check the disk." if one["killed"] else "Check the disk."
@@ -96,5 +97,9 @@ def of_monitors(about: Mapping[str, Any]) -> Iterator[Finding]:
         yield Finding("critical", "disk-full", about["shortage"])
     if about["tls"] and about["tls"]["problem"]:
         yield Finding("warning", "certificate", about["tls"]["problem"])
+    if about["unconfined"]:
+        summary = "This kernel cannot fully confine the sandboxes"
+        detail = f"If a tenant exploits a bug in SQLite, then {about['unconfined']}."
+        yield Finding("warning", "unconfined", summary, detail)
     for text in about["full"]:
         yield Finding("warning", "quota-reached", text)

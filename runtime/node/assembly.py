@@ -47,6 +47,7 @@ from runtime.gateway.node_side.cluster_ca import ClusterCa, IssuedTls
 from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.gateway.node_side.settings import worker_config
 from runtime.gateway.node_side.workers import GatewayHost
+from runtime.gateway.sandbox.limits import shortfall
 from runtime.history.bucket.catalog import Profile
 from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.objects import Objects
@@ -692,6 +693,7 @@ def _about(
         "pid": os.getpid(),
         "rqlited": f"{means.binary.path} (rqlite {means.binary.version})",
         "confinement": means.walls.description,
+        "unconfined": shortfall(),
         "gateway": gateway.url,
         "rqlite": gateway.rqlite_url,
         "tls": None

@@ -40,6 +40,7 @@ from protocol.wire.records import Record, Version, initial_record
 from runtime.gateway.file_stat import is_sealed
 from runtime.gateway.sandbox.child import STARTS_S
 from runtime.gateway.sandbox.framing import LENGTH, framed
+from runtime.gateway.sandbox.limits import environment
 from runtime.gateway.sql.messages import Limits, encode
 from runtime.gateway.sql.plans import Finding, Task
 from runtime.history.errors import HistoryError
@@ -128,6 +129,7 @@ class _Sandbox:
                 stdin=theirs.fileno(),
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
+                env=environment(),
                 start_new_session=True,  # Ctrl-C is the node's
             )
             undo.pop_all()

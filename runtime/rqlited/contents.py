@@ -159,8 +159,8 @@ def _blank_own(head: bytearray) -> None:
 
 
 def _of_rows(database: _Database, scratch: Path) -> bytes:
-    """The digest of the same database after SQLite has packed it anew. ``VACUUM INTO`` runs no
-    statement of the schema."""
+    """The digest of the same database after SQLite has packed it anew. This is an outer file, so
+    SQLite sees only our schema, and the tenant's pages as blobs."""
     copy, packed = scratch / "compared.sqlite", scratch / "packed.sqlite"
     try:
         with copy.open("wb") as file:

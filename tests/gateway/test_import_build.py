@@ -14,7 +14,7 @@ import pytest
 from runtime.gateway.problems import ApiError
 from runtime.gateway.sandbox import files
 from runtime.gateway.sandbox.export import export
-from runtime.gateway.sandbox.import_build import build
+from runtime.gateway.sandbox.import_build import build, copy
 from runtime.gateway.sandbox.sqlite_file import connected
 from runtime.machine import uploads
 from runtime.pages import outer
@@ -161,15 +161,23 @@ def test_F85_a_damaged_file_is_rejected(tmp_path: Path) -> None:
         assert (rejected.value.type, reason in rejected.value.detail) == ("invalid-file", True)
 
 
+@pytest.mark.parametrize("module", ["fts5(a)", "fts4(a)", "rtree(id, x, y)", "vec0(a float[2])"])
+def test_only_an_admin_imports_shadow_tables(tmp_path: Path, module: str) -> None:
+    source = made(tmp_path, f"CREATE VIRTUAL TABLE v USING {module}")
+    with pytest.raises(ApiError, match="the virtual table 'v' needs the scope admin"):
+        copy(source, tmp_path / "rejected", 0, foreign_keys=True, admin=False)
+    copy(source, tmp_path / "accepted", 0, foreign_keys=True, admin=True)
+
+
 def test_F85_the_confined_process_sorts_on_disk_and_keeps_its_limit(tmp_path: Path) -> None:
     """The default of an added column makes a small file large."""
     table = f"CREATE TABLE t AS {ROWS.format(3000)} SELECT i FROM n"
     grown = f"ALTER TABLE t ADD b DEFAULT '{2000 * 'x'}'; CREATE INDEX i ON t (i)"
     made(tmp_path, f"{table}; {grown}; {EDIT} sql = 'CREATE INDEX i ON t (b)' WHERE name = 'i'")
     with pytest.raises(ApiError) as rejected:
-        asyncio.run(files.build(tmp_path, 1 << 20, foreign_keys=True))
+        asyncio.run(files.build(tmp_path, 1 << 20, foreign_keys=True, admin=True))
     assert rejected.value.type == "file-too-large"
-    asyncio.run(files.build(tmp_path, 1 << 30, foreign_keys=True))
+    asyncio.run(files.build(tmp_path, 1 << 30, foreign_keys=True, admin=True))
     assert contents(exported(tmp_path / uploads.BUILT))["integrity_check"] == [(("text", b"ok"),)]
 
 

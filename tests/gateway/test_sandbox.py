@@ -3,27 +3,17 @@ F121)."""
 
 from __future__ import annotations
 
-import os
-import signal
 import sqlite3
-import subprocess
-import sys
-import tempfile
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-import msgspec
 import psutil
 import pytest
 import trio
 from attrs import evolve
 from msgspec.structs import replace
 
-from runtime.gateway.node_side.settings import worker_config
-from runtime.machine import landlock
-from runtime.machine.directories import Directories
-from runtime.settings.sections import Settings
 from tests.gateway.gateway_world import ENDLESS, World, gateway, kind_of, one_database, post
 from tests.gateway.sealed_world import sealed_copy
 from tests.page_file.replica import LIMITS, replica_with_sandbox, request, rows_of
@@ -40,46 +30,6 @@ SLOW_FILE = (
     "CREATE TABLE t (a CHECK ((WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) "
     "SELECT count(*) FROM c) > 0))"
 )
-
-
-CONFINED = """
-import os, sys
-import msgspec
-from runtime.gateway.sandbox import limits
-from runtime.gateway.sql.messages import Limits
-from runtime.pages.vfs import Scratch
-
-given, kept = msgspec.json.decode(sys.argv[1], type=Limits), sys.argv[2]
-limits.confine(given, given=3)
-limits.allow_seconds(1)
-unnamed = Scratch(given.scratch, enabled=True).open()
-assert os.pwrite(unnamed, b"pages", 0) and os.pread(unnamed, 5, 0) == b"pages"
-
-def link(descriptor):
-    os.link(f"/proc/self/fd/{descriptor}", f"{given.scratch}/linked", src_dir_fd=descriptor)
-
-for name, harm in {
-    "read": lambda: open(kept),
-    "create": lambda: open(f"{kept}-new", "w"),
-    "delete": lambda: os.unlink(kept),
-    "create-in-scratch": lambda: open(f"{given.scratch}/named", "w"),
-    "list-scratch": lambda: os.listdir(given.scratch),
-    "link": lambda: link(unnamed),
-    "link-linkable": lambda: link(os.open(given.scratch, os.O_TMPFILE | os.O_RDWR)),
-    "link-into-scratch": lambda: os.link(kept, f"{given.scratch}/linked"),
-    "unnamed-elsewhere": lambda: os.open(os.path.dirname(kept), os.O_TMPFILE | os.O_RDWR),
-    "unnamed-of-another": lambda: open(sys.argv[3]),
-    "large-file": lambda: os.pwrite(unnamed, b"x", given.scratch_bytes),
-    "memory": lambda: bytearray(given.memory_bytes + (64 << 20)),
-}.items():
-    try:
-        harm()
-    except (OSError, MemoryError):
-        continue
-    print(name, flush=True)
-while True:
-    pass
-"""
 
 
 async def test_F121_F291_a_statement_that_needs_too_much_fails_alone(tmp_path: Path) -> None:
@@ -139,24 +89,6 @@ async def test_F121_a_file_that_breaks_its_reader_is_refused_and_others_are_serv
     assert refused == ["invalid-file"]
 
 
-def test_F121_sandbox_has_only_unnamed_temporary_files_and_is_ended_in_time(tmp_path: Path) -> None:
-    """The process prints each attempt that was allowed. Without Landlock, only the kernel's
-    resource limits hold."""
-    directories, kept = Directories(tmp_path / "data"), tmp_path / "kept"
-    directories.prepare()
-    kept.touch()
-    limits = evolve(worker_config(Settings()), scratch=str(directories.scratch)).of_sessions
-    with tempfile.TemporaryFile(dir=directories.scratch) as of_another:
-        arguments = msgspec.json.encode(limits), kept, f"/proc/{os.getpid()}/fd/{of_another.name}"
-        command = [sys.executable, "-c", CONFINED, *arguments]
-        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
-    assert done.returncode == -signal.SIGXCPU, done.stderr
-    allowed = {*done.stdout.split()}
-    if landlock.abi() < landlock.LEAST:
-        allowed &= {"large-file", "memory"}
-    assert not allowed
-
-
 def test_only_a_write_spills_its_temporary_data_to_disk(tmp_path: Path) -> None:
     """The disk has no room, so a statement fails exactly if it tries to spill."""
     limits = replace(LIMITS, scratch=str(tmp_path), keep_free=1 << 62)
@@ -187,7 +119,7 @@ async def until(holds: Callable[[], object]) -> None:
             await trio.sleep(0.02)
 
 
-async def test_F121_sandboxes_are_confined_not_shared_and_replaced(
+async def test_F121_sandboxes_are_confined_and_replaced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def count(app: str) -> None:
@@ -201,17 +133,16 @@ async def test_F121_sandboxes_are_confined_not_shared_and_replaced(
             copy = sealed_copy(tmp_path, f"{app} with ?% space")
             world.engine.sealed[app, "users"] = evolve(copy, app=app, incarnation=app)
         await count("one")
-        (first,) = world.sandboxes()
-        assert "NoNewPrivs:\t1" in await trio.Path(f"/proc/{first.pid}/status").read_text()
+        first = world.sandboxes()[0]
+        await until(lambda: "Seccomp:\t2" in Path(f"/proc/{first.pid}/status").read_text())
         assert first.rlimit(psutil.RLIMIT_FSIZE) == (4 << 20, 4 << 20)
         assert first.rlimit(psutil.RLIMIT_AS)[0] < 2 << 30
         sql = "SELECT datetime(0, 'unixepoch', 'localtime') AS at"
         local = await post(client, "query", sql=sql, max_stale="1h")
         assert local.json()["items"] == [{"at": "1970-01-01 00:00:00"}], "F115: on every node"
-        assert world.sandboxes() == [first]
         await count("two")
-        assert len(world.sandboxes()) == 2
-        first.kill()
+        for sandbox in world.sandboxes():
+            sandbox.kill()
         await count("one")
         psutil.Process(world.sandboxes()[0].ppid()).kill()
         await count("one")

@@ -24,7 +24,14 @@ from tests.protocol.solo import Solo
 async def test_R61_a_view_that_cannot_be_written_down_is_one_error(tmp_path: Path) -> None:
 
     node = Solo().node
-    about = {"stalled": [], "full": [], "shortage": "", "tls": None, "odd": {1, 2}}
+    about = {
+        "stalled": [],
+        "full": [],
+        "shortage": "",
+        "tls": None,
+        "unconfined": "",
+        "odd": {1, 2},
+    }
     monitor = Monitor("one", node, lambda: 0, Rpc(), {}, Consumption(tmp_path, dict), lambda: about)
     unused = cast("Any", None)
     audit = AuditLog(tmp_path, Rpc(), "one", monitor.names.shown, monitor.live)

@@ -29,7 +29,7 @@ from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.replica import Replica
 from runtime.gateway.routing.router import Local, Router
-from runtime.gateway.routing.sandboxes import EMPTY, Crashed, Sandboxes, Source, restrict
+from runtime.gateway.routing.sandboxes import Crashed, Sandboxes, Source, restrict
 from runtime.gateway.routing.schema_gate import SchemaGate
 from runtime.gateway.routing.sealed import SealedReader
 from runtime.gateway.routing.storage import Storage
@@ -187,7 +187,7 @@ class Handlers:
         if self.schema_gate.has_schema(call, name):
             call = msgspec.structs.replace(call, creates=self.config.writes_create)
             return await self.execute(call, name, request, render, reading)
-        reply = await self._in_sandbox(call, name, EMPTY, request)
+        reply = await self._in_sandbox(call, name, Source.empty(call.app, name), request)
         return render(_unless_behind(reply.outcomes[0]), b"")
 
     async def _in_sandbox(

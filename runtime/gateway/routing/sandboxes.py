@@ -1,7 +1,8 @@
 """The pool of sandboxes: the processes in which a worker runs SQL.
 
-A sandbox serves one application, and one request or session at a time, so a statement that crashes
-it or never ends harms nothing else. :class:`Slots` bounds their number and shares them fairly.
+A sandbox serves one :class:`Source` in its life, so a tenant who takes it over never sees another
+database. It runs one request or session at a time, so a statement that crashes it or never ends
+harms nothing else. :class:`Slots` bounds the number of busy sandboxes, and shares them fairly.
 """
 
 from __future__ import annotations
@@ -12,7 +13,6 @@ import time
 from collections import Counter, deque
 from contextlib import ExitStack
 from typing import Final
-from weakref import WeakKeyDictionary
 
 import msgspec
 from attrs import define
@@ -28,8 +28,6 @@ REQUESTS: Final = 32
 """How many sandboxes of a worker run requests without a session."""
 SESSIONS: Final = 256
 """How many belong to sessions."""
-IDLE: Final = 16
-"""How many more wait for work."""
 _GRACE_S: Final = 0.5
 """SQLite notices a deadline only between two instructions. After this time its process is
 killed."""
@@ -45,7 +43,8 @@ _Tenant = tuple[str, str]
 
 @define(eq=False)
 class Source:
-    """The files of a database. ``name`` is the same as long as they are."""
+    """The files of a database. ``name`` is the same as long as they are, and no other database
+    ever has it."""
 
     name: str
     paths: tuple[str, ...]
@@ -57,8 +56,10 @@ class Source:
         """The database at this path, which this run of rqlited has open."""
         return cls(f"{file} {run}", (file, f"{file}-wal", f"{file}-shm"))
 
-
-EMPTY: Final = Source("empty", ())
+    @classmethod
+    def empty(cls, app: str, name: str) -> Source:
+        """What stands in for a database that does not exist."""
+        return cls(f"empty {app}/{name}", (), cached=False)
 
 
 class Crashed(Exception):
@@ -144,22 +145,18 @@ class Sandbox:
     tenant: _Tenant
     limit: int
     """The largest reply, in bytes."""
-    sources: set[Source]
-    """Those that the process may have open."""
-    busy: bool = False
-    """It has not answered, so nobody else can use it."""
+    source: Source
+    reusable: bool = True
+    """False while it has not answered, and after it has taken much memory."""
 
-    async def run(
-        self, source: Source, run: Run, deadline: float, stages: Stages | None = None
-    ) -> Reply:
+    async def run(self, run: Run, deadline: float, stages: Stages | None = None) -> Reply:
         """Its reply, shortly after this loop time at the latest. The holder of the write lock gives
         ``stages``, which gets those of the reply's change set.
 
         Raises :class:`Crashed`, :class:`Retry` if the files cannot be opened, and what
         :meth:`Stages.add` raises."""
         loop, channel = asyncio.get_running_loop(), self.process.channel
-        self.busy = True
-        self.sources.add(source)
+        self.reusable = False
         try:
             channel.send(encode(run))
             while True:
@@ -168,9 +165,9 @@ class Sandbox:
                 if reply.status == "files":
                     # A disk that hangs must not stop the worker.
                     async with asyncio.timeout_at(deadline):
-                        await loop.run_in_executor(None, self._give, source)
+                        await loop.run_in_executor(None, self._give)
                 elif reply.status != "stage":
-                    self.busy = False
+                    self.reusable = not reply.grown
                     return reply
                 elif stages is not None:
                     async with asyncio.timeout_at(deadline):
@@ -184,10 +181,10 @@ class Sandbox:
                 ApiError("unavailable", f"its files cannot be read: {error.strerror}")
             ) from None
 
-    def _give(self, source: Source) -> None:
+    def _give(self) -> None:
         with ExitStack() as opened:
             files: list[int] = []
-            for path in source.paths:
+            for path in self.source.paths:
                 files.append(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
                 opened.callback(os.close, files[-1])
             self.process.give(files)
@@ -209,17 +206,16 @@ class Sandboxes:
     """All sandboxes of a worker."""
 
     def __init__(self, limits: Limits) -> None:
-        self._processes = Processes(_PROCESS, (msgspec.json.encode(limits).decode(),), IDLE)
+        self._processes = Processes(_PROCESS, (msgspec.json.encode(limits).decode(),))
         self.limits = limits
         self._limit = 4 * limits.result_bytes + (16 << 20)
         self._requests, self._sessions = Slots(REQUESTS), Slots(SESSIONS)
-        self._running: dict[Sandbox, tuple[Source, float]] = {}
-        """Those with a request: its source, and when it began."""
-        self._sources = WeakKeyDictionary[Confined, set[Source]]()
+        self._running: dict[Sandbox, float] = {}
+        """Those with a request, and when it began."""
 
-    async def prepare(self) -> None:
-        """Start the process that forks them, so that the first request does not wait for it."""
-        await self._processes.prepare()
+    def prepare(self) -> None:
+        """Fork the spare processes, so that the first requests do not wait for that."""
+        self._processes.prepare()
 
     async def run(
         self,
@@ -233,10 +229,10 @@ class Sandboxes:
         process is killed. Raises :class:`Crashed`, :class:`Retry` and :class:`ApiError`."""
         for last in (False, True):
             await self._requests.take(tenant, deadline)
-            sandbox = await self._start(self._requests, tenant)
-            self._running[sandbox] = source, time.monotonic()
+            sandbox = await self._start(self._requests, tenant, source, fresh=last)
+            self._running[sandbox] = time.monotonic()
             try:
-                return await sandbox.run(source, run, deadline, stages)
+                return await sandbox.run(run, deadline, stages)
             except Crashed as crashed:  # something else may have killed it
                 if last or crashed.late or len(run.requests) > 1:
                     raise
@@ -248,49 +244,46 @@ class Sandboxes:
     def reads_long(self, file: str) -> bool:
         """Whether a request without a session has been running for a while on this database."""
         before = time.monotonic() - _LONG_S
-        return any(file in one.paths and began < before for one, began in self._running.values())
+        return any(
+            file in sandbox.source.paths and began < before
+            for sandbox, began in self._running.items()
+        )
 
-    async def for_session(self, app: str, name: str) -> Sandbox:
+    async def for_session(self, app: str, name: str, source: Source) -> Sandbox:
         """A sandbox until :meth:`release`. Raises :class:`ApiError`."""
         if not self._sessions.try_take((app, name)):
             raise ApiError("busy", "this database has too many open transactions and sessions")
-        return await self._start(self._sessions, (app, name))
+        return await self._start(self._sessions, (app, name), source)
 
-    async def _start(self, slots: Slots, tenant: _Tenant) -> Sandbox:
+    async def _start(
+        self, slots: Slots, tenant: _Tenant, source: Source, *, fresh: bool = False
+    ) -> Sandbox:
         try:
-            process = await self._processes.take(tenant[0])
+            process = await self._processes.take(source.name, fresh=fresh)
         except BaseException as error:
             slots.release(tenant)
             if isinstance(error, OSError):
                 raise ApiError("busy", f"no process for SQL could be started: {error}") from None
             raise
-        return Sandbox(
-            process, slots, tenant, self._limit, self._sources.setdefault(process, set())
-        )
+        return Sandbox(process, slots, tenant, self._limit, source)
 
     def release(self, sandbox: Sandbox) -> None:
         """Its request or its session is over."""
-        if sandbox.busy:
-            self._processes.discard(sandbox.process)
+        process, source = sandbox.process, sandbox.source
+        if not sandbox.reusable or process.has_ended:
+            process.kill()
         else:
             if sandbox.slots is self._sessions:
-                sandbox.process.channel.send(b"")
-            self._close_uncached(sandbox.process)
-            self._processes.keep(sandbox.process)
+                process.channel.send(b"")
+            if not source.cached:
+                process.channel.send(encode(Run(source.name, [])))
+            self._processes.keep(process, awake=source.cached)
         sandbox.slots.release(sandbox.tenant)
 
     def forget(self, source: Source) -> None:
         """Have all sandboxes close these files. Deleted ones would keep their space on the disk."""
         source.cached = False
-        for process in self._processes.idle:
-            self._close_uncached(process)
-
-    def _close_uncached(self, process: Confined) -> None:
-        sources = self._sources[process]
-        for source in [one for one in sources if not one.cached]:
-            sources.remove(source)
-            if not process.channel.reader.at_eof():
-                process.channel.send(encode(Run(source.name, [])))
+        self._processes.forget(source.name)
 
     async def end(self) -> None:
         await self._processes.end()

@@ -29,7 +29,7 @@ from runtime.gateway.calls import Call
 from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.router import Local, Router
-from runtime.gateway.routing.sandboxes import Crashed, Sandbox, Source, restrict
+from runtime.gateway.routing.sandboxes import Crashed, Sandbox, restrict
 from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.write_lock import Services, origin
 from runtime.gateway.sql import lexer
@@ -112,7 +112,6 @@ class Session:
     token: Token
     app: str
     local: Local
-    source: Source
     permit: Permit
     sandbox: Sandbox | None
     """None: it has ended."""
@@ -162,13 +161,13 @@ class Sessions:
 
     async def begin(self, call: Call, name: str, local: Local, permit: Permit) -> Session:
         """A new session on this node. Raises :class:`ApiError`."""
-        sandbox = await self._services.sandboxes.for_session(call.app, name)
+        sandbox = await self._services.sandboxes.for_session(call.app, name, local.replica.source)
         unique = f"{_short(permit.incarnation)}{secrets.token_hex(12)}"
         id_ = f"{int(time.time()):x}-{unique}-{call.caller.credential}"
         token = Token(self._config.peer, self._worker_id, id_, name)
         own = self._services.gates.again(permit)
-        source, now = local.replica.source, self._clock()
-        session = Session(token, call.app, local, source, own, sandbox, call.stand_in, now)
+        now = self._clock()
+        session = Session(token, call.app, local, own, sandbox, call.stand_in, now)
         self._open[token] = session
         return session
 
@@ -275,12 +274,12 @@ class Sessions:
         mode = "open" if session.last is None else "resume"
 
         def run(lock: Position | None, batches: int = 0) -> Awaitable[Reply]:
-            if session.source is not replica.source:
+            if sandbox.source is not replica.source:
                 raise Retry(ApiError("unavailable", "its replica has restarted"))
             restrict(request, call)
             message = Run(replica.source.name, [request], lock, batches, mode)
             stages = None if session.locked_at is None else session.local.writer.stages
-            return sandbox.run(replica.source, message, call.deadline, stages)
+            return sandbox.run(message, call.deadline, stages)
 
         last = session.last
         if session.locked_at is not None and (last is None or last.status == "lock"):

@@ -7,5 +7,6 @@ which in a worker would hit all its clients. ``session/`` is the program that ru
 - ``child``, ``framing``: the socket to a process, on the worker's side and on its own.
 - ``files``: starts imports and exports. ``sqlite_file``: opens a file.
 - ``import_check``: validates an uploaded file. ``import_build``: builds a new one from it.
+  ``import_wrap``: stores that in an outer file.
 - ``export``: writes a database as a plain file.
 """

@@ -15,6 +15,7 @@ from typing import Final
 
 from attrs import define
 
+from runtime.gateway.sandbox import limits
 from runtime.gateway.sandbox.framing import LENGTH, READY, framed
 from runtime.machine import priority
 
@@ -28,7 +29,6 @@ STARTS_S: Final = 30.0
 second."""
 _LEAVES_S: Final = 1.0
 """How long a process may take to exit after closing its socket."""
-_CHUNK: Final = 1 << 16
 _BUFFER: Final = 4 << 20
 """Bytes in flight to one side. The system may allow less."""
 
@@ -49,6 +49,7 @@ async def spawn(theirs: socket.socket, module: str, *arguments: str) -> asyncio.
             stdin=theirs.fileno(),
             stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.DEVNULL,
+            env=limits.environment(),
             start_new_session=True,  # Ctrl-C is the node's
         )
     finally:
@@ -78,19 +79,13 @@ class Channel:
         """Use this socket, which belongs to the channel from now on."""
         return cls(*await asyncio.open_connection(sock=ours, limit=_BUFFER))
 
-    async def request(self, *messages: bytes, limit: int, within: float | None) -> bytes:
-        """Send messages, and return the response: at most ``limit`` bytes, ``within`` seconds
-        (None: no timeout). Raises :class:`Ended`, after which the process must not be used."""
-        for message in messages:
-            self.send(message)
-        return await self.answer(limit, within)
-
     def send(self, message: bytes) -> None:
         """Send a message, and wait for nothing."""
         self.writer.writelines(framed(message))
 
     async def answer(self, limit: int, within: float | None) -> bytes:
-        """The next message of the process. See :meth:`request`."""
+        """The next message of the process: at most ``limit`` bytes, ``within`` seconds (None: no
+        timeout). Raises :class:`Ended`, after which the process must not be used."""
         try:
             async with asyncio.timeout(within):
                 await self.writer.drain()
@@ -100,12 +95,6 @@ class Channel:
                 return await self.reader.readexactly(size)
         except (OSError, asyncio.IncompleteReadError) as error:  # a TimeoutError is an OSError
             raise Ended from error
-
-    async def ended(self) -> None:
-        """Wait until the process has closed its side, which it does at its end."""
-        with contextlib.suppress(OSError):
-            while await self.reader.read(_CHUNK):
-                pass
 
     def close(self) -> None:
         self.writer.close()

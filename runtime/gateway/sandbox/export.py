@@ -16,9 +16,8 @@ from typing import Final
 from runtime.gateway.sandbox import limits
 from runtime.gateway.sandbox.framing import READY, send
 from runtime.gateway.sandbox.sqlite_file import connected
-from runtime.machine import landlock
 from runtime.pages import convert
-from runtime.pages.outer import Damaged, OuterFile
+from runtime.pages.outer import Damaged, OuterFile, opened
 
 _MEMORY: Final = 1 << 30
 
@@ -45,12 +44,11 @@ def main(into: Path, files: list[Path]) -> None:
     The second is empty if the copy is whole, and otherwise says how the replica is damaged."""
     channel = socket.socket(fileno=sys.stdin.fileno())
     limits.end_with(os.getppid())
-    outer = OuterFile([os.open(file, os.O_RDONLY) for file in files])
-    limits.confine_to(((into.parent, landlock.OWN),), _MEMORY)
+    limits.confine(limits.Allowance(_MEMORY, directory=into.parent, readable=tuple(files)))
     send(channel, READY)
     try:
-        outer.refresh()
-        export(outer, into)
+        with opened(*files) as outer:
+            export(outer, into)
     except Damaged as damage:
         send(channel, str(damage).encode())
     else:

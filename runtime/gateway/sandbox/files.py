@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 import tempfile
 from collections.abc import Sequence
@@ -12,8 +13,10 @@ from runtime.gateway.file_stat import FileStat
 from runtime.gateway.problems import ApiError
 from runtime.gateway.sandbox.child import Child, Ended
 from runtime.machine.directories import TEMPORARY
+from runtime.machine.uploads import INNER
 
 _IMPORT: Final = "runtime.gateway.sandbox.import_build"
+_WRAP: Final = "runtime.gateway.sandbox.import_wrap"
 _EXPORT: Final = "runtime.gateway.sandbox.export"
 _ROOM: Final = 3
 """An export writes two copies, and must not fill the disk with them (F146)."""
@@ -22,12 +25,22 @@ _DETAIL: Final = 65536
 
 
 async def build(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> None:
-    """Run :func:`runtime.gateway.sandbox.import_build.build` on the upload in ``place``, a
-    directory of :mod:`runtime.machine.uploads`. Raises :class:`ApiError`."""
+    """Build an outer file from the upload in ``place``, a directory of
+    :mod:`runtime.machine.uploads`. For the arguments, see
+    :func:`runtime.gateway.sandbox.import_build.copy`. Raises :class:`ApiError` and OSError."""
+    arguments, copies = (str(place), str(max(1, max_bytes))), (place / INNER).parent
+    copies.mkdir(mode=0o700)
     try:
-        child = await Child.start(
-            _IMPORT, str(place), str(max(1, max_bytes)), f"{foreign_keys:d}", f"{admin:d}"
-        )
+        await _import_step(_IMPORT, *arguments, f"{foreign_keys:d}", f"{admin:d}")
+        await _import_step(_WRAP, *arguments)
+    finally:
+        await asyncio.to_thread(shutil.rmtree, copies, ignore_errors=True)
+
+
+async def _import_step(module: str, *arguments: str) -> None:
+    """Run one process, and return when it has ended. Raises :class:`ApiError`."""
+    try:
+        child = await Child.start(module, *arguments)
     except OSError as error:
         raise ApiError("busy", f"the file cannot be checked now: {error.strerror}") from None
     try:
@@ -41,7 +54,7 @@ async def build(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool)
         await child.end()
     if answer:
         kind, _, detail = answer.decode(errors="replace").partition(" ")
-        raise ApiError(kind if kind == "file-too-large" else "invalid-file", detail)
+        raise ApiError(kind if kind in ("file-too-large", "forbidden") else "invalid-file", detail)
 
 
 async def exported(paths: Sequence[str]) -> BinaryIO:

@@ -1,6 +1,6 @@
 """A fork server: it forks a sandbox in milliseconds, where starting Python would take too long.
 
-Each child serves one application and confines itself before it reads anything, so an exploit in one
+Each child serves one database and confines itself before it reads anything, so an exploit in one
 can neither see nor alter another. The server itself reads no client input. The worker sends it a
 number with a socket, to fork a child on that socket, or the number alone, to kill that child.
 """
@@ -13,7 +13,6 @@ import signal
 import socket
 import struct
 import sys
-import time
 from collections.abc import Callable
 from typing import Final, NoReturn
 
@@ -30,8 +29,6 @@ def main(serve: Serve) -> int:
     """Run the fork server on standard input, until the worker closes it."""
     control = socket.socket(fileno=sys.stdin.fileno())
     own = os.getpid()
-    os.environ["TZ"] = "UTC0"  # so that a statement gives the same result on every node
-    time.tzset()
     gc.collect()
     gc.freeze()  # so a new process copies less of the memory that they share
     control.sendall(READY)

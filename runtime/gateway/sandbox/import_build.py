@@ -1,16 +1,14 @@
-"""The process that builds the outer file of a database from an upload (decision 0062).
+"""The process that builds the inner file of a database from an upload (decision 0062).
 
 No page of an upload ever reaches a replica. Its definitions are validated and executed again, and
 its rows are inserted under their constraints, so the new file has only what statements could have
 made (F85). The contents of a virtual table are in its *shadow* tables, which are copied like any
-others. The virtual table itself is only a row of ``sqlite_schema``.
+others. Statements could not have written arbitrary bytes there, and native code parses them. So
+only an admin may import a virtual table. The table itself is only a row of ``sqlite_schema``.
 """
 
 from __future__ import annotations
 
-import os
-import resource
-import socket
 import sys
 from collections.abc import Iterable
 from pathlib import Path
@@ -19,13 +17,12 @@ from typing import Any, Final
 import apsw
 
 from runtime.gateway.problems import ApiError
-from runtime.gateway.sandbox import limits
-from runtime.gateway.sandbox.framing import READY, send
+from runtime.gateway.sandbox import import_wrap
+from runtime.gateway.sandbox.framing import send
 from runtime.gateway.sandbox.import_check import Kinds, check_whole, definitions
 from runtime.gateway.sandbox.sqlite_file import HEADER, Database, connected, immutable
 from runtime.gateway.sql.lexer import ROWIDS, literal, quoted
-from runtime.machine import landlock
-from runtime.machine.uploads import BUILT, UPLOADED
+from runtime.machine.uploads import INNER, UPLOADED
 from runtime.pages import convert, outer
 from runtime.pages.layout import PAGE, is_outer_file
 
@@ -36,16 +33,21 @@ _DAMAGED_TRAILER: Final = (
     "its settings and its record of migrations, which follow its last page, are damaged: export it "
     "again, or run VACUUM on it to import it without them"
 )
-_MEMORY: Final = 1 << 30
-_SECONDS: Final = 5
-_BYTES_A_SECOND: Final = 1 << 20
-"""What a slow CPU checks and writes."""
 
 
-def build(
-    source: Path, into: Path, max_bytes: int = 0, *, foreign_keys: bool = True, admin: bool = True
-) -> None:
-    """Write a new outer file with the contents of ``source``, which is not changed.
+def build(source: Path, into: Path) -> None:
+    """Run both steps of an admin's import in this process, for a file of the person who runs it.
+    ``into`` becomes an outer file. Raises as :func:`copy` does."""
+    inner = Path(f"{into}-inner")
+    try:
+        copy(source, inner, 0, foreign_keys=True, admin=True)
+        import_wrap.wrap(inner, into)
+    finally:
+        inner.unlink(missing_ok=True)
+
+
+def copy(source: Path, into: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> None:
+    """Write a new inner file with the contents of ``source``, and with its metadata as a trailer.
 
     Values, rowids, sequences, statistics, ``user_version`` and ``application_id`` are kept.
 
@@ -56,13 +58,13 @@ def build(
         max_bytes: The largest size of the new database; 0: no limit.
         foreign_keys: The database's setting, unless the source brings its own.
         admin: The caller has that scope. Otherwise the source brings neither settings nor a record
-            of migrations.
+            of migrations, and may not have virtual tables.
 
     Raises:
-        ApiError: ``invalid-file`` or ``file-too-large``.
+        ApiError: ``invalid-file``, ``file-too-large`` or ``forbidden``.
     """
     check_whole(source)
-    unwrapped, inner = Path(f"{into}-source"), Path(f"{into}-inner")
+    unwrapped = Path(f"{into}-source")
     with source.open("rb") as file:
         is_outer = is_outer_file(file.read(HEADER))
     try:
@@ -73,8 +75,9 @@ def build(
                 brought = convert.unwrap(replica, unwrapped)
         else:
             brought = convert.read_trailer(source)
-        _copy(unwrapped if is_outer else source, inner, max_bytes)
-        convert.wrap(inner, into, brought if brought and admin else convert.Metadata(foreign_keys))
+        _copy(unwrapped if is_outer else source, into, max_bytes, admin=admin)
+        metadata = brought if brought and admin else convert.Metadata(foreign_keys)
+        convert.append_trailer(into, metadata)
     except apsw.FullError:
         raise ApiError("file-too-large", f"its contents need more than {max_bytes} bytes") from None
     except (apsw.Error, UnicodeError, OverflowError) as error:
@@ -85,12 +88,17 @@ def build(
         raise ApiError("invalid-file", _DAMAGED_TRAILER) from None
     finally:
         unwrapped.unlink(missing_ok=True)
-        inner.unlink(missing_ok=True)
 
 
-def _copy(source: Path, into: Path, max_bytes: int) -> None:
+def _copy(source: Path, into: Path, max_bytes: int, *, admin: bool) -> None:
     with connected(immutable(source)) as old, connected(into) as new:
         kinds = definitions(old)
+        if kinds["virtual"] and not admin:
+            raise ApiError(
+                "forbidden",
+                f"a file with the virtual table {kinds['virtual'][0].name!r} needs the scope "
+                "admin: upload it without that table, and then create and fill the table with SQL",
+            )
         convert.reserve_bytes(new)
         new.execute(
             "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; "
@@ -179,18 +187,14 @@ def _names_its_rowid(database: Database, table: str, described: Iterable[tuple[A
 
 
 def main(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> None:
-    """Sends one message when it is confined to ``place``. The second is empty, or has the type and
-    the detail of an error, with a space between them."""
-    channel = socket.socket(fileno=sys.stdin.fileno())
-    limits.end_with(os.getppid())
+    """Sends one message when it is confined. The second is empty, or has the type and the detail of
+    an error, with a space between them."""
+    inner = place / INNER
     with connected() as database:  # for sorting
-        database.execute(f"PRAGMA temp_store_directory = {literal(str(place))}")
-    resource.setrlimit(resource.RLIMIT_FSIZE, (2 * max_bytes, 2 * max_bytes))
-    limits.allow_seconds(_SECONDS + (place / UPLOADED).stat().st_size // _BYTES_A_SECOND)
-    limits.confine_to(((place, landlock.OWN),), _MEMORY)
-    send(channel, READY)
+        database.execute(f"PRAGMA temp_store_directory = {literal(str(inner.parent))}")
+    channel = import_wrap.confine(place, inner.parent, max_bytes)
     try:
-        build(place / UPLOADED, place / BUILT, max_bytes, foreign_keys=foreign_keys, admin=admin)
+        copy(place / UPLOADED, inner, max_bytes, foreign_keys=foreign_keys, admin=admin)
     except ApiError as problem:
         send(channel, f"{problem.type} {problem.detail[:1000]}".encode(errors="replace"))
     else:
@@ -198,9 +202,5 @@ def main(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> Non
 
 
 if __name__ == "__main__":
-    main(
-        Path(sys.argv[1]),
-        int(sys.argv[2]),
-        foreign_keys=sys.argv[3] == "1",
-        admin=sys.argv[4] == "1",
-    )
+    keys, is_admin = (flag == "1" for flag in sys.argv[3:])
+    main(Path(sys.argv[1]), int(sys.argv[2]), foreign_keys=keys, admin=is_admin)

@@ -1,7 +1,8 @@
-"""A pool of sandbox processes, each of which serves one application.
+"""A pool of sandbox processes, each of which serves one database in its life.
 
-A process is kept for a while after its work, since a fork takes some milliseconds. The fork server
-is started on demand, and again whenever it has exited.
+A fork and a first query cost several milliseconds. So a few spare processes are forked in advance,
+and a process is kept for a while after its work. The fork server is started again whenever it has
+exited.
 """
 
 from __future__ import annotations
@@ -9,8 +10,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import AsyncGenerator, Sequence
-from contextlib import asynccontextmanager
+import threading
+from collections import deque
+from collections.abc import Sequence
 from itertools import count
 from typing import Final
 
@@ -22,6 +24,12 @@ from runtime.gateway.sandbox.framing import READY
 
 IDLE_S: Final = 30.0
 """How long a process waits for more work."""
+SPARES: Final = 4
+"""How many processes wait for their first database."""
+SURPLUS: Final = 32
+"""How many used processes wait for more work, besides one for each awake database."""
+_REFILL_S: Final = 0.02
+"""A spare is replaced this much later, so that the fork does not delay the request that took it."""
 
 
 @define(eq=False)
@@ -50,8 +58,8 @@ class _ForkServer:
             raise
         return server
 
-    async def make(self, app: str) -> Confined:
-        """A new process for this application. Raises OSError."""
+    async def make(self) -> Confined:
+        """A new process. Raises OSError."""
         ours, theirs = pair()
         number = next(self._numbers) % 2**32
         try:
@@ -61,7 +69,7 @@ class _ForkServer:
             raise
         finally:
             theirs.close()
-        return Confined(app, self, number, ours.dup(), await Channel.over(ours))
+        return Confined(self, number, ours.dup(), await Channel.over(ours))
 
     def kill(self, number: int) -> None:
         """Kill one of the others."""
@@ -78,101 +86,122 @@ class _ForkServer:
 
 @define(eq=False)
 class Confined:
-    """A process that serves one application."""
+    """A forked process."""
 
-    app: str
     server: _ForkServer
     number: int
     files: socket.socket
     """The socket of the channel again, for open files."""
     channel: Channel
+    source: str = ""
+    """Names the only files that it may ever get. Empty: it is a spare."""
     idle_timer: asyncio.TimerHandle | None = None
     """Ends it when no more work comes."""
+    _giving: threading.Lock = field(factory=threading.Lock, init=False)
+    """If the socket were closed during :meth:`give`, its number could be another sandbox's."""
 
     def give(self, files: Sequence[int]) -> None:
-        """Give it these open files. Raises OSError."""
-        socket.send_fds(self.files, [b"f"], files)
+        """Give it these open files. Any thread may call this. Raises OSError."""
+        with self._giving:
+            socket.send_fds(self.files, [b"f"], files)
+
+    @property
+    def has_ended(self) -> bool:
+        return self.channel.reader.at_eof()
 
     def kill(self) -> None:
+        """End it, whatever it is doing, without waiting."""
         self.server.kill(self.number)
-        self.files.close()
+        with self._giving:
+            self.files.close()
+        self.channel.close()
 
 
 @define(eq=False)
 class Processes:
-    """The processes of one kind. ``module`` is what they run, with these ``arguments``. ``kept``:
-    the most that wait for work."""
+    """The processes of one worker. ``module`` is what they run, with these ``arguments``."""
 
     module: str
     arguments: tuple[str, ...]
-    kept: int
     _server: asyncio.Task[_ForkServer] | None = field(default=None, init=False)
-    idle: list[Confined] = field(factory=list[Confined], init=False)
-    """The most recently used one is last."""
+    _spares: deque[Confined] = field(factory=deque[Confined], init=False)
+    _refill: asyncio.Task[None] | None = field(default=None, init=False)
+    _idle: dict[str, list[Confined]] = field(factory=dict[str, list[Confined]], init=False)
+    """By source. The most recently used process is last."""
+    _surplus: dict[Confined, None] = field(factory=dict[Confined, None], init=False)
+    """The idle processes that count towards :data:`SURPLUS`, in the same order."""
 
-    @asynccontextmanager
-    async def one(self, app: str) -> AsyncGenerator[Confined]:
-        """A process for this application, as long as the block runs. If it fails or is cancelled,
-        the process is killed, whatever it is doing. Raises OSError."""
-        process = await self.take(app)
-        try:
-            yield process
-        except BaseException:
-            await self.kill(process)
-            raise
-        self.keep(process)
+    async def take(self, source: str, *, fresh: bool = False) -> Confined:
+        """A process that has served only this source, or none. The caller passes it to
+        :meth:`keep`, or kills it. ``fresh``: fork it now, since those that wait may be about to end
+        with their fork server. Raises OSError."""
+        process = None if fresh else self._waiting(source)
+        process = process or await self._made()
+        process.source = source
+        return process
 
-    async def take(self, app: str) -> Confined:
-        """An idle process of this application, or a new one. Raises OSError."""
-        for one in reversed(self.idle):
-            if one.app == app and not one.channel.reader.at_eof():
-                self.idle.remove(one)
-                if one.idle_timer is not None:
-                    one.idle_timer.cancel()
-                return one
-        return await self._made(app)
+    def _waiting(self, source: str) -> Confined | None:
+        while source in self._idle or self._spares:
+            if source in self._idle:
+                self._remove(process := self._idle[source][-1])
+            else:
+                process = self._spares.popleft()
+                self.prepare()
+            if not process.has_ended:
+                return process
+            process.kill()
+        self.prepare()
+        return None
 
-    def keep(self, one: Confined) -> None:
-        """Return a process to the pool."""
-        one.idle_timer = asyncio.get_running_loop().call_later(IDLE_S, self._evict, one)
-        self.idle.append(one)
-        if len(self.idle) > self.kept:
-            self._evict(self.idle[0])
+    def keep(self, process: Confined, *, awake: bool) -> None:
+        """Return a process to the pool. ``awake``: its source is an awake database. One process of
+        that is kept however many others there are, or a worker with many busy databases would fork
+        for each request."""
+        process.idle_timer = asyncio.get_running_loop().call_later(IDLE_S, self._evict, process)
+        if process.source in self._idle or not awake:
+            self._surplus[process] = None
+        self._idle.setdefault(process.source, []).append(process)
+        if len(self._surplus) > SURPLUS:
+            self._evict(next(iter(self._surplus)))
 
-    @staticmethod
-    async def kill(one: Confined) -> None:
-        """End it, whatever it is doing. Returns when it has ended."""
-        one.kill()
-        await one.channel.ended()
-        one.channel.close()
+    def forget(self, source: str) -> None:
+        """End the idle processes of this source."""
+        while source in self._idle:
+            self._evict(self._idle[source][-1])
 
-    @staticmethod
-    def discard(one: Confined) -> None:
-        """End it, whatever it is doing, without waiting."""
-        one.kill()
-        one.channel.close()
+    def _evict(self, process: Confined) -> None:
+        self._remove(process)
+        process.kill()
 
-    def _evict(self, one: Confined) -> None:
-        self.idle.remove(one)
-        if one.idle_timer is not None:
-            one.idle_timer.cancel()
-        self.discard(one)
+    def _remove(self, process: Confined) -> None:
+        assert process.idle_timer is not None
+        process.idle_timer.cancel()
+        self._surplus.pop(process, None)
+        self._idle[process.source].remove(process)
+        if not self._idle[process.source]:
+            del self._idle[process.source]
 
-    async def prepare(self) -> None:
-        """Start the fork server."""
-        with contextlib.suppress(OSError):  # the first one that is needed tries again
-            await asyncio.shield(self._started())
+    def prepare(self) -> None:
+        """Start the fork server, and fork the spares that are missing, in the background."""
+        if self._refill is None or self._refill.done():
+            self._refill = asyncio.create_task(self._fork_spares())
+
+    async def _fork_spares(self) -> None:
+        await asyncio.sleep(_REFILL_S)
+        with contextlib.suppress(OSError):  # the first request that needs a process tries again
+            while len(self._spares) < SPARES:
+                self._spares.append(await self._made())
 
     def _started(self) -> asyncio.Task[_ForkServer]:
         if self._server is None:
             self._server = asyncio.create_task(_ForkServer.start(self.module, self.arguments))
         return self._server
 
-    async def _made(self, app: str, again: bool = True) -> Confined:
+    async def _made(self, again: bool = True) -> Confined:
         """A new process. Raises OSError."""
         server = self._started()
         try:
-            return await (await asyncio.shield(server)).make(app)
+            return await (await asyncio.shield(server)).make()
         except OSError:  # it was killed, since it never ends by itself
             if self._server is server:
                 self._server = None
@@ -180,11 +209,15 @@ class Processes:
                     await server.result().end()
             if not again:
                 raise
-        return await self._made(app, again=False)
+        return await self._made(again=False)
 
     async def end(self) -> None:
-        while self.idle:
-            self._evict(self.idle[0])
+        if self._refill is not None:
+            self._refill.cancel()
+        while self._spares:
+            self._spares.pop().kill()
+        for source in [*self._idle]:
+            self.forget(source)
         if self._server is not None:
             with contextlib.suppress(OSError):
                 await (await self._server).end()

@@ -1,14 +1,14 @@
-"""The main loop of the sandbox that runs one application's SQL, one request at a time.
+"""The main loop of a sandbox that runs SQL: on one database, and one request at a time.
 
-It can open only new temporary files, so it requests a database's files from the worker, which
-passes read-only descriptors. It caches the most recently used connections.
+It cannot open a file, so it requests the database's files from the worker, which passes read-only
+descriptors. It keeps its connection for the next request.
 """
 
 from __future__ import annotations
 
+import resource
 import socket
 import sys
-import time
 from functools import partial
 from typing import Final
 
@@ -17,70 +17,79 @@ import msgspec
 
 from runtime.gateway.sandbox import fork_server
 from runtime.gateway.sandbox.framing import receive, send
-from runtime.gateway.sandbox.limits import confine
+from runtime.gateway.sandbox.limits import WITHOUT_PATHS, Allowance, confine
 from runtime.gateway.session.connection import Connection
 from runtime.gateway.session.runner import Runner
-from runtime.gateway.sql.messages import Limits, Reply, Run, encode
+from runtime.gateway.sql.messages import Limits, Reply, Request, Run, Statement, encode
+from runtime.machine import seccomp
 from runtime.pages.layout import Edits
 from runtime.pages.snapshot import FilesReplaced
 
-CONNECTIONS: Final = 32
-IDLE_S: Final = 30.0
-"""An unused connection is closed after this long: it may keep the files of a dropped database."""
 _FILES: Final = 3
+_GROWTH_KIB: Final = 16 << 10
+"""A process that has grown by more is not kept, since it may never give that memory back."""
+_WARM_UP: Final = encode(
+    Run("", [Request([Statement("SELECT count(*) FROM sqlite_schema", "select")], seconds=60)])
+)
 _decode: Final = msgspec.msgpack.Decoder(Run).decode
 
 
 class _Sandbox:
     def __init__(self, channel: socket.socket, limits: Limits) -> None:
         self._channel, self._limits = channel, limits
-        self._runners: dict[str, tuple[Runner, float]] = {}
-        """By source, with the time of the last use. The most recent one is last."""
+        self._runner: Runner | None = None
+        self._largest_kib = _peak_kib() + _GROWTH_KIB
 
     def serve(self) -> None:
         """Until the worker closes the socket. An empty message ends the session."""
-        source = ""
         while (message := receive(self._channel)) is not None:
-            if message:
-                run = _decode(message)
-                source = run.source
-                if run.requests:
-                    send(self._channel, encode(self._run(run)))
-                elif source in self._runners:
-                    self._runners.pop(source)[0].close()
-            elif source in self._runners:
-                self._runners[source][0].reset()
-            self._close_unused(source)
+            if not message:
+                if self._runner is not None:
+                    self._runner.reset()
+            elif (run := _decode(message)).requests:
+                reply = self._run(run)
+                reply.grown = _peak_kib() > self._largest_kib
+                send(self._channel, encode(reply))
+            else:
+                self._close()
+            if self._runner is not None and self._runner.broken:
+                self._close()
 
     def _run(self, run: Run) -> Reply:
         while True:
-            runner, _ = self._runners.pop(run.source, (None, 0))
-            if runner is None:
+            if self._runner is None:
                 if run.session == "resume":
                     sys.exit(1)  # its transaction is lost, which the worker has to notice
                 send(self._channel, encode(Reply("files")))
                 files = socket.recv_fds(self._channel, 1, _FILES)[1]
-                runner = Runner(Connection(files, self._limits), self._limits, self._send_stage)
+                connection = Connection(files, self._limits)
+                self._runner = Runner(connection, self._limits, self._send_stage)
             try:
-                reply = runner.run(run)
+                return self._runner.run(run)
             except FilesReplaced:
-                runner.close()
-            else:
-                self._runners[run.source] = runner, time.monotonic()
-                return reply
+                self._close()
 
     def _send_stage(self, edits: Edits) -> None:
         send(self._channel, encode(Reply("stage", stage=encode(edits))))
 
-    def _close_unused(self, current: str) -> None:
-        if current in self._runners and self._runners[current][0].broken:
-            self._runners.pop(current)[0].close()
-        while len(self._runners) > 1:
-            source, (runner, used) = next(iter(self._runners.items()))
-            if len(self._runners) <= CONNECTIONS and time.monotonic() < used + IDLE_S:
-                return
-            del self._runners[source]
+    def _close(self) -> None:
+        runner, self._runner = self._runner, None
+        if runner is not None:
             runner.close()
+
+
+def _peak_kib() -> int:
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+
+
+def _warm_up(limits: Limits) -> None:
+    """Run a query on an empty database.
+
+    The first query of a forked process is several times slower than the next, because the kernel
+    copies each page of memory that it writes to. A spare process pays for that while it waits."""
+    runner = Runner(Connection((), limits), limits, lambda _: None)
+    encode(runner.run(_decode(_WARM_UP)))
+    runner.close()
 
 
 def _serve(channel: socket.socket, limits: Limits) -> None:
@@ -88,10 +97,18 @@ def _serve(channel: socket.socket, limits: Limits) -> None:
     # parent's state, or the time as its seed, and randomblob() could be guessed.
     apsw.randomness(0)
     apsw.randomness(1)
-    confine(limits, given=_FILES * (CONNECTIONS + 1))
+    confine(Allowance.for_sql(limits))
+    _warm_up(limits)
     _Sandbox(channel, limits).serve()
 
 
+def main(limits: Limits) -> int:
+    """Run the fork server. What it computes first, its children need not compute again."""
+    _warm_up(limits)
+    if seccomp.available():
+        seccomp.compiled(WITHOUT_PATHS)
+    return fork_server.main(partial(_serve, limits=limits))
+
+
 if __name__ == "__main__":
-    given = msgspec.json.decode(sys.argv[1], type=Limits)
-    sys.exit(fork_server.main(partial(_serve, limits=given)))
+    sys.exit(main(msgspec.json.decode(sys.argv[1], type=Limits)))

@@ -109,10 +109,8 @@ class Rehearsal:
 def main(bounds: Limits) -> None:
     channel = socket.socket(fileno=sys.stdin.fileno())
     limits.end_with(os.getppid())
-    os.environ["TZ"] = "UTC0"  # as in a writer's session
-    time.tzset()
     apsw.randomness(1)
-    limits.confine(bounds, given=_FILES)
+    limits.confine(limits.Allowance.for_sql(bounds))
     send(channel, READY)
     rehearsal = Rehearsal(Task(Plan(), runs=False), bounds)
     while (message := receive(channel)) is not None:

@@ -1,8 +1,8 @@
 """The messages between a worker and its sandboxes, in MessagePack.
 
 The worker sends a :class:`Run` and gets a :class:`Reply`. It trusts nothing in a reply: answers go
-only to the application that the sandbox serves, and :mod:`runtime.gateway.sql.batch` passes a
-change set to rqlited as arguments.
+only to clients of the database that the sandbox serves, and :mod:`runtime.gateway.sql.batch` passes
+a change set to rqlited as arguments.
 """
 
 from __future__ import annotations
@@ -132,7 +132,7 @@ class Run(Struct, array_like=True):
     """Requests for one database."""
 
     source: str
-    """Identifies the database's files. The sandbox requests them if it lacks them."""
+    """Identifies the database's files. It is the same in all messages to one sandbox."""
     requests: list[Request]
     """None at all: the sandbox closes the files, and does not reply."""
     lock: Position | None = None
@@ -214,6 +214,8 @@ class Reply(Struct, array_like=True):
     """The session has temporary objects."""
     stage: bytes = b""
     """With the status ``stage``: :data:`Edits` in MessagePack."""
+    grown: bool = False
+    """The process has taken so much memory that it should not wait for more work."""
 
 
 encode: Final = msgspec.msgpack.Encoder().encode
