@@ -97,7 +97,7 @@ def confine(allowance: Allowance) -> None:
     read. Only the three standard files stay open. Raises OSError."""
     os.closerange(_STANDARD_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
     with suppress(OSError):  # if the machine runs out of memory, this process goes first
-        Path("/proc/self/oom_score_adj").write_text("1000")
+        Path("/proc/self/oom_score_adj").write_bytes(b"1000")
     _limit_resources(allowance)
     if landlock.abi() >= landlock.LEAST:
         paths = [(path, landlock.READ) for path in allowance.readable]
@@ -142,7 +142,7 @@ def _limit_resources(allowance: Allowance) -> None:
 
 
 def _address_space() -> int:
-    pages = int(Path("/proc/self/statm").read_text("ascii").split()[0])
+    pages = int(Path("/proc/self/statm").read_bytes().split()[0])
     return pages * os.sysconf("SC_PAGE_SIZE")
 
 
