@@ -20,7 +20,7 @@ from runtime.gateway.sandbox.framing import receive, send
 from runtime.gateway.sandbox.limits import WITHOUT_PATHS, Allowance, confine
 from runtime.gateway.session.connection import Connection
 from runtime.gateway.session.runner import Runner
-from runtime.gateway.sql.messages import Limits, Reply, Request, Run, Statement, encode
+from runtime.gateway.sql.messages import Limits, Position, Reply, Request, Run, Statement, encode
 from runtime.machine import seccomp
 from runtime.pages.layout import Edits
 from runtime.pages.snapshot import FilesReplaced
@@ -28,8 +28,10 @@ from runtime.pages.snapshot import FilesReplaced
 _FILES: Final = 3
 _GROWTH_KIB: Final = 16 << 10
 """A process that has grown by more is not kept, since it may never give that memory back."""
-_WARM_UP: Final = encode(
-    Run("", [Request([Statement("SELECT count(*) FROM sqlite_schema", "select")], seconds=60)])
+_WARM_UP: Final = (
+    Statement("CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT)", "create"),
+    Statement("INSERT INTO t (v) VALUES (?)", "insert", ["text"]),
+    Statement("SELECT * FROM t WHERE id = 1", "select"),
 )
 _decode: Final = msgspec.msgpack.Decoder(Run).decode
 
@@ -83,12 +85,13 @@ def _peak_kib() -> int:
 
 
 def _warm_up(limits: Limits) -> None:
-    """Run a query on an empty database.
+    """Run typical statements on a new database, and discard it.
 
     The first query of a forked process is several times slower than the next, because the kernel
     copies each page of memory that it writes to. A spare process pays for that while it waits."""
     runner = Runner(Connection((), limits), limits, lambda _: None)
-    encode(runner.run(_decode(_WARM_UP)))
+    run = Run("", [Request([*_WARM_UP], seconds=60)], Position())
+    encode(runner.run(_decode(encode(run))))
     runner.close()
 
 
