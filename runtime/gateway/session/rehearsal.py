@@ -1,4 +1,4 @@
-"""The sandbox process that rehearses migrations for one application (decision 0066).
+"""The sandbox process that rehearses migrations for one application (decisions 0066, 0077).
 
 It applies them as a writer's session would, to a database that it can only read, and discards the
 change set. Its node sends a :class:`Task`, or the name and then the descriptors of a database. Each
