@@ -237,8 +237,20 @@ class SetBaseline(OfApp, frozen=True, kw_only=True):
     migration: Text
 
 
+class Fault(Struct, frozen=True, omit_defaults=True):
+    """Why a database could not be migrated, or restored by an undo. It has no message, because it
+    is stored outside that database and outlives its erasure, and a message may quote a row."""
+
+    problem: Annotated[str, Meta(pattern="^[a-z-]{1,32}$")]
+    """A problem type, or one of :data:`runtime.node.undo.REASONS`."""
+    number: int = 0
+    """The schema whose migration has failed; 0 if none has run."""
+    code: Annotated[str, Meta(pattern="^(SQLITE_[A-Z_]{1,32})?$")] = ""
+    """SQLite's extended result code."""
+
+
 class MigrationFailed(OneDatabase, frozen=True, kw_only=True):
-    error: str
+    fault: Fault
 
 
 class AtPoint(OneDatabase, frozen=True, kw_only=True):

@@ -20,14 +20,12 @@ from msgspec.structs import replace
 
 from runtime.gateway.sql.plans import NO_MIGRATION, Migration, Plan, Squash, numbered, repetition
 from runtime.gateway.sql.sets import MigrationSet
-from runtime.operations import Rejected, Wave
+from runtime.operations import Fault, Rejected, Wave
 
 SETS: Final = 32
 """Of one application."""
 FAILURES: Final = 100
 """A set remembers the last so many."""
-_ERROR: Final = 600
-"""Characters of each."""
 _NEWEST_ONLY: Final = frozenset({"alembic", "golang-migrate"})
 """Tools whose tables have only the newest migration, and would hide one that sorts before it."""
 _NEXT: Final[dict[Wave, Wave]] = {"first": "ten", "ten": "awake", "awake": "rest"}
@@ -219,13 +217,13 @@ def resumed(one: MigrationSet, *, force: bool) -> MigrationSet:
     return replace(one, force=one.force or force) if one.state == "rolling" else one
 
 
-def noted(one: MigrationSet, errors: Mapping[str, str]) -> MigrationSet:
+def noted(one: MigrationSet, errors: Mapping[str, Fault]) -> MigrationSet:
     """The set with these errors of its databases, which only a status shows."""
-    failures = one.failures | {name: error[:_ERROR] for name, error in errors.items()}
+    failures = one.failures | dict(errors)
     return replace(one, failures=dict([*failures.items()][-FAILURES:]))
 
 
-def failed(one: MigrationSet, errors: Mapping[str, str]) -> MigrationSet:
+def failed(one: MigrationSet, errors: Mapping[str, Fault]) -> MigrationSet:
     """Once a schema is released, programs depend on it. One database must not take it from all
     that have yet to wake, so its failure then pauses nothing."""
     pauses = bool(errors) and one.state == "rolling" and not (one.force or one.released)

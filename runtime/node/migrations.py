@@ -19,10 +19,11 @@ from protocol.state.node import NodeState
 from protocol.wire.records import Record
 from runtime import operations
 from runtime.gateway.sql import sets
-from runtime.gateway.sql.plans import Migration, Plan, Squash, Task
+from runtime.gateway.sql.plans import Finding, Migration, Plan, Squash, Task
 from runtime.gateway.sql.sets import SYSTEM_APP, MigrationSet
 from runtime.migrations import changes, folders
 from runtime.migrations.store import Sets, SetStore
+from runtime.node import undo
 from runtime.node.rehearsals import Rehearsals
 from runtime.node.rollouts import databases
 from runtime.operations import Changed, DatabaseError, Rehearsal, Rejected
@@ -208,7 +209,7 @@ class Migrations:
             # A database may fail in ever new ways, and each would be a write that all nodes read.
             known = given.name in one.failures or len(one.failures) >= changes.FAILURES
             return (
-                now if known else changes.put(now, changes.failed(one, {given.name: given.error}))
+                now if known else changes.put(now, changes.failed(one, {given.name: given.fault}))
             )
 
         if noted(stored := self._store.of_app.get(given.app, ())) != stored:
@@ -231,11 +232,9 @@ class Migrations:
         numbers = Counter(each.number for each in found if each.number is not None)
         current, failures = 0, list[DatabaseError]()
         for each in found:
-            # During an undo, it is no error to have a withdrawn migration.
-            error = "" if one.state == "undoing" and each.unknown[0] else each.error
             if each.number == last and not each.error and (last or not each.unknown[0]):
                 current += 1
-            elif error := one.failures.get(each.database, error):
+            elif error := _error(one, each):
                 failures.append(DatabaseError(each.database, error))
         return operations.MigrationStatus(
             app=app,
@@ -253,6 +252,24 @@ class Migrations:
             failures=failures[:LISTED],
             detail=f"{current} of {len(found)} databases have schema {last}; {_doing(one)}",
         )
+
+
+def _error(of_set: MigrationSet, finding: Finding) -> str:
+    """What is wrong with a database that lacks the set's schema, if anything."""
+    fault = of_set.failures.get(finding.database)
+    if fault in undo.REASONS:
+        return undo.REASONS[fault]
+    # During an undo, it is no error to have a withdrawn migration.
+    if finding.error and not (of_set.state == "undoing" and finding.unknown[0]):
+        return finding.error
+    if fault is None:
+        return ""
+    if not fault.number:
+        return f"it could not be reached ({fault.problem})"
+    return (
+        f"the migration to schema {fault.number} has failed with {fault.code or fault.problem}: "
+        "`torpor migrate check` names the statement and the row"
+    )
 
 
 def _doing(one: MigrationSet) -> str:

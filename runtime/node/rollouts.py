@@ -34,7 +34,7 @@ from runtime.migrations.store import Sets, SetStore
 from runtime.node import undo
 from runtime.node.reconfiguration import Operate
 from runtime.node.rehearsals import Rehearsals
-from runtime.operations import Rejected
+from runtime.operations import Fault, Rejected
 
 AT_A_TIME: Final = 4
 """Databases of one set. Clients' wakes compete with these."""
@@ -131,15 +131,15 @@ class Rollouts:
                 try:
                     error = await self._until_done(partial(do, one, record), wanted)
                 except Rejected as rejected:
-                    unreached[record.creation.name] = str(rejected)
+                    unreached[record.creation.name] = Fault(rejected.problem)
                     continue
-                if error:
+                if error is not None:
                     errors[record.creation.name] = error
                     if changes.failed(one, errors).state == "paused":
                         nursery.cancel_scope.cancel()
 
         do = self._restore if one.state == "undoing" else self._migrate
-        errors, unreached, given_up = dict[str, str](), dict[str, str](), False
+        errors, unreached, given_up = dict[str, Fault](), dict[str, Fault](), False
         try:
             await self._store.load()
             records = iter(await self._due(app, one))
@@ -176,8 +176,8 @@ class Rollouts:
         return [record for record in records if record.creation.name not in done]
 
     async def _until_done(
-        self, do: Callable[[], Awaitable[str]], wanted: Callable[[], bool]
-    ) -> str:
+        self, do: Callable[[], Awaitable[Fault | None]], wanted: Callable[[], bool]
+    ) -> Fault | None:
         """What ``do`` returns. It is repeated after errors that may pass, and raises
         :class:`Rejected` if they do not."""
         until = trio.current_time() + UNAVAILABLE_S
@@ -190,9 +190,9 @@ class Rollouts:
                 if trio.current_time() > until:
                     raise
             await trio.sleep(_RETRY_S)
-        return ""
+        return None
 
-    async def _migrate(self, one: MigrationSet, record: Record) -> str:
+    async def _migrate(self, one: MigrationSet, record: Record) -> Fault | None:
         """A database that wakes for this hibernates again at once, unless a client comes."""
         app, name, last = record.creation.app, record.creation.name, one.plan.last
         woken = self._state.records.get(record.incarnation, record).phase == "hibernating"
@@ -205,20 +205,20 @@ class Rollouts:
         result = msgspec.json.decode(response, type=Migrated)
         if woken:
             await self._operate(lambda number: PutToSleep(0, number, record.incarnation))
-        if result.number < last and not result.error:
+        if result.number < last and result.fault is None:
             raise Rejected("its leader's node does not know the migration yet", "unavailable")
-        return result.error
+        return result.fault
 
-    async def _restore(self, one: MigrationSet, record: Record) -> str:
+    async def _restore(self, one: MigrationSet, record: Record) -> Fault | None:
         """The schema is read anew: another node may have restored the database meanwhile."""
         record = self._state.records.get(record.incarnation, record)
         found = next(iter((await self._rehearsals.run([record], _survey(one))).databases), None)
         if found is None:  # it was dropped
-            return ""
+            return None
         if found.number is None:
             raise Rejected(found.error, "unavailable")
         if found.recorded <= one.previous:
-            return ""
+            return None
         return await undo.restore_before(
             self._state,
             self._histories,
@@ -234,6 +234,8 @@ def _survey(one: MigrationSet) -> Task:
     return Task(replace(one.plan, migrations=one.plan.migrations + one.withdrawn), runs=False)
 
 
-def _after(one: MigrationSet, errors: dict[str, str], unreached: dict[str, str]) -> MigrationSet:
+def _after(
+    one: MigrationSet, errors: dict[str, Fault], unreached: dict[str, Fault]
+) -> MigrationSet:
     one = changes.failed(changes.noted(one, unreached), errors)
     return one if one.state == "paused" else changes.advanced(one)

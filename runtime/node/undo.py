@@ -10,15 +10,20 @@ from runtime.gateway.sql.plans import Migration, title
 from runtime.history.errors import HistoryError
 from runtime.history.service import Histories
 from runtime.node.reconfiguration import Operate, restore
-from runtime.operations import Rejected
+from runtime.operations import Fault, Rejected
 
 _TRIES: Final = 3
 """A log also grows without a write, for example by an election."""
-_NOT_IN_HISTORY: Final = (
-    "the migration is older than its history, or came with a fork or an import: "
-    "replace it with a copy from before (torpor import --replace), or drop it"
-)
-_WRITTEN: Final = "it has writes after the migration, which only `undo --force` discards"
+_NOT_IN_HISTORY: Final = Fault("older-than-history")
+_WRITTEN: Final = Fault("written-since")
+REASONS: Final = {
+    _NOT_IN_HISTORY: (
+        "the migration is older than its history, or came with a fork or an import: "
+        "replace it with a copy from before (torpor import --replace), or drop it"
+    ),
+    _WRITTEN: "it has writes after the migration, which only `undo --force` discards",
+}
+"""Why a database is not restored, as a status explains it."""
 
 
 async def restore_before(
@@ -29,14 +34,14 @@ async def restore_before(
     migrations: tuple[Migration, ...],
     *,
     force: bool,
-) -> str:
+) -> Fault | None:
     """Take back these migrations, which are the last ones of a set.
 
     Without ``force`` no other write is lost: the engine restores only if the log still ends where
     it did when the history was searched (F122).
 
     Returns:
-        Why the database is not restored, or nothing.
+        Why the database is not restored, or None.
 
     Raises:
         Rejected: The cause may pass.
@@ -56,7 +61,7 @@ async def restore_before(
         unless_after = None if force else end
         receipt = await restore(state, operate, incarnation, origin, unless_after=unless_after)
         if force or receipt.undo <= end:
-            return ""
+            return None
     return _WRITTEN
 
 

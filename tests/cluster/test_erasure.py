@@ -3,20 +3,29 @@
 from __future__ import annotations
 
 import re
+import secrets
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
 import trio
 import zstandard
 
+from runtime.history.bucket.objects import Missing, Stored
+from runtime.history.bucket.prefix import Prefix
 from runtime.machine.directories import matching
+from runtime.spawned_cluster import node_rpc
+from tests import waits
+from tests.bucket.backups import opened, settings
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import die
-from tests.launcher import APP, Node, cluster, merged
+from tests.launcher import APP, Node, blocking, cluster, merged
+from tests.sql import hrana
+from tests.sql.database import Database
 from tests.waits import until_down
-from torpor import AsyncAdmin
+from torpor import Admin, AsyncAdmin
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -31,10 +40,16 @@ def plain(data: bytes) -> Iterator[bytes]:
             yield zstandard.ZstdDecompressor().decompressobj().decompress(data[frame.start() :])
 
 
+def contains(data: bytes, secret: str) -> bool:
+    """The Raft log has the bytes of pages in hexadecimal."""
+    forms = secret.encode(), secret.encode().hex().encode()
+    return any(form in part for part in plain(data) for form in forms)
+
+
 def holders(nodes: list[Node], secret: str) -> list[Node]:
     def has(file: Path) -> bool:
         try:
-            return file.is_file() and any(secret.encode() in it for it in plain(file.read_bytes()))
+            return file.is_file() and contains(file.read_bytes(), secret)
         except FileNotFoundError:
             return False
 
@@ -45,6 +60,71 @@ async def until(holds: Callable[[], bool]) -> None:
     with trio.fail_after(60):
         while not holds():  # noqa: ASYNC110 (other processes change the files)
             await trio.sleep(0.1)
+
+
+def in_bucket(prefix: Prefix, secret: str) -> bool:
+    def has(stored: Stored) -> bool:
+        with suppress(Missing):  # a compaction has replaced it
+            return contains(prefix.objects.read(stored), secret)
+        return False
+
+    return any(
+        has(stored)
+        for folder in ("journal", "catalog", "db")
+        for stored in prefix.objects.list(folder)
+    )
+
+
+def provoke_errors(nodes: list[Node], canary: str) -> None:
+    """Have every interface fail with a message that quotes the rows of ``t-1``, which has the
+    canary twice."""
+    quoting = "INSERT INTO t SELECT json_extract('{}', a) FROM t"  # "bad JSON path: 'canary'"
+    with closing(Database(nodes, "t-1")) as db:
+        for node in nodes:
+            rqlite = blocking(node_rpc, node, "status")["rqlite"]
+            with hrana.Socket(node.gateway, db.name, node.key) as socket:
+                socket.post(hrana.execute(quoting))
+                assert canary in str(socket.receive())
+            for response in (
+                db.post("database/exec", {"Idempotency-Key": node.peer}, sql=quoting),
+                db.post("database/query", sql=quoting.removeprefix("INSERT INTO t "), at="now"),
+                db.post("transaction/step", queries=[quoting]),
+                db.post("database/session", queries=["BEGIN", quoting], close=True),
+                hrana.Stream(db, key=node.key).send(hrana.execute(quoting)),
+                db.http.post(f"{rqlite}/db/execute", json=[quoting], auth=(db.name, node.key)),
+            ):
+                assert canary in response.text
+        files = {"1_unique.sql": "CREATE TABLE IF NOT EXISTS t (a); CREATE UNIQUE INDEX u ON t (a)"}
+        with Admin([nodes[0].gateway], nodes[0].key) as admin:
+            send = partial(db.http.post, headers={"X-API-Key": nodes[0].key})
+            push = {"match": "t-*", "files": files, "baseline": "none"}
+            url = f"{nodes[0].gateway}/v1/admin/migration/push"
+            assert canary in send(url, json=push).text
+            send(url, json=push | {"force": True}).raise_for_status()
+            waits.until(lambda: admin.list_migrations()[0].state == "done")
+            # A fork fails for its first client, which is another way to the stored set.
+            db.must("database/fork", name="t-2")
+            db.must("database/query", database="t-2", sql="SELECT 1")
+            failures = admin.list_migrations()[0].failures
+            assert [failure.database for failure in failures] == ["t-1", "t-2"]
+
+
+async def test_no_error_keeps_a_value_of_an_erased_database(tmp_path: Path) -> None:
+    canary, bucket = secrets.token_hex(8), tmp_path / "bucket"
+    bucket.mkdir()
+    history, gateway = settings(tmp_path, str(bucket)), {"rqlite_listen": "127.0.0.1:0"}
+    async with cluster(tmp_path, history=history, gateway=gateway) as nodes:
+        await nodes[0].execute(
+            "t-1", "CREATE TABLE t AS SELECT ?1 AS a UNION ALL SELECT ?1", [canary]
+        )
+        await trio.to_thread.run_sync(provoke_errors, nodes, canary)
+        prefix = opened(tmp_path, str(bucket))
+        await until(lambda: holders(nodes, canary) == nodes and in_bucket(prefix, canary))
+        for name in ("t-1", "t-2"):
+            assert (await node_rpc(nodes[1], "erase", app=APP, name=name, drop=True))["done"]
+        assert canary not in str(await node_rpc(nodes[2], "audit"))
+        assert (holders(nodes, canary), in_bucket(prefix, canary)) == ([], False)
+    assert not any(canary in node.log.read_text() for node in nodes)
 
 
 async def test_F425_an_erased_database_is_on_no_disk_even_of_a_node_that_was_down(

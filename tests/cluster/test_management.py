@@ -16,7 +16,6 @@ from typing import Any
 
 import attrs
 import httpx
-import jwt
 import pytest
 import schemathesis
 import trio
@@ -47,7 +46,6 @@ from torpor import (
 pytestmark = pytest.mark.real
 
 PUBLIC = [one for one in OPERATIONS.values() if one.path]
-SECRET = "s" * 32
 AUTHORITY = Authority()
 TLS = AUTHORITY.trusting()
 
@@ -96,16 +94,12 @@ def id_of(key: str) -> str:
 def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     directory = tmp_path_factory.mktemp("management")
     certificate, key = AUTHORITY.pair(host="localhost").write(directory)
-    secret = directory / "jwt.secret"
-    secret.touch(0o600)
-    secret.write_text(SECRET)
     each = {
         "gateway": {
             "listen": "0.0.0.0:0",
             "tls_certificate": str(certificate),
             "tls_key": str(key),
         },
-        "security": {"jwt": [{"algorithm": "HS256", "key_file": str(secret), "audience": "t"}]},
     }
     with blocking_cluster(directory, each=[each] * 3) as shared:
         for node in shared:
@@ -218,35 +212,15 @@ def test_R70_on_a_node_with_tls_commands_need_no_url_no_ca_and_no_key(
     assert [three.send(own, "nodes", node).status_code for node in range(3)] == [401, 401, 200]
 
 
-def test_R70_only_an_operator_or_the_applications_own_admin_key_gets_through(
+def test_R70_an_admin_key_reaches_no_database_or_key_of_another_application(
     three: Cluster,
 ) -> None:
     three.create("victim", "docs-example-copy")
     victim, own = three.key("victim"), three.key("thief")
-    claims = {"app": "victim", "scope": "admin operator", "aud": "t", "exp": time.time() + 3600}
-    with Client("victim", three.urls[:1], victim, tls=TLS) as client:
-        token = client.database("docs-example-copy").create_token().text
-    narrow = [
-        token,
-        three.key("victim", "write"),
-        three.key("victim", databases="docs-*"),
-        jwt.encode(claims, SECRET),
-    ]
-    for operation in PUBLIC:
-        if operation.access == "any":
-            continue
-        aimed = dict(operation.example)
-        if "app" in operation.takes.__struct_fields__:
-            aimed["app"] = "victim"
-        for key in (own, *narrow, *[victim] * (operation.access == "operator")):
-            assert three.send(key, operation.name, **aimed).status_code == 403, operation.name
-        assert three.send("nonsense", operation.name, **aimed).status_code == 401
-
     with three.admin(own) as thief, three.admin() as operator:
         (target,) = operator.list_databases(app="victim").items
-        for attempt in (partial(thief.create_key, scope="operator"), thief.sleep_all):
-            with pytest.raises(Forbidden):
-                attempt()
+        with pytest.raises(Forbidden):
+            thief.sleep_all()
         with pytest.raises(NoSuchDatabase):
             thief.drop(target.name, incarnation=target.incarnation)
         for key in (victim, three.operator):

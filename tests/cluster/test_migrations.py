@@ -343,8 +343,8 @@ def test_R95_a_failure_pauses_the_rollout_and_an_undo_keeps_later_writes(fleet: 
         hold(transaction, lambda: fleet.status().wave == "ten")
     output = push.result()
     assert "is paused" in output
-    assert "! t-2: migration 2_step: UNIQUE constraint failed: users.email" in output
-    assert "(id = 1) and (id = 2)" in output
+    assert "! t-2: the migration to schema 2 has failed with SQLITE_CONSTRAINT_UNIQUE" in output
+    assert "users.email, in the rows (id = 1) and (id = 2)" in fleet.torpor("check", code=1)
     assert [*fleet.database("t-2").query(SCHEMA).rows] == plain(SCHEMA, USERS)
     problems = blocking(node_rpc, fleet.cluster[1], "cluster status")
     assert f"{fleet.app}/t-* is paused" in str(problems)

@@ -445,7 +445,7 @@ def test_R67_a_rollout_names_the_tenant_that_fails_and_is_undone(
         expect(page.get_by_role("progressbar")).to_have_attribute("aria-valuenow", "2")
         expect(page.get_by_role("table", name="Migrations")).to_contain_text("2 of 3")
         failures = page.get_by_role("table", name="Failures")
-        expect(failures).to_contain_text("UNIQUE constraint failed: t.n")
+        expect(failures).to_contain_text("SQLITE_CONSTRAINT_UNIQUE")
         assert page.locator("main").evaluate("(it) => it.scrollWidth") == 360
         expect(page.locator(".rollout h2")).to_contain_text("Done, with failures")
         site.hibernate("t-3")

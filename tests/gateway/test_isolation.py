@@ -144,7 +144,7 @@ async def test_F85_R36_nobody_ends_a_transaction_of_another(
         begun = (await post(one, "session", queries=["BEGIN", "SELECT v FROM t"], n=1)).json()
         for n in (1, 2):  # a repeated step, and the next one
             stolen = await post(two, "session", session=begun["session"], queries=["SELECT 1"], n=n)
-            assert kind_of(stolen) == "transaction-gone"
+            assert kind_of(stolen) == "forbidden"
 
 
 async def test_F85_R36_no_endpoint_and_no_header_shows_or_changes_what_is_of_another(

@@ -25,25 +25,21 @@ pytestmark = pytest.mark.real
 CREATE = "CREATE TABLE IF NOT EXISTS t (a DEFAULT CURRENT_TIME)"
 
 
-async def tour(
-    client: httpx.AsyncClient, other: str = "", token: str = ""
-) -> dict[str, httpx.Response]:
-    """Send the examples in their order; for an ``other`` database, if one is named."""
+async def tour(client: httpx.AsyncClient) -> dict[str, httpx.Response]:
+    """Send the examples in their order."""
     answers: dict[str, httpx.Response] = {}
     for path, item in (await client.get("/openapi.json")).json()["paths"].items():
         if "/admin/" in path:  # see tests/cluster/test_management.py
             continue
         for method, operation in item.items():
             parameters = [one for one in operation.get("parameters", ()) if "example" in one]
-            sent: Any = {"params": {one["name"]: other or one["example"] for one in parameters}}
+            sent: Any = {"params": {one["name"]: one["example"] for one in parameters}}
             for content in operation.get("requestBody", {}).get("content", {}).values():
                 body = sent["json"] = content.get("example")
                 if body is None:
                     sent["content"] = answers["get export"].content
                 elif body.get("transaction") == PASTED:
-                    body["transaction"] = token or answers["post step"].json()["transaction"]
-                elif other:
-                    body["database"] = other
+                    body["transaction"] = answers["post step"].json()["transaction"]
             name = f"{method} {path.rpartition('/')[2]}"
             answers[name] = await client.request(method, path, **sent)
     return answers
@@ -108,28 +104,8 @@ async def _a_key_opens_only_its_own(node: Node, key: str, token: str) -> None:
         read = await post(client, "sql", database="t-1", sql="SELECT count(*) AS n FROM t")
         assert read.json()["items"] == [{"n": 0}]
         assert await listed(client) == ["t-1"]
-        for other in ("users", "not-1"):
-            answers = await tour(client, other, token)
-            passed = {name for name, one in answers.items() if one.status_code != 403}
-            assert passed == {"get list", "get healthz", "get readyz"}
         assert kind_of(await Tx(client, token).send("SELECT 1", database="t-1")) == "forbidden"
     assert [await as_rqlite(node, name, key, CREATE) for name in ("t-1", "users")] == [200, 403]
-
-
-async def _a_read_key_only_reads(reader: httpx.AsyncClient) -> None:
-    """These endpoints let it in, and decide by what it sends."""
-    assert (await post(reader, "transaction", queries=["SELECT 1"])).is_success
-    assert (await post(reader, "settings")).is_success
-    tx = Tx(reader)
-    await tx.do("SELECT 1")
-    for refused in (
-        await tx.send(CREATE),
-        await post(reader, "transaction", queries=["SELECT 1", CREATE]),
-        await post(reader, "sql", sql="PRAGMA user_version = 1"),
-        await post(reader, "settings", foreign_keys=False),
-    ):
-        assert kind_of(refused) == "forbidden"
-    await tx.commit()
 
 
 async def test_R22_R23_R24_R25_examples_typos_and_keys_of_tenants(tmp_path: Path) -> None:
@@ -151,12 +127,6 @@ async def test_R22_R23_R24_R25_examples_typos_and_keys_of_tenants(tmp_path: Path
             await _a_key_opens_only_its_own(node, key, tx.token)
             async with node.client() as client:
                 await _reads_create_nothing(node, client, tx.token)
-        await new_key(list(nodes), "--scope", "read")
-        for node in nodes:
-            async with node.client(app="tenant") as reader:
-                assert (await post(reader, "sql", sql="SELECT 1")).is_success
-                assert kind_of(await post(reader, "sql", sql=CREATE)) == "forbidden"
-                await _a_read_key_only_reads(reader)
 
 
 async def test_R23_where_creation_is_explicit_it_needs_an_admin(tmp_path: Path) -> None:

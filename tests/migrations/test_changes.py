@@ -10,7 +10,7 @@ import pytest
 from runtime.gateway.sql.plans import Migration
 from runtime.gateway.sql.sets import MigrationSet
 from runtime.migrations import changes
-from runtime.operations import Rejected
+from runtime.operations import Fault, Rejected
 
 ALL = tuple(Migration(f"m{number}", str(number), ()) for number in range(1, 5))
 
@@ -29,7 +29,7 @@ def after(story: str) -> MigrationSet:
         else:
             one = {
                 "wave": changes.advanced,
-                "fails": lambda now: changes.failed(now, {"t-1": "an error"}),
+                "fails": lambda now: changes.failed(now, {"t-1": Fault("sql-error", 2)}),
                 "pause": changes.paused,
                 "resume": lambda now: changes.resumed(now, force=False),
                 "undo": lambda now: changes.withdrawn(now, force=False),

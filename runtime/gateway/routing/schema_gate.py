@@ -18,7 +18,6 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 import msgspec
-import orjson
 from attrs import evolve
 from msgspec.structs import replace
 
@@ -32,7 +31,7 @@ from runtime.gateway.routing.sandboxes import Crashed, Sandboxes, restrict, seco
 from runtime.gateway.sql import sets
 from runtime.gateway.sql.messages import BEHIND, Request, Run, Statement
 from runtime.gateway.sql.sets import MigrationSet
-from runtime.operations import LOCAL, OPERATIONS
+from runtime.operations import LOCAL, OPERATIONS, Fault, MigrationFailed
 
 ENDPOINT: Final = "migrate"
 LOADING_S: Final = 5.0
@@ -60,10 +59,10 @@ class Migrate(msgspec.Struct, frozen=True):
 
 
 class Migrated(msgspec.Struct, frozen=True):
-    """The database has at least schema ``number``. ``error``: why it lacks a later one."""
+    """The database has at least schema ``number``. ``fault``: why it lacks a later one."""
 
     number: int
-    error: str = ""
+    fault: Fault | None = None
 
 
 class KnownSets:
@@ -167,8 +166,10 @@ class SchemaGate:
         body, deadline = msgspec.json.encode(Migrate(name, number)), loop.time() + self._timeout_s
         own = Call(caller, call.request_id, ENDPOINT, body, self._timeout_s, deadline)
         result = msgspec.json.decode(await self.endpoint(own), type=Migrated)
-        if result.error:
-            failure = orjson.dumps({"app": call.app, "name": name, "error": result.error})
+        if result.fault is not None:
+            failure = msgspec.json.encode(
+                MigrationFailed(app=call.app, name=name, fault=result.fault)
+            )
             report = replace(own, caller=_NODE, deadline=loop.time() + LOADING_S)
             with suppress(ApiError):  # the next try reports it again
                 await self._queues.operate(OPERATIONS["migrate failed"], report, failure)
@@ -210,11 +211,11 @@ class SchemaGate:
                 except ApiError as problem:
                     if problem.type not in _ITS_FAULT or problem.may_have_committed:
                         raise
-                    return Migrated(has, f"migration to schema {number}: {problem.detail}")
+                    return Migrated(has, Fault(problem.type, number, problem.code))
                 if error is not None and error.type not in _ITS_FAULT:
                     raise ApiError(error.type, error.detail)
                 if error is not None:
-                    return Migrated(has, error.detail)
+                    return Migrated(has, Fault(error.type, number, error.code))
             has = number
         return Migrated(has)
 

@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from runtime.gateway.sql.plans import Migration, Plan
-from runtime.operations import RolloutState, Wave
+from runtime.operations import Fault, RolloutState, Wave
 
 SYSTEM_APP: Final = "torpor-system"
 """The application of Torpor's own databases. Only operators reach it."""
@@ -34,8 +34,8 @@ class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
     """In a rollout: failures do not pause it. In an undo: later writes do not prevent it."""
     withdrawn: tuple[Migration, ...] = ()
     """The migrations that an undo has removed."""
-    failures: dict[str, str] = {}
-    """Errors, by the name of their database."""
+    failures: dict[str, Fault] = {}
+    """By the name of their database."""
 
     @property
     def allowed(self) -> int:

@@ -44,8 +44,8 @@ from runtime.gateway.api.hrana.stream import (
     cursor_entries,
     error_entry,
 )
-from runtime.gateway.callers.authentication import Callers
-from runtime.gateway.calls import SCHEMA, Call, Caller, by_name, checked
+from runtime.gateway.callers.authentication import Callers, check_application
+from runtime.gateway.calls import APPLICATION, SCHEMA, Call, Caller, by_name, checked
 from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.sandboxes import Slots
 
@@ -164,7 +164,8 @@ class Sockets:
             database = http.database_of(name, given, self.runs.config.domain)
         except ApiError as problem:
             database = problem
-        return Socket(self, database, version, [one for one in headers if one[0] == SCHEMA])
+        kept = [(name, value) for name, value in headers if name in (APPLICATION, SCHEMA)]
+        return Socket(self, database, version, kept)
 
 
 class Socket:
@@ -275,6 +276,7 @@ class Socket:
             if not token:
                 raise ApiError("unauthorized", "send a key or a token as the client's authToken")
             caller = await self._shared.callers.who(token)
+            check_application(by_name(self._headers), caller)
             if isinstance(self._database, ApiError):
                 raise self._database
             tenant = caller.app, checked(Call(caller, "", "", b"", 0, 0), self._database)
