@@ -19,6 +19,7 @@ node:
   disk_reserve: 256MiB          # stays free on the disk of data_dir; with less, writes are rejected; 0B = none
   maintenance: 10m              # after a graceful stop, the others wait this long before they replace this node
   advertise_host: ""            # by which others reach this machine; "" = from listen_addresses, or the default route's
+  raft_port: 4002               # where the other members of this node's databases connect, by mutual TLS
 
 database:
   engine: rqlite
@@ -33,7 +34,7 @@ database:
   max_size_per_app: 0B          # of all databases of one application together, on this node; 0B = no limit
   port_range_http_start: 5001   # rqlited's HTTP, on loopback only
   port_range_http_end: 5999
-  port_range_raft_start: 7001   # rqlited's Raft, for the other members of a database
+  port_range_raft_start: 7001   # rqlited's Raft, on loopback only
   port_range_raft_end: 7999
 
 discovery:

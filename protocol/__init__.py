@@ -14,7 +14,7 @@ number, so ``runtime`` and ``sim`` run the same code, and any run can be replaye
 - ``history``: when logs are archived and uploaded, and eviction
 - ``membership``: the replacement of lost replicas, rebuilds, decommissioning and resizing
 - ``reconfigure``: the end of a generation, for restores, recoveries and repairs without a wake
-- ``replica``: one rqlited process, its ports, admission and elections
+- ``replica``: one rqlited process, its admission and elections
 - ``drop``: the drop of a database, and quarantine
 - ``report``: status, recordings and generated pages
 

@@ -18,7 +18,8 @@ class Config:
     peer: Peer
     """This node's own id."""
     host: str = "127.0.0.1"
-    """The host that is advertised with the Raft ports."""
+    raft: int = 4002
+    """The node's Raft address: the host and the one port at which all its replicas are reached."""
     known: tuple[Peer, ...] = ()
     """Peers that count for majorities from the start, including this one. More are learned later.
     Nothing else is assumed about a peer before its first heartbeat (P61)."""

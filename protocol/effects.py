@@ -35,7 +35,6 @@ from protocol.wire.records import (
 Problem = Literal[
     "insufficient-nodes",
     "max-databases",
-    "no-ports",
     "instance-failed",
     "create-timeout",
     "wake-timeout",
@@ -67,40 +66,6 @@ class Write:
 
 
 @frozen
-class ReservePorts:
-    """Reserve an HTTP port and a Raft port for ``ticket``. → PortsReserved | PortsRefused, with the
-    same ``reservation``.
-
-    The runtime takes the preferred ports if it can bind them (0: no preference), and otherwise
-    random ones from the configured ranges (R47). It releases the ticket's other ports.
-    """
-
-    ticket: int
-    http: int = 0
-    raft: int = 0
-    reservation: int = 0
-
-
-@frozen
-class HoldPort:
-    """Note the Raft port of a database that does not run, without probing it. Other databases may
-    get the same port, but then none of them binds it for itself (F360). It replaces the ports that
-    ``ticket`` had."""
-
-    ticket: int
-    raft: int
-
-
-@frozen
-class ReleasePorts:
-    """End the reservation of ``ticket``. If it has none, nothing changes (F83). Unless ``raft``,
-    its Raft port stays noted as by :class:`HoldPort`."""
-
-    ticket: int
-    raft: bool = True
-
-
-@frozen
 class Start:
     """Start rqlited on the incarnation's directory. → ProcessReady at most once, then exactly one
     ProcessExited."""
@@ -113,15 +78,10 @@ class Start:
     does, begins the generation, durably writes a directory whose snapshot has the origin and
     ``voters``, and exits with ``bootstrapped``. A directory of this ``node_id`` stays (P12).
     ``join`` creates an empty directory, and joins the members in ``join``. ``restart`` needs the
-    marker and the Raft state, or exits at once with ``data_missing`` (P54); the members in ``join``
-    learn its new address (P42)."""
+    marker and the Raft state, or exits at once with ``data_missing`` (P54). It also joins the
+    members in ``join``, which may not know it yet."""
     node_id: str
-    http: int
-    raft: int
     join: tuple[str, ...] = ()
-    peers: tuple[tuple[str, str], ...] | None = None
-    """(node id, Raft address) pairs for a ``peers.json``, under a promised epoch. None: remove any
-    existing ``peers.json`` first (P42, F55)."""
     sources: tuple[str, ...] = ()
     """The other members."""
     yields: bool = False
@@ -496,10 +456,7 @@ class SealedCopy:
 
 
 Action = (
-    ReservePorts
-    | HoldPort
-    | ReleasePorts
-    | Start
+    Start
     | Fetch
     | BeginGeneration
     | ReadLogEnd

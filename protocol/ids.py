@@ -95,7 +95,7 @@ def dot_of(incarnation: str) -> Dot:
 
 def node_id(peer: Peer, incarnation: str, generation: int, join: int) -> str:
     """A member's Raft server id. A member that lost its data gets a new ``join`` stamp, so it never
-    returns with its old vote (P54). The id omits the address: a new port is not a new identity."""
+    returns with its old vote (P54). The id omits the address: a new one is not a new identity."""
     return f"{peer}.{incarnation}.{generation}.{join}"
 
 

@@ -1,8 +1,8 @@
 """The engine's inputs. Only an input to ``Node.step`` changes a node's state.
 
 Each carries ``now``: integer µs on the node's monotonic clock, which never goes back within a
-process. The outcome of an effect is an input too. It repeats the effect's ids (``ticket``,
-``incarnation``, ``run``), so that the engine can ignore the late outcome of an older run.
+process. The outcome of an effect is an input too. It repeats the effect's ids (``incarnation``,
+``run``), so that the engine can ignore the late outcome of an older run.
 
 ``request`` is unique within a process, positive for gateways and negative for operators' commands.
 Each gets exactly one :class:`protocol.effects.Answer`, :class:`protocol.effects.Route` or
@@ -216,7 +216,7 @@ class RqlitedChecked:
 
 @frozen
 class RaftChecked:
-    """Whether this node can connect to the Raft ports of ``peer`` has changed (P78). A peer that is
+    """Whether this node can connect to the Raft port of ``peer`` has changed (P78). A peer that is
     down counts as reached."""
 
     now: int
@@ -407,27 +407,6 @@ class SealedAck:
 
 
 @frozen
-class PortsReserved:
-    """The ports of a ticket are reserved, in answer to :class:`protocol.effects.ReservePorts`."""
-
-    now: int
-    ticket: int
-    http: int
-    raft: int
-    reservation: int = 0
-
-
-@frozen
-class PortsRefused:
-    """There are no ports for a ticket. ``detail`` names the range that is full."""
-
-    now: int
-    ticket: int
-    detail: str
-    reservation: int = 0
-
-
-@frozen
 class ProcessReady:
     """The first strong read on this run has succeeded. At most once, and before the run's exit."""
 
@@ -440,6 +419,8 @@ class ProcessReady:
     leader: bool
     counter: int = 0
     """See :class:`Probed`."""
+    http: int = 0
+    """The loopback port at which it serves HTTP. The runtime chooses it for each run."""
 
 
 @frozen
@@ -648,8 +629,6 @@ Input = (
     | ReadSealed
     | SealedReadServed
     | SealedAck
-    | PortsReserved
-    | PortsRefused
     | Fetched
     | LogEndRead
     | ProcessReady

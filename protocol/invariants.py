@@ -41,9 +41,6 @@ def violations(state: NodeState) -> Iterator[str]:
     for internal, living in state.by_name.items():
         if len(living) > 1 and sum(state.records[one].phase != "quarantined" for one in living) > 1:
             yield f"{internal} has more than one database: {', '.join(living)} (P15)"
-    tickets = [replica.ticket for replica in state.replicas.values()] + list(state.leases)
-    if len(tickets) != len(set(tickets)):
-        yield "two owners of one port ticket (F83)"
     yield from deadlines.violations(state)
 
 
@@ -104,7 +101,7 @@ def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
     if (
         replica.gate.readers.workers
         and replica.process.queued is None
-        and replica.process.state not in ("none", "reserving")
+        and replica.process.state not in ("none", "requesting")
         and not _reads_retained_copy(replica)
     ):
         yield (

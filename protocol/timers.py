@@ -2,7 +2,7 @@
 time, and the driver polls the next deadline.
 
 A timer is (kind, key). ``kind`` names the handler in ``protocol.node``, and ``key`` its subject (an
-incarnation, an internal name, a ticket). Simultaneous timers expire in the order they were set.
+incarnation, an internal name). Simultaneous timers expire in the order they were set.
 """
 
 from __future__ import annotations

@@ -43,7 +43,8 @@ class NodeDidNotStart(Exception):
 
 @frozen
 class PortBlock:
-    """The HTTP and Raft ports for the databases of one node, as inclusive ranges."""
+    """The ports for the databases of one node, as inclusive ranges. The first of ``raft`` is the
+    node's Raft port, and the others are rqlited's on loopback."""
 
     http: Range
     raft: Range
@@ -54,8 +55,8 @@ class PortBlock:
 def port_blocks(count: int, http: int = _BLOCK, raft: int = _BLOCK) -> list[PortBlock]:
     """Choose disjoint, mostly free port ranges for several nodes of one machine.
 
-    A hibernating database returns to its Raft port, so no other node may take that port. Only every
-    eighth port is probed here; each node skips the ones that turn out to be in use.
+    Only every eighth port is probed here, and the nodes' Raft ports. Each node skips those of the
+    others that turn out to be in use.
 
     Args:
         count: The number of nodes.
@@ -68,8 +69,9 @@ def port_blocks(count: int, http: int = _BLOCK, raft: int = _BLOCK) -> list[Port
     size = count * (http + raft)
     for _ in range(100 if _LOWEST + size <= _HIGHEST else 0):
         first = random.randrange(_LOWEST, _HIGHEST - size + 1)
-        if all(can_bind("127.0.0.1", port) for port in range(first, first + size, 8)):
-            firsts = range(first, first + size, http + raft)
+        firsts = range(first, first + size, http + raft)
+        probed = (*range(first, first + size, 8), *(start + http for start in firsts))
+        if all(can_bind("127.0.0.1", port) for port in probed):
             return [
                 PortBlock((one, one + http - 1), (one + http, one + http + raft - 1))
                 for one in firsts
@@ -100,6 +102,7 @@ def sections(
             "name": name_of(directory.name),
             "data_dir": str(directory / "data"),
             "listen_addresses": [f"/ip4/{block.host}/tcp/0"],
+            "raft_port": block.raft[0],
         },
         "database": {
             "replication_factor": 1,
@@ -107,7 +110,7 @@ def sections(
             "max_databases": 32,
             "port_range_http_start": block.http[0],
             "port_range_http_end": block.http[1],
-            "port_range_raft_start": block.raft[0],
+            "port_range_raft_start": block.raft[0] + 1,
             "port_range_raft_end": block.raft[1],
         },
         "gateway": {"listen": "127.0.0.1:0"},

@@ -90,7 +90,6 @@ NODE_UP: Final[Range] = (150 * MILLISECOND, 350 * MILLISECOND)
 left."""
 STORE_COMMIT: Final[Range] = (300, 3 * MILLISECOND)
 """One transaction of the store, with its fsync."""
-PORT_PROBE: Final[Range] = (100, 500)
 
 # Gateway workers.
 CHANNEL: Final[Range] = (40, 150)
@@ -164,6 +163,6 @@ def leader_lease(heartbeat: int) -> int:
 HEALTH_POLL: Final = 1_000_000
 """Until a node notices that its rqlited has gone, or is back."""
 RAFT_CHECK: Final[Range] = (500_000, 4_000_000)
-"""Until a node notices that another one's Raft ports have closed, or opened."""
+"""Until a node notices that another one's Raft port has closed, or opened."""
 SPAWN: Final = 2_000
 """Until a new rqlited is tied to the life of its node (F492)."""

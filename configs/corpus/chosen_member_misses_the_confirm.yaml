@@ -11,4 +11,4 @@ workload:
   - {database: a_b/c, at: 11s, node: n3, until: 16150ms, every: 50ms}
   - {database: shop/users, at: 11s, node: n4}
 faults:
-  - {partition: in, at: {event: ReservePorts, nth: 2, after: 5ms}, node: n4, for: 8s, side: [n3, n2]}
+  - {partition: in, at: {event: create request received, nth: 2, after: 5ms}, node: n4, for: 8s, side: [n3, n2]}

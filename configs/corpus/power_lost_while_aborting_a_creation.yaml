@@ -8,5 +8,5 @@ nodes: {count: 5, replication_factor: 5, late: [n5], hibernation_timeout: 10s}
 workload:
   - {database: a_b/c, at: 11s, node: n4, until: 71s, every: 400ms}
 faults:
-  - {remove: binary, at: {event: ReservePorts, nth: 7}, node: n1, for: 25s}
+  - {remove: binary, at: {event: create request received, nth: 7}, node: n1, for: 25s}
   - {start: node, at: 14031ms, node: n5}

@@ -18,7 +18,7 @@ faults:
   - {crash: machine, at: 30013ms, node: all, for: 300ms, back: 5s, factor: 5}
   - {crash: machine, at: 50691ms, node: all, for: 8s, back: 5s, factor: 50}
   - {kill: worker, at: 64116ms, node: n2, database: shop/users, for: 300ms, back: 0, factor: 5}
-  - {partition: both, at: {event: PortsReserved, after: 1ms}, node: n2, for: 2s, factor: 50, side: [n2]}
+  - {partition: both, at: {event: create request received, after: 1ms}, node: n2, for: 2s, factor: 50, side: [n2]}
   - {partition: both, at: {event: ProcessReady, nth: 5, after: 5ms}, node: n3, for: 45s, factor: 5, side: [n3, n2]}
   - {crash: machine, at: 14595ms, node: all, for: 300ms, back: 0, factor: 5}
   - {crash: machine, at: 52022ms, node: all, for: 25s, back: 5s, factor: 5}

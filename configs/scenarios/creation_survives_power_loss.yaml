@@ -11,7 +11,7 @@ workload:
   - {database: myapp/users, node: n5, at: 9s, writes: 1}
   - {database: myapp/users, node: n5, at: 40s, writes: 1}
 faults:
-  - {crash: machine, node: n1, at: {event: PortsReserved, after: 6ms}, back: 30s}
+  - {crash: machine, node: n1, at: {event: create request received, after: 6ms}, back: 30s}
   - {crash: machine, node: n2, at: 4100ms, back: 1s}
   - {crash: machine, node: n3, at: 4100ms, back: 1s}
   - {crash: machine, node: n4, at: 4100ms, back: 1s}

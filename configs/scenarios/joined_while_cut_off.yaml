@@ -15,7 +15,7 @@ faults:
   - {start: node, node: n4, at: 10100ms}
   - {start: node, node: n5, at: 10100ms}
   - {partition: both, node: n1, side: [n1, n2], at: 11500ms, for: 8s}
-  - {partition: out, node: n2, side: [n2], at: {event: ReservePorts}, for: 200us}
+  - {partition: out, node: n2, side: [n2], at: {event: create request received}, for: 200us}
 expect:
   - {seen: database created, database: myapp/users, times: 1}
   - {never: conflict}

@@ -15,7 +15,6 @@ faults:
   - {repeat: GateAck, at: 10s}
   - {repeat: Probed, at: 10500ms}
   - {repeat: ProcessReady, at: 11s}
-  - {repeat: PortsReserved, at: 11500ms}
 expect:
   - {seen: hibernated, database: myapp/users, times: 1}
   - {seen: woken, database: myapp/users, times: 1}

@@ -1,8 +1,7 @@
 title: A new member restarts before it has joined (R44, F24, F64)
 story: |
   n3 dies, and the database is in use. n4 has just learned that it is the replacement when it
-  loses power. After its restart it still has no replica, so it requests to join instead of
-  reserving a Raft port that it never had.
+  loses power. After its restart it still has no replica, so it requests to join.
 seed: 45
 lasts: 90s
 nodes:
@@ -19,6 +18,5 @@ faults:
   - {crash: machine, node: n4, at: {event: new member}, back: 8s}
 expect:
   - {seen: copy complete, node: n4, times: 1}
-  - {never: port replaced}
   - {seen: sleep sealed, after: 30s, times: 1}
   - answered: all

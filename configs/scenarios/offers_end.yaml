@@ -10,6 +10,6 @@ workload:
   - {database: myapp/users, node: n1, at: 4s, writes: 1}
   - {database: myapp/orders, node: n2, at: 30s, writes: 1}
 faults:
-  - {crash: machine, node: n1, at: {event: PortsReserved}, back: 40s}
+  - {crash: machine, node: n1, at: {event: create request received}, back: 40s}
 expect:
   - {answered: all, database: myapp/orders}

@@ -13,7 +13,7 @@ workload:
   - {database: myapp/nobinary, at: 10s, writes: 1}
   - {database: myapp/nobinary, at: 15s, writes: 1}
 faults:
-  - {steal: http, database: myapp/stolen, at: 500ms, for: 1m}
+  - {fail: start, database: myapp/stolen, at: 500ms, cause: port_taken}
   - {fail: start, database: myapp/broken, at: 3s, cause: disk}
   - {remove: binary, at: 9s, for: 4s}
 expect:

@@ -16,7 +16,7 @@ from protocol.charts.compiler import Chart
 
 class Process(StateMachine):
     none = State(initial=True)
-    reserving = State()  # its ports, and an epoch or a join order if it needs one
+    requesting = State()  # it has no usable data, and waits for a join order
 
     class running(State.Compound):  # noqa: N801
         starting = State(initial=True)  # from the time that the start is queued
@@ -29,9 +29,9 @@ class Process(StateMachine):
         resume = snapshotting.to(ready)
         terminate = stopping.from_(starting, ready, snapshotting)
 
-    reserve = none.to(reserving)
-    launch = running.starting.from_(reserving, none)  # a bootstrap needs no ports
-    cancel = none.from_(reserving, running.starting)  # only while the start is queued
+    request = none.to(requesting)
+    launch = running.starting.from_(none, requesting)
+    cancel = none.from_(requesting, running.starting)  # only while the start is queued
     exited = running.to(none)
 
 

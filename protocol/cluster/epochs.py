@@ -185,12 +185,9 @@ def _lost(turn: Turn, replica: Replica, ballot: PromiseRound) -> bool:
 
 def _others_serve(replica: Replica, ballot: PromiseRound) -> bool:
     """Whether the other members can make the change that the epoch is for. Most purposes need only
-    promises. A reconfiguration also needs a Raft quorum without the member in question (P42, P51),
-    and without one that leaves (F153). A return to the address that the group knows changes
-    nothing."""
-    if ballot.purpose not in ("address", "rebuild", "replace"):
-        return True
-    if len(replica.record.joined) == 1 or replica.process.raft == replica.process.moved_from:
+    promises. A reconfiguration also needs a Raft quorum without the member in question (P51), and
+    without one that leaves (F153)."""
+    if ballot.purpose not in REPAIR or len(replica.record.joined) == 1:
         return True
     # The member in question is not ready: it has no process, or no data.
     ready = {peer for peer in ballot.granted if ballot.statuses[peer].ready}

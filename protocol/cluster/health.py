@@ -43,7 +43,7 @@ def healthy(turn: Turn, peers: Iterable[Peer]) -> list[Peer]:
 
 
 def blocked(turn: Turn, peer: Peer) -> Set[Peer]:
-    """The nodes to whose Raft ports ``peer`` cannot connect, if it is live."""
+    """The nodes to whose Raft port ``peer`` cannot connect, if it is live."""
     if peer == turn.me:
         return turn.state.blocked
     return turn.state.peers[peer].blocked if liveness.is_live(turn, peer) else frozenset()
@@ -127,7 +127,7 @@ def _own_condition(turn: Turn) -> Condition | None:
     if not state.blocked and not any(view.blocked for view in state.peers.values()):
         return None
     if _closed(turn, turn.me):
-        return Condition("raft-ports", "most other nodes cannot connect to its Raft ports")
+        return Condition("raft-ports", "most other nodes cannot connect to its Raft port")
     # Its own firewall may keep it from connecting. Nodes that nobody reaches are not its fault.
     others = [peer for peer in state.known if peer != turn.me and not _closed(turn, peer)]
     if _most(len(state.blocked.intersection(others)), len(others)):

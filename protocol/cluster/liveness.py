@@ -79,6 +79,7 @@ def heartbeat(turn: Turn) -> Heartbeat:
         unhealthy=state.unhealthy[turn.me].condition if turn.me in state.unhealthy else None,
         blocked=tuple([at for at, peer in enumerate(known) if peer in state.blocked]),
         spare=state.spare(),
+        raft=state.config.raft,
     )
 
 
@@ -160,6 +161,7 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
         stored=beat.stored,
         full=not beat.room,
         host=beat.host,
+        raft=beat.raft,
         blocked=frozenset([peer for at, peer in enumerate(beat.known) if at in beat.blocked]),
         spare=beat.spare,
     )

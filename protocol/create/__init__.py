@@ -1,7 +1,7 @@
 """Creates a database, so that a name never gets two.
 
 - ``requester`` queues the clients that write to an unknown name, and requests its creation.
-- ``offers`` is each node's part: it promises the name, offers ports, and fetches the origin.
+- ``offers`` is each node's part: it promises the name, offers a place, and fetches the origin.
 - ``coordinator`` collects the promises, chooses the members, and publishes the first record.
 
 From then on it is a database like any other. :mod:`protocol.replica.bootstrap` starts its group."""

@@ -1,7 +1,7 @@
 """Every node's side of a creation: it responds, and gets a replica if it is chosen.
 
-A denial (P10) and a stored creation (P11) are durable before the response is sent. Offered ports
-are leased until the record comes, a failure or a timeout (F2). A late offer does not count in a
+A denial (P10) and a stored creation (P11) are durable before the response is sent. An offer
+is leased until the record comes, a failure or a timeout (F2). A late offer does not count in a
 later attempt (F5), offers count against ``max_databases`` (F6), and an existing database gets none
 (F13)."""
 
@@ -12,7 +12,7 @@ from attrs import evolve
 from protocol import limits
 from protocol.cluster import directory, health, known_nodes, promises
 from protocol.create import coordinator, requester
-from protocol.effects import Fetch, HoldPort, ReleasePorts, ReservePorts
+from protocol.effects import Fetch
 from protocol.ids import DatabaseName, Peer
 from protocol.inputs import Fetched
 from protocol.replica import admission, bootstrap, origin, process
@@ -72,11 +72,9 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
         return
     creation, stored = (held.creation, held.stored) if held is not None else (None, None)
     answer = evolve(answer, stance="denied", creation=creation, stored=stored)
-    for lease in [one for one in state.leases.values() if one.internal == internal]:
-        if lease.attempt == message.attempt:
-            if lease.http:
-                # The request was repeated.
-                turn.send(to, evolve(lease.answer, creation=creation, stored=stored))
+    if lease := state.leases.get(internal):
+        if lease.attempt == message.attempt:  # the request was repeated
+            turn.send(to, evolve(lease.answer, creation=creation, stored=stored))
             return
         _end_lease(turn, lease, "a newer attempt has begun")
     if held is None or held.attempt != message.attempt:
@@ -91,53 +89,40 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
         turn.send(to, evolve(answer, shortage=shortage, error=detail))
         return
     free = max(1, state.config.max_databases - state.load())
-    ticket = next_ticket(turn)
-    answer = evolve(answer, room=free)
-    state.leases[ticket] = Lease(ticket, message.attempt, internal, to, answer, turn.now)
-    turn.after("outcome", str(ticket), limits.CREATION_REPEAT)
-    turn.after("lease", str(ticket), limits.OFFER_LEASE)
-    turn.act(ReservePorts(ticket))
+    answer = evolve(answer, room=free, offer=own_entry(turn))
+    state.leases[internal] = Lease(message.attempt, internal, answer, turn.now)
+    turn.after("outcome", internal, limits.CREATION_REPEAT)
+    turn.after("lease", internal, limits.OFFER_LEASE)
+    turn.send(to, answer)
 
 
-def next_ticket(turn: Turn) -> int:
-    turn.state.tickets += 1
-    return turn.state.tickets
+def own_entry(turn: Turn) -> Member:
+    """The entry with which this node offers to be among the first members of a generation."""
+    config = turn.state.config
+    return Member(turn.me, config.host, config.raft, store=turn.state.store)
 
 
-def on_ports(turn: Turn, lease: Lease, http: int, raft: int) -> None:
-    lease.http, lease.raft = http, raft
-    offer = Member(turn.me, turn.state.config.host, raft, store=turn.state.store)
-    lease.answer = evolve(lease.answer, offer=offer)
-    turn.send(lease.answer_to, lease.answer)
-
-
-def on_no_ports(turn: Turn, lease: Lease, detail: str) -> None:
-    turn.send(lease.answer_to, evolve(lease.answer, room=0, shortage="no-ports", error=detail))
-    _end_lease(turn, lease, detail)
-
-
-def on_outcome_timer(turn: Turn, ticket: str) -> None:
+def on_outcome_timer(turn: Turn, internal: str) -> None:
     """The record may have been lost, and anti-entropy would bring it only much later (F7)."""
-    lease = turn.state.leases[int(ticket)]
-    turn.after("outcome", ticket, limits.CREATION_REPEAT)
-    if lease.answer_to != turn.me:
-        turn.send(lease.answer_to, LookupRequest("", lease.internal))
+    coordinator = turn.state.leases[internal].attempt.coordinator
+    turn.after("outcome", internal, limits.CREATION_REPEAT)
+    if coordinator != turn.me:
+        turn.send(coordinator, LookupRequest("", internal))
 
 
-def on_lease_deadline(turn: Turn, ticket: str) -> None:
-    _end_lease(turn, turn.state.leases[int(ticket)], "no record came in time")
+def on_lease_deadline(turn: Turn, internal: str) -> None:
+    _end_lease(turn, turn.state.leases[internal], "no record came in time")
 
 
 def _end_lease(turn: Turn, lease: Lease, because: str) -> None:
     _forget_lease(turn, lease)
-    turn.act(ReleasePorts(lease.ticket))
     turn.decide("offer released", None, because, "F2", database=lease.internal)
 
 
 def _forget_lease(turn: Turn, lease: Lease) -> None:
-    del turn.state.leases[lease.ticket]
-    turn.cancel("lease", str(lease.ticket))
-    turn.cancel("outcome", str(lease.ticket))
+    del turn.state.leases[lease.internal]
+    turn.cancel("lease", lease.internal)
+    turn.cancel("outcome", lease.internal)
 
 
 def on_fetch(turn: Turn, sender: Peer, message: FetchOrigin) -> None:
@@ -198,7 +183,7 @@ def on_record(turn: Turn, record: Record) -> None:
     # Until it has synced, this store may be one that was put back, and has bootstrapped before.
     chosen = chosen and not state.syncing and record.phase != "quarantined"
     kept = None
-    for lease in [one for one in state.leases.values() if one.internal == record.creation.internal]:
+    if lease := state.leases.get(record.creation.internal):
         if chosen and lease.answer.offer == own and record.phase == "active":
             _forget_lease(turn, kept := lease)
         else:
@@ -206,17 +191,12 @@ def on_record(turn: Turn, record: Record) -> None:
     if not chosen or own is None:
         return
     promise = EpochPromise(record.incarnation, record.version.epoch, promises.NOBODY)
-    ticket = kept.ticket if kept else next_ticket(turn)
     first = "creating" if record.phase == "active" else "hibernating"
-    replica = Replica(record, first, ticket, EpochState(promise))
-    process.set_ports(replica, kept.http if kept else 0, own.raft)
+    replica = Replica(record, first, EpochState(promise))
     state.add_replica(replica)
-    state.by_ticket[ticket] = record.incarnation
     turn.write(f"promise/{record.incarnation}", promise)
-    process.write_ports(turn, replica)
+    process.store(turn, replica)
     bootstrap.allow(turn, replica)
-    if kept is None:
-        turn.act(HoldPort(ticket, own.raft))
     if record.phase == "active":
         process.note_request(replica)
         process.note_creation(replica, kept.begun if kept else turn.now)
@@ -235,9 +215,9 @@ def on_synced(turn: Turn) -> None:
 def on_failed(turn: Turn, _sender: Peer, message: CreateFailed) -> None:
     """End the offers for this creation, and answer the clients that wait (F1, F2)."""
     internal = DatabaseName.internal_of(message.app, message.name)
-    for lease in [one for one in turn.state.leases.values() if one.internal == internal]:
-        if lease.attempt <= message.attempt:
-            _end_lease(turn, lease, "the creation failed")
+    lease = turn.state.leases.get(internal)
+    if lease is not None and lease.attempt <= message.attempt:
+        _end_lease(turn, lease, "the creation failed")
     pending = turn.state.pending.get(internal)
     if pending is not None and pending.attempt <= Attempt(
         message.attempt.n, pending.attempt.coordinator

@@ -94,7 +94,7 @@ def needs_slot(state: NodeState, internal: str) -> bool:
     (F128)."""
     return not (
         len(state.known) > state.config.replication_factor
-        or any(lease.internal == internal for lease in state.leases.values())
+        or internal in state.leases
         or state.syncing
         or state.decommissioning
     )
@@ -124,13 +124,11 @@ def _begin(turn: Turn, pending: Pending) -> None:
     """If this node has just made an offer for the name, join that attempt (F3). A higher one would
     only void its offers."""
     internal = DatabaseName.internal_of(pending.app, pending.name)
-    under_way = [
-        lease.attempt for lease in turn.state.leases.values() if lease.internal == internal
-    ]
-    if not under_way:
+    lease = turn.state.leases.get(internal)
+    if lease is None:
         _attempt(turn, pending)
         return
-    pending.attempt = max(under_way)
+    pending.attempt = lease.attempt
     turn.after("attempt", internal, limits.COORDINATOR_TIMEOUT)
     turn.send(pending.attempt.coordinator, _request(turn, pending))
 

@@ -329,7 +329,6 @@ def _report(turn: Turn, replica: Replica) -> None:
 
 def on_exit(turn: Turn, replica: Replica) -> None:
     """Its rqlited has ended."""
-    process.free_port(turn, replica)
     _store(turn, replica)
     _report(turn, replica)
     follow(turn, replica)

@@ -104,8 +104,7 @@ def on_snapshot(turn: Turn, replica: Replica, taken: Snapshotted) -> None:
 
 
 def on_exit(turn: Turn, replica: Replica, exited: ProcessExited) -> None:
-    """Free the ports, and report the stop to the coordinator, or restart if a wake has arrived."""
-    process.free_port(turn, replica)
+    """Report the stop to the coordinator, or restart if a wake has arrived."""
     replica.sleep.slept_at = turn.now
     gates.forget(turn, replica)
     if replica.stopping and not replica.sleep.wake_pending:
@@ -230,9 +229,7 @@ def _conclude(turn: Turn, replica: Replica) -> None:
         if sealed
         else "not all stopped cleanly: not sealed"
     )
-    turn.decide(
-        "hibernated", replica, because, "P34", epoch=ended.epoch, raft_port=replica.process.raft
-    )
+    turn.decide("hibernated", replica, because, "P34", epoch=ended.epoch)
     if sealed:
         turn.decide("sleep sealed", replica, because, "P34", epoch=ended.epoch, index=ended.index)
     turn.broadcast(RecordUpdate(record))

@@ -27,7 +27,6 @@ from __future__ import annotations
 
 from protocol import limits
 from protocol.cluster import epochs, health, promises, replica_status, rollback
-from protocol.create import offers
 from protocol.effects import RemoveReplica
 from protocol.hibernate import machine as hibernation
 from protocol.hibernate import wake
@@ -75,11 +74,9 @@ def adopt(turn: Turn, record: Record) -> None:
     if record.phase != "active" or record.fenced or len(record.members) < 2:
         return
     promise = EpochPromise(incarnation, record.version.epoch, promises.NOBODY)
-    replica = Replica(record, "waking", offers.next_ticket(turn), EpochState(promise))
-    process.set_ports(replica, 0, own.raft)
+    replica = Replica(record, "waking", EpochState(promise))
     replica.membership.lost = "" if own.raft else "missing"  # a new member never had a copy
     turn.state.add_replica(replica)
-    turn.state.by_ticket[replica.ticket] = incarnation
     turn.write(f"promise/{incarnation}", promise)
     rollback.forget(turn, replica)
     turn.after("wake", incarnation, turn.state.config.wake_deadline)
@@ -91,7 +88,7 @@ def adopt(turn: Turn, record: Record) -> None:
         turn.decide(
             "new member", replica, "the record names this node, which has no copy yet", "R44"
         )
-    process.write_ports(turn, replica)
+    process.store(turn, replica)
     process.begin(turn, replica)
 
 
@@ -101,16 +98,8 @@ def on_synced(turn: Turn) -> None:
         adopt(turn, record)
 
 
-def on_ports(turn: Turn, replica: Replica, http: int, raft: int) -> None:
-    """The ports are reserved. It can start only when the others admit it, so request that."""
-    process.set_ports(replica, http, raft)
-    replica.membership.requests = 0
-    replica.membership.copy_size = 0  # the database may have shrunk since the last order
-    _request(turn, replica)
-
-
 def _token(turn: Turn, replica: Replica) -> str:
-    return f"{turn.state.process}.{replica.process.reservation}"
+    return f"{turn.state.process}.{replica.process.run}"
 
 
 def _request(turn: Turn, replica: Replica) -> None:
@@ -156,7 +145,7 @@ def _send_request(turn: Turn, replica: Replica) -> None:
         if replica.membership.copied or (own is not None and own.raft)
         else 0
     )
-    offer = Member(turn.me, turn.state.config.host, replica.process.raft, begun)
+    offer = Member(turn.me, turn.state.config.host, turn.state.config.raft, begun)
     request = JoinRequest(replica.incarnation, _token(turn, replica), offer, own.join if own else 0)
     for peer in replica.record.peers:
         if peer != turn.me:
@@ -215,8 +204,6 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
     elif own.raft:
         turn.after("recall", "", 0)  # it may count in quorums only now (P62)
     replica.membership.copied = False
-    process.confirm_address(turn, replica)
-    process.write_ports(turn, replica)
     replica.membership.awaited = message.index
     process.note_start(turn, replica)
     turn.after("wake", incarnation, limits.COPY_WINDOW)
@@ -356,7 +343,6 @@ def on_sample(turn: Turn, replica: Replica, sample: Probed, applied_before: int)
     if due and sample.ok and sample.applied > applied_before:
         turn.broadcast(WakeProgress(replica.incarnation))
     if replica.starting and complete(turn, replica, sample.applied if sample.ok else -1):
-        process.confirm_address(turn, replica)
         hibernation.note_counter(replica, sample.counter)
         wake.on_ready(turn, replica)
 
@@ -371,7 +357,7 @@ def on_timer(turn: Turn, replica: Replica) -> None:
     if replica.membership.lost == "damaged" and replica.membership.requests >= limits.REBUILD_TRIES:
         # Nobody can admit it. The others may need its data, and the crashes may be over: start it.
         set_lost(turn, replica, "")
-        process.on_ports(turn, replica, replica.process.http, replica.process.raft)
+        process.restart(turn, replica)
     elif is_needed(turn, replica):
         start_alone(turn, replica)
     else:
@@ -389,9 +375,7 @@ def _votes(turn: Turn, replica: Replica) -> bool:
 
 def may_start(turn: Turn, replica: Replica) -> bool:
     """Whether it would start alone, on a copy that is incomplete or seemed damaged (F119)."""
-    own = replica.record.member(turn.me)
-    at_home = own is not None and own.raft == replica.process.raft
-    return replica.membership.lost == "damaged" or (at_home and _votes(turn, replica))
+    return replica.membership.lost == "damaged" or _votes(turn, replica)
 
 
 def is_needed(turn: Turn, replica: Replica) -> bool:
@@ -405,10 +389,6 @@ def is_needed(turn: Turn, replica: Replica) -> bool:
 
 
 def start_alone(turn: Turn, replica: Replica) -> None:
-    own = replica.record.member(turn.me)
-    if own is None or own.raft != replica.process.raft:
-        process.reserve(turn, replica)  # its group knows only the old port, which may be free now
-        return
     because = "the others are no quorum without this member"
     turn.decide("copy resumed", replica, because, "F305", join=replica.membership.joining)
     # The first entry that it applies is the leader's snapshot.

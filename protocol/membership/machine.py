@@ -11,6 +11,13 @@ def fire(turn: Turn, replica: Replica, event: str) -> None:
     replica.membership.stage = turn.advance(MEMBERSHIP, replica.membership.stage, event)
 
 
+def begin_requests(turn: Turn, replica: Replica) -> None:
+    """Let this member send its first join request at once (:mod:`protocol.membership.join`)."""
+    replica.membership.requests = 0
+    replica.membership.copy_size = 0  # the database may have shrunk since the last order
+    turn.after("rebuild", replica.incarnation, 0)
+
+
 def end(turn: Turn, replica: Replica) -> None:
     """End this node's change, if it has one. The next is planned from what is there then."""
     if replica.membership.change is not None:

@@ -45,8 +45,8 @@ def poll(turn: Turn) -> None:
 def on_heartbeat(turn: Turn, sender: Peer, before: PeerView | None) -> None:
     """A node may be back at a new address, which the clients of its databases wait for (P79)."""
     view = turn.state.peers.get(sender)
-    same = view and before and (view.host, view.syncing) == (before.host, before.syncing)
-    if not same and _any_moved(turn):
+    known = {(seen.host, seen.raft, seen.syncing) if seen else None for seen in (view, before)}
+    if len(known) > 1 and _any_moved(turn):
         turn.after("repairs", "", 0)
 
 

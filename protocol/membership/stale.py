@@ -84,7 +84,7 @@ def _stop_using(turn: Turn, replica: Replica) -> None:
         hibernation.reset(turn, replica)
         if replica.gate.open:
             gates.close(turn, replica)
-        if replica.process.state != "reserving":
+        if replica.process.state != "requesting":
             process.start_over(turn, replica)
         elif replica.state == "waking":
             process.stop(turn, replica)
@@ -152,5 +152,5 @@ def keep_aside(turn: Turn, replica: Replica) -> None:
     """Keep a suspect's past, once its rqlited has exited. The effect is idempotent, and is repeated
     after a restart of the node until the rebuild begins."""
     row = replica.membership.rolled_back
-    if row is not None and row.keep and replica.process.state in ("none", "reserving"):
+    if row is not None and row.keep and replica.process.state in ("none", "requesting"):
         turn.act(KeepAside(replica.internal, replica.incarnation, row.generation))

@@ -46,7 +46,7 @@ def _copy_cannot_finish(turn: Turn, replica: Replica) -> bool:
 
 
 def _restart_if_cut_off(turn: Turn, replica: Replica) -> None:
-    """A replica that was serving when the Raft ports closed falls ever further behind, and
+    """A replica that was serving when the Raft port closed falls ever further behind, and
     delays each sleep. After a restart it serves only if a strong read passes."""
     earlier = replica.process.ready_at < turn.state.unhealthy[turn.me].changed_at
     if earlier and replica.steady and health.dispensable(turn, replica.record):

@@ -1,7 +1,7 @@
 """Coordinates a reconfiguration: one instance of Paxos for each generation, whose value is the
 first record of the next one (H4, decision 0060).
 
-    prefetch   nodes fetch the origin, and new members offer a port; a failure changes nothing
+    prefetch   nodes fetch the origin, and offer their addresses; a failure changes nothing
     epoch      a majority promises one; an interrupted drop is decided first (R8)
     fence      each member stops for good, then reports its log's end and what it has accepted
     choose     the accepted successor of the highest epoch, or else a new one after the newest log
@@ -307,13 +307,12 @@ def _after_prefetch(turn: Turn, work: ReconfigurationRound, complete: bool) -> N
     """Fence only if the reconfiguration can be expected to finish: a fence is never taken back."""
     goal = work.goal
     got = {peer: one for peer, one in work.responses.items() if isinstance(one, PrefetchResponse)}
-    work.offers = {
-        peer: one.offer for peer, one in got.items() if one.offer is not None and not one.error
-    }
+    work.offers = {peer: one.offer for peer, one in got.items() if not one.error}
     witnesses = {peer for peer in work.offers if got[peer].has_log}
     # Raft cannot reach a log at a new address (P79). A member without one can simply join there.
     old = [one for one in work.record.joined if one.peer in witnesses]
-    work.interrupts |= bool(goal.members) and any(work.offers[m.peer].host != m.host for m in old)
+    moved = any(work.offers[member.peer].address != member.address for member in old)
+    work.interrupts |= bool(goal.members) and moved
     if _abandoned(turn, work):
         _fail(turn, work, "its requester no longer waits", None)
     elif goal.recovers:

@@ -13,8 +13,7 @@ from __future__ import annotations
 
 from protocol import limits
 from protocol.cluster import epochs, promises, rollback
-from protocol.create import offers
-from protocol.effects import Fetch, HoldPort, ReadLogEnd
+from protocol.effects import Fetch, ReadLogEnd
 from protocol.hibernate import machine as hibernation
 from protocol.hibernate import wake
 from protocol.history import archive
@@ -33,8 +32,6 @@ from protocol.wire.rows import EpochPromise
 def on_generation(turn: Turn, replica: Replica) -> None:
     """The record has a later generation. The rows of the old one go in the step that stores it."""
     record, fence = replica.record, replica.fence
-    own = record.member(turn.me)
-    assert own is not None
     if bootstrap.invited(turn, record):
         rollback.rejoined(turn, replica)
     if rollback.may_promise(turn, replica.incarnation):
@@ -51,9 +48,6 @@ def on_generation(turn: Turn, replica: Replica) -> None:
     promises.end_round(turn, replica)  # or it would delay the new generation's first epoch
     promises.fence(turn, replica, max(replica.epochs.promise.epoch, record.version.epoch))
     join.forget_copy(turn, replica)
-    process.confirm_address(turn, replica)
-    process.set_ports(replica, replica.process.http, own.raft)
-    process.write_ports(turn, replica)
 
 
 def may_bootstrap(turn: Turn, successor: Record) -> bool:
@@ -72,9 +66,9 @@ def adopt(turn: Turn, record: Record) -> None:
     if turn.state.syncing or incarnation in turn.state.replicas or record.phase == "quarantined":
         return
     promise = EpochPromise(incarnation, record.version.epoch, promises.NOBODY)
-    replica = Replica(record, "fenced", offers.next_ticket(turn), EpochState(promise))
+    replica = Replica(record, "fenced", EpochState(promise))
     turn.state.add_replica(replica)
-    turn.state.by_ticket[replica.ticket] = incarnation
+    process.store(turn, replica)
     turn.write(f"promise/{incarnation}", promise)
     on_generation(turn, replica)
     follow(turn, replica)
@@ -131,8 +125,6 @@ def _resume(turn: Turn, replica: Replica) -> None:
     hibernation.forget_generation(replica)
     process.reset_backoff(replica)
     join.begin_anew(turn, replica)
-    if replica.process.raft:
-        turn.act(HoldPort(replica.ticket, replica.process.raft))
     because = f"it begins at {record.generation.origin.position}"
     turn.decide("generation begun", replica, because, "H5", generation=record.generation.number)
     if replica.fence.holds or record.generation.evicted or not bootstrap.pending(replica):

@@ -9,10 +9,10 @@ from __future__ import annotations
 from protocol import limits
 from protocol.cluster import health, promises, replica_status, rollback
 from protocol.create import offers
-from protocol.effects import Fetch, ReleasePorts, ReservePorts
+from protocol.effects import Fetch
 from protocol.history import archive
 from protocol.ids import Peer
-from protocol.inputs import Fetched, LogEndRead, PortsRefused, PortsReserved
+from protocol.inputs import Fetched, LogEndRead
 from protocol.reconfigure import fence
 from protocol.replica import bootstrap
 from protocol.state.replica import Replica
@@ -27,7 +27,7 @@ from protocol.wire.messages import (
     PrefetchResponse,
     Reconfiguring,
 )
-from protocol.wire.records import Generation, LogEnd, Member, Record
+from protocol.wire.records import Generation, LogEnd, Record
 from protocol.wire.rows import Accepted
 
 Request = PrefetchRequest | FenceRequest | AcceptRequest
@@ -104,45 +104,19 @@ def on_prefetch(turn: Turn, sender: Peer, message: PrefetchRequest) -> None:
     full = not joined and (turn.state.decommissioning or not turn.state.spare(task.incarnation))
     if full or (copies and health.condition(turn, turn.me, message.record.wanted)):
         _prefetched(turn, request, "it takes no new replica")
-    elif own is not None and joined:
-        task.raft = own.raft
-        _prefetch(turn, request, task)
-    else:
-        task.waits, task.ticket = "ports", offers.next_ticket(turn)
-        turn.act(ReservePorts(task.ticket))
-
-
-def on_ports(turn: Turn, outcome: PortsReserved | PortsRefused) -> bool:
-    """A new member needs a Raft port for the record. Like that of any hibernating database, it is
-    not kept free (F360). Returns whether the ticket was a task's."""
-    for request, task in turn.state.tasks.items():
-        if task.waits == "ports" and task.ticket == outcome.ticket:
-            turn.act(ReleasePorts(task.ticket))
-            if isinstance(outcome, PortsRefused):
-                _prefetched(turn, request, outcome.detail)
-            else:
-                task.raft = outcome.raft
-                _prefetch(turn, request, task)
-            return True
-    return False
-
-
-def _prefetch(turn: Turn, request: int, task: Task) -> None:
-    assert isinstance(task.message, PrefetchRequest)
-    if task.message.generation is None:
+    elif message.generation is None:
         _prefetched(turn, request, "")
     else:
-        _fetch(turn, request, task, task.message.generation)
+        _fetch(turn, request, task, message.generation)
 
 
 def _prefetched(turn: Turn, request: int, error: str) -> None:
     task = turn.state.tasks.pop(request)
     replica = turn.state.replicas.get(task.incarnation)
-    offer = Member(turn.me, turn.state.config.host, task.raft, store=turn.state.store)
     response = PrefetchResponse(
         task.incarnation,
         task.message.token,
-        offer if task.raft else None,
+        offers.own_entry(turn),
         _has_log(turn, _acceptor(turn, task.incarnation)),
         replica is not None and replica.awake and not replica.membership.lost,
         error[: limits.DETAIL],

@@ -147,10 +147,8 @@ def _of(app: str, databases: list[Replica]) -> list[Replica]:
 
 
 def _waits(replica: Replica) -> bool:
-    """Whether its start waits for ports or admission. One without data waits for other members."""
-    return (
-        replica.process.state == "reserving" and not replica.needs_copy
-    ) or replica.process.queued is not None
+    """Whether its start waits for admission."""
+    return replica.process.queued is not None
 
 
 def placement_error(
@@ -211,7 +209,7 @@ def _urgent(turn: Turn, replica: Replica) -> bool:
 
 
 def running(state: NodeState) -> int:
-    """How many databases have a process, or ports for one, and do not wait for their start."""
+    """How many databases are awake, and do not wait for their start."""
     return len(state.awake) - len(state.queued_starts)
 
 

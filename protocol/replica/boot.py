@@ -17,9 +17,8 @@ from protocol.cluster import (
     rollback,
     upgrade,
 )
-from protocol.create import offers
 from protocol.drop import dropping, quarantine
-from protocol.effects import HoldPort, RemoveReplica
+from protocol.effects import RemoveReplica
 from protocol.hibernate import machine as hibernation
 from protocol.history import archive
 from protocol.ids import derived
@@ -47,11 +46,10 @@ from protocol.wire.rows import (
     Identity,
     Joining,
     Known,
-    Moved,
     NamePromise,
     PreparedDrop,
     ProcessMark,
-    ReplicaPorts,
+    ReplicaDirectory,
     Retired,
     RolledBack,
     Seen,
@@ -118,9 +116,8 @@ def _load_identity(turn: Turn, found: list[Identity], founds: bool) -> None:
 
 def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) -> None:
     promises = {row.incarnation: row for row in loaded.get(EpochPromise, [])}
-    ports_of = {row.incarnation: row for row in loaded.get(ReplicaPorts, [])}
+    directories = {row.incarnation: row for row in loaded.get(ReplicaDirectory, [])}
     joining = {row.incarnation: row.join for row in loaded.get(Joining, [])}
-    moved = {row.incarnation: row.raft for row in loaded.get(Moved, [])}
     unstarted = {row.incarnation: row for row in loaded.get(Unstarted, [])}
     accepted = {row.incarnation: row for row in loaded.get(Accepted, [])}
     prepared = {row.incarnation: row.epoch for row in loaded.get(PreparedDrop, [])}
@@ -136,10 +133,8 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
         if member is None or promise is None:
             continue  # a member without a promise lost its store, and has nothing to resume (P54)
         counts[record.phase] += 1
-        stored = ports_of.pop(record.incarnation, None)
-        ticket = offers.next_ticket(turn)
+        directories.pop(record.incarnation, None)
         key = record.incarnation
-        ports = (stored.http, stored.raft or member.raft) if stored else (0, member.raft)
         state, resting = record.phase, False
         if key in prepared and state != "quarantined":
             state = "dropping"
@@ -154,11 +149,8 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
         replica = Replica(
             record,
             state,
-            ticket,
             EpochState(promise),
-            ProcessState(
-                "none", *ports, moved_from=moved.get(key, 0), unstarted=unstarted.get(key)
-            ),
+            ProcessState(unstarted=unstarted.get(key)),
             sleep=SleepState(resting=resting),
             membership=MembershipState(lost, joining.get(key, 0), rolled_back=rolled_back.get(key)),
             drop=DropState(prepared.get(key, 0)),
@@ -167,25 +159,20 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
         if resting:
             hibernation.begin(turn, replica, "assume", record.version.epoch)
         turn.state.add_replica(replica)
-        turn.state.by_ticket[ticket] = record.incarnation
-        if replica.process.raft:
-            turn.act(HoldPort(ticket, replica.process.raft))
         found.append(replica)
     archive.resume(turn, loaded.get(UploadReceipt, []))
-    # Only once every port is held: a start must not take the port of another database (F84).
     for replica in found:
         stale.keep_aside(turn, replica)
         stale.keep_tail(turn, replica)
         _resume_one(turn, replica)
         origin.link(turn, replica)
         dropping.note_promise(turn, replica)  # what an epoch was promised for is not stored
-    for incarnation, stored in ports_of.items():
+    for incarnation, stored in directories.items():
         counts["dropped"] += 1
         turn.act(RemoveReplica(stored.internal, incarnation))
     by_kind = {
         "promise": promises,
-        "instance": ports_of,
-        "moved": moved,
+        "instance": directories,
         "joining": joining,
         "unstarted": unstarted,
         "withdrawn": prepared,

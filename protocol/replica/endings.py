@@ -26,15 +26,9 @@ def end_creation(
         turn.cancel(kind, work.internal)
 
 
-def end_move(turn: Turn, replica: Replica) -> None:
-    replica.process.moving = None
-    turn.cancel("members", replica.incarnation)
-
-
 def end_all(turn: Turn, replica: Replica) -> None:
     """End what this node coordinates for the database."""
     hibernation.end_round(turn, replica)
     membership.end(turn, replica)
     promises.end_round(turn, replica)
-    end_move(turn, replica)
     quorum.end_round(replica)

@@ -1,19 +1,15 @@
 """Dispatches the outcome of each effect to the phase that it concerns.
 
-An outcome names its effect's run, ticket or token. One of an older run is ignored (F22, F45)."""
+An outcome names its effect's run or token. One of an older run is ignored (F22, F45)."""
 
 from __future__ import annotations
 
 from protocol import limits
-from protocol.create import offers
 from protocol.drop import dropping
-from protocol.effects import ReleasePorts
 from protocol.hibernate import machine as hibernation
 from protocol.hibernate import seal, stopping, voting, wake
 from protocol.inputs import (
     ContentsRead,
-    PortsRefused,
-    PortsReserved,
     Probed,
     ProcessExited,
     ProcessReady,
@@ -21,51 +17,12 @@ from protocol.inputs import (
     VotersRemoved,
 )
 from protocol.membership import change, join, observe, schedule, stale
-from protocol.reconfigure import fence, member
+from protocol.reconfigure import fence
 from protocol.replica import bootstrap, process, startup
-from protocol.replica.transitions import fire, set_error
+from protocol.replica.transitions import fire
 from protocol.serve import gates, requests, sealed
 from protocol.state.replica import Replica
 from protocol.turn import Turn
-
-
-def on_ports_reserved(turn: Turn, reserved: PortsReserved) -> None:
-    if member.on_ports(turn, reserved):
-        return
-    lease = turn.state.leases.get(reserved.ticket)
-    if lease is not None:
-        offers.on_ports(turn, lease, reserved.http, reserved.raft)
-        return
-    replica = turn.state.replicas.get(turn.state.by_ticket.get(reserved.ticket, ""))
-    if replica is None:
-        # Its lease ended while the ports were being reserved (F2).
-        turn.act(ReleasePorts(reserved.ticket))
-    elif reserved.reservation == replica.process.reservation and replica.requests_copy:
-        join.on_ports(turn, replica, reserved.http, reserved.raft)
-    elif reserved.reservation == replica.process.reservation:
-        process.on_ports(turn, replica, reserved.http, reserved.raft)
-
-
-def on_ports_refused(turn: Turn, refused: PortsRefused) -> None:
-    if member.on_ports(turn, refused):
-        return
-    lease = turn.state.leases.get(refused.ticket)
-    if lease is not None:
-        offers.on_no_ports(turn, lease, refused.detail)
-        return
-    replica = turn.state.replicas.get(turn.state.by_ticket.get(refused.ticket, ""))
-    if (
-        replica is not None
-        and replica.process.state == "reserving"
-        and refused.reservation == replica.process.reservation
-    ):
-        process.fire(turn, replica, "cancel")
-        set_error(turn, replica, "no-ports", refused.detail)
-        if replica.record.phase == "hibernating":
-            startup.give_up(turn, replica)
-        else:
-            replica.process.failures += 1
-            process.retry_later(turn, replica)
 
 
 def _current(
@@ -73,7 +30,7 @@ def _current(
     outcome: ProcessReady | ProcessExited | Probed | Snapshotted | ContentsRead | VotersRemoved,
 ) -> Replica | None:
     replica = turn.state.replicas.get(outcome.incarnation)
-    if replica is None or replica.process.state in ("none", "reserving"):  # that run has exited
+    if replica is None or replica.process.state in ("none", "requesting"):  # that run has exited
         return None
     return replica if replica.process.run == outcome.run else None
 
@@ -84,21 +41,14 @@ def on_ready(turn: Turn, ready: ProcessReady) -> None:
         return
     sealed.revoke(turn, replica)
     process.fire(turn, replica, "started")
-    replica.process.ready_at = turn.now
+    replica.process.ready_at, replica.process.http = turn.now, ready.http
     replica.process.voters, replica.process.leader = ready.voters, ready.leader
     hibernation.note_counter(replica, ready.counter)
     replica.process.hung = replica.process.overdue = 0
     because = "a strong read passed for the first time"
-    turn.decide(
-        "instance started",
-        replica,
-        because,
-        http_port=replica.process.http,
-        raft_port=replica.process.raft,
-    )
+    turn.decide("instance started", replica, because, http_port=ready.http)
     if not join.complete(turn, replica, ready.applied):
         return
-    process.confirm_address(turn, replica)
     if replica.starting:
         wake.on_ready(turn, replica)
         schedule.on_awake(turn, replica)
@@ -210,18 +160,12 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
         case "active" | "idle" | "replacing":
             _crashed(turn, replica, exited, lived)
         case _:
-            process.free_port(turn, replica)
+            pass
     fence.follow(turn, replica)
 
 
 def _crashed(turn: Turn, replica: Replica, exited: ProcessExited, lived: int) -> None:
     """Restart at once. If it keeps dying soon after its start, back off as after a failed start."""
-    turn.decide(
-        "rqlited died",
-        replica,
-        f"{exited.cause}: {exited.detail}",
-        "F60",
-        http_port=replica.process.http,
-    )
+    turn.decide("rqlited died", replica, f"{exited.cause}: {exited.detail}", "F60")
     replica.process.failures = replica.process.failures + 1 if lived < limits.YOUNG else 1
     fire(turn, replica, "exited")

@@ -16,7 +16,7 @@ from protocol.hibernate import stopping, voting, wake
 from protocol.ids import Peer
 from protocol.membership import change, join, observe, schedule, stale
 from protocol.reconfigure import coordinator, fence, orders
-from protocol.replica import bootstrap, endings, process
+from protocol.replica import bootstrap, endings
 from protocol.replica.transitions import Subject, fire
 from protocol.serve import gates, requests
 from protocol.state.replica import SERVING, Replica
@@ -52,7 +52,6 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
     elif before is not None and record.member(turn.me) is not None and not replica.discard:
         if record.version.generation > before.version.generation:
             fence.on_generation(turn, replica)
-            before = record
         fence.follow(turn, replica)
     requests.on_record(turn, record)
     replica = turn.state.replicas.get(record.incarnation)
@@ -60,7 +59,6 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
         requests.retry(turn, record, leave(turn, replica))
     elif replica is not None:
         bootstrap.follow(turn, replica)
-        process.remember_move(turn, replica, before or record)
         requests.reroute_waiters(turn, replica)
         if message.record.version < record.version:
             replica_status.send(turn, sender, record.incarnation)  # the sender is behind (P4)

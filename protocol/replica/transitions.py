@@ -146,7 +146,6 @@ class Subject:
         self.turn.cancel("wake", self.replica.incarnation)
         self.turn.cancel("backoff", self.replica.incarnation)
         process.stop(self.turn, self.replica)
-        process.free_port(self.turn, self.replica)
 
     def discard(self) -> None:
         self.reject_waiters()

@@ -187,7 +187,7 @@ def _outlook(turn: Turn, down: list[Peer], records: list[Record], peer: Peer) ->
 _REMEDIES: Final = {
     "rqlited": "Repair its rqlited.",
     "disk": "Make room on its disk.",
-    "raft-ports": "Open database.port_range_raft_start to _end between all nodes.",
+    "raft-ports": "Open node.raft_port between all nodes.",
 }
 
 
@@ -245,7 +245,7 @@ def _blocked(turn: Turn) -> Iterator[Finding]:
     nodes = health.healthy(turn, turn.state.known)
     for peer in nodes:
         if others := ", ".join(one for one in nodes if one in health.blocked(turn, peer)):
-            summary = f"{peer} cannot connect to the Raft ports of {others}"
+            summary = f"{peer} cannot connect to the Raft port of {others}"
             yield Finding("warning", "raft-port-blocked", summary, _REMEDIES["raft-ports"], peer)
 
 
@@ -376,7 +376,7 @@ def local(state: NodeState, now: int) -> list[Finding]:
     """What is wrong with this node's own replicas and capacity."""
     turn = Turn(state, now)
     keys = state.awake | state.troubled | state.vanished  # all others hibernate, and are healthy
-    replicas = sorted((state.replicas[key] for key in keys), key=lambda one: one.ticket)
+    replicas = sorted((state.replicas[key] for key in keys), key=lambda replica: replica.internal)
     found = [*_incomplete(turn), *_lost_promises(turn), *_capacity(turn, replicas)]
     for check in (_outnumbered, _damaged):  # one example shows the way out
         found += [one for replica in replicas if (one := check(turn, replica))][:1]

@@ -88,7 +88,6 @@ class DatabaseView:
     process: str
     run: int
     http: int
-    raft: int
     leader: bool
     open: bool
     waiting: int
@@ -241,8 +240,7 @@ def _database(record: Record, here: Replica | None) -> DatabaseView:
         seal=record.seal,
         process=here.process.state if here else "none",
         run=here.process.run if here else 0,
-        http=here.process.http if here else 0,
-        raft=here.process.raft if here else 0,
+        http=here.process.http if here and here.process.state != "none" else 0,
         leader=here.leads if here else False,
         open=here.gate.open if here else False,
         waiting=len(here.waiters) if here else 0,

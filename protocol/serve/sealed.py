@@ -136,8 +136,8 @@ def started(replica: Replica) -> bool:
 
 
 def unstarted(replica: Replica) -> bool:
-    """Whether a start waits for ports, for readers or for admission."""
-    return replica.process.state == "reserving" or replica.process.queued is not None
+    """Whether a start waits for readers or for admission."""
+    return replica.process.queued is not None
 
 
 def _about_to_start(replica: Replica) -> bool:

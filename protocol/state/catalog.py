@@ -55,14 +55,14 @@ class SortedSet:
 class _Key(NamedTuple):
     phase: Phase
     wanted: int
-    members: tuple[tuple[Peer, str, bool], ...]
-    """Each with its host, and whether it has joined."""
+    members: tuple[tuple[Peer, str, int], ...]
+    """Each with its host and its Raft port, which is 0 until it has joined."""
 
 
 @define
 class Group:
     """Databases with the same phase, the same wanted number of replicas, and the same members at
-    the same hosts. Only their names, versions and ports differ. A group is never empty."""
+    the same addresses. Only their names and versions differ. A group is never empty."""
 
     key: _Key
     records: dict[str, Record] = Factory(dict[str, Record])

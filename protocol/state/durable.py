@@ -14,9 +14,8 @@ from protocol.state.replica import Replica
 from protocol.wire.rows import (
     Forgotten,
     Joining,
-    Moved,
     PreparedDrop,
-    ReplicaPorts,
+    ReplicaDirectory,
     Retired,
 )
 from protocol.wire.versions import ClusterVersion
@@ -30,8 +29,7 @@ def violations(
     for key, row in wanted.items():
         if key not in stored:
             yield f"{key} is not on the disk (F24)"
-        # Ports are only written when they are used.
-        elif not isinstance(row, ReplicaPorts) and decode(stored[key]) != row:
+        elif decode(stored[key]) != row:
             yield f"{key} is {row}, and on the disk {decode(stored[key])} (F24)"
     for key in stored.keys() - wanted.keys():
         if not key.startswith("seen/"):  # the causal context, whose rows cover many dots each
@@ -59,12 +57,7 @@ def _rows(state: NodeState) -> Iterator[tuple[str, Any]]:
 def _of_replica(replica: Replica) -> Iterator[tuple[str, Any]]:
     incarnation = replica.incarnation
     yield f"promise/{incarnation}", replica.epochs.promise
-    yield (
-        f"instance/{incarnation}",
-        ReplicaPorts(incarnation, replica.internal, replica.process.http, replica.process.raft),
-    )
-    if replica.process.moved_from:
-        yield f"moved/{incarnation}", Moved(incarnation, replica.process.moved_from)
+    yield f"instance/{incarnation}", ReplicaDirectory(incarnation, replica.internal)
     if replica.membership.joining:
         yield f"joining/{incarnation}", Joining(incarnation, replica.membership.joining)
     if replica.process.unstarted is not None:

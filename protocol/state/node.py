@@ -175,8 +175,10 @@ class PeerView:
     """It is at ``max_databases``."""
     versions: Versions = UNKNOWN
     host: str = ""
+    raft: int = 0
+    """Its Raft address."""
     blocked: frozenset[Peer] = frozenset()
-    """The nodes to whose Raft ports it cannot connect."""
+    """The nodes to whose Raft port it cannot connect."""
     spare: int = 1
     """Bytes for further replicas."""
 
@@ -248,12 +250,11 @@ class NodeState:
     """Unanswered requests for which no database is created (R23)."""
     inquiries: dict[str, Inquiry] = Factory(dict[str, Inquiry])
     creations: dict[str, CreationRound] = Factory(dict[str, CreationRound])
-    leases: dict[int, Lease] = Factory(dict[int, Lease])
+    leases: dict[str, Lease] = Factory(dict[str, Lease])
+    """By the internal name."""
     fetching: dict[str, tuple[int, Peer]] = Factory(dict[str, tuple[int, Peer]])
     """The incarnation of a creation → the request that fetches its origin, and its coordinator."""
     timers: Timers = Factory(Timers)
-    by_ticket: dict[int, str] = Factory(dict[int, str])
-    """Port ticket → the incarnation that holds it."""
     known: tuple[Peer, ...] = ()
     """The nodes over which a creation's majority is counted, sorted. Durable, or from
     ``config``."""
@@ -297,7 +298,7 @@ class NodeState:
     rqlited_error: str = ""
     """Why rqlited cannot be started here, or empty."""
     blocked: set[Peer] = Factory(set[Peer])
-    """The nodes to whose Raft ports this one cannot connect."""
+    """The nodes to whose Raft port this one cannot connect."""
     offered: dict[str, OfferedSpace] = Factory(dict[str, OfferedSpace])
     """By incarnation (F329)."""
     disk_short: bool = False
@@ -340,11 +341,9 @@ class NodeState:
     """The leaves of the digest tree of the API keys."""
     root: bytes = b""
     """The digest of all leaves. Empty: a leaf has changed since, and it must be computed again."""
-    tickets: int = 0
     runs: int = 0
     probes: int = 0
     proofs: int = 0
-    reserves: int = 0
     queued_starts: set[str] = Factory(set[str])
     """The replicas with ``process.queued``."""
     late_at: int = 0

@@ -47,12 +47,9 @@ class ProcessState:
     state: str = "none"
     """A state of :mod:`protocol.charts.process`."""
     http: int = 0
-    raft: int = 0
-    """The ports are durable. 0: it has not joined its Raft group yet."""
+    """The loopback port at which it serves HTTP, once it is ready."""
     run: int = 0
     """Identifies the process. Outcomes of an earlier run are ignored."""
-    reservation: int = 0
-    """Identifies the last request for ports, in the same way."""
     probe: tuple[int, ProbeFor] = (0, "idle")
     """The token and the purpose of the last probe."""
     queued: Start | None = None
@@ -81,11 +78,6 @@ class ProcessState:
     """The index that it had applied then."""
     election: rounds.Election | None = None
     """None without a process, or without a vote."""
-    moved_from: int = 0
-    """The Raft port that the group may still know, while it starts on another (P42). Durable."""
-    back: bool = False
-    """The next start uses that port again: without a quorum, the group cannot learn a new one."""
-    moving: rounds.MembersRound | None = None
     failures: int = 0
     """Failed starts and short runs since the last good one. The backoff grows with them."""
     overdue: int = 0
@@ -298,8 +290,6 @@ class Replica:
     """Durable."""
     state: str
     """A state of :mod:`protocol.charts.lifecycle`."""
-    ticket: int
-    """Identifies the reservation of its ports."""
     epochs: EpochState
     process: ProcessState = Factory(ProcessState)
     gate: GateState = Factory(GateState)
@@ -406,8 +396,8 @@ class Replica:
 
     @property
     def requests_copy(self) -> bool:
-        """It sends join requests, which name the ports that it has reserved."""
-        return self.needs_copy and self.process.state == "reserving"
+        """It sends join requests."""
+        return self.needs_copy and self.process.state == "requesting"
 
     @property
     def troubled(self) -> bool:

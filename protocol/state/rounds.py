@@ -21,16 +21,12 @@ from protocol.wire.records import Attempt, Creation, Member, Position, Record
 
 @define
 class Lease:
-    """Ports that are reserved for an offer, until the record, a failure, or a timeout (F2)."""
+    """A slot that is reserved for an offer, until the record, a failure, or a timeout (F2)."""
 
-    ticket: int
     attempt: Attempt
     internal: str
-    answer_to: Peer
     answer: messages.CreateResponse
     begun: int = 0
-    http: int = 0
-    raft: int = 0
 
 
 @define
@@ -91,16 +87,6 @@ class SleepRound:
     thorough: bool = False
     """The files differ in their bytes, so their rows are compared too."""
     reports: dict[Peer, messages.SleepReport] = Factory(dict[Peer, messages.SleepReport])
-
-
-@define
-class MembersRound:
-    """A new list of members, until a majority of the former members has stored it (P6)."""
-
-    record: Record
-    back: bool = False
-    """The member returns to an address where its group knew it before."""
-    stored: set[Peer] = Factory(set[Peer])
 
 
 @define
@@ -228,10 +214,7 @@ class Task:
     incarnation: str
     coordinator: Peer
     message: messages.PrefetchRequest | messages.FenceRequest | messages.AcceptRequest
-    waits: Literal["ports", "fetch", "generation", "exit", "log"] = "fetch"
-    ticket: int = 0
-    raft: int = 0
-    """The port that it offers, and the ticket under which it was reserved."""
+    waits: Literal["fetch", "generation", "exit", "log"] = "fetch"
     number: int = 0
     """The generation whose origin it fetches."""
 

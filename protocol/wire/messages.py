@@ -28,8 +28,8 @@ from protocol.wire.rows import Accepted, NamePromise, ProcessMark
 from protocol.wire.versions import UNKNOWN, Versions
 
 Stance = Literal["known", "denied", "unsure", "superseded"]
-Shortage = Literal["busy", "max-databases", "no-ports"]
-Purpose = Literal["sleep", "wake", "address", "rebuild", "replace", "rest", "drop", "reconfigure"]
+Shortage = Literal["busy", "max-databases"]
+Purpose = Literal["sleep", "wake", "rebuild", "replace", "rest", "drop", "reconfigure"]
 
 # --- nodes and their directories ------------------------------------------------------------------
 
@@ -81,9 +81,9 @@ class Heartbeat:
       heartbeat only grows at its end, and the codec ignores further fields.
     - ``room``: free slots for databases. ``zone``: its ``node.zone``. ``stored``: bytes of
       replicas.
-    - ``host``: that of its Raft ports (P79). ``unhealthy``: its own verdict (P78). ``blocked``: the
-      nodes to whose Raft ports it cannot connect, as indexes into ``known``. ``spare``: the bytes
-      that it has for further replicas, after those that it has promised (F329).
+    - ``host``, ``raft``: its Raft address (P79). ``unhealthy``: its own verdict (P78). ``blocked``:
+      the nodes to whose Raft port it cannot connect, as indexes into ``known``. ``spare``: the
+      bytes that it has for further replicas, after those that it has promised (F329).
     """
 
     cluster: str
@@ -115,6 +115,7 @@ class Heartbeat:
     unhealthy: Condition | None = None
     blocked: tuple[int, ...] = ()
     spare: int = 1
+    raft: int = 0
 
 
 @frozen
@@ -575,8 +576,8 @@ class MembersStored:
 class JoinRequest:
     """Direct, to each other member: the sender has no usable data, and requests to join (P54).
 
-    ``token`` identifies the request and its reserved ports. ``offer``: the address of the sender's
-    next rqlited. Its ``join`` is the join stamp of an incomplete replica, or 0.
+    ``token`` identifies the request. ``offer``: the sender's Raft address. Its
+    ``join`` is the join stamp of an incomplete replica, or 0.
     """
 
     incarnation: str
@@ -639,8 +640,8 @@ class ReplacementNeeded:
 
 @frozen
 class ReplacementOffer:
-    """Direct, in response to a `ReplacementNeeded`. ``host``: where the sender's Raft ports
-    are; ``room``: how many databases it could take, or 0."""
+    """Direct, in response to a `ReplacementNeeded`. ``host``: that of the sender's Raft
+    port; ``room``: how many databases it could take, or 0."""
 
     incarnation: str
     host: str
@@ -889,7 +890,7 @@ class PrefetchResponse:
 
     incarnation: str
     token: str
-    offer: Member | None
+    offer: Member
     has_log: bool
     awake: bool
     error: str = ""

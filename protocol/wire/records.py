@@ -116,8 +116,8 @@ class Attempt(NamedTuple):
     coordinator: Peer
 
 
-Membership = tuple[int, tuple[tuple[Peer, str, bool], ...]]
-"""The wanted number of members, and each member with its host and whether it has joined."""
+Membership = tuple[int, tuple[tuple[Peer, str, int], ...]]
+"""The wanted number of members, and each member with its host and Raft port (0: a candidate)."""
 
 
 class Stamp(NamedTuple):
@@ -294,7 +294,7 @@ class Record:
     @property
     def membership(self) -> Membership:
         """The only part of the record that determines whether a member is missing or has moved."""
-        return self.wanted, tuple([(one.peer, one.host, one.raft != 0) for one in self.members])
+        return self.wanted, tuple([(one.peer, one.host, one.raft) for one in self.members])
 
     @property
     def quorum(self) -> int:

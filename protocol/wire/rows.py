@@ -69,23 +69,11 @@ class EpochPromise:
 
 
 @frozen
-class ReplicaPorts:
-    """This node's own replica: its directory, and the ports of its last start."""
+class ReplicaDirectory:
+    """This node's own replica, with the name of its directory."""
 
     incarnation: str
     internal: str
-    http: int
-    raft: int
-
-
-@frozen
-class Moved:
-    """This node's replica starts on another Raft port than the one that its group may know. Until a
-    strong read has passed there, every start joins again, under the same node id and a promised
-    epoch (P42, P53). ``raft`` is the port where the group knew it before."""
-
-    incarnation: str
-    raft: int
 
 
 @frozen

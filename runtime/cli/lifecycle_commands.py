@@ -114,7 +114,7 @@ def inspect(admin: Admin, database: str, html: Path | None, recordings: tuple[Pa
             ("size", _size(one["size"])),
             ("epoch", f"{one['epoch']}, promised here up to {one['promised']}"),
             ("seal", seal),
-            ("ports", f"HTTP {one['http'] or '-'}, Raft {one['raft'] or '-'}"),
+            ("HTTP port", str(one["http"] or "-")),
             ("waiting", f"{one['waiting']} clients"),
             ("sleeps after", _rests(one["sleep_after"])),
             ("last error", one["error"] or "none"),

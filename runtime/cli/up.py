@@ -47,9 +47,8 @@ GATEWAY: Final = 8080
 METRICS: Final = 8081
 """The ports of the first node, if nobody else has them."""
 _COPIES_PER_CORE: Final = 20
-_HTTP: Final = 130
-_RAFT: Final = 1024
-"""Ports for the databases of each node, and three for the node itself."""
+_PORTS: Final = 130
+"""The size of both port ranges of each node. The node itself takes up to three from each."""
 
 
 def run(directory: Path | None, nodes: int | None, say: Callable[[str], None]) -> None:
@@ -136,7 +135,7 @@ def _key(directory: Path) -> str:
 def _blocks(directory: Path, count: int) -> Sequence[PortBlock | None]:
     """Ports for each node, or None for one that has its settings already."""
     places = [directory / f"node{number}" / "node.yaml" for number in range(1, count + 1)]
-    new = iter(port_blocks(sum(not place.exists() for place in places), _HTTP, _RAFT))
+    new = iter(port_blocks(sum(not place.exists() for place in places), _PORTS, _PORTS))
     return [None if place.exists() else next(new) for place in places]
 
 

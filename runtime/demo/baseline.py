@@ -21,7 +21,7 @@ import trio
 from attrs import define
 
 from runtime.machine.directories import ReplicaFiles
-from runtime.machine.ports import Ports
+from runtime.machine.ports import LOOPBACK, free_port
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.preparation import StartSpec, Timers, arguments, environment
 from runtime.rqlited.raft import TIMEOUT_NOW
@@ -56,7 +56,6 @@ async def baseline_create(
     binary: Binary,
     directory: Path,
     timers: Timers,
-    ports: Ports,
     *,
     n: int = 1,
     timeout_now: bool = False,
@@ -66,7 +65,7 @@ async def baseline_create(
     and the seconds until the first acknowledged write. That write follows a strong read on each
     member, which proves that the member votes. Raises :class:`BaselineFailed`."""
     _empty(directory)
-    addresses = tuple(ports.reserve(-1 - member) for member in range(n))
+    addresses = tuple(_ports() for _ in range(n))
     baseline = Baseline(binary, directory, timers, addresses, timeout_now=timeout_now)
     start = time.perf_counter()
     await _start(baseline, found=True, deadline=deadline)
@@ -94,12 +93,10 @@ async def baseline_snapshot(baseline: Baseline, *, deadline: float = 120.0) -> N
         await _until(baseline, member, b"POST /snapshot?trailing_logs=1", b"", b"", until)
 
 
-async def baseline_join(
-    baseline: Baseline, ports: Ports, rows: int, *, deadline: float = 120.0
-) -> float:
+async def baseline_join(baseline: Baseline, rows: int, *, deadline: float = 120.0) -> float:
     """Add a member. Returns the seconds until it answered a strong read and has ``rows`` rows."""
     member = len(baseline.addresses)
-    baseline.addresses += (ports.reserve(-1 - member),)
+    baseline.addresses += (_ports(),)
     start = time.perf_counter()
     process = _spawn(baseline, member, found=True)
     baseline.processes += (process,)
@@ -120,6 +117,10 @@ async def baseline_stop(baseline: Baseline) -> float:
         process.stderr.close()
     baseline.processes = ()
     return time.perf_counter() - start
+
+
+def _ports() -> tuple[int, int]:
+    return free_port(LOOPBACK), free_port(LOOPBACK)
 
 
 def _empty(directory: Path) -> None:

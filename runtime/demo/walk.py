@@ -21,9 +21,9 @@ from rich.console import Console
 
 from runtime.demo.baseline import PLAIN, Baseline, baseline_create, baseline_stop, baseline_wake
 from runtime.machine.directories import matching
-from runtime.machine.ports import Ports, can_bind
+from runtime.machine.ports import can_bind
 from runtime.rqlited.binary import find_binary
-from runtime.spawned import SpawnedNode, port_blocks
+from runtime.spawned import SpawnedNode
 from runtime.spawned_cluster import node_rpc
 
 APP: Final = "demo"
@@ -118,7 +118,7 @@ class Walk:
             int(text.rpartition(":")[2])
             for process in running
             for text in process.cmdline()
-            if "-addr=" in text
+            if text.startswith(("-http-addr=", "-raft-addr="))
         ]
         with self.console.status(f"idle: it goes to sleep after {HIBERNATION} without a query"):
             with trio.move_on_after(ASLEEP_WITHIN):
@@ -165,11 +165,9 @@ class Walk:
             return await _timed(self.client, f"{self.nodes[node].gateway}/v1/database/{what}", body)
 
     async def _raw_create(self) -> float:
-        (block,) = port_blocks(1)
-        ports = Ports(block.http, block.raft)
         with self.console.status("the raw rqliteds first: creating …"):
             self.baseline, seconds = await baseline_create(
-                find_binary(), self.baseline_directory, PLAIN, ports, n=len(self.nodes)
+                find_binary(), self.baseline_directory, PLAIN, n=len(self.nodes)
             )
         return seconds * 1e3
 

@@ -66,7 +66,6 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "not-leading": (503, "This node does not lead the database"),
     "members-unheard": (503, "No node that hosts the database is reachable"),
     "max-databases": (503, "The node has reached its limit of databases"),
-    "no-ports": (503, "Awake databases or other programs use all ports of a range"),
     "instance-failed": (503, "rqlited did not start"),
     "create-timeout": (504, "The database was not created in time"),
     # From the node: an operator's command.
@@ -87,7 +86,6 @@ NODE: Final = frozenset(
         "not-a-member",
         "members-unheard",
         "max-databases",
-        "no-ports",
         "instance-failed",
         "create-timeout",
         "wake-timeout",

@@ -263,13 +263,6 @@ class Archiver:
             else:
                 self.announce(files.incarnation, checkpoint)
 
-    def archive_all(self, internal: str, incarnation: str, generation: int) -> None:
-        """Before a start that commits the whole log and deletes it, as that of an only member at a
-        new address does. It blocks, so that no stop of that start can be missed meanwhile."""
-        if (files := self._files(internal, incarnation, generation)) is not None:
-            new = self.history(incarnation).archive(files, generation, last_entry(files)[1])
-            self.announce(incarnation, *new)
-
     async def _applied(self, files: ReplicaFiles) -> int:
         """The highest index that this member knows to be committed (H1)."""
         if (run := self._run_of(files.incarnation)) is not None and run.ready:

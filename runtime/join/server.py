@@ -75,12 +75,7 @@ def instructions(
 ) -> str:
     """What ``torpor init`` prints. ``made``: an :func:`invitation`, if machines can join.
     ``gateway``: where clients reach this node."""
-    raft = f"{settings.database.port_range_raft_start} to {settings.database.port_range_raft_end}"
-    # rqlited does not check who connects to them (F485).
-    text = (
-        "\nWarning: anybody who can reach a Raft port can read and change its database, without a"
-        f" key.\nIn your firewall, open the Raft ports {raft} only to the other nodes.\n"
-    )
+    text = ""
     if made is not None:
         text += f"\nTo add a machine, run this on it before {_utc(made['expires'])}:\n\n"
         text += f"  {made['command']}\n"

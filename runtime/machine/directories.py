@@ -104,10 +104,6 @@ class ReplicaFiles:
         return _size(self.raft_log)
 
     @property
-    def peers(self) -> Path:
-        return self.rqlite / "raft" / "peers.json"
-
-    @property
     def wal(self) -> Path:
         """SQLite's write-ahead log."""
         return self.rqlite / "db.sqlite-wal"

@@ -33,7 +33,7 @@ _REMOVE: Final = 1 << 4 | 1 << 5  # directories, files
 _MAKE: Final = 1 << 7 | 1 << 8  # directories, files; no devices, sockets, pipes, links
 _REFER, _TRUNCATE, _IOCTL = 1 << 13, 1 << 14, 1 << 15
 _FILE_RIGHTS: Final = _EXECUTE | _WRITE_FILE | _READ_FILE | _TRUNCATE | _IOCTL
-_BIND: Final = 1 << 0
+_BIND, _CONNECT = 1 << 0, 1 << 1
 _SCOPES: Final = 1 << 0 | 1 << 1  # abstract sockets, signals
 
 READ: Final = _READ_FILE | _READ_DIR
@@ -53,8 +53,9 @@ class Confinement:
     files: tuple[tuple[Path, int], ...]
     """Each path with the rights on it and below it. Paths that do not exist are left out."""
     ports: tuple[int, ...] = ()
-    """The TCP ports that the process may listen on, if the kernel can restrict them (ABI 4). It may
-    connect to any."""
+    """The TCP ports that the process may listen on, if the kernel can restrict them (ABI 4)."""
+    connects: Iterable[int] | None = None
+    """In the same way, the ports to which it may connect, on any host. None: all."""
 
 
 def abi() -> int:
@@ -68,22 +69,16 @@ def restrict(confinement: Confinement) -> None:
     """Confine the calling thread, and every process that it starts, for ever."""
     version = abi()
     handled = _all_rights(version)
-    attributes = struct.pack(
-        "=QQQ", handled, _BIND if version >= 4 else 0, _SCOPES if version >= 6 else 0
-    )
+    network = _BIND if confinement.connects is None else _BIND | _CONNECT
+    attributes = struct.pack("=QQQ", handled, network, _SCOPES)
     attributes = attributes[: 8 if version < 4 else 16 if version < 6 else 24]
     ruleset = _call(_CREATE, attributes, ctypes.c_size_t(len(attributes)), ctypes.c_uint(0))
     try:
         for path, rights in confinement.files:
             _allow(ruleset, path, rights & handled)
-        for port in confinement.ports if version >= 4 else ():
-            _call(
-                _ADD_RULE,
-                ctypes.c_int(ruleset),
-                ctypes.c_int(_PORT),
-                struct.pack("=QQ", _BIND, port),
-                ctypes.c_uint(0),
-            )
+        if version >= 4:
+            _allow_ports(ruleset, confinement.ports, _BIND)
+            _allow_ports(ruleset, confinement.connects or (), _CONNECT)
         if _libc.prctl(_NO_NEW_PRIVS, *(ctypes.c_ulong(n) for n in (1, 0, 0, 0))):
             _fail()
         _call(_RESTRICT_SELF, ctypes.c_int(ruleset), ctypes.c_uint(0))
@@ -108,6 +103,12 @@ def _allow(ruleset: int, path: Path, rights: int) -> None:
         _call(_ADD_RULE, ctypes.c_int(ruleset), ctypes.c_int(_BENEATH), rule, ctypes.c_uint(0))
     finally:
         os.close(fd)
+
+
+def _allow_ports(ruleset: int, ports: Iterable[int], right: int) -> None:
+    for port in ports:
+        rule = struct.pack("=QQ", right, port)
+        _call(_ADD_RULE, ctypes.c_int(ruleset), ctypes.c_int(_PORT), rule, ctypes.c_uint(0))
 
 
 def _call(number: int, *arguments: bytes | ctypes.c_int | ctypes.c_uint | ctypes.c_size_t) -> int:

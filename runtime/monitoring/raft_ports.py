@@ -1,59 +1,36 @@
-"""Finds the nodes to whose Raft ports this one cannot connect (P78, F331).
+"""Finds the nodes whose Raft port does not respond to this one (P78, F331).
 
-A firewall may pass the nodes' own traffic and block that of their rqlited. No rqlited listens while
-its database hibernates, and a closed port looks like a firewall that rejects. So each node listens
-on one port of its Raft range for others to try. Databases share that port through the relay, so it
-costs none. A node counts as blocked only if it responds over libp2p before and after a failed try:
-one that has just died, or restarted, proves nothing."""
+A firewall may pass the nodes' own traffic and block that of their rqlited. A node counts as blocked
+only if it responds over libp2p before and after a failed try: one that has just died, or restarted,
+proves nothing."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Set
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from typing import Final
 
 import trio
 
-from runtime.machine.ports import Ports
-from runtime.rqlited.relay import Address, Relay
+Address = tuple[str, int]
 
 POLL_S: Final = 1.0
 AGAIN_S: Final = 5.0
 """Between two tries of a node that was reached."""
 WITHIN_S: Final = 3.0
-"""For a connection. The kernel makes it, however busy that node is."""
-OWNER: Final = -1
-"""Of the port. The engine's tickets are positive."""
+"""For one try. The relay responds, however busy that node's own loop is."""
 
 
 async def connects(address: Address) -> bool:
+    """Whether a relay runs at this address. The kernel accepts a connection even for a frozen one,
+    so this waits until the relay has closed it."""
     with trio.move_on_after(WITHIN_S), suppress(OSError):
-        await trio.aclose_forcefully(await trio.open_tcp_stream(*address))
-        return True
+        async with await trio.open_tcp_stream(*address) as stream:
+            with suppress(trio.BrokenResourceError):
+                await stream.send_eof()
+                await stream.receive_some()
+            return True
     return False
-
-
-class ProbePort:
-    """This node's listener. It opens when a peer first asks for it, so a lone node has none."""
-
-    def __init__(self, host: str, ports: Ports, relay: Relay) -> None:
-        self._host, self._ports, self._relay = host, ports, relay
-        self._stack = ExitStack()
-        self._port = 0
-
-    def address(self) -> Address:
-        """The port is 0 if none is free. The end of the range is the most likely to be left out of
-        a firewall's rule, so the search begins there."""
-        for port in () if self._port else self._ports.shareable():
-            with suppress(OSError):
-                self._stack.enter_context(self._relay.listen((self._host, port)))
-                self._ports.hold(OWNER, port)
-                self._port = port
-                break
-        return self._host, self._port
-
-    def close(self) -> None:
-        self._stack.close()
 
 
 class RaftPorts:
@@ -61,7 +38,7 @@ class RaftPorts:
 
     Args:
         peers: Returns the other live nodes.
-        locate: Requests a node's :meth:`ProbePort.address`. None: it does not respond.
+        locate: Requests a node's Raft address. None: it does not respond.
         on_change: Gets a node, and whether it is reached now.
     """
 
@@ -95,7 +72,7 @@ class RaftPorts:
         address, _ = self._reached.pop(peer, (None, 0))
         if address is None or not await connects(address):
             address = await self._locate(peer)
-            if address is None or not address[1]:
+            if address is None:
                 return
             if not await connects(address):
                 if await self._locate(peer) == address and not await connects(address):

@@ -15,7 +15,6 @@ import os
 import socket
 import time
 from collections.abc import Callable, Mapping
-from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any, Final
 
@@ -66,7 +65,7 @@ from runtime.monitoring.backups import Backups
 from runtime.monitoring.health import Consumption, live
 from runtime.monitoring.monitor import Monitor
 from runtime.monitoring.peer_query import PeerQuery
-from runtime.monitoring.raft_ports import ProbePort, RaftPorts
+from runtime.monitoring.raft_ports import RaftPorts
 from runtime.node.audit import AuditLog
 from runtime.node.control import Control
 from runtime.node.driver import Driver, monotonic
@@ -102,6 +101,7 @@ from runtime.rqlited.monitors.stall import StallMonitor
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.supervisor import StartSpec, Supervisor, Timers
 from runtime.settings import saved
+from runtime.settings.kinds import Address
 from runtime.settings.load import Settings
 from runtime.settings.sections import GatewaySettings
 from runtime.transport.addresses import PeerAddress, advertised, advertised_host
@@ -152,12 +152,10 @@ class Monitors:
     cpu_share: CpuShareMonitor
     program: ProgramMonitor
     raft_ports: RaftPorts
-    probe_port: ProbePort
 
     async def run(self) -> None:
         """Until cancelled."""
-        async with AsyncExitStack() as stack, trio.open_nursery() as nursery:
-            stack.callback(self.probe_port.close)
+        async with trio.open_nursery() as nursery:
             for each in (
                 self.stalls,
                 self.logs,
@@ -216,6 +214,7 @@ def engine_config(means: Prerequisites) -> Config:
     return Config(
         peer=peer,
         host=advertised_host(means.listen, advertise),
+        raft=settings.node.raft_port,
         release=__version__,
         zone=settings.node.zone,
         known=(peer,),
@@ -242,7 +241,7 @@ def engine_config(means: Prerequisites) -> Config:
 async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     """Make all parts. ``processes`` is the nursery for rqlited tasks. The engine's first input
     waits in the driver. Raises OSError, and :class:`runtime.gateway.node_side.bind.GatewayFailed`
-    when the port between gateways is taken or an issuer's key cannot be used."""
+    when one of the node's ports is taken or an issuer's key cannot be used."""
     settings, data_dir = means.settings, means.directories.data_dir
     certificate = certificates.provide(
         data_dir / DIRECTORY, means.identity.secret, means.identity.peer
@@ -255,6 +254,8 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     config = evolve(
         config, gateway=reached_at(internal, config.host), fingerprint=certificate.fingerprint
     )
+    raft_address = str(Address(config.host, config.raft))
+    raft_listener = await bound(raft_address, "node.raft_port")
     engine = Node(config)
     keys = credentials(means.identity.keyring)
     ca = ClusterCa(keys.ca_key, keys.ca_cluster)
@@ -290,9 +291,8 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         discovery_interval=settings.discovery.discovery_interval,
     )
     reserve = DiskReserve(data_dir, settings.node.disk_reserve)
-    relay = Relay(processes)
-    ports = _ports(settings, config.host, relay)
-    probe_port = ProbePort(config.host, ports, relay)
+    relay = Relay(raft_listener, settings.database.raft_ports)
+    processes.start_soon(relay.run)
     supervisor = Supervisor(
         means.binary,
         means.directories,
@@ -376,8 +376,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
             lambda error: feed(RqlitedChecked(0, error)),
             confine=means.walls.confine,
         ),
-        _raft_ports(network, probe_port, engine, feed),
-        probe_port,
+        _raft_ports(network, engine, feed),
     )
 
     def about() -> Mapping[str, Any]:
@@ -520,7 +519,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         feed=feed,
         processes=processes,
         supervisor=supervisor,
-        ports=ports,
+        ports=Ports(settings.database.http_ports, settings.database.raft_ports),
         gateway=gateway,
         names=partial(views.names, engine.state),
         incarnation=engine.incarnation,
@@ -531,7 +530,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         operator=control.answered,
         decided=monitor.usage.decided,
         damaged=monitors.damage.report,
-        raft_host=config.host,
+        raft_address=raft_address,
         transport=network,
         admitted=rotation.trusted,
     )
@@ -641,21 +640,10 @@ async def _join_server(
     return JoinServer(listener, config.host, ca, lambda: keyring.current.key, welcome, admitted)
 
 
-def _ports(settings: Settings, raft_host: str, relay: Relay) -> Ports:
-    database = settings.database
-    return Ports(
-        (database.port_range_http_start, database.port_range_http_end),
-        (database.port_range_raft_start, database.port_range_raft_end),
-        raft_host=raft_host,
-        relay_ports=relay.ports,
-    )
-
-
-def _raft_ports(
-    network: Network, own: ProbePort, engine: Node, feed: Callable[[Input], None]
-) -> RaftPorts:
-    me = engine.state.config.peer
-    query = PeerQuery(network, me, "probe port", tuple[str, int], lambda _: own.address())
+def _raft_ports(network: Network, engine: Node, feed: Callable[[Input], None]) -> RaftPorts:
+    config = engine.state.config
+    me, own = config.peer, (config.host, config.raft)
+    query = PeerQuery(network, me, "raft address", tuple[str, int], lambda _: own)
 
     async def locate(peer: str) -> tuple[str, int] | None:
         return (await query.send((peer,))).get(peer)
@@ -701,6 +689,7 @@ def _about(
         else {"ends": gateway.tls.ends.isoformat(), "problem": gateway.tls.problem},
         "ca": gateway.tls.ca.pem if isinstance(gateway.tls, IssuedTls) else "",
         "addresses": list(config.addresses),
+        "raft": str(Address(config.host, config.raft)),
         "stalled": named(monitors.stalls.found()),
         "shortage": monitors.bounds.shortage,
         "full": [

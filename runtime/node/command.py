@@ -36,9 +36,10 @@ from runtime.node.store import FILE, DirectoryLock, Store, StoreUnusable
 from runtime.rqlited import confinement as rqlited_confined
 from runtime.rqlited.binary import Binary, RqlitedMissing, find_binary
 from runtime.rqlited.confinement import CannotConfine
+from runtime.settings.kinds import Address
 from runtime.settings.load import Settings, SettingsError, load
 from runtime.transport import identity
-from runtime.transport.addresses import CannotListen, check_listen, check_own
+from runtime.transport.addresses import CannotListen, advertised_host, check_listen, check_own
 from runtime.transport.identity import IdentityUnusable
 
 CLUSTER: Final = "cluster"
@@ -99,10 +100,11 @@ def check_machine(settings: Settings) -> None:
     a founded cluster, and refuse to found one. Raises one of :data:`WILL_NOT_START`."""
     rqlited_confined.choose(settings.rqlite.confine, _rqlited(settings))
     _history_secret(settings)
-    check_listen(settings.node.listen_addresses)
+    listen = check_listen(settings.node.listen_addresses)
     if settings.node.advertise_host:
         check_own(settings.node.advertise_host)
-    for key, address in settings.listeners().items():
+    raft = Address(advertised_host(listen, settings.node.advertise_host), settings.node.raft_port)
+    for key, address in {**settings.listeners(), "node.raft_port": raft}.items():
         bind.check(address, key)
 
 

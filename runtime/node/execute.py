@@ -35,7 +35,7 @@ from runtime.node import sealed_files
 from runtime.node.driver import monotonic
 from runtime.rqlited import contents
 from runtime.rqlited.bootstrap import OriginMissing
-from runtime.rqlited.supervisor import Ready, StartSpec, Supervisor
+from runtime.rqlited.supervisor import Exit, Ready, StartSpec, Supervisor
 
 PROBE_TIMEOUT: Final = 5.0
 """Seconds for a probe. If it takes longer, rqlited is unresponsive, and the engine treats that
@@ -92,7 +92,7 @@ class Executor:
         operator: Callable[[effects.Answer], None],
         decided: Callable[[effects.Decision], None],
         damaged: Callable[[str, str], None],
-        raft_host: str = "127.0.0.1",
+        raft_address: str,
         transport: Transport | None = None,
         admitted: Callable[[tuple[bytes, ...]], tuple[bytes, ...]] = tuple,
     ) -> None:
@@ -111,7 +111,7 @@ class Executor:
         self._operator = operator
         self._decided = decided
         self._damaged = damaged
-        self._raft_host = raft_host
+        self._raft_address = raft_address
         self._transport = transport
         self._admitted = admitted
         self._runs: dict[str, int] = {}
@@ -124,9 +124,6 @@ class Executor:
         self._syncs = trio.CapacityLimiter(READERS)
         self._all_ended = trio.Event()
         self._do: dict[type, Callable[[Any], None]] = {
-            effects.ReservePorts: self._reserve,
-            effects.HoldPort: self._hold,
-            effects.ReleasePorts: self._release,
             effects.Start: self._start,
             effects.CheckRestore: self._check_restore,
             effects.ExtendWake: self._waking,
@@ -248,22 +245,6 @@ class Executor:
         while self._runs:
             await self._all_ended.wait()
 
-    # Ports.
-
-    def _reserve(self, action: effects.ReservePorts) -> None:
-        try:
-            http, raft = self._ports.reserve(action.ticket, action.http, action.raft)
-        except PortsExhausted as error:
-            self._report(inputs.PortsRefused(0, action.ticket, str(error), action.reservation))
-        else:
-            self._report(inputs.PortsReserved(0, action.ticket, http, raft, action.reservation))
-
-    def _hold(self, action: effects.HoldPort) -> None:
-        self._ports.hold(action.ticket, action.raft)
-
-    def _release(self, action: effects.ReleasePorts) -> None:
-        self._ports.release(action.ticket, raft=action.raft)
-
     # rqlited.
 
     def _start(self, action: effects.Start) -> None:
@@ -274,58 +255,13 @@ class Executor:
         )
 
     async def _run(self, action: effects.Start) -> None:
-        spec = StartSpec(
-            name=action.internal,
-            incarnation=action.incarnation,
-            run=action.run,
-            node_id=action.node_id,
-            http_port=action.http,
-            raft_port=action.raft,
-            raft_host=self._raft_host,
-            mode=action.mode,
-            generation=action.generation.number,
-            index=action.generation.index,
-            voters=action.voters,
-            join=action.join,
-            peers=action.peers,
-            sources=action.sources,
-            yields=action.yields,
-            votes=action.votes,
-            incomplete=action.incomplete,
-            relayed=self._ports.is_shared(action.raft),
-        )
-
-        def on_ready(ready: Ready) -> None:
-            self._sealed_files.ready(place)
-            self._release_copy(place)
-            file = str(place.database)
-            self._urls[action.incarnation] = ready.http_url, file, spec.replicated, action.run
-            self._report(
-                inputs.ProcessReady(
-                    0,
-                    action.incarnation,
-                    action.run,
-                    ready.applied_index,
-                    ready.voters,
-                    ready.leader,
-                )
-            )
-
-        progressed = partial(
-            self._report, inputs.StartProgressed(0, action.incarnation, action.run)
-        )
-        self._runs[action.incarnation] = action.run
         place = self._directories.replica(action.internal, action.incarnation)
+        self._runs[action.incarnation] = action.run
         try:
-            if action.peers:
-                with suppress(HistoryError, OSError):  # history then has a gap before a checkpoint
-                    who = (action.internal, action.incarnation, action.generation.number)
-                    self._histories.archiver.archive_all(*who)
-            origin = None
-            if action.mode == "bootstrap" and action.generation.origin.history:
-                origin = partial(self._materialize, action)
-            kept = partial(self._histories.cut_off.settled, action.incarnation)
-            ended = await self._supervisor.run(spec, on_ready, progressed, origin, kept)
+            with self._ports.reserved() as (http, raft):
+                ended = await self._supervise(action, place, http, raft)
+        except PortsExhausted as error:
+            ended = Exit(action.run, None, "port_taken", str(error), wal_empty=False)
         finally:
             if self._runs.get(action.incarnation) == action.run:
                 del self._runs[action.incarnation]
@@ -345,6 +281,54 @@ class Executor:
                 ended.wal_empty,
             )
         )
+
+    async def _supervise(
+        self, action: effects.Start, place: ReplicaFiles, http: int, raft: int
+    ) -> Exit:
+        spec = StartSpec(
+            name=action.internal,
+            incarnation=action.incarnation,
+            run=action.run,
+            node_id=action.node_id,
+            http_port=http,
+            raft_port=raft,
+            advertised=self._raft_address,
+            mode=action.mode,
+            generation=action.generation.number,
+            index=action.generation.index,
+            voters=action.voters,
+            join=action.join,
+            sources=action.sources,
+            yields=action.yields,
+            votes=action.votes,
+            incomplete=action.incomplete,
+        )
+
+        def on_ready(ready: Ready) -> None:
+            self._sealed_files.ready(place)
+            self._release_copy(place)
+            file = str(place.database)
+            self._urls[action.incarnation] = ready.http_url, file, spec.replicated, action.run
+            self._report(
+                inputs.ProcessReady(
+                    0,
+                    action.incarnation,
+                    action.run,
+                    ready.applied_index,
+                    ready.voters,
+                    ready.leader,
+                    http=http,
+                )
+            )
+
+        progressed = partial(
+            self._report, inputs.StartProgressed(0, action.incarnation, action.run)
+        )
+        origin = None
+        if action.mode == "bootstrap" and action.generation.origin.history:
+            origin = partial(self._materialize, action)
+        kept = partial(self._histories.cut_off.settled, action.incarnation)
+        return await self._supervisor.run(spec, on_ready, progressed, origin, kept)
 
     async def _materialize(self, action: effects.Start, path: Path) -> None:
         """Begin the generation in this node's history, and write its origin to ``path``."""

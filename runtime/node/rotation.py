@@ -70,12 +70,8 @@ _FOR_EVER: Final = (
         "cluster's certificate authority. With that key it can pose as a gateway to clients that "
         "trust it, so take its address out of DNS and of their lists."
     ),
-    (
-        "Raft ports accept Raft's own messages from any machine, with or without a secret. "
-        "Open them only to the nodes."
-    ),
 )
-"""What no rotation changes (F485)."""
+"""What no rotation changes."""
 
 log = structlog.stdlib.get_logger("node")
 
@@ -228,7 +224,7 @@ class Rotation:
             )
             found.append(Finding("warning", "secret-rotating", summary, detail))
         if awake := len(self._awake()):
-            summary = f"the Raft ports of {awake} awake databases admit an older cluster secret"
+            summary = f"{awake} awake databases still admit members with an older cluster secret"
             detail = (
                 f"Each is restarted in turn, and waits up to {FORCE_AFTER_S:g} s for a moment "
                 "without an open transaction."

@@ -3,7 +3,7 @@
 Read ``supervisor`` (the interface), ``lifecycle`` (start to exit) and ``preparation`` (files and
 flags) first. ``running`` is one live process, and ``outcomes`` has the values reported about it.
 
-- Requests to rqlited: ``http``, ``raft``. Shared Raft ports: ``relay``, ``pump``.
+- Requests to rqlited: ``http``, ``raft``. The node's Raft port: ``relay``, ``relay_server``.
 - Security: ``tls``, ``credentials``, ``confinement``. Finding and checking the program: ``binary``.
 - Its files: ``wal``, ``contents``, ``raft_log``, ``boltdb``, ``snapshot_files``.
 - Cleanup and rescue: ``orphans``, ``salvage``. Periodic checks: ``monitors``."""

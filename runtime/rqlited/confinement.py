@@ -87,4 +87,4 @@ def confinement(binary: Binary, files: ReplicaFiles, spec: StartSpec) -> Confine
     """Return the files and ports that this run may use."""
     own = ((files.rqlite, OWN), (files.temporary, OWN), (binary.path, RUN))
     secrets = ((files.tls, READ), (files.users, READ))
-    return Confinement((*own, *secrets, *_SYSTEM), (spec.http_port, spec.raft_bind[1]))
+    return Confinement((*own, *secrets, *_SYSTEM), (spec.http_port, spec.raft_port))

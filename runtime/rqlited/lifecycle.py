@@ -26,6 +26,7 @@ from attrs import frozen
 
 from runtime.machine import confined_start, priority, processes
 from runtime.machine.directories import Directories, ReplicaFiles, make_durable
+from runtime.machine.ports import LOOPBACK
 from runtime.machine.reserve import DiskReserve
 from runtime.rqlited import bootstrap, credentials, orphans
 from runtime.rqlited.binary import Binary
@@ -34,8 +35,6 @@ from runtime.rqlited.http import RqliteError, Store
 from runtime.rqlited.outcomes import DETAIL, Cause, Exit, Ready, cause_of
 from runtime.rqlited.preparation import (
     JOIN_WITHIN,
-    LOOPBACK,
-    QUORUM_WITHIN,
     DataMissing,
     StartSpec,
     Timers,
@@ -44,8 +43,8 @@ from runtime.rqlited.preparation import (
     identify,
     prepare,
 )
-from runtime.rqlited.raft import TooFewMembers, await_quorum
 from runtime.rqlited.relay import Relay
+from runtime.rqlited.relay_server import Route
 from runtime.rqlited.running import Run
 from runtime.rqlited.snapshot_files import incoming_bytes
 from runtime.rqlited.tls import server_name
@@ -118,14 +117,6 @@ async def supervise(
     ``on_progress`` before that, whenever a long start has advanced. If this is cancelled, it first
     kills and reaps the process."""
     with ExitStack() as stack:
-        if (spec := run.spec).relayed:
-            assert config.relay is not None
-            public, name = (spec.raft_host, spec.raft_port), server_name(spec.incarnation)
-            try:
-                stack.enter_context(config.relay.route(public, name, spec.raft_bind))
-            except OSError as error:
-                taken = f"cannot listen at {spec.raft_address}: {error.strerror}"
-                return Exit(spec.run, None, "port_taken", taken, wal_empty=False)
         return await _supervise(run, config, stack, on_ready, on_progress)
 
 
@@ -180,7 +171,7 @@ async def _supervise(
     on_progress: Callable[[], None],
 ) -> Exit:
     try:
-        await _prepare(run, config)
+        _prepare(run, config, stack)
         try:
             stderr = await _spawn(run, config, stack)
         except OSError as error:
@@ -230,9 +221,9 @@ def _exit(run: Run, code: int | None) -> Exit:
 # --- before there is a process --------------------------------------------------------------------
 
 
-async def _prepare(run: Run, config: ProcessConfig) -> None:
-    """Make the files that the process needs, and wait for the members that it joins. Raises
-    _NotStarted if it must not start."""
+def _prepare(run: Run, config: ProcessConfig, stack: ExitStack) -> None:
+    """Make the files that the process needs, and route its Raft connections until ``stack`` ends.
+    Raises _NotStarted if it must not start."""
     spec, files = run.spec, run.files
     fresh = spec.replicated or spec.mode != "restart"
     try:
@@ -246,18 +237,14 @@ async def _prepare(run: Run, config: ProcessConfig) -> None:
         run.secret = config.secret()
         identify(files, spec, run.secret)
         run.http.password = credentials.admit(files)
-        with run.preparing:
-            if spec.join and spec.mode == "restart":
-                await await_quorum(
-                    spec.join, files.tls, server_name(spec.incarnation), QUORUM_WITHIN
-                )
-        if run.preparing.cancelled_caught:
+        if run.preparing.cancel_called:
             raise _NotStarted("killed", "before it was started")
+        if config.relay is not None:
+            route = Route(spec.raft_port, files.tls.read_text("ascii"))
+            stack.enter_context(config.relay.route(server_name(spec.incarnation), route))
         orphans.record(files, spec.run, str(config.binary.path), None)
     except DataMissing as error:
         raise _NotStarted(error.cause, str(error)) from error
-    except TooFewMembers as error:
-        raise _NotStarted("crashed", str(error)) from error
     except OSError as error:
         raise _NotStarted("disk", _describe(error)) from error
 
@@ -394,18 +381,15 @@ async def _await_ready(run: Run, config: ProcessConfig, on_ready: Callable[[Read
 async def _ready_state(run: Run) -> Store | None:
     """The state of rqlited's store, once a strong read passed. A member that joins may lead its
     group before the configuration has its address. It has arrived only when the configuration has
-    it (P42). So may one that has gone back to a port that the configuration has no more (F295)."""
+    it."""
     try:
         await run.strong_read(_READ_TIMEOUT)
         store = await run.http.store(_READ_TIMEOUT)
     except RqliteError:
         return None
     known = store.addresses if run.spec.votes else store.copying
-    address = known.get(run.spec.node_id, "")
-    if run.spec.join:
-        return store if address == run.spec.raft_address else None
-    elsewhere = run.spec.replicated and address and not address.endswith(f":{run.spec.raft_port}")
-    return None if elsewhere else store
+    arrived = not run.spec.join or known.get(run.spec.node_id) == run.spec.raft_address
+    return store if arrived else None
 
 
 def _written(files: ReplicaFiles) -> int:

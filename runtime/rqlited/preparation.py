@@ -4,19 +4,16 @@
   major of rqlite has written is not touched (F110).
 - No rqlited founds a group. It would whenever its log is blank and it has nobody to
   join, and that empty group may displace the real one (F306).
-- Any ``peers.json`` that this start did not write is removed first. One that a crash left could be
-  used by a much later start, and make a second leader (P42, F55).
 - The Raft port always uses TLS with the database's own identity, and the HTTP port requires
   the database's own password (F126).
 
-The flags follow facts that were measured on 8.26. The node id is always given, so that a new port
-does not make a new identity. HTTP binds only to loopback. Step-down at shutdown is off, since a
-member stops only when all do. A node never removes itself. The command line names the files
-with the identity and the password, but contains nothing of them."""
+The flags follow facts that were measured on 8.26. The node id is always given, so that a new
+address does not make a new identity. Both ports bind only to loopback. Step-down at shutdown is
+off, since a member stops only when all do. A node never removes itself. The command line names the
+files with the identity and the password, but contains nothing of them."""
 
 from __future__ import annotations
 
-import json
 import os
 import shutil
 from collections.abc import Mapping
@@ -27,6 +24,7 @@ from typing import ClassVar, Final, Literal
 from attrs import Factory, field, frozen, validators
 
 from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
+from runtime.machine.ports import LOOPBACK
 from runtime.rqlited import raft_log
 from runtime.rqlited import tls as database_tls
 from runtime.rqlited.binary import Binary
@@ -34,18 +32,10 @@ from runtime.rqlited.credentials import USER
 from runtime.rqlited.outcomes import Cause
 from runtime.rqlited.snapshot_files import repair
 
-LOOPBACK: Final = "127.0.0.1"
-"""The address that rqlited's HTTP port binds to, whatever host its Raft port has: only this node
-uses it."""
-BEHIND_RELAY: Final = "127.255.0.1"
-"""The loopback address at which a relayed rqlited listens for Raft. It uses the number of its HTTP
-port there, so it needs no further port."""
 JOIN_INTERVAL: Final = 0.01
 """Seconds between two attempts to join."""
 JOIN_WITHIN: Final = 10.0
 """Seconds that a start has to join: no member tries for ever (P52)."""
-QUORUM_WITHIN: Final = 3.0
-"""Seconds in which a quorum of the others has to listen before a member starts at a new address."""
 
 NEVER: Final = 10**12
 """Log entries before rqlited takes a snapshot by itself. It would take one at any moment, also
@@ -109,8 +99,10 @@ class StartSpec:
     node_id: str
     http_port: int
     raft_port: int
-    raft_host: str = LOOPBACK
-    """The IP address that the Raft port binds to and is advertised at."""
+    """Both are on loopback. A ``bootstrap`` uses neither."""
+    advertised: str = ""
+    """The node's Raft address, as ``host:port``. Empty: the process is reached at its own port,
+    which is for benchmarks and salvage."""
     mode: Literal["bootstrap", "join", "restart"] = "restart"
     """``bootstrap`` only writes the directory (:mod:`runtime.rqlited.bootstrap`), ``join`` makes an
     empty one and joins a group, ``restart`` uses what is there."""
@@ -119,10 +111,7 @@ class StartSpec:
     voters: tuple[tuple[str, str], ...] = ()
     """For ``bootstrap``: the Raft index of the first snapshot, and its (node id, address) pairs."""
     join: tuple[str, ...] = ()
-    """Raft addresses of members to join. On a restart, these members learn the changed address,
-    under the same node id (P42)."""
-    peers: tuple[tuple[str, str], ...] | None = None
-    """(node id, Raft address) pairs for a ``peers.json`` of this start; None for no such file."""
+    """Raft addresses of members to join. On a restart, they may not know this member yet."""
     sources: tuple[str, ...] = ()
     """The peers of the other members."""
     yields: bool = False
@@ -132,18 +121,11 @@ class StartSpec:
     incomplete: bool = False
     """Its first join was interrupted, so its log may be blank although its group counts on its
     vote."""
-    relayed: bool = False
-    """Other databases have the same Raft port, so the node listens there
-    (:mod:`runtime.rqlited.relay`)."""
-
-    @property
-    def raft_bind(self) -> tuple[str, int]:
-        """The host and port at which the process itself listens for Raft."""
-        return (BEHIND_RELAY, self.http_port) if self.relayed else (self.raft_host, self.raft_port)
 
     @property
     def raft_address(self) -> str:
-        return address(self.raft_host, self.raft_port)
+        """Where the other members reach it."""
+        return self.advertised or f"{LOOPBACK}:{self.raft_port}"
 
     @property
     def replicated(self) -> bool:
@@ -181,7 +163,6 @@ def prepare(directories: Directories, spec: StartSpec) -> ReplicaFiles:
     repair(files)
     if spec.mode == "restart" and not (spec.join or spec.waits) and raft_log.is_blank(files):
         raise DataMissing(f"the Raft log in {files.path} is blank: it does not start by itself")
-    write_peers(files, spec.peers)
     shutil.rmtree(files.temporary, ignore_errors=True)  # an export may be writing in it
     files.temporary.mkdir(mode=0o700, exist_ok=True)
     return files
@@ -196,17 +177,6 @@ def identify(files: ReplicaFiles, spec: StartSpec, secret: bytes) -> None:
     write_atomic(files.tls, identity, private=True)
 
 
-def write_peers(files: ReplicaFiles, peers: tuple[tuple[str, str], ...] | None) -> None:
-    files.peers.unlink(missing_ok=True)
-    if peers is None:
-        return
-    files.peers.parent.mkdir(exist_ok=True)
-    text = json.dumps(
-        [{"id": node_id, "address": address, "non_voter": False} for node_id, address in peers]
-    )
-    write_atomic(files.peers, text.encode())
-
-
 def arguments(
     binary: Binary,
     spec: StartSpec,
@@ -218,7 +188,7 @@ def arguments(
     """The whole command line. ``secrets`` has the files with the TLS identity and the password;
     None, without either, is for benchmarks and salvage. ``join_within`` is in seconds. The
     directory comes last, since an orphan without a record is recognised by it (F61)."""
-    http, raft = address(LOOPBACK, spec.http_port), spec.raft_address
+    http, raft = f"{LOOPBACK}:{spec.http_port}", spec.raft_address
     # Nobody connects to this one. Answers name it, and so tell which member gave them (F123): on
     # loopback, members on different machines could have the same address.
     named = f"{raft.rpartition(':')[0]}:{spec.http_port}"
@@ -227,7 +197,7 @@ def arguments(
         "node-id": spec.node_id,
         "http-addr": http,
         "http-adv-addr": named,
-        "raft-addr": address(*spec.raft_bind),
+        "raft-addr": f"{LOOPBACK}:{spec.raft_port}",
         "raft-adv-addr": raft,
         "raft-shutdown-stepdown": "false",
         "raft-timeout": timeout,
@@ -273,8 +243,3 @@ def environment(extra: Mapping[str, str], temporary: Path | None = None) -> dict
     inherited = {name: os.environ[name] for name in _INHERITED if name in os.environ}
     where = {} if temporary is None else dict.fromkeys(("TMPDIR", "SQLITE_TMPDIR"), str(temporary))
     return inherited | where | dict(extra)
-
-
-def address(host: str, port: int) -> str:
-    """An address as Go writes it, with an IPv6 address in brackets."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

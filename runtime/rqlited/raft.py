@@ -1,8 +1,8 @@
 """Operations on a database's Raft group: quorum checks, elections, and removal of voters.
 
 A configuration change is attempted only while a majority of the remaining members is reachable;
-otherwise the group might never elect a leader again (P42, P51). Reachable means that a TLS
-handshake with the database's identity succeeds, so another process on the port does not count.
+otherwise the group might never elect a leader again (P51). Reachable means that the member's
+rqlited responds to a request. A handshake would show only that its node's relay runs.
 
 A dead member is removed before its replacement joins. So are voters that no record names (P52), and
 a non-voter that has caught up, since rqlite does not promote a known member (F185).
@@ -22,12 +22,16 @@ from typing import Final
 import trio
 from attrs import frozen
 
+from runtime.machine.ports import LOOPBACK
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.running import Run
 from runtime.rqlited.tls import server_name
 
-_HANDSHAKE_TIMEOUT: Final = 1.0
+_RESPONSE_TIMEOUT: Final = 1.0
 """Seconds for one member. One that takes longer counts as absent."""
+_NODE_URL: Final = b"\x02" + (2).to_bytes(8, "little") + b"\x08\x01"
+"""A request that changes nothing: rqlite's header byte for its cluster service, the length, and the
+command GET_NODE_API_URL in Protocol Buffers."""
 _POLL: Final = 0.05
 
 
@@ -35,27 +39,24 @@ class TooFewMembers(Exception):
     """No quorum of the others listens. The text is one line."""
 
 
-async def await_quorum(
-    addresses: Sequence[str], identity: Path, name: str, within: float, *, with_us: bool = False
-) -> None:
-    """Wait until a majority of the other members is reachable.
+async def await_quorum(addresses: Sequence[str], identity: Path, name: str, within: float) -> None:
+    """Wait until enough members are reachable to be a majority together with this one.
 
     Args:
         addresses: The Raft addresses of all other members, as ``host:port``.
         identity: The PEM file with the database's TLS identity.
         name: Its TLS server name.
         within: Timeout in seconds.
-        with_us: Count this member too, because it is running.
 
     Raises:
         TooFewMembers: The timeout expired.
     """
     context = client_context(identity)
-    needed = (len(addresses) + with_us) // 2 + 1 - with_us
+    needed = (len(addresses) + 1) // 2
     reached: set[str] = set()
 
     async def wait_for(address: str, enough: trio.CancelScope) -> None:
-        while not await listens(address, context, name):  # noqa: ASYNC110 (another process starts to listen)
+        while not await responds(address, context, name):  # noqa: ASYNC110 (another process starts to listen)
             await trio.sleep(_POLL)
         reached.add(address)
         if len(reached) >= needed:
@@ -74,23 +75,23 @@ async def await_quorum(
 
 
 def client_context(identity: Path) -> ssl.SSLContext:
-    """For connections to the Raft ports of the database with this TLS identity. Raises OSError."""
+    """For connections to the members of the database with this TLS identity. Raises OSError."""
     context = ssl.create_default_context(ssl.Purpose.SERVER_AUTH, cafile=str(identity))
     context.load_cert_chain(identity)
     return context
 
 
-async def listens(address: str, context: ssl.SSLContext, name: str) -> bool:
-    """Whether a member completes a TLS handshake at this Raft address within a second."""
+async def responds(address: str, context: ssl.SSLContext, name: str) -> bool:
+    """Whether the database's rqlited at this Raft address responds within a second."""
     host, _, port = address.rpartition(":")
-    with trio.move_on_after(_HANDSHAKE_TIMEOUT):
+    with trio.move_on_after(_RESPONSE_TIMEOUT):
         try:
             stream = await trio.open_tcp_stream(host.strip("[]"), int(port))
             async with trio.SSLStream(
                 stream, context, server_hostname=name, https_compatible=True
             ) as secure:
-                await secure.do_handshake()
-                return True
+                await secure.send_all(_NODE_URL)
+                return bool(await secure.receive_some())
         except (OSError, trio.BrokenResourceError):
             return False
     return False
@@ -107,7 +108,7 @@ async def campaign(run: Run, deadline: float, leader: str) -> bool:
     ``deadline`` (trio's clock) passes. Returns whether it has taken the request."""
     with trio.move_on_at(deadline) as scope, suppress(OSError, trio.BrokenResourceError):
         context, name = client_context(run.files.tls), server_name(run.spec.incarnation)
-        plain = await trio.open_tcp_stream(*run.spec.raft_bind)
+        plain = await trio.open_tcp_stream(LOOPBACK, run.spec.raft_port)
         async with plain:
             stream = trio.SSLStream(plain, context, server_hostname=name, https_compatible=True)
             await stream.do_handshake()
@@ -120,8 +121,8 @@ async def campaign(run: Run, deadline: float, leader: str) -> bool:
 
 
 async def reachable(run: Run, address: str, seconds: float) -> bool:
-    """Whether a member of this database completes a TLS handshake at ``address`` within so many
-    seconds. False comes only after the whole time, even if connections are refused: by then a
+    """Whether a member of this database responds at ``address`` within so many seconds.
+    False comes only after the whole time, even if connections are refused: by then a
     leader that is cut off has lost its lease, and answers no more reads."""
     try:
         context = client_context(run.files.tls)
@@ -131,7 +132,7 @@ async def reachable(run: Run, address: str, seconds: float) -> bool:
 
     async def connect(scope: trio.CancelScope) -> None:
         nonlocal answered
-        while not await listens(address, context, server_name(run.spec.incarnation)):  # noqa: ASYNC110 (another process)
+        while not await responds(address, context, server_name(run.spec.incarnation)):  # noqa: ASYNC110 (another process)
             await trio.sleep(seconds / _STEPS)
         answered = True
         scope.cancel()
@@ -182,7 +183,7 @@ async def _remove(run: Run, node_ids: tuple[str, ...], within: float) -> Removal
         stay = store.addresses.keys() - {*removed, run.spec.node_id}
         others = [store.addresses[node_id] for node_id in sorted(stay)]
         name = server_name(run.spec.incarnation)
-        await await_quorum(others, run.files.tls, name, _QUORUM_TIMEOUT, with_us=True)
+        await await_quorum(others, run.files.tls, name, _QUORUM_TIMEOUT)
     for node_id in (*removed, *copying):
         await run.http.remove(node_id, within)
     await run.strong_read(within)

@@ -6,6 +6,7 @@ cluster and writes a backup. It runs on a copy; the original is never modified."
 from __future__ import annotations
 
 import fcntl
+import json
 import shutil
 import subprocess
 import tempfile
@@ -16,19 +17,16 @@ from pathlib import Path
 from typing import Final
 
 import httpx
-from attrs import evolve
 
 from runtime.machine.directories import Directories, ReplicaFiles
-from runtime.machine.ports import free_port
+from runtime.machine.ports import LOOPBACK, free_port
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.preparation import (
     FOREIGN,
-    LOOPBACK,
     StartSpec,
     Timers,
     arguments,
     environment,
-    write_peers,
 )
 
 RAFT_LOG: Final = "raft.db"
@@ -73,16 +71,13 @@ def replay(binary: Binary, directory: Path, file: Path) -> int:
         for copied in files.path.rglob("*"):
             copied.chmod(0o700)  # the original may be protected against writing
         files.temporary.mkdir()
-        spec = _single_node(files, "alone")
-        write_peers(files, spec.peers)
+        ports = free_port(LOOPBACK), free_port(LOOPBACK)
+        spec = StartSpec(files.name, files.incarnation, 1, "alone", *ports)
+        # This file makes rqlited the only member of its group, and commits its whole log.
+        peers = files.rqlite / "raft" / "peers.json"
+        peers.parent.mkdir(exist_ok=True)
+        peers.write_text(json.dumps([{"id": spec.node_id, "address": spec.raft_address}]))
         return _back_up(binary, spec, files, file)
-
-
-def _single_node(copy: ReplicaFiles, node_id: str) -> StartSpec:
-    spec = StartSpec(
-        copy.name, copy.incarnation, 1, node_id, free_port(LOOPBACK), free_port(LOOPBACK)
-    )
-    return evolve(spec, peers=((node_id, spec.raft_address),))
 
 
 def _back_up(binary: Binary, spec: StartSpec, files: ReplicaFiles, file: Path) -> int:

@@ -13,6 +13,7 @@ import trio
 
 from runtime.machine import processes
 from runtime.machine.directories import Directories
+from runtime.machine.ports import LOOPBACK
 from runtime.machine.processes import Resources
 from runtime.machine.reserve import DiskReserve
 from runtime.rqlited import lifecycle, raft
@@ -23,7 +24,7 @@ from runtime.rqlited.http import RqliteHttp
 from runtime.rqlited.lifecycle import ProcessConfig
 from runtime.rqlited.orphans import Orphan
 from runtime.rqlited.outcomes import Exit, Probe, Ready, Snapshot
-from runtime.rqlited.preparation import LOOPBACK, StartSpec, Timers
+from runtime.rqlited.preparation import StartSpec, Timers
 from runtime.rqlited.raft import Removal, remove
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.running import Archiver, Reads, Run
@@ -46,7 +47,7 @@ class Supervisor:
     - ``on_line``: gets each line of a child's stderr, with its incarnation.
     - ``on_leader``: gets the node id of each leader that a child reports, or an empty string when
       it has started or is left without one.
-    - ``relay``: for starts whose Raft port is shared."""
+    - ``relay``: lets other members reach the processes. Without it, only this machine can."""
 
     def __init__(
         self,

@@ -7,8 +7,8 @@ either (F402).
 
 The key comes from the cluster secret by HKDF (RFC 5869), and Ed25519 signs deterministically
 (RFC 8032). So all members compute the same bytes, and nothing is exchanged. The certificate is
-valid from 1970 to 9999, so no clock can invalidate it. rqlite 8.26.8 checks it only when it
-connects, not when it accepts a connection (F485)."""
+valid from 1970 to 9999, so no clock can invalidate it. rqlited checks it only when it
+connects. The relay checks it when it accepts a connection (:mod:`runtime.rqlited.relay_server`)."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ SAVED: Final = "settings.yaml"
 DEPRECATED: Final = {
     "database.data_dir": "each database has its own directory below node.data_dir",
     "database.rqlite_port": "each database has one of its own: database.port_range_http_start",
-    "database.rqlite_raft_port": "each database has one of its own: database.port_range_raft_start",
+    "database.rqlite_raft_port": "all databases of a node share one: node.raft_port",
     "database.rqlite_join_address": "members join by themselves: discovery.bootstrap_peers",
 }
 """R81: keys of the single-cluster mode, and what replaces them."""
@@ -225,6 +225,7 @@ def check_ports(settings: Settings, locations: Mapping[str, Location], whole: Lo
                 "database.max_databases",
             )
     used = [(key, address.port) for key, address in settings.listeners().items()]
+    used.append(("node.raft_port", settings.node.raft_port))
     used += [
         ("node.listen_addresses", int(address.rsplit("/", 1)[1]))
         for address in settings.node.listen_addresses

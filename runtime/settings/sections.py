@@ -74,7 +74,14 @@ class NodeSettings:
         "",
         "The address or name at which other nodes reach this machine. If it is empty, it is the "
         "first address in `listen_addresses`, or for 0.0.0.0 the address of the default route. It "
-        "has to belong to this machine, because databases listen there for their other members.",
+        "has to belong to this machine, because the node listens there on `raft_port`.",
+    )
+    raft_port: int = setting(
+        integer(1, 65535),
+        4002,
+        "The port at which the replicas on this node are reached by the other members of their "
+        "databases. It admits only those, by mutual TLS. If it changes, each database is "
+        "reconfigured, as for a new address.",
     )
     name: str = setting(NODE_NAME, "", "The name of this node in commands, the console and logs.")
     zone: str = setting(
@@ -170,15 +177,23 @@ class DatabaseSettings:
     port_range_raft_start: int = setting(
         integer(1, 65535),
         7001,
-        "The first port for Raft. Other nodes have to reach these ports. The range needs at least "
-        "`max_databases` ports. It does not limit the number of databases: when each port has a "
-        "database, further ones share a port. Nodes with the same address need separate ranges.",
+        "The first port at which an rqlited listens for Raft. Only this machine can reach these "
+        "ports; other nodes connect to `node.raft_port`. Nodes on one machine need separate "
+        "ranges.",
     )
     port_range_raft_end: int = setting(
         integer(1, 65535),
         7999,
         "The last port for Raft.",
     )
+
+    @property
+    def http_ports(self) -> tuple[int, int]:
+        return self.port_range_http_start, self.port_range_http_end
+
+    @property
+    def raft_ports(self) -> tuple[int, int]:
+        return self.port_range_raft_start, self.port_range_raft_end
 
 
 @frozen

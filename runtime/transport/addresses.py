@@ -127,7 +127,7 @@ def check_own(host: str) -> None:
 
 
 def advertised_host(listen: tuple[PeerAddress, ...], setting: str) -> str:
-    """The host at which others reach this node's Raft ports. It is the setting, if there is one,
+    """The host at which others reach this node's Raft port. It is the setting, if there is one,
     else the first listen address. For a wildcard it is the address from which the machine's default
     route leaves."""
     if setting:

@@ -13,7 +13,7 @@ from unittest.mock import patch
 from attrs import evolve
 
 from protocol import ids, limits, node
-from protocol.cluster import epochs, promises
+from protocol.cluster import promises
 from protocol.cluster.liveness import majority
 from protocol.create import coordinator, offers
 from protocol.effects import Forget
@@ -40,7 +40,6 @@ from protocol.wire.messages import (
     CreateSuperseded,
     Message,
     PromiseRequest,
-    Purpose,
     RecordUpdate,
     SleepReport,
     SleepVote,
@@ -248,18 +247,6 @@ def not_forwarded(_state: NodeState) -> set[int]:
 
 def believe_nobody(*_: object) -> Forget:
     return Forget("")
-
-
-def launch_at_once() -> Switch:
-    seek = epochs.request_epoch
-
-    def hasty(turn: Turn, replica: Replica, purpose: Purpose) -> None:
-        if purpose == "address":
-            process.launch(turn, replica, "restart")
-        else:
-            seek(turn, replica, purpose)
-
-    return patch.object(epochs, "request_epoch", hasty)
 
 
 @contextmanager

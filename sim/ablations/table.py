@@ -17,7 +17,6 @@ from protocol.cluster import (
     digest,
     directory,
     directory_sync,
-    epochs,
     keys,
     known_nodes,
     liveness,
@@ -58,7 +57,6 @@ from sim.ablations.sleepers import SLEEPERS
 from sim.ablations.tokens import TOKENS
 from sim.ablations.unhealthy import UNHEALTHY
 from sim.ablations.upgrades import UPGRADES
-from sim.rqlite.host import Ports
 from sim.world.execute import Executor
 
 
@@ -317,18 +315,6 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "query_after_sigterm",
     ),
     Ablation(
-        "P42",
-        "a changed address needs no promise",
-        off.launch_at_once,
-        "port_taken",
-    ),
-    Ablation(
-        "P42",
-        "any number of members may move at once",
-        off.replaced(epochs, "_others_serve", off.always),
-        "two_ports_taken",
-    ),
-    Ablation(
         "P36",
         "a snapshot that failed is followed by one like any other",
         off.replaced(Executor, "distrust", off.nothing),
@@ -354,18 +340,6 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     *UPGRADES,
     *HISTORY,
     *BENEATH,
-    Ablation(
-        "F360",
-        "no two databases get the same Raft port",
-        off.replaced(Ports, "share", off.never),
-        "raft_range_full",
-    ),
-    Ablation(
-        "P42",
-        "a member that moved and cannot notify its group never moves back",
-        off.replaced(process, "_turn_back", off.nothing),
-        "back_where_it_was_known",
-    ),
     Ablation(
         "P54",
         "a member without data is waited for",

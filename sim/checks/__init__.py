@@ -1,6 +1,6 @@
 """The invariants that every simulated run is checked against.
 
-- ``invariants``: processes, ports, gates and durable rows. Read this first.
+- ``invariants``: processes, gates and durable rows. Read this first.
 - ``quorums``: every decision of several nodes has its majority.
 - ``client_history``: the responses to clients are linearizable.
 - ``histories``: archives and the bucket have what was committed, and nothing else.

@@ -1,4 +1,4 @@
-"""The invariants that involve processes, ports, gates and durable rows.
+"""The invariants that involve processes, gates and durable rows.
 
 ``protocol.invariants`` has those that need only one node's state. Checking everything after every
 event would cost a hundred times the event (48 µs against 0.33). So each invariant is checked where
@@ -37,7 +37,6 @@ from sim.checks import histories, quiet, upgrades
 from sim.checks.client_history import History
 from sim.checks.generations import Generations
 from sim.checks.quorums import Quorums
-from sim.rqlite.host import Ports
 from sim.rqlite.rqlited import Rqlited
 from sim.violation import Violation
 from sim.world import wire
@@ -298,11 +297,9 @@ class Checks:
 
     # Where processes begin and end.
 
-    def starts(
-        self, machine: Site, store: str, start: Start, ports: Ports, readers: int, runs: bool
-    ) -> None:
-        """A start uses two ports that this node has reserved for one ticket (F84). It follows the
-        observed exit of its predecessor (P41) and the end of all readers (P34)."""
+    def starts(self, machine: Site, store: str, start: Start, readers: int, runs: bool) -> None:
+        """A start follows the observed exit of its predecessor (P41), and the end of all readers
+        (P34)."""
         if start.mode == "bootstrap":
             self._bootstraps(machine, start)
         else:
@@ -310,12 +307,6 @@ class Checks:
         promised = self._promised.get((machine.name, start.incarnation), 0)
         self.quorums.starts(machine.peer, store, start, promised)
         self.generations.starts(machine, start)
-        if start.mode != "bootstrap" and not ports.reserved(start.http, start.raft):
-            raise Violation(
-                "F84",
-                f"{start.internal} starts on ports {start.http}, {start.raft}, which "
-                "are not reserved",
-            )
         if readers:
             raise Violation(
                 "P34", f"{start.internal} starts while its sealed copy has {readers} readers"
@@ -360,25 +351,20 @@ class Checks:
                 "P30", f"a query reached {rqlited.start.internal} after SIGTERM for its sleep"
             )
 
-    def slept(self, machine: Site, state: NodeState, ports: Ports, internal: str) -> None:
-        """A hibernating database has no process and no HTTP port (R42)."""
+    def slept(self, machine: Site, state: NodeState, internal: str) -> None:
+        """A hibernating database has no process (R42)."""
         for incarnation in state.by_name.get(internal, ()):
             replica = state.replicas.get(incarnation)
             if replica is None or replica.state != ASLEEP or replica.process.state != "none":
                 continue
-            self._holds_nothing(machine, ports, incarnation, replica.ticket, internal)
+            self._has_no_process(machine, incarnation, internal)
 
-    def _holds_nothing(
-        self, machine: Site, ports: Ports, incarnation: str, ticket: int, internal: str
-    ) -> None:
+    def _has_no_process(self, machine: Site, incarnation: str, internal: str) -> None:
         directory = machine.disk.directory(incarnation)
         if directory is not None and directory.pid:
             raise Violation(
                 "R42", f"{internal} sleeps, and pid {directory.pid} runs on its directory"
             )
-        http = ports.held.get(ticket, (0, 0))[0]
-        if http:
-            raise Violation("R42", f"{internal} sleeps, and its HTTP port {http} is still reserved")
 
     # From time to time, and at rest.
 
@@ -446,19 +432,11 @@ class Checks:
             )
 
     def rest(self, machine: Machine, longest: int) -> None:
-        """Check a quiescent machine: no pending request, leaked port or leftover process."""
+        """Check a quiescent machine: no pending request or leftover process."""
         self.scan(machine)
         node = machine.node
         if node is None or not node.alive:
             return
-        owners = {
-            replica.ticket for replica in node.engine.state.replicas.values()
-        } | node.engine.state.leases.keys()
-        for ticket, ports in node.executor.ports.held.items():
-            if ticket not in owners:
-                raise Violation(
-                    "F2", f"{machine.name}: ports {ports} belong to nobody (ticket {ticket})"
-                )
         now = machine.schedule.now
         for request, (_, requested_at) in node.executor.requests.items():
             if now - requested_at > longest:
@@ -476,10 +454,8 @@ class Checks:
                 )
         for replica in node.engine.state.replicas.values():
             if replica.state == ASLEEP and replica.process.state == "none":
-                self._holds_nothing(
+                self._has_no_process(
                     machine,
-                    node.executor.ports,
                     replica.incarnation,
-                    replica.ticket,
                     replica.internal,
                 )

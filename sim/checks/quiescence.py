@@ -17,8 +17,6 @@ from sim.world.machine import Machine
 from sim.world.world import World
 
 STABLE: Final = ("active", "idle", "hibernating")
-FEW: Final = 10
-"""With fewer Raft ports than this on a machine, databases may have to give theirs up."""
 LATE: Final = 1 * SECOND
 """A heartbeat that was sent in time has arrived after this delay."""
 
@@ -85,14 +83,11 @@ def _sleeps_intact(state: NodeState, incarnation: str) -> bool:
 def quiet(world: World) -> bool:
     """Whether the faults have left no lasting effect that would justify more work.
 
-    Examples are a gate closed for an aborted sleep, lost data, a replica being rebuilt, a changed
-    port, and a decommission in progress. With very few Raft ports the result is always False.
+    Examples are a gate closed for an aborted sleep, lost data, a replica being rebuilt, and a
+    decommission in progress.
     """
     machines = world.machines.values()
-    if any(
-        one.lost_data or one.halted or one.settings.raft_ports[1] - one.settings.raft_ports[0] < FEW
-        for one in machines
-    ):
+    if any(one.lost_data or one.halted for one in machines):
         return False
     for machine in machines:
         replica = machine.node.engine.state.replicas if machine.node is not None else {}
@@ -103,11 +98,7 @@ def quiet(world: World) -> bool:
             return False
     replica = [one for state in _states(list(machines)) for one in state.replicas.values()]
     left = any(
-        one.closing
-        or one.following
-        or one.process.moved_from
-        or one.membership.lost
-        or one.membership.joining
+        one.closing or one.following or one.membership.lost or one.membership.joining
         for one in replica
     )
     return settled(world) and not left and not _moving(_states(list(machines)))

@@ -25,7 +25,6 @@ ONCE: Final = frozenset(
     (
         "epoch lost",
         "epoch not granted",
-        "port replaced",
         "creation resumed",
         "database dropped",
         "creation superseded",

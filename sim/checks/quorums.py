@@ -59,8 +59,8 @@ class Quorums:
         """(incarnation, epoch, holder, generation)."""
         self._creations = defaultdict[str, Owners](lambda: defaultdict(set))
         """By incarnation, then by attempt."""
-        self._addresses: Owners = defaultdict(set)
-        """(incarnation, peer, Raft port)."""
+        self._listed: Owners = defaultdict(set)
+        """(incarnation, node id): who has stored a list in which that member votes."""
         self._votes: Owners = defaultdict(set)
         self._absent: Owners = defaultdict(set)
         self._stopped: Owners = defaultdict(set)
@@ -143,8 +143,8 @@ class Quorums:
             who = row.node_id(one)
             self._joined[who] = min(row.stamp.epoch, self._joined.get(who, row.stamp.epoch))
         if row.stamp.epoch:
-            for member in row.members:
-                self._addresses[row.incarnation, member.peer, member.raft].add(peer)
+            for member in row.joined:
+                self._listed[row.incarnation, row.node_id(member)].add(peer)
 
     def wiped(self, peer: str) -> None:
         """Forget the sleeps of a lost or rolled-back store. Its promises and reports stay, because
@@ -404,8 +404,8 @@ class Quorums:
             )
 
     def starts(self, peer: str, store: str, start: Start, promised: int) -> None:
-        """A start has fenced the epoch of the sleep that it ends (P41). A new address was stored by
-        a majority of the members (P6)."""
+        """A start has fenced the epoch of the sleep that it ends (P41). A member that joins with a
+        vote is in a list that a majority of the members has stored (P6)."""
         slept = self._stopped_for.get((peer, store, start.incarnation), -1)
         if start.mode == "restart" and promised <= slept:
             raise Violation(
@@ -414,10 +414,9 @@ class Quorums:
                 f"{promised} is promised",
             )
         if start.mode == "restart" and start.join and start.votes:
-            given = self._addresses[start.incarnation, peer, start.raft]
+            given = self._listed[start.incarnation, start.node_id]
             if not _decide(given, self._stored[peer, start.incarnation]):
                 what = (
-                    f"{start.internal} on Raft port {start.raft}, which only "
-                    f"{sorted(given)} have stored"
+                    f"{start.internal} as {start.node_id}, which only {sorted(given)} have stored"
                 )
                 raise Violation("P6", f"{peer} starts {what}")

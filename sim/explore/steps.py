@@ -5,7 +5,7 @@ million world states needs far fewer real steps.
 
 Two node states are equal if the engine cannot distinguish them. Times are relative to the node's
 clock, and sets and mappings are unordered. Derived fields are ignored, as are the numbers of
-probes, gate generations and port tickets, whose responses arrive within the same step. Any other
+probes and gate generations, whose responses arrive within the same step. Any other
 field is compared as it is, so a new field can enlarge the search but never hide a state.
 
 A node's state includes its durable rows, and a crash keeps only those. A crash within a step needs
@@ -56,7 +56,6 @@ DERIVED: Final = frozenset(
         "troubled",
         "probes",
         "generation",
-        "tickets",
     }
     | {
         "voted_at",
@@ -204,7 +203,7 @@ class StepCache:
             sends |= self.messages.posted(node, effects)
             decisions += effects.decisions
             for action in effects.actions:
-                answer = at_once(node, action, given.now)
+                answer = at_once(action, given.now)
                 if answer is None:
                     actions.append(action)
                 else:
@@ -238,14 +237,10 @@ class StepCache:
         return number
 
 
-def at_once(node: int, action: fx.Action, now: int) -> ip.Input | None:
-    """The immediate response to an action, or None. Ports are always free, an origin is always
-    at hand, and a worker always acknowledges its gate."""
+def at_once(action: fx.Action, now: int) -> ip.Input | None:
+    """The immediate response to an action, or None. An origin is always at hand, and a worker
+    always acknowledges its gate."""
     match action:
-        case fx.ReservePorts(ticket, http, raft, asked):
-            return ip.PortsReserved(
-                now, ticket, http or 20_001 + node, raft or 40_001 + node, asked
-            )
         case fx.Fetch(request=request, incarnation=incarnation):
             return ip.Fetched(now, request, incarnation)
         case fx.Gate(incarnation=incarnation, generation=generation):
@@ -256,18 +251,14 @@ def at_once(node: int, action: fx.Action, now: int) -> ip.Input | None:
 
 def canonical(state: NodeState, now: int) -> Any:
     """A hashable value that is equal for two states only if the engine cannot distinguish them."""
-    tickets = {
-        ticket: rank for rank, ticket in enumerate(sorted({*state.leases, *state.by_ticket}))
-    }
-    return _Plain(now, tickets).of(state)
+    return _Plain(now).of(state)
 
 
 class _Plain:
-    """Makes plain values. Times count from ``now``; tickets keep their order, not their numbers."""
+    """Makes plain values. Times count from ``now``."""
 
-    def __init__(self, now: int, tickets: Mapping[int, int]) -> None:
+    def __init__(self, now: int) -> None:
         self.now = now
-        self.tickets = tickets
 
     def of(self, value: Any) -> Any:
         if isinstance(value, Timers):
@@ -297,13 +288,7 @@ class _Plain:
             expired = copy.expired(at)
             assert expired is not None
             kind, key = expired
-            order.append(
-                (
-                    at - self.now,
-                    kind,
-                    self.tickets.get(int(key)) if kind in ("lease", "outcome") else key,
-                )
-            )
+            order.append((at - self.now, kind, key))
         return tuple(order)
 
     def _field(self, name: str, value: Any) -> Any:
@@ -318,13 +303,7 @@ class _Plain:
                 return value and value - self.now
             case "probe":
                 return value[1]
-            case "ticket":
-                return self.tickets.get(value)  # a task has one only while it reserves a port
             case "requested_at":
                 return tuple(sorted((peer, at - self.now) for peer, at in value.items()))
-            case "leases" | "by_ticket":
-                return tuple(
-                    sorted((self.tickets[ticket], self.of(one)) for ticket, one in value.items())
-                )
             case _:
                 return self.of(value)

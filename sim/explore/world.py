@@ -9,7 +9,7 @@ may happen in any order, as often as the bounds allow:
 - A node crashes with its rqlited, or boots from its rows.
 - A client sends a query.
 
-Left to the simulator (``sim.world``): late responses from ports, gates and probes, queries in
+Left to the simulator (``sim.world``): late responses from gates and probes, queries in
 flight in a worker, and followers that lag.
 
 There are three reductions, all lossless: a message that changes nothing is not delivered,

@@ -3,7 +3,7 @@
 Each aims at situations that the others rarely reach. A seed must keep its meaning, so new choices
 draw from a random stream of their own.
 
-- ``basic``, ``cluster``: general faults, on one node or many. ``shared_ports`` varies these.
+- ``basic``, ``cluster``: general faults, on one node or many.
 - ``creations``, ``members``, ``replacements``, ``drops``, ``restores``, ``operators``: faults
   during an operation.
 - ``histories``: forks, uploads and evictions.

@@ -16,7 +16,6 @@ MS = limits.MILLISECOND
 DATABASES = ("shop/orders", "shop/users", "a_b/c", "a/b_c")
 MOMENTS = (
     "Write",
-    "ReservePorts",
     "Start",
     "Probe",
     "Snapshot",
@@ -24,8 +23,6 @@ MOMENTS = (
     "Gate",
     "Forget",
     "Answer",
-    "ReleasePorts",
-    "PortsReserved",
     "ProcessReady",
     "ProcessExited",
     "Probed",
@@ -49,8 +46,6 @@ FAULTS = (
     ("pause", "node"),
     ("crash", "machine"),
     ("stop", "node"),
-    ("steal", "http"),
-    ("steal", "raft"),
     ("fail", "start"),
     ("hang", "start"),
     ("slow", "disk"),
@@ -67,7 +62,7 @@ SLEEP = (
     "wakeup request received",
     "SealedCopy",
     "ReadSealed",
-    "PortsReserved",
+    "Start",
 )
 LASTS = 30 * limits.SECOND
 
@@ -130,9 +125,7 @@ def fault(rng: Random) -> Fault:
         verb,
         target,
         at,
-        database=rng.choice(("", *DATABASES))
-        if verb in ("kill", "pause", "steal", "fail", "hang")
-        else "",
+        database=rng.choice(("", *DATABASES)) if verb in ("kill", "pause", "fail", "hang") else "",
         lasts=rng.choice((50, 300, 1000, 4000, 7000)) * MS,
         back=rng.choice((0, 50, 500, 3000)) * MS,
         times=rng.choice((1, 1, 2, 5)) if target == "start" else 1,
@@ -149,12 +142,6 @@ def scenario(seed: int, faults: int | None = None) -> Scenario:
         heartbeat=rng.choice((50, 250, 1000)) * MS,
         stop_timeout=rng.choice((200, 1000, 5000)) * MS,
     )
-    if rng.random() < 0.1:
-        # There are hardly more ports than databases, so that some database needs the last one
-        # (F84).
-        machines = Machines(
-            http_ports=(5001, 5005), raft_ports=(7001, 7005), hibernation_timeout=1000 * MS
-        )
     count = rng.choice((0, 1, 2, 4, 8, 30)) if faults is None else faults
     return Scenario(
         title=f"generated from seed {seed}",
@@ -178,7 +165,6 @@ TOGETHER = (
     ("crash", "machine"),
     ("crash", "machine"),
     ("stop", "node"),
-    ("steal", "http"),
     ("fail", "start"),
     ("partition", "both"),
     ("partition", "both"),
@@ -246,9 +232,7 @@ def _fault_somewhere(rng: Random, machines: Machines) -> Fault:
         target,
         at,
         node=rng.choice(machines.names),
-        database=rng.choice(("", *DATABASES[:2]))
-        if verb in ("kill", "pause", "steal", "fail")
-        else "",
+        database=rng.choice(("", *DATABASES[:2])) if verb in ("kill", "pause", "fail") else "",
         lasts=rng.choice((300, 2000, 8000, 25_000)) * MS,
         back=rng.choice((0, 500, 5000, 20_000)) * MS,
         times=rng.choice((1, 2)) if target == "start" else 1,

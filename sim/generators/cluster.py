@@ -13,7 +13,6 @@ from typing import Final
 from attrs import evolve
 
 from protocol import limits
-from sim.generators import shared_ports
 from sim.generators.basic import DATABASES, MOMENTS, MS, readers
 from sim.generators.operators import drops
 from sim.scenario.scenario import ALL, Fault, Machines, Moment, Scenario, Traffic
@@ -32,7 +31,6 @@ KINDS: Final[dict[str, tuple[tuple[str, str], ...]]] = {
     "all machines die": (("crash", "room"),),
     "rqlited stops": (("pause", "rqlited"),),
     "node stops": (("pause", "node"),),
-    "port stolen": (("steal", "http"), ("steal", "raft")),
     "bad disk": (("slow", "disk"), ("fill", "disk")),
     "no binary": (("remove", "binary"),),
     "partition": (("partition", "both"),),
@@ -44,7 +42,7 @@ KINDS: Final[dict[str, tuple[tuple[str, str], ...]]] = {
         ("repeat", "GateAck"),
         ("repeat", "Probed"),
         ("repeat", "ProcessReady"),
-        *(("repeat", "Snapshotted"), ("repeat", "Used"), ("repeat", "PortsReserved")),
+        *(("repeat", "Snapshotted"), ("repeat", "Used")),
     ),
     "disk lost": (("wipe", "disk"),),
     "store rolled back": (("rollback", "store"),),
@@ -95,7 +93,7 @@ def scenario(seed: int, nodes: int = 0, kinds: tuple[str, ...] = ()) -> Scenario
         faults.append(
             Fault("start", "node", FORMED + rng.randrange(0, 40_000) * MS, node=f"n{count}")
         )
-    generated = Scenario(
+    return Scenario(
         title=f"generated from seed {seed}, {count} nodes",
         story="Enabled: " + ", ".join(sorted(enabled)) + ".",
         seed=seed,
@@ -104,7 +102,6 @@ def scenario(seed: int, nodes: int = 0, kinds: tuple[str, ...] = ()) -> Scenario
         workload=(*_clients(rng, machines), *readers(f"cluster/{seed}", machines, FORMED, ENDS)),
         faults=tuple(faults),
     )
-    return shared_ports.sometimes(generated)
 
 
 def _operators(rng: Random, machines: Machines) -> list[Fault]:
@@ -226,7 +223,7 @@ def _fault(rng: Random, machines: Machines, kind: tuple[str, str]) -> Fault:
         at,
         node=ALL if everybody else rng.choice(machines.names),
         database=rng.choice(("", *DATABASES[:2]))
-        if verb in ("kill", "pause", "steal", "fail", "hang")
+        if verb in ("kill", "pause", "fail", "hang")
         else "",
         lasts=rng.choice((300, 2000, 8000, 25_000, 45_000)) * MS,
         back=rng.choice((0, 500, 5000, 20_000)) * MS,

@@ -21,8 +21,6 @@ ENDS: Final = FORMED + (NAMES + 5) * APART
 
 MOMENTS: Final = (
     "create request received",
-    "ReservePorts",
-    "PortsReserved",
     "Write",
     "new database serves",
     "Bootstrap",

@@ -12,7 +12,7 @@ from typing import Final
 from attrs import evolve
 
 from protocol.limits import SECOND
-from sim.generators import creations, shared_ports
+from sim.generators import creations
 from sim.generators.basic import MS
 from sim.generators.durability import CREATED, DATABASE, FIRST_QUERY
 from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
@@ -58,7 +58,7 @@ def scenario(seed: int) -> Scenario:
         Traffic(DATABASE, at, rng.choice(names[:-1]), queries=3, writes=0.7, strong=True)
         for at in times
     ]
-    generated = Scenario(
+    return Scenario(
         "the members of a database change",
         seed=seed,
         lasts=ENDS,
@@ -66,7 +66,6 @@ def scenario(seed: int) -> Scenario:
         workload=(*clients, *_cold_readers(Random(f"torpor/members/cold/{seed}"), names[:-1])),
         faults=tuple(faults),
     )
-    return shared_ports.sometimes(generated)
 
 
 def _cold_readers(rng: Random, names: tuple[str, ...]) -> list[Traffic]:

@@ -16,7 +16,8 @@ from sim.scenario.scenario import ALL, DIRECTIONS, Fault, Scenario
 OTHERS: Final = 7_000_000
 """Added to the seed, so that these scenarios differ from those of ``cluster``."""
 CONDITIONS: Final = (
-    *(("remove", "binary"), ("fill", "reserve"), ("readdress", "machine")) * 2,
+    *(("remove", "binary"), ("fill", "reserve")) * 2,
+    *(("readdress", target) for target in ("machine", "port")),
     *(("firewall", direction) for direction in DIRECTIONS),
 )
 

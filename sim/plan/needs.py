@@ -15,7 +15,6 @@ from attrs import evolve, frozen
 from protocol.config import Config
 from protocol.limits import SECOND
 from sim.plan.trial import Load, Seen, Trial
-from sim.scenario.scenario import Machines
 
 MIB: Final = 1 << 20
 NODE: Final = 107 * MIB
@@ -30,6 +29,8 @@ EMPTY_REPLICA: Final = 160 << 10
 """Disk space. The data adds to it twice: in the database file and in Raft's snapshot."""
 DISK_RESERVE: Final = (256 + 64) * MIB
 """What a node keeps free on its disk by default, and its flight recorder."""
+PORTS: Final = 999
+"""How many loopback ports each of the default ranges has."""
 MAX_SIZE: Final = 10 << 30
 """What one database may hold by default."""
 BUSY: Final = 0.7
@@ -134,7 +135,5 @@ def advice(load: Load, found: dict[str, Needs]) -> Iterator[str]:
         yield f"Set database.max_databases to more than {awake}."
     if load.size >= MAX_SIZE:
         yield f"Set database.max_size to more than {ceil(load.size / (1 << 30))}GiB."
-    usual = Machines()
-    for kind, (first, last) in (("http", usual.http_ports), ("raft", usual.raft_ports)):
-        if first + awake - 1 > last:
-            yield f"Set database.port_range_{kind}_end to more than {first + awake - 1}."
+    if awake > PORTS:
+        yield f"Widen both port ranges of the section database to more than {awake} ports."

@@ -84,7 +84,7 @@ class _Stopwatch:
 
 class Trial:
     """A cluster in which as many databases are awake as the load says. No setting limits their
-    number or their ports, so the trial shows how many are needed."""
+    number, so the trial shows how many are needed."""
 
     def __init__(self, load: Load) -> None:
         machines = Machines(
@@ -94,8 +94,6 @@ class Trial:
             workers=load.workers,
             hibernation_timeout=load.sleep_after,
             max_databases=load.databases,
-            http_ports=(1, 30_000),
-            raft_ports=(30_001, 60_000),
             cores=load.cores,
         )
         each = {name: settings(machines, name) for name in machines.names}

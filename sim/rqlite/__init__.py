@@ -2,6 +2,6 @@
 agree.
 
 From the bottom up: ``entries`` (the log), ``history``, ``bucket``, ``disk``, ``host`` (pids and
-ports), ``member`` (requests and timers of a process), ``raft`` (the group), ``rqlited`` (start,
+CPU), ``member`` (requests and timers of a process), ``raft`` (the group), ``rqlited`` (start,
 queries, snapshot, exit).
 """

@@ -41,7 +41,7 @@ class Member(ABC):
         self.pid = host.spawn()
         if host.cpu is not None:
             host.cpu.started(self)
-        self.address = f"{host.address}:{start.raft}"
+        self.address = f"{host.address}:{host.port}"
         self.alive = True
         self.replayed = False
         self.leader = False
@@ -52,8 +52,6 @@ class Member(ABC):
         """It has stood for election, and has known no leader since."""
         self.replicated = False
         """The group has more than one voter."""
-        self.relayed = False
-        """Its Raft port is shared, so its node listens there."""
         self.paused = False
         self.stop_reason = ""
         """Why it was sent SIGTERM, or empty. Only the checks interpret this."""

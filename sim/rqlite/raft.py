@@ -162,12 +162,12 @@ class Group:
 
     def leader_of(self, member: Member) -> Member | None:
         """The leader to which ``member`` can forward requests, or None. A process outside the
-        configuration, or on another host than it says, never learns of a leader."""
+        configuration, or at another address than it says, never learns of a leader."""
         leader = self.leader
         if (
             leader is None
             or not leader.replayed
-            or not (self._address(member) or "").startswith(f"{member.host.address}:")
+            or self._address(member) != member.address
             or not self.groups.linked(member.host, leader.host)
         ):
             return None

@@ -139,19 +139,11 @@ class Rqlited(Member):
             self.restores_until = self._schedule.now + fault.lasts
             self.after((fault.lasts, fault.lasts), self._bind)
             return
-        if fault is not None:
-            host.steal(self.start.http if fault.kind == "http" else self.start.raft, fault.lasts)
         soonest, latest = timings.PROCESS_UP
         self.work((soonest + host.start_lag, latest + host.start_lag), self._bind)
 
     def _bind(self) -> None:
         self.restoring = False
-        host = self.host
-        bind_raft = host.relay if self.relayed else host.bind
-        for port, bind in ((self.start.http, host.bind), (self.start.raft, bind_raft)):
-            if not bind(port, self.pid):
-                self.end(1, "port_taken", f"port {port} is in use")
-                return
         self.listening = True
         groups, directory, start = self.groups, self.directory, self.start
         groups.bound[self.address, start.incarnation] = self
@@ -166,7 +158,7 @@ class Rqlited(Member):
             group.up(self)
             self.log_leader("")
         else:
-            group.voters[start.node_id] = self.address  # it is alone, or peers.json says so
+            group.voters[start.node_id] = self.address  # it is alone
             group.running[start.node_id] = self
             heartbeat = self.host.heartbeat
             self.after((heartbeat, 2 * heartbeat), self._elected)
@@ -428,7 +420,6 @@ class Rqlited(Member):
 
     def end(self, code: int | None, cause: Cause, detail: str) -> None:
         self.alive = self.listening = self.leader = False
-        self.host.release(self.pid)
         if self.groups.bound.get(where := (self.address, self.start.incarnation)) is self:
             del self.groups.bound[where]
         if self.group is not None:

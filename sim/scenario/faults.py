@@ -35,7 +35,7 @@ from protocol.inputs import (
 from protocol.limits import MILLISECOND
 from protocol.wire.records import Origin, Record
 from sim import timings
-from sim.rqlite.host import FOREIGN, StartFault, StartFaultKind
+from sim.rqlite.host import StartFault, StartFaultKind
 from sim.rqlite.rqlited import Rqlited
 from sim.scenario import forks
 from sim.scenario.scenario import ALL, Fault, Moment
@@ -173,8 +173,7 @@ class Faults:
         self._after(fault.lasts, then)
 
     def heal(self) -> None:
-        """End all faults: resume processes, repair disks and links, free ports, and start all
-        nodes."""
+        """End all faults: resume processes, repair disks and links, and start all nodes."""
         self._healed = True
         self._disarm()
         self._world.network.heal()
@@ -186,9 +185,6 @@ class Faults:
             self._world.machines[twin.peer].halted = False
         for machine in self._world.machines.values():
             machine.host.start_faults.clear()
-            machine.host.bound = {
-                port: pid for port, pid in machine.host.bound.items() if pid != FOREIGN
-            }
             machine.host.binary, machine.host.failing_statements = True, 0
             machine.disk.full, machine.disk.slowness = False, 1
             machine.disk.short, machine.host.firewall = False, ""
@@ -344,8 +340,6 @@ class Faults:
 
     def start_fault(self, machine: Machine, fault: Fault) -> None:
         kinds: dict[tuple[str, str], tuple[StartFaultKind, str]] = {
-            ("steal", "http"): ("http", "its HTTP port will be stolen at its next start"),
-            ("steal", "raft"): ("raft", "its Raft port will be stolen at its next start"),
             ("fail", "start"): ("fail", f"its next {fault.times} starts will fail: {fault.cause}"),
             ("hang", "start"): ("hang", f"its next {fault.times} starts will hang"),
             ("slow", "start"): ("slow", f"its next {fault.times} starts will restore for long"),
@@ -414,7 +408,7 @@ class Faults:
 
     def readdress(self, machine: Machine, fault: Fault) -> None:
         self._note(machine, fault, "the machine loses power", "it comes back at another address")
-        machine.readdress()
+        machine.readdress(port=fault.target == "port")
         self._come_back(machine, fault)
 
     def bucket(self, machine: Machine, fault: Fault) -> None:
@@ -634,7 +628,6 @@ INJECTORS: Final[dict[str, Callable[[Faults, Machine, Fault], None]]] = {
     "pause": Faults.pause,
     "crash": Faults.crash,
     "stop": Faults.stop,
-    "steal": Faults.start_fault,
     "fail": Faults.fail,
     "hang": Faults.start_fault,
     "slow": Faults.slow,

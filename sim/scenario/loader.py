@@ -153,13 +153,6 @@ def _database(node: yaml.Node) -> str:
     return text
 
 
-def _ports(node: yaml.Node) -> tuple[int, int]:
-    first, dash, last = _text(node).partition("-")
-    if not dash or not first.isdigit() or not last.isdigit() or int(first) > int(last):
-        raise _Bad(node, "expected a range of ports such as 5001-5999")
-    return int(first), int(last)
-
-
 def _list(of: Parse) -> Parse:
     def parse(node: yaml.Node) -> tuple[Any, ...]:
         if not isinstance(node, yaml.SequenceNode):
@@ -232,10 +225,7 @@ def _machines(node: yaml.Node) -> Machines:
             "wake_behind": _duration,
             "bucket": _flag,
             "evict_after": _duration,
-            "http_ports": _ports,
-            "raft_ports": _ports,
             "leader": _text,
-            "narrow": _list(_text),
             "zones": _list(_text),
             "heartbeat": _duration,
             "cores": _number,
@@ -416,7 +406,6 @@ def _scenario(root: yaml.Node) -> Scenario:
     sources = tuple(one.source for one in scenario.faults if one.source)
     for name in (
         *scenario.machines.late,
-        *scenario.machines.narrow,
         *filter(None, [scenario.machines.leader]),
         *sources,
         *(name for name in scenario.final_clients if name != NOBODY),

@@ -1,8 +1,7 @@
 """Runs a scenario with its faults, then checks that everything recovers.
 
 As in TigerBeetle, safety is checked during the faults, and liveness after they are healed. Every
-database must then answer a strong read within a bound, hibernate when idle, and release its process
-and its HTTP port.
+database must then answer a strong read within a bound, hibernate when idle, and end its process.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ from sim.checks.invariants import Checks
 from sim.scenario import preload, writer
 from sim.scenario.expect import Expectations, Finding
 from sim.scenario.faults import Faults
-from sim.scenario.scenario import NARROW, Fault, Machines, Scenario, Traffic
+from sim.scenario.scenario import Fault, Machines, Scenario, Traffic
 from sim.scenario.workload import Workload
 from sim.streams import Streams
 from sim.timings import QUERY_TIMEOUT
@@ -53,8 +52,8 @@ RECOVERY: Final = RESTART_BACKOFF_MAX + 10 * SECOND
 ANSWERED_WITHIN: Final = 10 * SECOND
 """After that time, a query that creates (R40) or wakes (R43) a database is answered within this
 one."""
-FULL: Final = ("max-databases", "no-ports")
-"""Problems of a machine that is full by its settings. They count as an answer."""
+FULL: Final = "max-databases"
+"""The problem of a machine that is full by its settings. It counts as an answer."""
 STAYS: Final = 2 * SECOND
 """How long a quiescent world is observed, to check that it stays so."""
 IDLE_PERIOD: Final = 10 * SECOND
@@ -167,8 +166,6 @@ def settings(machines: Machines, name: str, rng: Random | None = None) -> Settin
     return Settings(
         releases.installed(config, machines.release),
         machines.workers,
-        machines.http_ports,
-        _raft_ports(machines, name),
         machines.heartbeat,
         swarm="one" if machines.count else name,
         founds=number == founder,
@@ -180,11 +177,6 @@ def settings(machines: Machines, name: str, rng: Random | None = None) -> Settin
         if rng is not None and machines.drift
         else 0,
     )
-
-
-def _raft_ports(machines: Machines, name: str) -> tuple[int, int]:
-    first, last = machines.raft_ports
-    return (first, min(last, first + NARROW - 1)) if name in machines.narrow else (first, last)
 
 
 def play(

@@ -12,7 +12,7 @@ from protocol.effects import Write
 from protocol.ids import Dot, incarnation_id
 from protocol.wire import codec
 from protocol.wire.records import Attempt, Creation, Member, Record, Stamp, Version
-from protocol.wire.rows import EpochPromise, ReplicaPorts, Seen
+from protocol.wire.rows import EpochPromise, ReplicaDirectory, Seen
 from sim.rqlite.raft import Group
 from sim.world.machine import Machine
 from sim.world.world import World
@@ -43,17 +43,11 @@ def put(world: World, cluster: list[Machine], count: int) -> None:
 
 
 def _record(number: int, hosts: list[Machine]) -> Record:
-    members = tuple(Member(one.peer, one.name, _raft_port(one, number)) for one in hosts)
+    members = tuple(Member(one.peer, one.name, one.host.port) for one in hosts)
     incarnation = incarnation_id(Dot(STORE, number + 1), "0" * 8)
     attempt = Attempt(1, hosts[0].peer)
     creation = Creation(incarnation, APP, f"d{number}", len(hosts), members, attempt)
     return Record(creation, Version(1, SLEPT, 0, STORE), "hibernating", members, Stamp(1, 0, 0))
-
-
-def _raft_port(machine: Machine, number: int) -> int:
-    """As a node chooses it: once each port has a database, the others share one."""
-    first, last = machine.settings.raft_ports
-    return first + number if first + number <= last else first
 
 
 def _store_replicas(world: World, hosts: list[Machine], record: Record) -> None:
@@ -62,9 +56,7 @@ def _store_replicas(world: World, hosts: list[Machine], record: Record) -> None:
     world.groups.all.append(group)
     for machine, member in zip(hosts, record.members, strict=True):
         _write(machine, f"promise/{incarnation}", EpochPromise(incarnation, SLEPT, ""))
-        _write(
-            machine, f"instance/{incarnation}", ReplicaPorts(incarnation, internal, 0, member.raft)
-        )
+        _write(machine, f"instance/{incarnation}", ReplicaDirectory(incarnation, internal))
         node_id = record.node_id(member)
         group.voters[node_id] = member.address
         directory = machine.disk.make(internal, incarnation)

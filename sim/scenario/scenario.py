@@ -16,8 +16,6 @@ from sim import timings
 
 DIRECTIONS: Final = ("both", "in", "out")
 MAX_NODES: Final = 9
-NARROW: Final = 2
-"""How many Raft ports a node has that the scenario calls narrow."""
 ALL: Final = "all"
 """Instead of a node's name: every node."""
 NOBODY: Final = "nobody"
@@ -28,13 +26,12 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
     "pause": ("rqlited", "worker", "node"),
     "crash": ("machine",),
     "stop": ("node",),
-    "steal": ("http", "raft"),
     "fail": ("start", "statement"),
     "hang": ("start",),
     "slow": ("disk", "start"),
     "fill": ("disk", "reserve"),
     "firewall": DIRECTIONS,
-    "readdress": ("machine",),
+    "readdress": ("machine", "port"),
     "remove": ("binary",),
     "wipe": ("disk", "databases"),
     "backup": ("disk",),
@@ -66,7 +63,6 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
         "Probed",
         "Snapshotted",
         "GateAck",
-        "PortsReserved",
         "Used",
     ),
 }
@@ -96,7 +92,7 @@ class Fault:
     database: str = ""
     """``app/name`` of the affected database. Empty: any."""
     lasts: int = 1 * limits.SECOND
-    """How long a pause, a stolen port or a bad disk lasts."""
+    """How long a pause or a bad disk lasts."""
     back: int | None = 500 * limits.MILLISECOND
     """After this time a killed, stopped or crashed node is started again; None: not before the
     scenario ends."""
@@ -178,12 +174,8 @@ class Machines:
     wake_behind: int = 0
     bucket: bool = False
     evict_after: int = 0
-    http_ports: tuple[int, int] = (5001, 5999)
-    raft_ports: tuple[int, int] = (7001, 7999)
     leader: str = ""
     """This node leads after a creation or a wake, since its rqlited starts before the others."""
-    narrow: tuple[str, ...] = ()
-    """The nodes that have only the first ``NARROW`` Raft ports."""
     zones: tuple[str, ...] = ()
     """The nodes are in these zones, in turn."""
     heartbeat: int = timings.HEARTBEAT

@@ -54,8 +54,6 @@ def _scalar(key: str, value: Any) -> str:
         return "true" if value else "false"
     if isinstance(value, tuple):
         value = cast("tuple[object, ...]", value)
-        if key.endswith("_ports"):
-            return f"{value[0]}-{value[1]}"
         return "[" + ", ".join(str(item) for item in value) + "]"
     if isinstance(value, str):
         return (

@@ -148,7 +148,7 @@ def _worlds(work: Shrinking) -> Iterator[Scenario]:
     """Variants of the best scenario at that time, each with one thing less about its machines or
     its time."""
     plain = Machines()
-    for name in ("skew", "drift", "late", "narrow", "workers", "stop_timeout", "heartbeat"):
+    for name in ("skew", "drift", "late", "workers", "stop_timeout", "heartbeat"):
         yield evolve(work.best, machines=evolve(work.best.machines, **{name: getattr(plain, name)}))
     while (fewer := _one_node_less(work.best)) is not None and work.still(fewer):
         pass
@@ -163,7 +163,6 @@ def _one_node_less(scenario: Scenario) -> Scenario | None:
     named = {one.node for one in (*scenario.faults, *scenario.workload, *scenario.expect)}
     named |= {name for fault in scenario.faults for name in (*fault.side, fault.source)} | {
         *machines.late,
-        *machines.narrow,
         machines.leader,
     }
     if count < max(1, machines.replication_factor) or machines.names[-1] in named:

@@ -55,7 +55,7 @@ def _take(story: Story, segment: Segment, name: str, newest: dict[str, str]) -> 
             story.add(Row(header.wall, node, "boot", "its recording begins"))
         for replica in state.replicas.values():
             if (
-                replica.process.state not in ("none", "reserving")
+                replica.process.state not in ("none", "requesting")
                 and replica.process.queued is None
             ):
                 story.add(Row(header.wall, node, "start", "rqlited runs", replica.internal))

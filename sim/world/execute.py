@@ -14,7 +14,6 @@ from protocol import effects, inputs
 from protocol.effects import Start
 from protocol.inputs import Cause
 from sim import timings
-from sim.rqlite.host import Full, Ports
 from sim.rqlite.member import Member, Outcome
 from sim.rqlite.rqlited import Rqlited, bootstrap
 from sim.streams import between
@@ -44,10 +43,6 @@ class Executor:
         self.machine = machine
         self.workers: dict[int, Worker] = {}
         """The workers that have joined the node."""
-        settings = machine.settings
-        self.ports = Ports(
-            machine.host, settings.http_ports, settings.raft_ports, machine.streams["ports"]
-        )
         self.runs: dict[str, tuple[int, Rqlited]] = {}
         """Incarnation → its current run. It stays here until the exit of its process was
         observed."""
@@ -66,29 +61,6 @@ class Executor:
         self._files = SealedFiles(machine, node)
         self.histories = Histories(machine, node)
 
-    def reserve_ports(self, action: effects.ReservePorts) -> None:
-        found = self.ports.reserve(action.ticket, action.http, action.raft)
-        took = between(self._rng, timings.PORT_PROBE)
-        if isinstance(found, Full):
-            self._schedule.after(
-                took,
-                self._feed,
-                inputs.PortsRefused,
-                action.ticket,
-                found.detail,
-                action.reservation,
-            )
-        else:
-            self._schedule.after(
-                took, self._feed, inputs.PortsReserved, action.ticket, *found, action.reservation
-            )
-
-    def hold_port(self, action: effects.HoldPort) -> None:
-        self.ports.hold(action.ticket, action.raft)
-
-    def release_ports(self, action: effects.ReleasePorts) -> None:
-        self.ports.release(action.ticket, action.raft)
-
     def start(self, action: Start) -> None:
         readers = sum(
             worker.sealed.reading(action.incarnation)
@@ -97,7 +69,7 @@ class Executor:
         )
         store, runs = self._node.engine.state.store, action.incarnation in self.runs
         runs = runs or action.incarnation in self._bootstraps
-        self.machine.checks.starts(self.machine, store, action, self.ports, readers, runs)
+        self.machine.checks.starts(self.machine, store, action, readers, runs)
         if action.mode == "bootstrap":
             self._bootstraps[action.incarnation] = action
             took = between(self._rng, timings.BOOTSTRAP) * self.machine.disk.slowness
@@ -108,7 +80,6 @@ class Executor:
         retained = self._files.begins(action.incarnation)
         rqlited = self.machine.spawn(action, self._ready, self._exited)
         rqlited.on_leader = self._leader_changed
-        rqlited.relayed = self.ports.is_shared(action.raft)
         self.runs[action.incarnation] = (action.run, rqlited)
         if rqlited.directory.pid == rqlited.pid:
             rqlited.directory.retained = retained
@@ -192,6 +163,7 @@ class Executor:
             rqlited.voters,
             rqlited.leader,
             rqlited.counter,
+            rqlited.pid,  # the model has no loopback ports, so a worker finds the process by this
         )
 
     def _exited(self, rqlited: Rqlited, code: int | None, cause: Cause, detail: str) -> None:
@@ -466,9 +438,6 @@ class Executor:
 
 
 HANDLERS: Final[dict[type, Callable[[Executor, Any], None]]] = {
-    effects.ReservePorts: Executor.reserve_ports,
-    effects.HoldPort: Executor.hold_port,
-    effects.ReleasePorts: Executor.release_ports,
     effects.Start: Executor.start,
     effects.CheckRestore: Executor.check_restore,
     effects.ExtendWake: Executor.waking,

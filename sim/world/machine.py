@@ -15,7 +15,6 @@ from protocol.inputs import DiskChanged, RaftChecked, RqlitedChecked
 from protocol.wire.versions import Versions, directory_mismatch
 from sim import timings
 from sim.rqlite.disk import Backup
-from sim.rqlite.host import FOREIGN
 from sim.streams import between
 from sim.world import wire
 from sim.world.environment import Environment
@@ -136,7 +135,6 @@ class Machine(Site):
         for worker in list(self.workers.values()):
             worker.die()
         self.disk.lose_power()
-        self.host.bound = {port: pid for port, pid in self.host.bound.items() if pid == FOREIGN}
 
     def wipe(self, whole: bool = True) -> None:
         """The machine loses power, and comes back with an empty disk. The node's identity is kept
@@ -232,17 +230,20 @@ class Machine(Site):
             self.node.feed(RqlitedChecked, "" if self.host.binary else "binary_missing")
 
     def check_raft(self) -> None:
-        """Report to which nodes' Raft ports this one can connect (P78)."""
+        """Report to which nodes' Raft port this one can connect (P78)."""
         for site in self.sites.values() if self.node is not None and self.node.booted else ():
             if self.node is not None and site.peer != self.peer:
                 out, into = self.host.firewall, site.host.firewall
                 self.node.feed(RaftChecked, site.peer, out in ("", "in") and into in ("", "out"))
 
-    def readdress(self) -> None:
-        """The machine loses power, and has another address when it is back (P79)."""
+    def readdress(self, port: bool) -> None:
+        """The machine loses power, and is back with another host or another Raft ``port`` (P79)."""
         self.crash()
-        self.host.address += "'"
-        config = evolve(self.settings.config, host=self.host.address)
+        if port:
+            self.host.port += 1
+        else:
+            self.host.address += "'"
+        config = evolve(self.settings.config, host=self.host.address, raft=self.host.port)
         self.settings = evolve(self.settings, config=config)
 
     def state_of_name(self, internal: str) -> str:

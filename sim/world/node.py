@@ -258,9 +258,7 @@ class NodeProcess:
                 return
         # Only now: the engine's state is the one after all steps of the batch.
         while self._fell_asleep:
-            machine.checks.slept(
-                machine, self.engine.state, self.executor.ports, self._fell_asleep.pop(0)
-            )
+            machine.checks.slept(machine, self.engine.state, self._fell_asleep.pop(0))
 
     def worker_left(self, number: int) -> None:
         """A worker's process has ended and was reaped."""

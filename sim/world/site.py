@@ -20,7 +20,7 @@ from protocol.state.node import NodeState
 from sim import timings
 from sim.cpu import Cpu
 from sim.rqlite.disk import Disk
-from sim.rqlite.host import Host, Ports
+from sim.rqlite.host import Host
 from sim.rqlite.rqlited import Rqlited
 from sim.world.environment import Environment
 from sim.world.gateway import Gateway
@@ -29,12 +29,10 @@ from sim.world.sessions import Sessions
 
 @frozen
 class Settings:
-    """How one machine is set up. Ranges are first and last port; times in µs."""
+    """How one machine is set up. Times are in µs."""
 
     config: Config
     workers: int = 1
-    http_ports: tuple[int, int] = (5001, 5999)
-    raft_ports: tuple[int, int] = (7001, 7999)
     heartbeat: int = timings.HEARTBEAT
     binary: bool = True
     swarm: str = ""
@@ -78,12 +76,10 @@ class Observer(Protocol):
     def stepped(self, machine: Site, state: NodeState, output: Effects) -> None:
         """Its engine has taken a step."""
 
-    def slept(self, machine: Site, state: NodeState, ports: Ports, internal: str) -> None:
+    def slept(self, machine: Site, state: NodeState, internal: str) -> None:
         """A database has hibernated, and all effects of that decision have run."""
 
-    def starts(
-        self, machine: Site, store: str, start: Start, ports: Ports, readers: int, runs: bool
-    ) -> None:
+    def starts(self, machine: Site, store: str, start: Start, readers: int, runs: bool) -> None:
         """An rqlited is about to start. ``store`` is that of its node. ``readers`` is how many
         connections to its sealed copy are still open; ``runs`` is true when the exit of its
         predecessor was not observed yet."""

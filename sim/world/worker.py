@@ -260,7 +260,7 @@ class Worker(Gateway):
         if gate is None:
             return  # the worker died meanwhile
         query.incarnation, machine = gate.incarnation, self.machine
-        rqlited = machine.processes.get(machine.host.bound.get(gate.http, 0))
+        rqlited = machine.processes.get(gate.http)
         if rqlited is None:
             self._replied(query, "refused", NO_ROWS, 0)
             return

@@ -1,0 +1,317 @@
+"""The process that accepts a node's Raft connections, and relays those of members to their rqlited.
+
+A connection goes through three stages:
+
+1. The client's TLS handshake. Its server name chooses the database, and the client has to prove the
+   identity of that database's present generation (:mod:`runtime.rqlited.tls`).
+2. A handshake with the local rqlited, under the same identity. rqlited presents a certificate when
+   it connects only if it also listens with TLS, so this side cannot be plain.
+3. Bytes are copied in both directions, until either side closes.
+
+Nothing that a client sends reaches rqlited before the third stage.
+
+The process faces the network and has the keys of all awake databases. So it opens no file, starts
+no program, and connects only to rqlited's Raft ports. It uses epoll directly, because it runs for
+every Raft message of the node. :mod:`runtime.rqlited.relay` starts it, and sends it its routes."""
+
+from __future__ import annotations
+
+import encodings.idna  # noqa: F401  # pyright: ignore[reportUnusedImport] (ssl imports it on first use)
+import json
+import os
+import resource
+import select
+import socket
+import ssl
+import sys
+import time
+from contextlib import ExitStack, suppress
+from typing import Final, NamedTuple
+
+from runtime.machine import landlock, seccomp
+from runtime.machine.ports import LOOPBACK
+from runtime.transport.admission import Pending
+
+HANDSHAKE_TIMEOUT: Final = 5.0
+"""Seconds from a new connection until both of its handshakes are complete."""
+_RECORD: Final = 1 << 14
+"""The most bytes in a TLS record. A read of this size leaves nothing in OpenSSL's buffer, where
+epoll would not see it."""
+_KEEPALIVE: Final = 15
+"""Seconds, as in Go. Otherwise the connection of a machine that has lost power would stay open."""
+_SYSTEM_CALLS: Final[frozenset[seccomp.Call]] = seccomp.COMPUTE | {
+    seccomp.Only("socket", 0, socket.AF_INET),
+    *("accept4", "connect", "getpeername", "getsockname", "getsockopt", "setsockopt", "ioctl"),
+    *("epoll_ctl", "epoll_pwait", "epoll_wait"),
+    *("memfd_create", "openat"),  # Python reads a TLS key only from a path
+}
+
+
+class Route(NamedTuple):
+    """Where the connections for one database go, and who may make them."""
+
+    port: int
+    """The loopback port at which its rqlited listens for Raft."""
+    identity: str
+    """The key and the certificate of its members, in PEM."""
+
+
+class _Backend(NamedTuple):
+    """A route, with its identity loaded for both handshakes."""
+
+    name: str
+    port: int
+    accepting: ssl.SSLContext
+    connecting: ssl.SSLContext
+
+
+def _context(*, server: bool, identity: str = "") -> ssl.SSLContext:
+    """A context that presents ``identity``, and requires the same certificate of the other side.
+    Without an identity, it completes no handshake."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version, context.verify_mode = ssl.TLSVersion.TLSv1_3, ssl.CERT_REQUIRED
+    if server:
+        context.num_tickets = 0  # a resumed session would skip the certificate
+    if identity:
+        descriptor = os.memfd_create("identity")
+        try:
+            os.write(descriptor, identity.encode())
+            context.load_cert_chain(f"/proc/self/fd/{descriptor}")
+            context.load_verify_locations(f"/proc/self/fd/{descriptor}")
+        finally:
+            os.close(descriptor)
+    return context
+
+
+class _End:
+    """One of the two sockets of a connection."""
+
+    def __init__(self, tls: ssl.SSLSocket, connection: _Connection) -> None:
+        self.tls, self.connection = tls, connection
+        self.events = 0
+        """What epoll reports for it, apart from errors."""
+        self.unsent = b""
+        """Bytes from the other end that this socket has not accepted yet."""
+
+
+class _Connection:
+    """A client, and from the second stage on its rqlited."""
+
+    def __init__(self) -> None:
+        self.ends: list[_End] = []
+        self.admission = ExitStack()
+        """Counts the connection among the pending ones until the third stage."""
+
+
+class Server:
+    """Serves ``listener``, with the routes that arrive on ``channel``.
+
+    Each message on the channel is the JSON of a TLS server name and its :class:`Route`, or of a
+    name and null to remove its route."""
+
+    def __init__(self, listener: socket.socket, channel: socket.socket) -> None:
+        self._listener, self._channel = listener, channel
+        self._epoll = select.epoll()
+        self._backends: dict[str, _Backend] = {}
+        self._chosen: dict[ssl.SSLSocket, _Backend] = {}
+        """The backend whose identity each client is asked for, until its handshake ends."""
+        self._ends: dict[int, _End] = {}
+        """By descriptor."""
+        self._pending = Pending()
+        self._deadlines: dict[_Connection, float] = {}
+        """The connections in their first two stages, oldest first."""
+        # OpenSSL keeps the verify mode of the context with which a handshake begins, whichever one
+        # the callback selects. So this one has to require a certificate too.
+        self._first = _context(server=True)
+        self._first.sni_callback = self._select  # pyright: ignore[reportAttributeAccessIssue]
+        for source in (listener, channel):
+            source.setblocking(False)
+            self._epoll.register(source, select.EPOLLIN)
+
+    def run(self) -> None:
+        """Return when the channel is closed."""
+        listener, channel = self._listener.fileno(), self._channel.fileno()
+        while True:
+            ready = dict(self._epoll.poll(HANDSHAKE_TIMEOUT / 10 if self._deadlines else -1))
+            # The ends are looked up first: a new socket may get the number of one that is closed.
+            for end, events in [(self._ends.get(fd), events) for fd, events in ready.items()]:
+                if end is not None and end.connection.ends:
+                    self._serve(end, events)
+            if channel in ready and not self._read_routes():
+                return
+            # One at a time, so that a flood of new connections does not starve the members.
+            if listener in ready:
+                self._accept()
+            if self._deadlines:
+                self._expire()
+
+    def _read_routes(self) -> bool:
+        """Return False if the channel is closed."""
+        with suppress(BlockingIOError):
+            while message := self._channel.recv(_RECORD):
+                name, route = json.loads(message)
+                self._backends.pop(name, None)
+                if route is not None:
+                    port, identity = route
+                    accepting = _context(server=True, identity=identity)
+                    connecting = _context(server=False, identity=identity)
+                    self._backends[name] = _Backend(name, port, accepting, connecting)
+            return False
+        return True
+
+    def _serve(self, end: _End, events: int) -> None:
+        try:
+            if end.connection in self._deadlines:
+                self._handshake(end)
+            else:
+                self._copy(end, events)
+        except OSError:  # which includes the errors of TLS; Raft connects again
+            self._close(end.connection)
+
+    # The first two stages.
+
+    def _accept(self) -> None:
+        connection = _Connection()
+        try:
+            plain, (host, *_) = self._listener.accept()
+            self._deadlines[connection] = time.monotonic() + HANDSHAKE_TIMEOUT
+            connection.admission.enter_context(
+                self._pending.one(host, lambda: self._close(connection))
+            )
+            self._add(connection, plain, self._first, None)
+        except OSError:  # the client has left already
+            self._close(connection)
+
+    def _select(self, client: ssl.SSLSocket, name: str | None, _: ssl.SSLContext) -> int | None:
+        """OpenSSL calls this with the server name of a ClientHello."""
+        if (backend := self._backends.get(name or "")) is None:
+            return ssl.ALERT_DESCRIPTION_UNRECOGNIZED_NAME
+        client.context, self._chosen[client] = backend.accepting, backend
+        return None
+
+    def _add(
+        self,
+        connection: _Connection,
+        plain: socket.socket,
+        context: ssl.SSLContext,
+        name: str | None,
+    ) -> None:
+        """Begin a handshake on ``plain``: as the client of ``name``, or else as the server."""
+        with plain:
+            plain.setblocking(False)
+            plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            plain.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _KEEPALIVE)
+            plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, _KEEPALIVE)
+            tls = context.wrap_socket(
+                plain, name is None, do_handshake_on_connect=False, server_hostname=name
+            )
+        end = self._ends[tls.fileno()] = _End(tls, connection)
+        connection.ends.append(end)
+        self._epoll.register(tls, 0)
+        self._handshake(end)
+
+    def _handshake(self, end: _End) -> None:
+        """Continue the handshake of the connection's last end. Raises OSError."""
+        connection = end.connection
+        if end is not connection.ends[-1]:
+            raise ConnectionResetError  # epoll reports only errors for a client that waits
+        try:
+            end.tls.do_handshake()
+        except ssl.SSLWantReadError:
+            self._watch(end, select.EPOLLIN)
+        except ssl.SSLWantWriteError:
+            self._watch(end, select.EPOLLOUT)
+        else:
+            if len(connection.ends) == 1:
+                self._watch(end, 0)
+                self._connect(connection, self._chosen.pop(end.tls))
+            else:
+                del self._deadlines[connection]
+                connection.admission.close()
+                for each in connection.ends:
+                    self._watch(each, select.EPOLLIN)
+
+    def _connect(self, connection: _Connection, backend: _Backend) -> None:
+        """On loopback, the kernel accepts or refuses a connection within the call. Only a full
+        backlog would make it wait, and then the handshake fails as if it had been refused."""
+        with socket.socket() as plain:
+            plain.setblocking(False)
+            plain.connect_ex((LOOPBACK, backend.port))
+            plain.getpeername()  # raises unless it is connected
+            self._add(connection, plain, backend.connecting, backend.name)
+
+    def _expire(self) -> None:
+        now = time.monotonic()
+        while self._deadlines:
+            connection, deadline = next(iter(self._deadlines.items()))
+            if now < deadline:
+                return
+            self._close(connection)
+
+    # The third stage.
+
+    def _copy(self, end: _End, events: int) -> None:
+        """A socket is read only while the other one has accepted all earlier bytes. So a slow
+        receiver slows its sender, and a connection buffers one record in each direction."""
+        client, server = end.connection.ends
+        other = server if end is client else client
+        if events & select.EPOLLOUT:
+            self._send(end, other)
+        if events & select.EPOLLIN and not other.unsent:
+            try:
+                other.unsent = end.tls.recv(_RECORD)
+            except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+                return
+            if not other.unsent:
+                raise ConnectionResetError
+            self._send(other, end)
+        elif events & (select.EPOLLERR | select.EPOLLHUP):
+            raise ConnectionResetError
+
+    def _send(self, target: _End, source: _End) -> None:
+        try:  # noqa: SIM105 (this runs for every message, and suppress() takes a microsecond)
+            target.unsent = target.unsent[target.tls.send(target.unsent) :]
+        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            pass
+        for end, other in ((target, source), (source, target)):
+            reads = 0 if other.unsent else select.EPOLLIN
+            self._watch(end, reads | (select.EPOLLOUT if end.unsent else 0))
+
+    def _watch(self, end: _End, events: int) -> None:
+        if end.events != events:
+            end.events = events
+            self._epoll.modify(end.tls, events)
+
+    def _close(self, connection: _Connection) -> None:
+        self._deadlines.pop(connection, None)
+        connection.admission.close()
+        while connection.ends:
+            tls = connection.ends.pop().tls
+            self._chosen.pop(tls, None)
+            del self._ends[tls.fileno()]
+            tls.close()
+
+
+def confine(backends: range) -> None:
+    """Give up all files, and all TCP ports but ``backends``, where the kernel can enforce that."""
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    if landlock.abi() >= landlock.LEAST:
+        landlock.restrict(landlock.Confinement((), connects=backends))
+    if seccomp.available():
+        seccomp.restrict(_SYSTEM_CALLS)
+
+
+def main() -> None:
+    """The arguments are the listener's descriptor, and the first and the last port of the backends.
+    Standard input is the channel."""
+    listener, first, last = map(int, sys.argv[1:])
+    server = Server(socket.socket(fileno=listener), socket.socket(fileno=0))
+    confine(range(first, last + 1))
+    server.run()
+
+
+if __name__ == "__main__":
+    main()
