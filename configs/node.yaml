@@ -19,7 +19,7 @@ node:
   disk_reserve: 256MiB          # stays free on the disk of data_dir; with less, writes are rejected; 0B = none
   maintenance: 10m              # after a graceful stop, the others wait this long before they replace this node
   advertise_host: ""            # by which others reach this machine; "" = from listen_addresses, or the default route's
-  raft_port: 4002               # where the other members of this node's databases connect, by mutual TLS
+  raft_port: 7000               # where the other members of this node's databases connect, by mutual TLS
 
 database:
   engine: rqlite
@@ -50,7 +50,7 @@ gateway:
   tls_key: ""                   # PEM of its private key
   tls_by_proxy: false           # true: a proxy in front does TLS, and this gateway serves plain HTTP
   internal_listen: 127.0.0.1:0  # for other nodes' gateways, over mutual TLS; on several machines: 0.0.0.0:8443
-  rqlite_listen: ""             # rqlite's own HTTP, for its clients (127.0.0.1:4002, say): user = database, password = key
+  rqlite_listen: ""             # rqlite's own HTTP, for its clients (127.0.0.1:7000, say): user = database, password = key
   workers: 1                    # one saturates about one core
   query_timeout: 30s
   transaction_timeout: 60s
@@ -78,7 +78,7 @@ gateway:
 
 rqlite:
   binary: ""                    # else $TORPOR_RQLITED, else rqlited on PATH, else the one that `make` installed
-  allow_untested: false         # true: run another rqlite 8 than the tested 8.26.8
+  allow_untested: false         # true: run another rqlite 8 than 8.26.7 or 8.26.8
   confine: auto                 # each to its own directories, by Landlock; require: not without it; off
   heartbeat_timeout: 1s         # shorter: a faster failover, more CPU while idle
   stop_timeout: 5s              # from SIGTERM to SIGKILL

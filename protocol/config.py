@@ -18,7 +18,7 @@ class Config:
     peer: Peer
     """This node's own id."""
     host: str = "127.0.0.1"
-    raft: int = 4002
+    raft: int = 7000
     """The node's Raft address: the host and the one port at which all its replicas are reached."""
     known: tuple[Peer, ...] = ()
     """Peers that count for majorities from the start, including this one. More are learned later.

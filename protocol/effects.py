@@ -96,6 +96,10 @@ class Start:
     """The Raft group that it belongs to."""
     voters: tuple[tuple[str, str], ...] = ()
     """For ``bootstrap``: the (node id, Raft address) pairs of the first configuration."""
+    accepts: bool = True
+    """False: no Raft connection may reach it, because its node is not at the address in the record.
+    That address may have been another member's, and Raft does not check whom it has reached, so a
+    member could count its own vote twice (P79)."""
 
 
 @frozen

@@ -164,7 +164,7 @@ class SpawnedNode:
 
     def rqliteds(self) -> list[psutil.Process]:
         """The node's rqlited processes, those included that it has not reaped yet."""
-        return children(self.pid, "rqlited")
+        return children(self.pid, "-raft-addr=")
 
     def status(self) -> dict[str, Any]:
         """The contents of the node's status file, or nothing if it has stopped."""

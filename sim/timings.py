@@ -1,6 +1,6 @@
 """Latencies and timeouts of the model, in µs. A range is sampled uniformly.
 
-The figures for rqlited were measured (two cores, loopback, rqlited 8.26.8). The store's commit, a
+The figures for rqlited were measured (two cores, loopback, rqlited 8.26.7). The store's commit, a
 snapshot, a node's start and ``CONNECT`` are estimates. None was tuned to make a scenario pass.
 """
 

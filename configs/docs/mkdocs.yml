@@ -46,6 +46,7 @@ nav:
       - guide/python-libsql.md
       - guide/console.md
       - guide/mcp.md
+      - guide/security.md
       - guide/keys.md
       - guide/remote.md
       - guide/quotas.md

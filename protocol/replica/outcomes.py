@@ -46,7 +46,8 @@ def on_ready(turn: Turn, ready: ProcessReady) -> None:
     hibernation.note_counter(replica, ready.counter)
     replica.process.hung = replica.process.overdue = 0
     because = "a strong read passed for the first time"
-    turn.decide("instance started", replica, because, http_port=ready.http)
+    raft = turn.state.config.raft
+    turn.decide("instance started", replica, because, http_port=ready.http, raft_port=raft)
     if not join.complete(turn, replica, ready.applied):
         return
     if replica.starting:

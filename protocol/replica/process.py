@@ -172,6 +172,7 @@ def launch(turn: Turn, replica: Replica, mode: Mode, join: tuple[str, ...] = ())
         incomplete,
         record.generation,
         tuple((record.node_id(one), one.address) for one in first.voters) if first else (),
+        _at_recorded_address(turn, own),
     )
     replica.process.election = Election(bool(join) or incomplete) if votes else None
     if mode == "bootstrap" and record.generation.origin == EMPTY:
@@ -187,6 +188,11 @@ def launch(turn: Turn, replica: Replica, mode: Mode, join: tuple[str, ...] = ())
             "P34",
             readers=len(replica.gate.readers.workers),
         )
+
+
+def _at_recorded_address(turn: Turn, own: Member) -> bool:
+    """A candidate has no address in the record yet. It names one when it joins."""
+    return not own.raft or (own.host, own.raft) == (turn.state.config.host, turn.state.config.raft)
 
 
 WEAK: Final = ("idle", "vote", "reach", "rebuild", "replace")

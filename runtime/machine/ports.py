@@ -1,7 +1,8 @@
 """Finds free ports: for the servers of a node, and for each run of an rqlited.
 
 An rqlited gets two loopback ports, which are chosen at random in their ranges and tested by binding
-them (R47). Only this node uses them, so they may differ at each start. The test cannot hold a port
+them. A replica's choices are the same at each start, so it gets the same ports while they are free
+(R47). Only this node uses them, so nothing depends on that. The test cannot hold a port
 until rqlited binds it. If another process takes it in between, rqlited ends with the cause
 ``port_taken``, and its next start gets other ports."""
 
@@ -85,26 +86,28 @@ def free_port(host: str) -> int:
 
 class Ports:
     """Chooses the loopback ports of a node's rqlited processes, from two ranges that do not
-    overlap."""
+    overlap. ``seed`` tells this node's random choices from those of others on the machine."""
 
-    def __init__(self, http: Range, raft: Range) -> None:
+    def __init__(self, http: Range, raft: Range, seed: str) -> None:
+        self._seed = seed
         self._ranges = {"HTTP": http, "Raft": raft}
         self._reserved: set[int] = set()
 
     @contextmanager
-    def reserved(self) -> Generator[tuple[int, int]]:
+    def reserved(self, incarnation: str) -> Generator[tuple[int, int]]:
         """An HTTP port and a Raft port that are free now, and that no other caller gets during the
         block. Raises :class:`PortsExhausted`."""
-        ports = self._choose("HTTP"), self._choose("Raft")
+        choices = random.Random(f"{self._seed} {incarnation}")
+        ports = self._choose("HTTP", choices), self._choose("Raft", choices)
         self._reserved.update(ports)
         try:
             yield ports
         finally:
             self._reserved.difference_update(ports)
 
-    def _choose(self, kind: str) -> int:
+    def _choose(self, kind: str, choices: random.Random) -> int:
         first, last = self._ranges[kind]
-        start = random.randint(first, last)
+        start = choices.randint(first, last)
         for port in chain(range(start, last + 1), range(first, start)):
             if port not in self._reserved and can_bind(LOOPBACK, port):
                 return port

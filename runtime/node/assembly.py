@@ -519,7 +519,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         feed=feed,
         processes=processes,
         supervisor=supervisor,
-        ports=Ports(settings.database.http_ports, settings.database.raft_ports),
+        ports=Ports(settings.database.http_ports, settings.database.raft_ports, config.peer),
         gateway=gateway,
         names=partial(views.names, engine.state),
         incarnation=engine.incarnation,

@@ -258,7 +258,7 @@ class Executor:
         place = self._directories.replica(action.internal, action.incarnation)
         self._runs[action.incarnation] = action.run
         try:
-            with self._ports.reserved() as (http, raft):
+            with self._ports.reserved(action.incarnation) as (http, raft):
                 ended = await self._supervise(action, place, http, raft)
         except PortsExhausted as error:
             ended = Exit(action.run, None, "port_taken", str(error), wal_empty=False)
@@ -302,6 +302,7 @@ class Executor:
             yields=action.yields,
             votes=action.votes,
             incomplete=action.incomplete,
+            accepts=action.accepts,
         )
 
         def on_ready(ready: Ready) -> None:

@@ -239,7 +239,7 @@ def _prepare(run: Run, config: ProcessConfig, stack: ExitStack) -> None:
         run.http.password = credentials.admit(files)
         if run.preparing.cancel_called:
             raise _NotStarted("killed", "before it was started")
-        if config.relay is not None:
+        if config.relay is not None and spec.accepts:
             route = Route(spec.raft_port, files.tls.read_text("ascii"))
             stack.enter_context(config.relay.route(server_name(spec.incarnation), route))
         orphans.record(files, spec.run, str(config.binary.path), None)

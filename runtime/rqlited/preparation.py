@@ -121,6 +121,8 @@ class StartSpec:
     incomplete: bool = False
     """Its first join was interrupted, so its log may be blank although its group counts on its
     vote."""
+    accepts: bool = True
+    """False: the relay gets no route to it (P79)."""
 
     @property
     def raft_address(self) -> str:

@@ -225,11 +225,11 @@ def check_ports(settings: Settings, locations: Mapping[str, Location], whole: Lo
                 "database.max_databases",
             )
     used = [(key, address.port) for key, address in settings.listeners().items()]
-    used.append(("node.raft_port", settings.node.raft_port))
     used += [
         ("node.listen_addresses", int(address.rsplit("/", 1)[1]))
         for address in settings.node.listen_addresses
     ]
+    used.append(("node.raft_port", settings.node.raft_port))
     for key, port in used:
         for kind, ports in ranges.items():
             if port in ports:

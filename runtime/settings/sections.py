@@ -78,7 +78,7 @@ class NodeSettings:
     )
     raft_port: int = setting(
         integer(1, 65535),
-        4002,
+        7000,
         "The port at which the replicas on this node are reached by the other members of their "
         "databases. It admits only those, by mutual TLS. If it changes, each database is "
         "reconfigured, as for a new address.",
@@ -409,7 +409,7 @@ class GatewaySettings:
 
 @frozen
 class RqliteSettings:
-    """The rqlited processes (rqlite 8.26.8)."""
+    """The rqlited processes (rqlite 8.26.7)."""
 
     binary: Path | None = setting(
         PATH_OR_NOTHING,
@@ -420,8 +420,8 @@ class RqliteSettings:
     allow_untested: bool = setting(
         switch(),
         False,
-        "Run another rqlite 8 (8.26 or later) than 8.26.8, which is the only version that Torpor "
-        "is tested with. Older versions and other major versions are always rejected.",
+        "Run another rqlite 8 (8.26 or later) than 8.26.7 or 8.26.8, which are the "
+        "supported versions. Older versions and other major versions are always rejected.",
     )
     confine: Literal["auto", "require", "off"] = setting(
         choice("auto", "require", "off"),

@@ -21,7 +21,7 @@ from sim.scenario.scenario import MAX_NODES
 from sim.timings import IDLE_SHARE
 
 MEASURED: Final = (
-    "This is a simulation. Its costs were measured with rqlited 8.26.8 on a Linux machine with two "
+    "This is a simulation. Its costs were measured with rqlited 8.26.7 on a Linux machine with two "
     "cores, over loopback, with small databases and simple statements. Large databases, slow disks "
     "and long distances cost more, and Raft's log adds the last 10,000 writes to each replica. "
     "`python -m tests.bench lifecycle --rf 3` measures your own machine."

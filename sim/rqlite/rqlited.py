@@ -1,4 +1,4 @@
-"""A model of one rqlited 8.26.8 process, as seen from outside.
+"""A model of one rqlited 8.26.7 process, as seen from outside.
 
 What was measured to be late, lost or left unfinished in the real one is so here too. The model
 covers start latency, bind, elections, log replay, weak and strong reads, group commit, request

@@ -19,7 +19,9 @@ import trio
 from rich.console import Console
 
 from runtime.demo.baseline import CREATE, INSERT
+from runtime.rqlited import relay_server
 from runtime.rqlited.http import RqliteHttp
+from runtime.spawned import children
 from tests.bench.figures import BenchFailed, Figure
 from tests.bench.measured import Measured, measured
 from tests.launcher import Node
@@ -37,6 +39,7 @@ def _machine(node: Node) -> list[psutil.Process]:
 FAULTS: Final[dict[str, tuple[Callable[[Node], list[psutil.Process]], str]]] = {
     "rqlited killed": (Node.rqliteds, "kill"),
     "rqlited frozen": (Node.rqliteds, "suspend"),
+    "relay killed": (lambda node: children(node.pid, relay_server.__name__), "kill"),
     "machine frozen": (_machine, "suspend"),
 }
 

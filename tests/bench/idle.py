@@ -1,7 +1,7 @@
 """``python -m tests.bench idle``: the CPU time of a replica that is awake and not used.
 
-The first databases have a Raft port each. Then they hibernate, and as many again are created, which
-share a port. Their figure includes the relay's process."""
+It has two parts: that of rqlited, and its share of the node's relay. The second also shows how many
+awake replicas fit one relay, which has a single thread."""
 
 from __future__ import annotations
 
@@ -9,54 +9,41 @@ import time
 from pathlib import Path
 from typing import Final
 
+import psutil
 import trio
 from rich.console import Console
 
+from runtime.rqlited import relay_server
 from runtime.spawned import children
 from tests.bench.figures import Figure, Objective
-from tests.bench.measured import Measured, measured, name_of
-from tests.launcher import Settings
-from tests.ports import port_block
+from tests.bench.measured import measured
 
 DATABASES: Final = 10
-_WITHIN: Final = 60.0
 
 
 async def idle(directory: Path, seconds: int, console: Console) -> list[Figure]:
     """Percent of a core for each replica, over ``seconds``. Raises :class:`BenchFailed`."""
-    figures: list[Figure] = []
-    async with measured(
-        directory,
-        3,
-        replicas=3,
-        hibernation_timeout="0",
-        database={"max_databases": DATABASES},
-        each=[_few_raft_ports() for _ in range(3)],
-    ) as ours:
-        for first, name in ((0, "idle replica"), (DATABASES, "idle replica, relayed")):
-            with console.status(name):
-                for number in range(first, first + DATABASES):
-                    await ours.created(number, console)
-                await trio.sleep(2)
-                before, began = _cpu_seconds(ours), time.perf_counter()
-                await trio.sleep(seconds)
-                share = (_cpu_seconds(ours) - before) / (time.perf_counter() - began)
-                for number in range(first, first + DATABASES):
-                    await ours.put_to_sleep(name_of(number), _WITHIN)
-                await ours.asleep(_WITHIN)
-            figures.append(
-                Figure(name, 100 * share / (3 * DATABASES), "%", objective=Objective(most=0.7))
+    async with measured(directory, 3, replicas=3, hibernation_timeout="0") as ours:
+        with console.status("idle replicas"):
+            for number in range(DATABASES):
+                await ours.created(number, console)
+            await trio.sleep(2)
+            rqliteds = [process for node in ours.nodes for process in node.rqliteds()]
+            relays = [children(node.pid, relay_server.__name__)[0] for node in ours.nodes]
+            before, began = [_cpu_seconds(rqliteds), _cpu_seconds(relays)], time.perf_counter()
+            await trio.sleep(seconds)
+            after, took = (
+                [_cpu_seconds(rqliteds), _cpu_seconds(relays)],
+                time.perf_counter() - began,
             )
-    return figures
-
-
-def _few_raft_ports() -> Settings:
-    first, last = port_block(raft=DATABASES).raft
-    return {"database": {"port_range_raft_start": first, "port_range_raft_end": last}}
-
-
-def _cpu_seconds(ours: Measured) -> float:
-    processes = [
-        one for node in ours.nodes for one in (*node.rqliteds(), *children(node.pid, "pump.py"))
+    own, relayed = (
+        100 * (end - start) / took / len(rqliteds) for start, end in zip(before, after, strict=True)
+    )
+    return [
+        Figure("idle replica, rqlited", own, "%", objective=Objective(most=0.7)),
+        Figure("idle replica, relay", relayed, "%", objective=Objective(most=0.5)),
     ]
-    return sum(sum(one.cpu_times()[:2]) for one in processes)
+
+
+def _cpu_seconds(processes: list[psutil.Process]) -> float:
+    return sum(sum(process.cpu_times()[:2]) for process in processes)

@@ -30,7 +30,6 @@ from runtime.demo.baseline import (
     baseline_stop,
     baseline_wake,
 )
-from runtime.machine.ports import Ports
 from runtime.rqlited.binary import find_binary
 from runtime.rqlited.preparation import Timers
 from runtime.settings.load import load
@@ -38,7 +37,6 @@ from tests.bench.cold import ASLEEP_WITHIN, cold_reads
 from tests.bench.figures import Figure, Objective
 from tests.bench.measured import Measured, measured
 from tests.bench.messages import counted
-from tests.ports import port_block
 
 HIBERNATION: Final = "0"
 """Databases sleep only on request, so never in the middle of what is measured."""
@@ -83,15 +81,13 @@ async def lifecycle(directory: Path, runs: int, replicas: int, console: Console)
     files and pages are warm then on both sides. Then the messages of one database's life are
     counted. Raises :class:`BenchFailed`."""
     timers = Timers(load(None).rqlite.heartbeat_timeout)
-    raw = port_block()
-    ports = Ports(raw.http, raw.raft)
     turns = {"create": Turns(), "wake": Turns()}
     async with measured(
         directory, replicas, replicas=replicas, hibernation_timeout=HIBERNATION
     ) as ours:
         for turn in range(runs + 1):
             with console.status(f"turn {turn} of {runs}" if turn else "warming up"):
-                one = await _turn(ours, turn, directory, timers, ports)
+                one = await _turn(ours, turn, directory, timers)
             if turn:
                 for each, (own, plain, limit) in zip(turns.values(), one, strict=True):
                     each.ours.append(own)
@@ -105,7 +101,7 @@ async def lifecycle(directory: Path, runs: int, replicas: int, console: Console)
 
 
 async def _turn(
-    ours: Measured, turn: int, directory: Path, timers: Timers, ports: Ports
+    ours: Measured, turn: int, directory: Path, timers: Timers
 ) -> list[tuple[float, ...]]:
     """Milliseconds of a creation and of a wake: ours, plain, and with ``TimeoutNow``. The order of
     the three changes from turn to turn."""
@@ -123,7 +119,6 @@ async def _turn(
             find_binary(),
             directory / "raw",
             timers,
-            ports,
             n=len(ours.nodes),
             timeout_now=timeout_now,
         )

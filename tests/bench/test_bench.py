@@ -123,7 +123,7 @@ def test_R63_a_figure_is_shown_with_its_objective() -> None:
     assert broken([free, slow, few]) == ["create_broadcasts: 4, accepted is ≤ 3"]
 
 
-def test_F84_port_blocks_of_one_machine_never_share_a_port() -> None:
+def test_port_blocks_of_one_machine_never_share_a_port() -> None:
     blocks = port_blocks(3, http=128, raft=1200)
     ports = [
         port

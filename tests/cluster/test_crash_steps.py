@@ -31,7 +31,7 @@ RECOVERS_WITHIN = 40.0
 
 CREATE: dict[str, Seen] = {
     "asked": outcome("DatabaseRequest"),
-    "ports": action("ReservePorts"),
+    "offer": event("create request received"),
     "creation": event("database created"),
     "process": lambda line: (
         line.get("event") == "rqlited" and "launch command" in line.get("line", "")

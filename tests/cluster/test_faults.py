@@ -3,9 +3,8 @@ serves, nothing that was acknowledged is lost, and what comes back follows."""
 
 from __future__ import annotations
 
-import socket
 from collections.abc import AsyncIterator, Iterator
-from contextlib import ExitStack, asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 
 import psutil
@@ -134,44 +133,6 @@ async def test_F110_a_member_whose_data_another_major_wrote_leaves_the_others_to
         async with kept_awake(nodes[0]):
             await nodes[2].until(event("instance started"), since=at)
         await served(nodes, 10, rows)
-
-
-@pytest.mark.long
-async def test_F46_F47_a_member_whose_raft_port_was_taken_moves_and_all_learn_where(
-    tmp_path: Path,
-) -> None:
-    async with cluster(tmp_path, hibernation_timeout="800ms") as nodes:
-        await nodes[0].execute("users", "CREATE TABLE t (n INT)")
-        await nodes[0].execute("users", "INSERT INTO t VALUES (0)")
-        mover = nodes[1]
-        before = await mover.until(event("instance started"))
-        await until_asleep(nodes, sealed=True)
-        with ExitStack() as squatters:
-            listener = squatters.enter_context(socket.socket())
-            listener.setsockopt(
-                socket.SOL_SOCKET, socket.SO_REUSEADDR, 1
-            )  # closed connections still wait there
-            listener.bind(("127.0.0.1", before["raft_port"]))
-            listener.listen()
-            since = len(mover.lines)
-            rows = await served([nodes[0], nodes[2]], 1, [0])
-            after = await mover.until(event("instance started"), since=since)
-            assert after["raft_port"] != before["raft_port"]
-            rows = await served([mover], 10, rows)
-
-            def moved(one: dict[str, object]) -> bool:
-                return (mover.peer, after["raft_port"]) in [
-                    (it["peer"], it["raft"]) for it in one["members"]
-                ]  # type: ignore[attr-defined]
-
-            for node in nodes:
-                await until_one(node, moved)
-        await until_asleep(nodes, sealed=True)
-        await served(
-            [mover, *nodes], 20, rows
-        )  # what it has now is its own, though the old one is free again
-        again = [line for line in mover.lines if line.get("event") == "instance started"][-1]
-        assert again["raft_port"] == after["raft_port"]
 
 
 @contextmanager

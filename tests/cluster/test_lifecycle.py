@@ -3,6 +3,7 @@ all, woken through any; whatever clients do meanwhile, nothing that was acknowle
 
 from __future__ import annotations
 
+import random
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +11,7 @@ import pytest
 import trio
 
 from runtime.spawned_cluster import node_rpc
-from tests.launcher import APP, ELSE, action, cluster, event
+from tests.launcher import APP, ELSE, Node, action, cluster, event
 from tests.waits import inspected, listening, until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -35,8 +36,9 @@ async def test_R1_R2_R3_R40_R41_R42_R43_two_databases_live_their_lives_on_three_
             for node in nodes
             for app in (APP, ELSE)
         ]
-        ports = [line[kind] for line in started for kind in ("http_port", "raft_port")]
-        assert len(set(ports)) == 12
+        ports = {line["http_port"] for line in started}
+        assert len(ports) == 6
+        assert len({line["raft_port"] for line in started}) == 3
 
         for app in (APP, ELSE):
             view = await until_asleep(
@@ -102,3 +104,19 @@ async def test_F3_F45_F51_three_clients_create_one_database_and_three_hundred_wa
             assert node.count(event("wakeup request received"), since=seen) == 1
             assert node.count(action("Start"), since=seen) == 1
             assert len(node.rqliteds()) <= 1  # it may sleep again by now
+
+
+@pytest.mark.long
+async def test_F49_writers_to_more_databases_than_slots_wait_and_get_no_error(
+    tmp_path: Path,
+) -> None:
+    async def write(nodes: list[Node], rng: random.Random) -> None:
+        for number in rng.sample(range(16), 5):
+            await nodes[number % 3].execute(f"d{number}", "CREATE TABLE IF NOT EXISTS t (n)")
+
+    async with (
+        cluster(tmp_path, database={"max_databases": 6}) as nodes,
+        trio.open_nursery() as nursery,
+    ):
+        for seed in range(4):
+            nursery.start_soon(write, nodes, random.Random(seed))

@@ -22,7 +22,7 @@ from tests.waits import inspected, members, until_leader, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
-RAFT_PORTS = {"port_range_raft_start": 7001, "port_range_raft_end": 7999}
+RAFT_PORT = 7000
 QUERY_TIMEOUT = f"{RESOLVE_S - 1:g}s"
 """A write that waits for the old leader to give up on its last batch does not succeed in time."""
 
@@ -86,9 +86,9 @@ def apart(first: Cable, second: Cable) -> Generator[None]:
     second.reach(first)
 
 
-def close_raft_ports(machine: Cable) -> None:
+def close_raft_port(machine: Cable) -> None:
     for side in ("sport", "dport"):
-        rule = f"ip rule add ipproto tcp {side} 7001-7999 blackhole"
+        rule = f"ip rule add ipproto tcp {side} {RAFT_PORT} blackhole"
         subprocess.run([*machine.inside, *rule.split()], check=True)
 
 
@@ -98,7 +98,7 @@ async def test_gateway_that_cannot_reach_the_leader_uses_a_member_that_can(tmp_p
     with ExitStack() as stack:
         cables = [stack.enter_context(cable(number)) for number in range(1, 5)]
         settings: dict[str, Any] = {
-            "database": RAFT_PORTS,
+            "node": {"raft_port": RAFT_PORT},
             "gateway": {"query_timeout": QUERY_TIMEOUT},
         }
         async with cluster(tmp_path, 4, cables=cables, **settings) as nodes:
@@ -122,7 +122,7 @@ async def test_gateway_that_cannot_reach_the_leader_uses_a_member_that_can(tmp_p
             leader = await until_leader(replicas)
             async with client.writing(outsider):
                 await client.write(outsider)
-                close_raft_ports(cable_of[leader])
+                close_raft_port(cable_of[leader])
                 await client.write(outsider)
             await client.write(outsider, keyed=False)
             await client.write(leader)

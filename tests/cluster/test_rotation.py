@@ -16,12 +16,10 @@ import trio
 from runtime.gateway import tls
 from runtime.gateway.callers.tokens import signing_key
 from runtime.gateway.node_side import certificates
-from runtime.machine.directories import Directories
 from runtime.node.rotation import FORCE_AFTER_S, RETRY_S
 from runtime.node.rpc import Rejected
-from runtime.rqlited import credentials
 from runtime.rqlited import tls as raft_tls
-from runtime.rqlited.raft import client_context, listens
+from runtime.rqlited.raft import client_context, responds
 from runtime.spawned_cluster import node_rpc
 from runtime.transport import identity
 from runtime.transport.identity import DIRECTORY, SECRET
@@ -81,36 +79,13 @@ def as_new_peer(node: Node) -> None:
     node.configure(security={"cluster_secret_file": str(kept)})
 
 
-def _field(number: int, value: bytes) -> bytes:
-    """A short field of Protocol Buffers."""
-    return bytes((number << 3 | 2, len(value))) + value
-
-
 async def raft_ports(view: dict[str, Any], secret: bytes, directory: Path) -> list[bool]:
-    """Whether each member lets the holder of this secret read through its Raft port, as a follower
-    that forwards a query does. Otherwise it cannot pose as a member either."""
-    files = Directories(directory).replica("guest", "guest")
-    files.path.mkdir(parents=True, exist_ok=True)
-    files.tls.write_bytes(raft_tls.derive(secret, view["incarnation"], 1))
-    name, blind = raft_tls.server_name(view["incarnation"]), client_context(files.tls)
+    """Whether each member's rqlited responds to the holder of this secret."""
+    file = directory / "guest.pem"
+    await trio.Path(file).write_bytes(raft_tls.derive(secret, view["incarnation"], 1))
+    name, blind = raft_tls.server_name(view["incarnation"]), client_context(file)
     blind.check_hostname, blind.verify_mode = False, ssl.CERT_NONE
-    query = _field(3, _field(1, _field(2, _field(1, b"SELECT 'op' || 'en'"))))
-    user = _field(1, credentials.USER.encode()) + _field(2, credentials.password_of(files).encode())
-    command = b"\x08\x03" + query + _field(4, user)
-    found: list[bool] = []
-    for member in view["members"]:
-        plain = await trio.open_tcp_stream(member["host"], member["raft"])
-        async with trio.SSLStream(plain, blind, server_hostname=name) as stream:
-            await stream.send_all(b"\x02" + len(command).to_bytes(8, "little") + command)
-            response = b""
-            while len(response) <= 8:
-                response += await stream.receive_some() or pytest.fail("no response")
-        assert b"open" in response or b"unauthorized" in response, response
-        found.append(b"open" in response)
-        if not found[-1]:
-            address = f"{member['host']}:{member['raft']}"
-            assert not await listens(address, client_context(files.tls), name)
-    return found
+    return [await responds(f"{it['host']}:{it['raft']}", blind, name) for it in view["members"]]
 
 
 async def forwards(machine: Node, to: Node) -> bool:

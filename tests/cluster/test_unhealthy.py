@@ -226,11 +226,10 @@ async def test_F331_a_node_behind_a_firewall_is_named_and_gets_no_replica(tmp_pa
     for command in ("link set lo up", "rule add pref 100 lookup local", "rule del pref 0"):
         ip(command)
     each = [{"node": {"listen_addresses": [f"/ip4/127.0.0.{n}/tcp/4001"]}} for n in (2, 3, 4)]
-    database = {"port_range_raft_start": 7001, "port_range_raft_end": 7999}
-    async with cluster(tmp_path, each=each, database=database) as (one, other, closed):
+    async with cluster(tmp_path, each=each, node={"raft_port": 7000}) as (one, other, closed):
         await create(one, "users")
         await until_rows(closed, [1])
-        ip("rule add pref 10 to 127.0.0.4 ipproto tcp dport 7001-7999 prohibit")
+        ip("rule add pref 10 to 127.0.0.4 ipproto tcp dport 7000 prohibit")
         for node in (one, other, closed):
             await until_unhealthy(node, {closed.peer: "raft-ports"})
         await create(closed, "orders")

@@ -10,11 +10,9 @@ from contextlib import contextmanager
 import pytest
 import trio
 
-from runtime.machine.ports import Ports
 from runtime.monitoring import raft_ports
-from runtime.monitoring.raft_ports import ProbePort, RaftPorts
-from runtime.rqlited.relay import Address, Relay
-from tests.ports import free_port
+from runtime.monitoring.raft_ports import Address, RaftPorts
+from runtime.rqlited.relay import Relay
 
 HOST = "127.0.0.1"
 
@@ -56,18 +54,13 @@ async def test_F331_a_closed_port_counts_only_if_its_node_responds_afterwards(
     assert changes == ([("p2", False), ("p2", True)] if responses == 2 else [])
 
 
-async def test_F331_the_port_that_others_try_is_shared_with_databases(
-    nursery: trio.Nursery,
+async def test_F331_port_is_open_only_while_a_relay_serves_it(
+    monkeypatch: pytest.MonkeyPatch, nursery: trio.Nursery
 ) -> None:
-    only, relay = free_port(HOST), Relay(nursery)
-    http = free_port(HOST)
-    ports = Ports((http, http), (only, only), relay_ports=relay.ports)
-    probe = ProbePort(HOST, ports, relay)
-    assert ports.reserve(1) == (http, only)
-    assert probe.address() == (HOST, 0), "an rqlited is about to bind it"
-    ports.release(1, raft=False)
-    assert probe.address() == (HOST, only)
-    assert await raft_ports.connects(probe.address())
-    assert ports.reserve(1) == (http, only)
-    assert ports.is_shared(only)
-    probe.close()
+    """The kernel accepts connections for a frozen relay too."""
+    listener = socket.create_server((HOST, 0))
+    with monkeypatch.context() as patch:
+        patch.setattr(raft_ports, "WITHIN_S", 0.2)
+        assert not await raft_ports.connects(listener.getsockname())
+    nursery.start_soon(Relay(listener, (7001, 7999)).run)
+    assert await raft_ports.connects(listener.getsockname())

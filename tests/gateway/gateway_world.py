@@ -138,7 +138,14 @@ class Rqlited:
     def _bootstrap(self, node_id: str, address: str) -> None:
         voters = ((node_id, address),)
         spec = StartSpec(
-            "app_users", "s1-1-ab", 1, node_id, self.http, self.raft, "bootstrap", voters=voters
+            "app_users",
+            "s1-1-ab",
+            1,
+            node_id,
+            self.http,
+            self.raft,
+            mode="bootstrap",
+            voters=voters,
         )
         # The caller may be running trio already, so this needs a thread.
         with (

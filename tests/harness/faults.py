@@ -9,36 +9,20 @@ from __future__ import annotations
 import os
 import random
 import signal
-import subprocess
-import sys
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from itertools import product
-from typing import Final, Literal, TypeAlias
+from typing import Literal, TypeAlias
 
 import psutil
 import trio
 
 from runtime.pages.layout import PAGE, STORED
+from runtime.rqlited import relay_server
 from tests.harness.machines import Machine
 from tests.launcher import APP
 
-Target: TypeAlias = Literal["machine", "node", "worker", "rqlited"]
-
-_TAKE_PORTS: Final = """
-import socket, sys
-taken = []
-for port in range(int(sys.argv[1]), int(sys.argv[2]) + 1, 2):
-    thief = socket.socket()
-    try:
-        thief.bind(("0.0.0.0", port))
-        thief.listen()
-        taken.append(thief)
-    except OSError:
-        thief.close()
-sys.stdin.read()
-"""
-"""Binds every other free port of a range, until its input ends."""
+Target: TypeAlias = Literal["machine", "node", "worker", "relay", "rqlited"]
 
 
 def record(machine: Machine, kind: str, description: str) -> None:
@@ -54,7 +38,7 @@ def _send(processes: Iterable[psutil.Process], number: int) -> None:
 
 
 def _select(machine: Machine, target: Target) -> list[psutil.Process]:
-    """All processes of the machine, its node, all its workers, or its oldest rqlited."""
+    """All processes of the machine, its node, all its workers, its relay, or its oldest rqlited."""
     match target:
         case "machine":
             return machine.processes()
@@ -62,8 +46,10 @@ def _select(machine: Machine, target: Target) -> list[psutil.Process]:
             return machine.processes()[:1]
         case "worker":
             return machine.processes("runtime.gateway.worker")
+        case "relay":
+            return machine.processes(relay_server.__name__)
         case "rqlited":
-            return machine.processes("rqlited")[:1]
+            return machine.processes("-raft-addr=")[:1]
 
 
 def kill(machine: Machine, target: Target, restart_delay: float) -> None:
@@ -134,23 +120,6 @@ async def _drop_packets(links: list[tuple[Machine, Machine]], seconds: float) ->
     finally:
         for sender, receiver in links:
             sender.cable.reach(receiver.cable)
-
-
-async def take_ports(machine: Machine, seconds: float) -> None:
-    record(machine, "ports", f"half of its Raft ports are taken for {seconds:.1f} s")
-    ports = [
-        machine.node.settings["database"][f"port_range_raft_{end}"] for end in ("start", "end")
-    ]
-    program = [sys.executable, "-c", _TAKE_PORTS, *map(str, ports)]
-    process = await trio.lowlevel.open_process(
-        [*machine.cable.inside, *program], stdin=subprocess.PIPE
-    )
-    try:
-        await trio.sleep(seconds)
-    finally:
-        process.kill()
-        with trio.CancelScope(shield=True):
-            await process.wait()
 
 
 async def fill_disk(machine: Machine, *steps: tuple[int, float]) -> None:

@@ -165,9 +165,9 @@ class Storm:
             self._journal.fail(f"a query after the storm took more than {ANSWER_WITHIN:g} s")
 
 
-def _settings(databases: int) -> Settings:
-    """The settings of one node, which has a Raft port for each database."""
-    ports = port_block(http=256, raft=databases + 200)
+def _settings() -> Settings:
+    """The settings of one node."""
+    ports = port_block(http=256, raft=256)
     return {
         "database": {
             "max_databases": 100,
@@ -183,7 +183,7 @@ def _settings(databases: int) -> Settings:
 
 
 async def _run(options: argparse.Namespace, directory: Path, journal: Journal) -> None:
-    each = [_settings(options.databases) for _ in range(NODES)]
+    each = [_settings() for _ in range(NODES)]
     async with cluster(directory, NODES, each=each, replayed=False) as nodes:
         await Storm(nodes, journal, options.seed, options.databases).play(60 * options.minutes)
 

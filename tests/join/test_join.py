@@ -37,10 +37,11 @@ from runtime.settings.tls_pair import Pair
 from runtime.transport import identity
 from runtime.transport.keyring import Secret
 from tests.pages.blocks import ROOT
+from tests.ports import free_port
 
 PEER = "12D3KooWBtg3aaRMjxwedh83aGiUkwSxDwUZkzuJcfaqUmo7R3pq"
 FREE_PORTS = [f"{key}=0.0.0.0:0" for key in setup.PORTS]
-FREE_PORTS += ["node.listen_addresses=[/ip4/0.0.0.0/tcp/0]"]
+FREE_PORTS += ["node.listen_addresses=[/ip4/0.0.0.0/tcp/0]", f"node.raft_port={free_port()}"]
 OTHER = ClusterCa(b"another cluster's secret", "other")
 
 

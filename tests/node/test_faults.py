@@ -20,45 +20,32 @@ from tests.waits import inspected, until_asleep
 pytestmark = pytest.mark.real
 
 
-async def asleep_with_a_row(w: Node) -> dict[str, int]:
-    """A sleeping database ``orders`` with one row; gives its ports."""
+async def asleep_with_a_row(w: Node) -> set[int]:
+    """A sleeping database ``orders`` with one row. Returns the loopback ports that it had."""
     await w.execute("orders", "CREATE TABLE t (n INT)")
     await w.execute("orders", "INSERT INTO t VALUES (7)")
-    started = await w.until(event("instance started"))
+    ports = loopback_ports(w)
     await until_asleep([w], "orders")
-    return {kind: started[f"{kind}_port"] for kind in ("http", "raft")}
+    return ports
 
 
-@pytest.mark.parametrize(
-    "stolen", [("http", "raft"), pytest.param(("http",), marks=pytest.mark.long)]
-)
-async def test_F47_R47_a_wake_finds_other_ports_when_another_process_has_its_own(
-    tmp_path: Path, stolen: tuple[str, ...]
-) -> None:
+def loopback_ports(w: Node) -> set[int]:
+    (process,) = w.rqliteds()
+    flags = [flag for flag in process.cmdline() if flag.startswith(("-http-addr=", "-raft-addr="))]
+    return {int(flag.rpartition(":")[2]) for flag in flags}
+
+
+async def test_R47_wake_uses_the_same_ports_unless_another_process_has_them(tmp_path: Path) -> None:
     async with single_node(tmp_path, hibernation_timeout="300ms") as w:
         ports = await asleep_with_a_row(w)
         with ExitStack() as squatters:
-            for kind in stolen:
-                listener = squatters.enter_context(socket.socket())
-                listener.setsockopt(
-                    socket.SOL_SOCKET, socket.SO_REUSEADDR, 1
-                )  # closed connections still wait there
-                listener.bind(("127.0.0.1", ports[kind]))
-                listener.listen()
-            at = len(w.lines)
-            assert await w.rows("orders", "SELECT n FROM t") == [{"n": 7}]
-            again = await w.until(event("instance started"), since=at)
-            for kind in ("http", "raft"):
-                assert (again[f"{kind}_port"] != ports[kind]) == (kind in stolen)
+            for port in ports:
+                squatters.enter_context(socket.create_server(("127.0.0.1", port)))
             await w.execute("orders", "INSERT INTO t VALUES (8)")
+            assert loopback_ports(w).isdisjoint(ports)
         await until_asleep([w], "orders")
-        at = len(w.lines)
         assert await w.rows("orders", "SELECT n FROM t ORDER BY n") == [{"n": 7}, {"n": 8}]
-        kept = await w.until(event("instance started"), since=at)
-        assert (kept["http_port"], kept["raft_port"]) == (
-            again["http_port"],
-            again["raft_port"],
-        )  # what it has now is its own
+        assert loopback_ports(w) == ports
 
 
 async def test_F60_a_dead_rqlited_is_noticed_and_started_again_without_a_request(

@@ -38,7 +38,6 @@ async def test_R1_R4_R5_R41_R42_R43_first_access_creates_idleness_sleeps_and_the
         await until_asleep([w], "orders")
         assert not process.is_running()
         assert not listening(started["http_port"])
-        assert not listening(started["raft_port"])
         (incarnation,) = here.iterdir()
         assert (
             not (incarnation / "rqlite" / "db.sqlite-wal").exists()

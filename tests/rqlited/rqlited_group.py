@@ -1,25 +1,26 @@
 """Several real members of one database, each on a node of its own: data directory, supervisor and
-ports."""
+relay."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
-from itertools import count
 from pathlib import Path
+from socket import AF_INET, AF_INET6, create_server
 
 import trio
 from attrs import define, evolve, field
 
+from runtime.machine.ports import LOOPBACK
 from runtime.rqlited.http import RqliteError
+from runtime.rqlited.relay import Relay
 from runtime.rqlited.supervisor import Exit, Ready, StartSpec
-from tests.rqlited.rqlited_world import INCARNATION, NAME, Run, World, free_ports, world
+from runtime.settings.kinds import Address
+from tests.ports import free_port
+from tests.rqlited.rqlited_world import INCARNATION, NAME, Run, World, world
 
 WITHIN = 30.0
-PORTS = free_ports()
-"""One book for all groups of a story: they may not meet by chance."""
-_OWNERS = count(1)
 
 
 @define(eq=False)
@@ -48,7 +49,6 @@ class Group:
             "run": self.worlds[member].runs,
             "mode": mode,
             "join": (),
-            "peers": None,
             "sources": others,
         } | changes
         self.specs[member] = evolve(self.specs[member], **given)  # type: ignore[arg-type]
@@ -145,26 +145,31 @@ class Group:
 
 @asynccontextmanager
 async def group(
-    data: Path, n: int = 3, *, incarnation: str = INCARNATION, heartbeat: float = 1.0
+    data: Path,
+    n: int = 3,
+    *,
+    incarnation: str = INCARNATION,
+    heartbeat: float = 1.0,
+    host: str = LOOPBACK,
 ) -> AsyncIterator[Group]:
-    """``heartbeat``: Raft's timeout. With a shorter one, a busy machine deposes leaders."""
+    """``heartbeat``: Raft's timeout. With a shorter one, a busy machine deposes leaders. ``host``:
+    where the relays listen."""
     async with AsyncExitStack() as stack:
         lines: list[list[str]] = [[] for _ in range(n)]
         worlds: list[World] = []
+        specs: list[StartSpec] = []
         for k in range(n):
-            directory = data / f"n{k}"
-            heard = lines[k].append
-            one = world(
-                directory,
-                heartbeat,
-                on_line=lambda _, line, heard=heard: heard(line),
+            http, raft, family = free_port(), free_port(), AF_INET6 if ":" in host else AF_INET
+            listener = stack.enter_context(create_server((host, 0), family=family))
+            address = str(Address(host, listener.getsockname()[1]))
+            specs.append(
+                StartSpec(NAME, incarnation, 0, f"n{k}.{incarnation}.0", http, raft, address)
             )
-            worlds.append(await stack.enter_async_context(one))
-        owners = [next(_OWNERS) for _ in range(n)]
-        specs = [
-            StartSpec(NAME, incarnation, 0, f"n{k}.{incarnation}.0", *PORTS.reserve(owner))
-            for k, owner in enumerate(owners)
-        ]
+            member = world(
+                data / f"n{k}",
+                heartbeat,
+                on_line=lambda _, line, log=lines[k]: log.append(line),
+                relay=Relay(listener, (raft, raft)),
+            )
+            worlds.append(await stack.enter_async_context(member))
         yield Group(worlds, incarnation, specs, lines=lines)
-        for owner in owners:
-            PORTS.release(owner)

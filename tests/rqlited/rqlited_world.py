@@ -14,14 +14,14 @@ from attrs import define, evolve, field
 
 from runtime.machine import processes
 from runtime.machine.directories import Directories, ReplicaFiles
-from runtime.machine.ports import Ports
 from runtime.machine.reserve import DiskReserve
 from runtime.rqlited import credentials
 from runtime.rqlited.binary import Binary, find_binary
 from runtime.rqlited.confinement import ConfinementStatus, choose
 from runtime.rqlited.http import RqliteHttp
+from runtime.rqlited.relay import Relay
 from runtime.rqlited.supervisor import LONG_LOG, Exit, Ready, StartSpec, Supervisor
-from tests.ports import port_block
+from tests.ports import free_port
 
 NAME, INCARNATION, NODE_ID = "app_users", "s1-1-abcd", "QmPeer.s1-1-abcd.1"
 SECRET = b"s" * 32
@@ -37,11 +37,6 @@ def binary() -> Binary:
 @cache
 def confinement_status() -> ConfinementStatus:
     return choose("auto", binary())
-
-
-def free_ports() -> Ports:
-    block = port_block(128, 128)
-    return Ports(block.http, block.raft)
 
 
 @define(eq=False)
@@ -99,13 +94,14 @@ class World:
     data: Path
     directories: Directories
     supervisor: Supervisor
-    ports: Ports
     nursery: trio.Nursery
     runs: int = 0
+    ports: tuple[int, int] = field(factory=lambda: (free_port(), free_port()))
+    """The HTTP port and the Raft port of its starts, unless they name others."""
 
     def spec(self, mode: str = "bootstrap", **changes: object) -> StartSpec:
         self.runs += 1
-        http, raft = self.ports.reserve(1)
+        http, raft = self.ports
         given = {"http_port": http, "raft_port": raft, "mode": mode, "run": self.runs} | changes
         return StartSpec(**{"name": NAME, "incarnation": INCARNATION, "node_id": NODE_ID} | given)  # type: ignore[arg-type]
 
@@ -145,6 +141,7 @@ async def world(
     reserve: DiskReserve | None = None,
     long_log: int = LONG_LOG,
     confine: bool | None = None,
+    relay: Relay | None = None,
 ) -> AsyncIterator[World]:
     directories = Directories(data)
     directories.prepare()
@@ -157,11 +154,14 @@ async def world(
         on_line=on_line,
         reserve=reserve,
         long_log=long_log,
+        relay=relay,
     )
     try:
         async with trio.open_nursery() as nursery:
+            if relay is not None:
+                nursery.start_soon(relay.run)
             with trio.fail_after(120):
-                yield World(data, directories, supervisor, free_ports(), nursery)
+                yield World(data, directories, supervisor, nursery)
             nursery.cancel_scope.cancel()
         assert supervisor.pids() == {}
     finally:  # orphans of a story that failed half way

@@ -8,15 +8,13 @@ import pytest
 
 from runtime.demo.baseline import BaselineFailed, baseline_create, baseline_stop, baseline_wake
 from runtime.rqlited.preparation import Timers
-from tests.rqlited.rqlited_world import SPEED, binary, free_ports
+from tests.rqlited.rqlited_world import SPEED, binary
 
 pytestmark = pytest.mark.real
 
 
 async def test_R63_a_baseline_that_cannot_start_says_so_and_leaves_nothing(tmp_path: Path) -> None:
-    baseline, _ = await baseline_create(
-        binary(), tmp_path / "baseline", Timers(SPEED), free_ports()
-    )
+    baseline, _ = await baseline_create(binary(), tmp_path / "baseline", Timers(SPEED))
     await baseline_stop(baseline)
     with (
         socket.create_server(("127.0.0.1", baseline.addresses[0][1])),

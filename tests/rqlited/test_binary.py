@@ -46,7 +46,7 @@ def refused(setting: str | Path) -> str:
 def test_the_real_binary_is_understood() -> None:
     found = binary()
     assert found.path.is_absolute()
-    assert found.version == "8.26.8"
+    assert found.version == "8.26.7"
     assert {
         "node-id",
         "http-addr",
@@ -65,9 +65,12 @@ def test_flags_of_a_usage_text() -> None:
     assert flags_of(USAGE) == {"auto-optimize-int", "trace-profile"}
 
 
-def test_F110_rqlites_own_release_of_the_tested_version_is_accepted(tmp_path: Path) -> None:
-    found = find_binary(str(rqlited(tmp_path / "rqlited", "v8.26.8")))
-    assert (found.version, found.flags) == ("8.26.8", {"auto-optimize-int", "trace-profile"})
+@pytest.mark.parametrize("version", ["8.26.7", "8.26.8"])
+def test_F110_rqlites_own_release_of_a_supported_version_is_accepted(
+    tmp_path: Path, version: str
+) -> None:
+    found = find_binary(str(rqlited(tmp_path / "rqlited", f"v{version}")))
+    assert (found.version, found.flags) == (version, {"auto-optimize-int", "trace-profile"})
 
 
 @pytest.mark.parametrize("says", ["8", "v8.26.0", "v8.26.80", "v8.26.8-rc1", "v8.43.4"])
@@ -77,7 +80,7 @@ def test_F110_another_version_8_needs_an_explicit_setting(
     path, version = rqlited(tmp_path / "rqlited", says), says.removeprefix("v")
     said = refused(path)
     assert f"is rqlite {version}" in said
-    assert "tested only with rqlited 8.26.8" in said
+    assert "supports only rqlited 8.26.7 or 8.26.8" in said
     assert "rqlite.allow_untested" in said
     assert find_binary(str(path), allow_untested=True).version == version
     monkeypatch.setenv(ALLOW_UNTESTED, "1")

@@ -5,17 +5,17 @@ whose rqlite is kinder than the real one proves nothing."""
 from __future__ import annotations
 
 import contextlib
-import socket
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 import trio
-from attrs import define, evolve, field
+from attrs import define, evolve
 
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.supervisor import StartSpec
 from runtime.rqlited.wal import readers
+from tests.ports import free_port
 from tests.rqlited.reports import REPORT
 from tests.rqlited.rqlited_group import Group, group
 from tests.rqlited.rqlited_world import NODE_ID, Run, World, world
@@ -36,14 +36,9 @@ class Real:
     world: World
     spec: StartSpec
     run: Run | None = None
-    taken: dict[str, socket.socket] = field(factory=dict)
 
     async def play(self, script: Script) -> tuple[str, ...]:
-        try:
-            return tuple([await self.step(step) for step in script.steps])
-        finally:
-            for one in self.taken.values():
-                one.close()
+        return tuple([await self.step(step) for step in script.steps])
 
     async def step(self, step: str) -> str:
         verb, *words = step.split()
@@ -52,9 +47,8 @@ class Real:
 
     async def _start(self, mode: str, *words: str) -> str:
         self.world.runs += 1
-        peers = ((NODE_ID, f"127.0.0.1:{self.spec.raft_port}"),) if "peers" in words else None
         node_id = OTHER if "other" in words else NODE_ID
-        self.spec = evolve(self.spec, run=self.world.runs, mode=mode, node_id=node_id, peers=peers)
+        self.spec = evolve(self.spec, run=self.world.runs, mode=mode, node_id=node_id)
         self.run = self.world.launch(self.spec)
         try:
             await self.run.until_ready()
@@ -133,23 +127,8 @@ class Real:
             (files.marker if what == "marker" else files.raft_log).unlink()
         return ""
 
-    async def _take(self, which: str) -> str:
-        one = socket.socket()
-        one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        one.bind(("127.0.0.1", getattr(self.spec, f"{which}_port")))
-        one.listen()
-        self.taken[which] = one
-        return ""
-
-    async def _free(self, which: str) -> str:
-        self.taken.pop(which).close()
-        return ""
-
-    async def _move(self, which: str) -> str:
-        assert which == "raft"
-        self.world.ports.release(1)
-        fresh = self.world.spec("restart")
-        self.spec = evolve(self.spec, raft_port=fresh.raft_port, http_port=fresh.http_port)
+    async def _move(self) -> str:
+        self.spec = evolve(self.spec, advertised=f"127.0.0.1:{free_port()}")
         return ""
 
 

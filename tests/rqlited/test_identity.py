@@ -6,7 +6,6 @@ from pathlib import Path
 
 import psutil
 import pytest
-from attrs import evolve
 
 from runtime.machine import processes
 from runtime.machine.directories import ReplicaFiles, write_atomic
@@ -78,11 +77,10 @@ async def test_R36_a_draft_left_by_a_crash_does_not_lend_its_mode_to_the_secret(
 
 
 @pytest.mark.parametrize("host", ["127.0.0.2", "::1"])
-async def test_R47_Raft_binds_to_the_advertised_host_and_HTTP_to_loopback_alone(
+async def test_R47_rqlited_listens_only_on_loopback_and_advertises_the_relay(
     tmp_path: Path, host: str
 ) -> None:
-    async with group(tmp_path) as g:
-        g.specs[:] = [evolve(spec, raft_host=host) for spec in g.specs]
+    async with group(tmp_path, host=host) as g:
         await g.create()
         await g.insert(1, 2)
         address = f"[{host}]" if ":" in host else host
@@ -94,10 +92,11 @@ async def test_R47_Raft_binds_to_the_advertised_host_and_HTTP_to_loopback_alone(
                 for where in psutil.Process(run.ready.pid).net_connections("tcp")
                 if where.status == psutil.CONN_LISTEN
             }
-            assert listening == {("127.0.0.1", run.spec.http_port), (host, run.spec.raft_port)}
-            assert (await g.configuration(member))[
-                run.spec.node_id
-            ] == f"{address}:{run.spec.raft_port}"
+            assert listening == {
+                ("127.0.0.1", run.spec.http_port),
+                ("127.0.0.1", run.spec.raft_port),
+            }
+            assert (await g.configuration(member))[run.spec.node_id].startswith(f"{address}:")
         await g.stop()
         await g.start()
         assert await g.rows(1) == [1]

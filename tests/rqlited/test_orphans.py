@@ -17,6 +17,7 @@ from runtime.machine import processes
 from runtime.machine.processes import Identity
 from runtime.rqlited import orphans as rqlited_orphans
 from runtime.rqlited.preparation import Timers, arguments
+from tests.ports import free_port
 from tests.rqlited.rqlited_world import INCARNATION, NAME, NODE_ID, SPEED, World, binary, world
 
 pytestmark = pytest.mark.real
@@ -82,7 +83,7 @@ def alive(pid: int) -> bool:
 
 
 async def orphaned(w: World) -> int:
-    return await trio.to_thread.run_sync(killed_node, w.data, *w.ports.reserve(1))
+    return await trio.to_thread.run_sync(killed_node, w.data, *w.ports)
 
 
 async def test_F61_the_orphan_of_a_killed_node_is_stopped_in_order_and_its_data_serves_again(
@@ -91,9 +92,6 @@ async def test_F61_the_orphan_of_a_killed_node_is_stopped_in_order_and_its_data_
     async with world(tmp_path) as w:
         pid = await orphaned(w)
         assert alive(pid), "it outlives its node"
-        http, _ = w.ports.held(1)
-        spec = w.spec("restart")
-        assert spec.http_port != http, "its port is seen as taken"
         (orphan,) = await w.supervisor.sweep_orphans()
         assert (orphan.pid, orphan.incarnation, orphan.stopped) == (pid, INCARNATION, True)
         assert not alive(pid)
@@ -155,7 +153,7 @@ async def test_F91_the_sweep_stops_neither_other_processes_nor_recycled_pids_nor
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path / "data") as w:
-        http, raft = w.ports.reserve(2)
+        http, raft = free_port(), free_port()
         spec = attrs.evolve(w.spec("restart"), http_port=http, raft_port=raft)
         foreign = background(arguments(binary(), spec, Timers(SPEED), tmp_path / "elsewhere", None))
         zombie = ended_but_not_reaped()

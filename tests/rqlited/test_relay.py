@@ -1,98 +1,217 @@
-"""Several TLS servers behind one port, through the real pump process (F360)."""
+"""The real relay process admits only the members of each database, and can do little else.
+
+Its backends are TLS servers that echo. ``tests/cluster/test_raft_port.py`` has real nodes."""
 
 from __future__ import annotations
 
 import os
+import socket
 import ssl
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-import pytest
+import psutil
 import trio
+import trio.testing
+from attrs import Factory, define
 
-from runtime.machine.ports import can_bind
-from runtime.rqlited import tls
-from runtime.rqlited.relay import PENDING, Relay
+from runtime.machine.ports import LOOPBACK
+from runtime.rqlited import relay_server, tls
+from runtime.rqlited.relay import Relay
+from runtime.rqlited.relay_server import Route
 from runtime.spawned import children
-from tests.ports import free_port
+from runtime.transport.bounds import PENDING
+from tests.ports import free_port, port_block
 
-HOST = "127.0.0.1"
 FIRST, SECOND = "s1-1-aaaa", "s1-2-bbbb"
+GENERATION = 2
+SECRET = b"secret"
 
 
-def context(directory: Path, incarnation: str, purpose: ssl.Purpose) -> ssl.SSLContext:
-    identity = directory / incarnation
-    if not identity.exists():
-        identity.write_bytes(tls.derive(b"secret", incarnation, 1))
-    made = ssl.create_default_context(purpose, cafile=identity)
-    made.load_cert_chain(identity)
-    return made
+@define
+class Served:
+    """A relay with the databases FIRST and SECOND behind it."""
+
+    directory: Path
+    port: int
+    routes: dict[str, AsyncExitStack] = Factory(dict[str, AsyncExitStack])
+    reached: int = 0
+    """How many TCP connections the backends have accepted."""
+
+    def identity(
+        self, incarnation: str, generation: int = GENERATION, secret: bytes = SECRET
+    ) -> Path:
+        file = self.directory / f"{incarnation}-{generation}-{secret.hex()}.pem"
+        file.write_bytes(tls.derive(secret, incarnation, generation))
+        return file
+
+    async def echo(self, stream: trio.abc.Stream) -> None:
+        self.reached += 1
+        with suppress(trio.BrokenResourceError):
+            async for data in stream:
+                await stream.send_all(data)
+
+    async def exchange(self, context: ssl.SSLContext, incarnation: str, data: bytes) -> bytes:
+        """Send ``data`` to the database, and return what comes back before the connection ends."""
+        name = tls.server_name(incarnation) if incarnation else None
+        plain, received = await trio.open_tcp_stream(LOOPBACK, self.port), bytearray()
+
+        async def send() -> None:
+            with suppress(trio.BrokenResourceError):
+                await stream.send_all(data)
+
+        stream = trio.SSLStream(plain, context, server_hostname=name, https_compatible=True)
+        async with stream, trio.open_nursery() as nursery:
+            nursery.start_soon(send)
+            await trio.sleep(0.05)  # so that a large message fills all buffers
+            with suppress(trio.BrokenResourceError):
+                while len(received) < len(data) and (more := await stream.receive_some()):
+                    received += more
+        return bytes(received)
+
+    async def as_member(self, incarnation: str, data: bytes = b"hello") -> bytes:
+        return await self.exchange(client(self.identity(incarnation)), incarnation, data)
 
 
-async def echo(stream: trio.abc.Stream) -> None:
-    with suppress(trio.BrokenResourceError):
-        async for data in stream:
-            await stream.send_all(data)
+def client(identity: Path | None) -> ssl.SSLContext:
+    """Like an attacker's client, it accepts any server."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    if identity is not None:
+        context.load_cert_chain(identity)
+    return context
+
+
+def relay_process() -> psutil.Process:
+    (process,) = children(os.getpid(), relay_server.__name__)
+    return process
 
 
 @asynccontextmanager
-async def two_servers(directory: Path) -> AsyncGenerator[int]:
-    """Gives the port that they share."""
-    port = free_port(HOST)
+async def relayed(directory: Path) -> AsyncGenerator[Served]:
+    listener, ports = socket.create_server((LOOPBACK, 0), backlog=1024), [free_port(), free_port()]
+    relay = Relay(listener, (min(ports), max(ports)))
+    served = Served(directory, listener.getsockname()[1])
     with trio.fail_after(60):
-        async with trio.open_nursery() as relay_tasks, trio.open_nursery() as servers:
-            relay = Relay(relay_tasks)
-            async with AsyncExitStack() as routes:
-                for incarnation in (FIRST, SECOND):
-                    own, secure = free_port(HOST), context(directory, incarnation, CLIENT_AUTH)
-                    await servers.start(
-                        partial(trio.serve_ssl_over_tcp, echo, own, secure, host=HOST)
-                    )
-                    name = tls.server_name(incarnation)
-                    routes.enter_context(relay.route((HOST, port), name, (HOST, own)))
-                yield port
-            assert can_bind(HOST, port), "the last route frees the port at once"
-            servers.cancel_scope.cancel()
-    assert not children(os.getpid(), "pump.py")
+        async with trio.open_nursery() as nursery, AsyncExitStack() as stack:
+            for incarnation, port in zip((FIRST, SECOND), ports, strict=True):
+                identity = served.identity(incarnation)
+                context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+                context.load_cert_chain(identity)
+                serve = partial(trio.serve_ssl_over_tcp, served.echo, port, context, host=LOOPBACK)
+                await nursery.start(serve)
+                own = served.routes[incarnation] = await stack.enter_async_context(AsyncExitStack())
+                route = Route(port, identity.read_text())
+                own.enter_context(relay.route(tls.server_name(incarnation), route))
+            nursery.start_soon(relay.run)
+            yield served
+            nursery.cancel_scope.cancel()
+    assert not children(os.getpid(), relay_server.__name__)
 
 
-CLIENT_AUTH, SERVER_AUTH = ssl.Purpose.CLIENT_AUTH, ssl.Purpose.SERVER_AUTH
-
-
-async def exchange(directory: Path, port: int, incarnation: str, data: bytes) -> bytes:
-    """Only the server of this incarnation has a certificate that the client accepts."""
-    secure, name = context(directory, incarnation, SERVER_AUTH), tls.server_name(incarnation)
-    plain = await trio.open_tcp_stream(HOST, port)
-    received = bytearray()
-    async with trio.SSLStream(plain, secure, server_hostname=name, https_compatible=True) as stream:
-        await stream.do_handshake()
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(stream.send_all, data)
-            await trio.sleep(0.05)  # so that a large message fills all buffers
-            while len(received) < len(data):
-                received += await stream.receive_some()
-    return bytes(received)
-
-
-async def test_F360_each_connection_reaches_the_server_that_it_names(tmp_path: Path) -> None:
+async def test_members_reach_their_own_databases(tmp_path: Path) -> None:
     async def check(incarnation: str, data: bytes) -> None:
-        assert await exchange(tmp_path, port, incarnation, data) == data
+        assert await served.as_member(incarnation, data) == data
 
-    async with two_servers(tmp_path) as port:
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(check, FIRST, os.urandom(32 << 20))
-            nursery.start_soon(check, SECOND, b"small")
-        with pytest.raises(trio.BrokenResourceError):
-            await exchange(tmp_path, port, "s1-3-cccc", b"nobody has this name")
+    async with relayed(tmp_path) as served, trio.open_nursery() as nursery:
+        nursery.start_soon(check, FIRST, os.urandom(32 << 20))
+        nursery.start_soon(check, SECOND, b"small")
 
 
-async def test_F360_clients_that_are_no_members_keep_nobody_out(tmp_path: Path) -> None:
-    async with two_servers(tmp_path) as port, AsyncExitStack() as idle:
-        for _ in range(PENDING + 10):
-            await idle.enter_async_context(await trio.open_tcp_stream(HOST, port))
-        async with await trio.open_tcp_stream(HOST, port) as other:
-            await other.send_all(b"GET / HTTP/1.1\r\n\r\n")
-            assert await other.receive_some() == b""
-        assert await exchange(tmp_path, port, FIRST, b"hello") == b"hello"
+async def test_no_other_client_reaches_a_database(tmp_path: Path) -> None:
+    async with relayed(tmp_path) as served:
+        old_protocol = client(served.identity(FIRST))
+        old_protocol.maximum_version = ssl.TLSVersion.TLSv1_2
+        attempts = {
+            "no certificate": (client(None), FIRST),
+            "another database's": (client(served.identity(SECOND)), FIRST),
+            "an older generation's": (client(served.identity(FIRST, GENERATION - 1)), FIRST),
+            "another cluster's": (client(served.identity(FIRST, secret=b"other")), FIRST),
+            "an unknown name": (client(served.identity("s1-3-cccc")), "s1-3-cccc"),
+            "no name": (client(served.identity(FIRST)), ""),
+            "TLS 1.2": (old_protocol, FIRST),
+        }
+        for what, (context, incarnation) in attempts.items():
+            assert await served.exchange(context, incarnation, b"hello") == b"", what
+        assert served.reached == 0
+        assert await served.as_member(FIRST) == b"hello"
+
+
+async def test_removed_route_admits_nobody(tmp_path: Path) -> None:
+    async with relayed(tmp_path) as served:
+        assert await served.as_member(FIRST) == b"hello"
+        await served.routes[FIRST].aclose()
+        await trio.testing.wait_all_tasks_blocked()
+        assert await served.as_member(FIRST) == b""
+        assert await served.as_member(SECOND) == b"hello"
+
+
+async def test_idle_connections_of_a_stranger_do_not_displace_a_member(tmp_path: Path) -> None:
+    """The member's connection is the oldest that waits, but its address is not the busiest."""
+    async with relayed(tmp_path) as served, AsyncExitStack() as idle:
+        plain = await trio.open_tcp_stream(LOOPBACK, served.port)
+        flood = [
+            await idle.enter_async_context(
+                await trio.open_tcp_stream(LOOPBACK, served.port, local_address="127.0.0.2")
+            )
+            for _ in range(PENDING + 10)
+        ]
+        assert await flood[10].receive_some() == b""
+        context, name = client(served.identity(FIRST)), tls.server_name(FIRST)
+        async with trio.SSLStream(plain, context, server_hostname=name) as stream:
+            await stream.send_all(b"hello")
+            assert await stream.receive_some() == b"hello"
+
+
+async def test_new_process_has_the_routes_of_a_killed_one(tmp_path: Path) -> None:
+    async with relayed(tmp_path) as served:
+        assert await served.as_member(FIRST) == b"hello"
+        killed = relay_process()
+        killed.kill()
+        assert await served.as_member(SECOND) == b"hello"
+        assert relay_process() != killed
+
+
+async def test_process_is_confined_and_has_no_environment(tmp_path: Path) -> None:
+    async with relayed(tmp_path) as served:
+        assert await served.as_member(FIRST) == b"hello"
+        process = relay_process()
+        assert process.environ() == {}
+        assert "Seccomp:\t2" in await trio.Path(f"/proc/{process.pid}/status").read_text()
+
+
+def allowed_when_confined(backends: range, attempt: Callable[[], object]) -> bool:
+    if not (pid := os.fork()):
+        try:
+            relay_server.confine(backends)
+            attempt()
+            os._exit(0)
+        finally:
+            os._exit(1)
+    return os.waitpid(pid, 0)[1] == 0
+
+
+def test_confinement_leaves_only_the_ports_of_rqlited(tmp_path: Path) -> None:
+    (secret := tmp_path / "cluster.secret").touch()
+    first, last = port_block().raft
+    with (
+        socket.create_server((LOOPBACK, first)),
+        socket.create_server((LOOPBACK, 0)) as gateway,
+        socket.socket(socket.AF_UNIX) as control,
+    ):
+        control.bind(f"\0{tmp_path}")
+        control.listen()
+        gateway_address, control_address = gateway.getsockname(), control.getsockname()
+        attempts: dict[str, Callable[[], object]] = {
+            "rqlited": lambda: socket.socket().connect((LOOPBACK, first)),
+            "another port": lambda: socket.socket().connect(gateway_address),
+            "a Unix socket": lambda: socket.socket(socket.AF_UNIX).connect(control_address),
+            "a file": lambda: os.open(secret, os.O_RDONLY),
+            "a signal": lambda: os.kill(1, 0),
+            "a fork": os.fork,
+        }
+        backends = range(first, last + 1)
+        allowed = [what for what, does in attempts.items() if allowed_when_confined(backends, does)]
+    assert allowed == ["rqlited"]

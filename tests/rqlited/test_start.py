@@ -1,8 +1,6 @@
-"""What a start does before and besides the process: ports, disk, binary, markers, peers.json (P42,
-P54, R61)."""
+"""What a start does before and besides the process: ports, disk, binary, markers (P54)."""
 
 import glob
-import json
 import socket
 import stat
 from pathlib import Path
@@ -14,7 +12,7 @@ from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.outcomes import cause_of
 from runtime.rqlited.preparation import StartSpec, Timers, arguments, environment
-from tests.rqlited.rqlited_world import INCARNATION, NAME, NODE_ID, binary, world
+from tests.rqlited.rqlited_world import INCARNATION, NAME, binary, world
 
 pytestmark = pytest.mark.real
 
@@ -50,48 +48,6 @@ async def test_F9_a_port_taken_by_another_process_is_reported_and_the_next_start
         await run.stop()
 
 
-async def test_F47_a_changed_Raft_port_with_peers_json_keeps_the_data_of_a_lone_replica(
-    tmp_path: Path,
-) -> None:
-    async with world(tmp_path) as w:
-        run = await w.start("bootstrap")
-        await run.insert(1)
-        await run.stop()
-        with listener(run.spec.raft_port):
-            taken = w.launch(w.spec("restart", raft_port=run.spec.raft_port))
-            assert (await taken.until_ended()).cause == "port_taken"
-            w.ports.release(1)
-            spec = w.spec("restart")
-            assert spec.raft_port != run.spec.raft_port
-            peers = ((NODE_ID, f"127.0.0.1:{spec.raft_port}"),)
-            moved = w.launch(attrs.evolve(spec, peers=peers))
-            ready = await moved.until_ready()
-            assert ready.voters == (NODE_ID,)
-            assert await moved.rows() == [[1]]
-            await moved.insert(2)
-            await moved.stop()
-        again = await w.start("restart")  # the same new port by now, and no peers.json
-        assert await again.rows() == [[1], [2]]
-        await again.stop()
-
-
-async def test_F55_a_peers_json_that_this_start_did_not_write_is_removed_and_never_consumed(
-    tmp_path: Path,
-) -> None:
-    async with world(tmp_path) as w:
-        run = await w.start("bootstrap")
-        await run.insert(1)
-        await run.stop()
-        stale = [{"id": "QmForeign.s1-1-abcd.1", "address": "127.0.0.1:1", "non_voter": False}]
-        run.files.peers.write_text(json.dumps(stale))
-        again = await w.start("restart")
-        assert again.ready is not None
-        assert again.ready.voters == (NODE_ID,)
-        assert not again.files.peers.exists()
-        assert not (again.files.peers.parent / "peers.info").exists(), "rqlited never saw it"
-        await again.stop()
-
-
 @pytest.mark.parametrize("lost", ["marker", "raft.db", "everything", "another node id"])
 async def test_F54_a_wiped_directory_never_starts_by_itself(tmp_path: Path, lost: str) -> None:
     async with world(tmp_path) as w:
@@ -125,7 +81,7 @@ async def test_F110_a_directory_that_another_major_wrote_is_refused_untouched(
         await run.insert(1)
         await run.stop()
         run.files.rqlite.joinpath(left).mkdir()
-        run.files.peers.write_text("[]")  # the first thing that a start would remove
+        run.files.temporary.joinpath("left").touch()  # the first thing that a start would remove
         before = listing(run.files.path)
         refused = w.launch(w.spec(mode))
         ended = await refused.until_ended()
@@ -264,8 +220,8 @@ def test_F123_members_on_different_machines_never_have_the_same_name() -> None:
     """A strong read finds out from this name whether the same member has answered twice."""
     binary = Binary(Path("/rqlited"), "8.26.8", frozenset())
     names: set[str] = set()
-    for host in ("10.0.0.1", "10.0.0.2", "::1"):
-        spec = StartSpec("n", "i", 1, "id", 5001, 7001, mode="bootstrap", raft_host=host)
+    for host in ("10.0.0.1", "10.0.0.2", "[::1]"):
+        spec = StartSpec("n", "i", 1, "id", 5001, 7001, f"{host}:7000")
         line = arguments(binary, spec, Timers(0.25), Path("/d"), None)
         names |= {one for one in line if one.startswith("-http-adv-addr=")}
     assert names == {f"-http-adv-addr={host}:5001" for host in ("10.0.0.1", "10.0.0.2", "[::1]")}

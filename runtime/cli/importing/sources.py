@@ -46,7 +46,7 @@ _COUNTS: Final = "SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_sequence'"
 _NOT_DUMPED: Final = """SELECT t.name FROM pragma_table_list t, pragma_table_info(t.name) c
     WHERE t.type = 'table' GROUP BY t.name
     HAVING count(*) >= 500 OR instr(t.name, char(39)) OR max(instr(c.name, char(34)))"""
-"""Of tables that are so wide, or have quotes in names, a dump of rqlite 8.26.8 has no rows. It does
+"""Of tables that are so wide, or have quotes in names, a dump of rqlite 8.26.7 has no rows. It does
 not say so (F319)."""
 _BINARY: Final = "import the SQLite file itself, or rqlite's backup without fmt=sql"
 

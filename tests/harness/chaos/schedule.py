@@ -30,7 +30,6 @@ Kind: TypeAlias = Literal[
     "one-way",
     "partition",
     "disk",
-    "ports",
     "flip",
     "loss",
     "join",
@@ -45,11 +44,10 @@ WEIGHTS: Final[dict[Kind, int]] = {
     "one-way": 3,
     "partition": 2,
     "disk": 2,
-    "ports": 2,
     "flip": 3,
 }
 """Of the transient faults. Losses and joins have fixed times."""
-TARGETS: Final[dict[Target, int]] = {"machine": 1, "node": 2, "worker": 1, "rqlited": 4}
+TARGETS: Final[dict[Target, int]] = {"machine": 1, "node": 2, "worker": 1, "relay": 2, "rqlited": 4}
 SHORT_OR_LONG: Final = (3.0, 15.0)
 """The most seconds of a transient fault."""
 FIRST_LOSS: Final = 0.25
@@ -188,8 +186,6 @@ class Injector:
                 await faults.fill_disk(machine, ALMOST_FULL, (0, seconds))
             case "flip":
                 faults.flip_bytes(machine, random.Random(fault.at))
-            case "ports":
-                await faults.take_ports(machine, seconds)
             case _:
                 await self._lose(machine)
 

@@ -1,0 +1,187 @@
+"""A node's open ports give a stranger nothing, and its Raft port survives faults of its own."""
+
+from __future__ import annotations
+
+import os
+import socket
+import ssl
+import zlib
+from contextlib import ExitStack, suppress
+from itertools import product
+from pathlib import Path
+
+import psutil
+import pytest
+import trio
+
+from runtime.rqlited import relay_server, tls
+from runtime.rqlited.raft import TIMEOUT_NOW
+from runtime.spawned import NodeDidNotStart, children
+from runtime.spawned_cluster import node_rpc
+from runtime.transport import identity
+from tests.cluster.actions import until_written, write_on
+from tests.harness.network import Cable, cable, switch
+from tests.launcher import APP, Node, cluster, single_node
+from tests.ports import free_port
+from tests.waits import inspected, until_all, until_rows
+
+pytestmark = [pytest.mark.real, pytest.mark.slow]
+
+RAFT, JOIN = 7000, 9345
+_CLUSTER_SERVICE = b"\x02"
+_BACKUP = b"\x08\x0b\x2a\x04\x08\x02\x18\x01"
+ATTACKS = {
+    # rqlited answers "unauthorized", and then sends the database.
+    "backup": _CLUSTER_SERVICE + len(_BACKUP).to_bytes(8, "little") + _BACKUP,
+    # rqlited tries to allocate this length, and panics.
+    "impossible length": _CLUSTER_SERVICE + (2**63).to_bytes(8, "little"),
+    # rqlited obeys Raft's messages from anybody. This one deposes the leader.
+    "election": TIMEOUT_NOW,
+    "export": b"GET /v1/database/export?database=users HTTP/1.1\r\nHost: node\r\n\r\n",
+}
+
+
+def open_ports(machine: Cable) -> set[int]:
+    """The ports at which anything on this machine listens, except on loopback."""
+    found: set[int] = set()
+    for table in ("tcp", "tcp6", "udp", "udp6"):
+        for row in Path(f"/proc/{machine.keeper}/net/{table}").read_text().splitlines()[1:]:
+            _, local, _, state, *_ = row.split()
+            host, _, port = local.partition(":")
+            if state in ("0A", "07") and host != "0100007F":  # LISTEN, or an unconnected UDP socket
+                found.add(int(port, 16))
+    return found
+
+
+def client(identity_file: Path | None) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    if identity_file is not None:
+        context.load_cert_chain(identity_file)
+    return context
+
+
+async def attack(
+    address: tuple[str, int], context: ssl.SSLContext | None, name: str, message: bytes
+) -> bytes:
+    """Send the message, with TLS unless ``context`` is None. Returns what arrives within a second,
+    and what that holds in gzip's format."""
+    received = b""
+    stream: trio.abc.Stream = await trio.open_tcp_stream(*address)
+    if context is not None:
+        stream = trio.SSLStream(stream, context, server_hostname=name, https_compatible=True)
+    with trio.move_on_after(1), suppress(trio.BrokenResourceError):
+        await stream.send_all(message)
+        async for more in stream:
+            received += more
+    await trio.aclose_forcefully(stream)
+    _, magic, rest = received.partition(b"\x1f\x8b")
+    with suppress(zlib.error):
+        received += zlib.decompressobj(31).decompress(magic + rest)
+    return received
+
+
+@pytest.mark.private_network
+async def test_stranger_gets_nothing_from_any_open_port(tmp_path: Path) -> None:
+    """This process is the stranger: it has a network namespace and an address of its own."""
+    switch()
+    with ExitStack() as stack:
+        cables = [stack.enter_context(cable(number)) for number in (1, 2, 3)]
+        node = {"raft_port": RAFT, "join_listen": f"0.0.0.0:{JOIN}"}
+        async with cluster(tmp_path, cables=cables, node=node) as nodes:
+            value = os.urandom(16).hex()
+            await nodes[0].execute("other", "CREATE TABLE t (n)")
+            await nodes[0].execute("users", f"CREATE TABLE t AS SELECT '{value}' AS n")
+            await node_rpc(nodes[0], "restore", app=APP, name="users")  # begins generation 2
+            for each in nodes:
+                assert await each.rows("users", "SELECT n FROM t") == [{"n": value}]
+            await until_all(nodes, lambda view: view["open"])
+            secret = identity.load(nodes[0].data).secret
+            users = (await inspected(nodes[0]))["incarnation"]
+            other = (await inspected(nodes[0], "other"))["incarnation"]
+
+            def holder(incarnation: str, generation: int) -> ssl.SSLContext:
+                file = tmp_path / f"{incarnation}-{generation}.pem"
+                file.write_bytes(tls.derive(secret, incarnation, generation))
+                return client(file)
+
+            def processes() -> set[psutil.Process]:
+                """Those that serve the ports."""
+                relays = [children(each.pid, relay_server.__name__) for each in nodes]
+                others = [[psutil.Process(n.pid), *n.workers(), *n.rqliteds()] for n in nodes]
+                return {process for group in (*relays, *others) for process in group}
+
+            async def check(
+                address: tuple[str, int], how: ssl.SSLContext | None, what: str
+            ) -> None:
+                received = await attack(address, how, tls.server_name(users), ATTACKS[what])
+                assert value.encode() not in received, (address, what)
+                assert address[1] != RAFT or how is None or not received, (address, what)
+
+            before, strangers = (
+                processes(),
+                (None, client(None), holder(other, 1), holder(users, 1)),
+            )
+            for machine in cables:
+                assert open_ports(machine) == {4001, RAFT, 8080, 8443, JOIN}
+                for port in open_ports(machine):
+                    async with trio.open_nursery() as nursery:
+                        for how, what in product(strangers, ATTACKS):
+                            nursery.start_soon(check, (machine.host, port), how, what)
+
+            assert processes() == before
+            for each in nodes:
+                assert await each.rows("users", "SELECT n FROM t") == [{"n": value}]
+            # The attack is real: with the present identity, it does get the database.
+            member, name = holder(users, 2), tls.server_name(users)
+            stolen = await attack((cables[0].host, RAFT), member, name, ATTACKS["backup"])
+            assert value.encode() in stolen
+
+
+async def test_killing_the_relays_under_load_loses_no_write(three: list[Node]) -> None:
+    await three[0].execute("users", "CREATE TABLE t (n)")
+    written: list[int] = []
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(write_on, three[0], written)
+        for victims in (*([node] for node in three), three):
+            await until_written(written, 5)
+            for node in victims:
+                for relay in children(node.pid, relay_server.__name__):
+                    relay.kill()
+        await until_written(written, 5)
+        nursery.cancel_scope.cancel()
+    for node in three:
+        rows = await node.rows("users", "SELECT n FROM t ORDER BY n")
+        assert [row["n"] for row in rows] == written
+
+
+@pytest.mark.long
+async def test_P79_databases_follow_nodes_to_other_raft_ports(tmp_path: Path) -> None:
+    """First one node gets a new port. Then each takes one that another member has had."""
+    async with cluster(tmp_path) as nodes:
+        await nodes[0].execute("users", "CREATE TABLE t AS SELECT 0 AS n")
+        first, second, third = (node.settings["node"]["raft_port"] for node in nodes)
+        steps = ({nodes[0]: free_port()}, dict(zip(nodes, (second, third, first), strict=True)))
+        for number, movers in enumerate(steps, 1):
+            for node, port in movers.items():
+                await node.close()
+                node.configure(node={"raft_port": port})
+            async with trio.open_nursery() as nursery:
+                for node in movers:
+                    nursery.start_soon(node.start)
+            ports = {node.settings["node"]["raft_port"] for node in nodes}
+            await until_all(
+                nodes, lambda view, ports=ports: {it["raft"] for it in view["members"]} == ports
+            )
+            await nodes[0].execute("users", "INSERT INTO t VALUES (?)", [number])
+            for node in nodes:
+                await until_rows(node, range(number + 1))
+
+
+async def test_node_does_not_start_while_its_raft_port_is_taken(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as taken, pytest.raises(NodeDidNotStart):
+        async with single_node(tmp_path, node={"raft_port": taken.getsockname()[1]}):
+            pass
+    assert "the port is taken; stop its user, or set node.raft_port" in (
+        (tmp_path / "node.log").read_text()
+    )
