@@ -3,7 +3,7 @@ story: |
   n1 writes a list with n4 as a fourth member, and is cut off before any peer has stored it. n2 and
   n3 are a majority of three, and begin a drop. Then n2 learns of the longer list. It keeps its
   epoch, and the drop ends when a majority of the four has prepared it.
-seed: 94358427
+seed: 3
 lasts: 20s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}
 workload:

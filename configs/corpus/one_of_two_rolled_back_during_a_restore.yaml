@@ -5,7 +5,7 @@ story: |
 known_failure:
   error: does not answer a strong read within 10 s
   limitation: A restore that has stopped a database needs a majority of intact members to finish.
-seed: 3702321
+seed: 18
 lasts: 22968750us
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 20s, replace_after: 4s}
 workload:

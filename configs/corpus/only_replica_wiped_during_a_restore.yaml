@@ -2,7 +2,7 @@ title: The only replica is wiped while a restore has fenced it (P54)
 story: |
   No copy is left, so nothing can be demanded of the database. The final check demanded an answer,
   because the member never started again, and so never reported that its replica was lost.
-seed: 3701149
+seed: 6
 lasts: 52500ms
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 20s}
 workload:

@@ -5,7 +5,7 @@ story: |
 known_failure:
   error: "answers a strong read of a healed world with: wake-timeout"
   limitation: A restore that has stopped a database needs a majority of intact members to finish.
-seed: 3700742
+seed: 3
 lasts: 11484375us
 nodes: {count: 4, replication_factor: 3, health_interval: 1s}
 workload:

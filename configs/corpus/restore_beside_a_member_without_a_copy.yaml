@@ -5,7 +5,7 @@ story: |
 known_failure:
   error: "answers a strong read of a healed world with: members-unheard"
   limitation: A restore that has stopped a database needs a majority of intact members to finish.
-seed: 3700480
+seed: 1
 lasts: 22968750us
 nodes: {count: 5, replication_factor: 3, health_interval: 1s, hibernation_timeout: 1s}
 workload:

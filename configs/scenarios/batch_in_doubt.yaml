@@ -3,7 +3,7 @@ story: |
   n2 stands in for n1, whose node hangs. The link between them breaks while the rqlited of n1
   commits a batch of n2, so n2 gets no response. It does not send the batch again: it ends its epoch,
   sees in the state row that the batch was applied, and acknowledges the write.
-seed: 1
+seed: 4
 lasts: 18s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 10s}
 workload:

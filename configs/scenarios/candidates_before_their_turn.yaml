@@ -3,7 +3,7 @@ story: |
   n4 replaces n2, but its join order is lost. Just then an operator requests five replicas. Both new
   candidates request to join, and so does n4. Two voters are no majority of four, so n4 must join
   first.
-seed: 15
+seed: 1
 lasts: 45s
 nodes: {count: 5, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}
 workload:

@@ -2,6 +2,7 @@ title: A node is decommissioned while its clients keep working (R68)
 story: |
   An operator decommissions n1, which leads the database. It steps down, n4 replaces it, and n1
   discards its replica. No query fails, not even at n1.
+seed: 6
 nodes:
   count: 4
   replication_factor: 3

@@ -4,7 +4,7 @@ story: |
   the database on n1. n1 and n2 prepare the drop and wait until n3's lease has expired. Only then is
   the drop confirmed, and clients create a new database of that name. When n3 is back, its replica
   is given up.
-seed: 4
+seed: 3
 lasts: 40s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s}
 workload:

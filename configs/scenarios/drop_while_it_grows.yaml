@@ -4,7 +4,7 @@ story: |
   the list. They drop the database, and n2, which confirmed that to the operator, is cut off in
   turn. Two of the four members that n1 knows have not prepared the drop, but n1 must not serve the
   database again.
-seed: 1
+seed: 3
 lasts: 45s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 20s}
 workload:

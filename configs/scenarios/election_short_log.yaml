@@ -2,7 +2,7 @@ title: A candidate with a short log loses, and the next member wins (F361, F362)
 story: |
   n3 misses the last writes of the leader n1, whose machine then loses power. A query waits at n3,
   so n3 campaigns, and loses. n2 tries next, and is elected before Raft's timer has run out.
-seed: 1
+seed: 4
 lasts: 12s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0}
 workload:

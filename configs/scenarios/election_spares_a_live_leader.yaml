@@ -3,7 +3,7 @@ story: |
   n1 leads. The rqlited of n2 restarts and knows no leader, but n3 still follows n1. Later the
   gateway of n1 stalls, so the queries of n3 wait and n3 suspects the leader. The members check it,
   and reach it. Nobody campaigns.
-seed: 1
+seed: 4
 lasts: 12s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0}
 workload:

@@ -3,7 +3,7 @@ story: |
   Every rqlited restarts, and the responses to the pre-vote of n1 are delayed. Another member is
   elected. Seconds later, the rqlited of n1 restarts again and n1 retries. Just then the old
   responses arrive, which name no leader. n1 does not campaign.
-seed: 1
+seed: 2
 lasts: 30s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0}
 workload:

@@ -3,7 +3,7 @@ story: |
   The other members cannot reach it for as long as its lease lasts. They elect another leader before
   Raft's timer, which takes at least a second, has run out. The query
   that was already sent to n1 is tried again once that gateway reports the stall, after a second.
-seed: 1
+seed: 4
 lasts: 12s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0}
 workload:

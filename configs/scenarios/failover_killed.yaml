@@ -3,7 +3,7 @@ story: |
   It cannot be started again. Its node responds that it has ended, so the others need not wait for
   their checks. They elect another leader before Raft's timer, which takes at least a second, has
   run out.
-seed: 1
+seed: 10
 lasts: 12s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0}
 workload:

@@ -3,7 +3,7 @@ story: |
   The node process of n1 is stopped, and its gateway stops serving. Its rqlited keeps leading, so no
   gateway responds as the leader. After half a second n2 runs the queries on its own replica. That
   lags, so n2 waits for it before each read and each batch.
-seed: 1
+seed: 4
 lasts: 18s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 10s}
 workload:

@@ -3,7 +3,7 @@ story: |
   All vote for a sleep, but n1's commit is delayed. The others time out, reopen their gates and
   fence the epoch. When the old commit arrives, n3 has clients again and n2 is idle. n2 does not
   stop.
-seed: 1
+seed: 3
 lasts: 60s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s}
 workload:

@@ -1,7 +1,7 @@
-title: A node without a replica does not wait for a leader whose Raft ports have closed (F50)
+title: A node without a replica does not wait for a leader whose Raft port has closed (F50)
 story: |
-  n1 leads when its Raft ports close, and its gateway still responds. The batch that it was
-  committing stays in doubt until the ports open. The writes behind it go to the new leader.
+  n1 leads when its Raft port closes, and its gateway still responds. The batch that it was
+  committing stays in doubt until the port opens. The writes behind it go to the new leader.
 seed: 1
 lasts: 30s
 nodes: {count: 4, late: [n4], replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, leader: n1}

@@ -3,7 +3,7 @@ story: |
   n3 has lost its disk and rejoins. It is already a voter when its node is killed and n1 dies. n2
   cannot lead alone, so nobody could admit n3 again. But n3 has its own log: it resumes with its
   partial replica, and the two are a quorum.
-seed: 94
+seed: 3
 lasts: 70s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, replace_after: 10s}
 workload:

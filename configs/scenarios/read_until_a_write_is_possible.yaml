@@ -4,6 +4,7 @@ story: |
   write. n1's messages are delayed, and n2, whose disk is slow, notices only much later that its
   rqlited is ready. So two nodes still consider their starts in progress. But n2 checks its process
   before it responds, and n3's sealed copy is no longer read.
+seed: 2
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 3s}
 workload:
   - {database: myapp/users, at: 4s, queries: 5, writes: 1}

@@ -1,9 +1,8 @@
 title: An idle database sleeps, and the next query wakes it
 story: |
   myapp/users is written for two seconds, and then unused for three. It hibernates: its gate closes
-  and drains, rqlited checkpoints its WAL and exits 0, the sleep is sealed, and no process or HTTP
-  port is left. Ten seconds later a query wakes it on its old Raft port, with every write intact.
-  This happens three times.
+  and drains, rqlited checkpoints its WAL and exits 0, the sleep is sealed, and no process is
+  left. Ten seconds later a query wakes it, with every write intact. This happens three times.
 seed: 2
 lasts: 45s
 nodes: {hibernation_timeout: 3s}

@@ -3,7 +3,7 @@ story: |
   The worker of n1, whose rqlited leads, freezes while it runs a write. n2 stands in, takes over and
   writes. When the worker resumes, its batch was computed without those rows. The batch is fenced,
   so n1 takes over again and reruns the write.
-seed: 1
+seed: 4
 lasts: 14s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}
 workload:

@@ -6,7 +6,7 @@ story: |
   less than a second.
 seed: 3
 lasts: 95s
-nodes: {count: 3, replication_factor: 3, cores: 2, hibernation_timeout: 20s, raft_ports: 7001-12000}
+nodes: {count: 3, replication_factor: 3, cores: 2, hibernation_timeout: 20s}
 workload:
   - {database: storm/calm, at: 2s}
   - {database: storm/d, among: 3000, at: 10s, until: 30s, every: 50ms, node: n1}

@@ -4,7 +4,7 @@ story: |
   n3 learns of the database from its peers, but has no Raft state and starts nothing. The query is
   forwarded to n1 or n2, which wake as a quorum. No empty database ever acknowledges a write. n3 is
   rebuilt from them (F70), and all three hibernate again.
-seed: 21
+seed: 4
 lasts: 50s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}
 workload:

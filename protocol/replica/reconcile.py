@@ -97,9 +97,7 @@ def _follow(turn: Turn, replica: Replica, before: Record) -> None:
         needed = before.version == record.version and join.may_start(turn, replica)
         useless = (replica.needs_copy and not needed) or replica.membership.lost == "unhealthy"
         behind = useless or Subject(turn, replica).nothing_newer_promised
-        # An only member that moves has written this record itself, in order to wake (F270).
-        own = record.only(turn.me)
-        if not replica.waiters and behind and not own and fire(turn, replica, "wake_failed"):
+        if not replica.waiters and behind and fire(turn, replica, "wake_failed"):
             turn.decide(
                 "asleep after the others",
                 replica,

@@ -199,7 +199,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         "F68",
         "a candidate that is named again gets no new timeout",
         replaced(change, "_restart_timeout", nothing),
-        "decommission_without_a_port",
+        "decommission_without_a_successor",
     ),
     Ablation(
         "R44",
@@ -345,7 +345,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         "F68",
         "a candidate that cannot request a join keeps its place",
         replaced(limits, "CANDIDATE_TIMEOUT", 1 << 60),
-        "candidate_without_a_port",
+        "candidate_at_its_limit",
     ),
     Ablation(
         "F170",

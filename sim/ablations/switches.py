@@ -273,16 +273,6 @@ def at_one_moment() -> Switch:
     return patch.object(wake, "_activate_delay", alike)
 
 
-def promise_lower() -> Switch:
-    """Promise an epoch below the promised one, as if there were no promise."""
-    promise = promises.promise
-
-    def forgetful(turn: Turn, replica: Replica, epoch: int, to: str) -> bool:
-        return epoch < replica.epochs.promise.epoch or promise(turn, replica, epoch, to)
-
-    return patch.object(promises, "promise", forgetful)
-
-
 def promise_to_anybody() -> Switch:
     """Promise the same epoch to every node that requests it, but never a lower one."""
     promise = promises.promise

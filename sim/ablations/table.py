@@ -42,7 +42,7 @@ from protocol.wire.messages import (
     WakeIntent,
 )
 from sim.ablations import switches as off
-from sim.ablations.ablation import Ablation, Search, Twin, UnitTest
+from sim.ablations.ablation import Ablation, Search, UnitTest
 from sim.ablations.beneath import BENEATH
 from sim.ablations.creation import count_nobody, named_as_member
 from sim.ablations.dropping import DROPPING
@@ -93,10 +93,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "P1",
         "a promise under older members counts",
         off.under_any_members,
-        "epoch_request_with_old_members",
-        # Members change only under an epoch that a majority has promised. So a coordinator that
-        # missed the change requests a fenced epoch.
-        twin=Twin("a lower epoch is promised as well", off.promise_lower),
+        UnitTest("test_promises", "test_P1_who_knows_newer_members_refuses"),
     ),
     Ablation(
         "P4",
@@ -116,12 +113,6 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "each coordinator signs the creation that it resumes",
         off.coordinator_writes,
         "creation_taken_over",
-    ),
-    Ablation(
-        "P6",
-        "members count before a majority has stored them",
-        off.replaced(process, "enough", off.always),
-        "moves_while_cut_off",
     ),
     Ablation(
         "P7",

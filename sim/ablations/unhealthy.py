@@ -3,19 +3,38 @@
 from __future__ import annotations
 
 from typing import Final
+from unittest.mock import patch
 
 from protocol import limits
 from protocol.cluster import health
+from protocol.ids import Peer
 from protocol.membership import observe, unhealthy
 from protocol.replica import election
 from protocol.serve import requests
+from protocol.turn import Turn
+from protocol.wire.records import Record
 from sim.ablations.ablation import Ablation, UnitTest
 from sim.ablations.sleepers import nobody
-from sim.ablations.switches import always, never, nothing, replaced
+from sim.ablations.switches import Switch, always, never, nothing, replaced
 
 
 def anyone(count: int, _of: int) -> bool:
     return count > 0
+
+
+def compare_only_hosts() -> Switch:
+    """Let a member count as moved only if its host has changed."""
+    moved = observe.moved
+
+    def at_other_hosts(turn: Turn, record: Record) -> list[Peer]:
+        hosts = {peer: view.host for peer, view in turn.state.peers.items()}
+        hosts[turn.me] = turn.state.config.host
+        elsewhere = {
+            member.peer for member in record.joined if hosts.get(member.peer) != member.host
+        }
+        return [peer for peer in moved(turn, record) if peer in elsewhere]
+
+    return patch.object(observe, "moved", at_other_hosts)
 
 
 UNHEALTHY: Final[tuple[Ablation, ...]] = (
@@ -112,4 +131,5 @@ UNHEALTHY: Final[tuple[Ablation, ...]] = (
         replaced(observe, "moved", nobody),
         "all_have_new_addresses",
     ),
+    Ablation("P79", "the Raft port is not compared", compare_only_hosts, "new_raft_port"),
 )

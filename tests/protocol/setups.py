@@ -76,12 +76,6 @@ def record(world: Several) -> Record:
     return one
 
 
-def port_of(world: Several, peer: str) -> int:
-    member = record(world).member(peer)
-    assert member is not None
-    return member.raft
-
-
 def here(world: Several, peer: str, incarnation: str) -> Replica:
     return world.state(peer).replicas[incarnation]
 

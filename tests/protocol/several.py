@@ -41,11 +41,6 @@ class Group:
     voters: set[str] = field(factory=set)
     running: dict[str, tuple[str, int]] = field(factory=dict)
     """Node id → (peer, run)."""
-    ports: dict[str, int] = field(factory=dict)
-    """Node id → the Raft port on which it runs."""
-    addresses: dict[str, int] = field(factory=dict)
-    """Node id → the Raft port that the configuration names: elsewhere it takes part only once it
-    has joined again."""
     first: set[str] = field(factory=set)
     """Node ids of its first voters that have never run."""
     generation: int = 1
@@ -79,11 +74,7 @@ class Group:
 
     @property
     def leader(self) -> str | None:
-        alive = sorted(
-            one
-            for one in self.voters & self.running.keys()
-            if self.ports[one] == self.addresses[one]
-        )
+        alive = sorted(self.voters & self.running.keys())
         if len(alive) <= len(self.voters) // 2:
             return None
         return next((one for one in alive if one not in self.yields), alive[0])
@@ -96,7 +87,6 @@ class Machine:
     rows: dict[str, bytes] = field(factory=dict)
     node: Node | None = None
     offset: int = 0
-    ports: int = 0
 
 
 class Several:
@@ -111,6 +101,7 @@ class Several:
         self.founder = peers[0]
         base = Config(
             "p1",
+            raft=7001,
             cluster="c",
             replication_factor=rf,
             health_interval=SECOND,
@@ -158,8 +149,6 @@ class Several:
         """(kind, bytes) of every message that was put on the wire."""
         self.written: list[str] = []
         """The keys of all rows that were written or deleted."""
-        self.taken: set[tuple[str, int]] = set()
-        """(peer, port): a foreign process listens there."""
         self.wiped: set[str] = set()
         """Peers that have their store, and no data of any database."""
         self.trash: set[tuple[str, str]] = set()
@@ -287,21 +276,6 @@ class Several:
             )
 
         match action:
-            case fx.ReservePorts():
-                machine.ports += 1
-                http, raft = (
-                    action.http or 5000 + machine.ports,
-                    action.raft or 7000 + machine.ports,
-                )
-                if (peer, raft) in self.taken:
-                    raft = 8000 + machine.ports
-                fields = {
-                    "ticket": action.ticket,
-                    "http": http,
-                    "raft": raft,
-                    "reservation": action.reservation,
-                }
-                back(MILLISECOND, ip.PortsReserved, **fields)
             case fx.RemoveReplica():
                 self.trash.add((peer, action.incarnation))
             case fx.Fetch(request, _, incarnation):
@@ -319,9 +293,9 @@ class Several:
                     self.wiped.discard(peer)
                     self.trash.discard((peer, action.incarnation))
                 if group is None or group.generation < number:
-                    ports = {one: int(at.rpartition(":")[2]) for one, at in action.voters}
+                    first = {node_id for node_id, _ in action.voters}
                     self.groups[action.incarnation] = Group(
-                        set(ports), addresses=ports, first=set(ports), generation=number
+                        set(first), first=first, generation=number
                     )
                 ended = {"code": None, "cause": "bootstrapped", "run": action.run}
                 back(MILLISECOND, ip.ProcessExited, incarnation=action.incarnation, **ended)
@@ -468,10 +442,7 @@ class Several:
         running = [one for one, where in group.running.items() if where[0] == machine.peer]
         assert not running, f"two rqlited of {start.incarnation} on {machine.peer} (F45)"
         group.running[start.node_id] = (machine.peer, start.run)
-        group.ports[start.node_id] = start.raft
         (group.yields.add if start.yields else group.yields.discard)(start.node_id)
-        if start.mode != "restart" or start.peers is not None:
-            group.addresses[start.node_id] = start.raft
         if start.node_id in group.first:  # the first members come up together
             group.first.discard(start.node_id)
             self.later(2 * MILLISECOND, lambda: self.until_ready(machine, node, start))
@@ -488,11 +459,6 @@ class Several:
         if group.leader is None:
             self.later(ELECTION // 3, lambda: self.until_ready(machine, node, start))
             return
-        if start.join:
-            group.addresses[start.node_id] = start.raft
-        if group.addresses[start.node_id] != start.raft:
-            self.later(ELECTION // 3, lambda: self.until_ready(machine, node, start))
-            return
         if start.votes:
             group.voters.add(start.node_id)
         self.step(
@@ -503,6 +469,7 @@ class Several:
             applied=group.applied,
             voters=tuple(sorted(group.voters)),
             leader=group.leader == start.node_id,
+            http=5001,
         )
 
     # What a test says.

@@ -89,18 +89,6 @@ class Solo:
 
     def execute(self, action: Any) -> None:
         match action:
-            case fx.ReservePorts():
-                http, raft = (
-                    action.http or 5000 + action.ticket,
-                    action.raft or 7000 + action.ticket,
-                )
-                self.step(
-                    ip.PortsReserved,
-                    ticket=action.ticket,
-                    http=http,
-                    raft=raft,
-                    reservation=action.reservation,
-                )
             case fx.Start():
                 self.ready(action)
             case fx.Probe():
@@ -171,6 +159,7 @@ class Solo:
             voters=(start.node_id,),
             leader=True,
             counter=self.counter.get(start.incarnation, 0),
+            http=5001,
         )
 
     def exited(

@@ -60,17 +60,6 @@ def test_F129_more_starts_than_clients_would_wait_for_are_refused_at_once() -> N
     assert f"{limits.STARTS_WAITING} databases wait" in solo.answers[requested[-1]].detail
 
 
-def test_F129_starts_that_have_no_ports_yet_wait_too() -> None:
-    solo = Solo(evolve(FEW, starts=1, hibernation_timeout=SECOND))
-    names = [f"d{number}" for number in range(limits.STARTS_WAITING + 2)]
-    for name in names:
-        solo.query(name)
-    solo.wait(5 * SECOND)
-    solo.hold = {fx.ReservePorts}
-    requested = [solo.query(name) for name in names]
-    assert solo.answers.keys() & requested == {requested[-1]}
-
-
 def one_asleep_and_one_in_use(max_databases: int = 100) -> Several:
     world = Several(3, max_databases=max_databases)
     world.run(2 * SECOND)

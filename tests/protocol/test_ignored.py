@@ -42,7 +42,7 @@ from protocol.wire.messages import (
     SyncWant,
 )
 from protocol.wire.records import Stamp
-from tests.protocol.setups import formed, lose, port_of, until
+from tests.protocol.setups import formed, lose, until
 from tests.protocol.several import Several
 from tests.protocol.solo import Solo
 
@@ -97,9 +97,10 @@ def test_P8_who_is_no_member_counts_for_nothing_in_a_databases_life() -> None:
     world.query("p1")
     world.run(12 * SECOND)
     assert set(world.states().values()) == {"hibernating"}, world.story()
-    world.taken.add(("p2", port_of(world, "p2")))
     world.query("p1")
-    world.run(4 * SECOND)
+    world.run(SECOND)
+    lose(world, "p2")
+    world.run(3 * SECOND)
     assert set(world.states().values()) == {"active"}, world.story()
     wanted = {
         "PromiseResponse",
@@ -150,19 +151,6 @@ def test_F22_F45_outcomes_of_runs_that_are_over_change_nothing(run: int) -> None
         assert not wanted.actions
         assert not wanted.writes
         assert kept(solo.node.state) == before
-
-
-def test_F22_F84_ports_that_are_refused_after_a_wake_was_given_up_change_nothing() -> None:
-    solo = Solo().asleep()
-    solo.hold.add(fx.ReservePorts)
-    request = solo.query()
-    wanted = solo.release(fx.ReservePorts)
-    solo.wait(10 * SECOND)
-    assert solo.answers[request].problem is not None
-    assert (solo.db.state, solo.db.process) == ("hibernating", "none")
-    before = kept(solo.node.state)
-    solo.step(ip.PortsRefused, ticket=wanted.ticket, detail="late", reservation=wanted.reservation)
-    assert kept(solo.node.state) == before
 
 
 def test_F22_what_is_said_of_an_unknown_database_changes_nothing() -> None:

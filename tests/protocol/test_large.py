@@ -54,14 +54,16 @@ def test_F392_the_runtime_says_whether_a_start_can_have_written(restoring: bool)
 
 def test_F392_a_reader_asks_again_until_the_first_start_has_begun_but_not_for_a_second() -> None:
     solo = Solo().asleep()
-    solo.hold |= {fx.ReservePorts, fx.Start}
+    solo.read()  # a reader holds the start back
+    solo.hold |= {fx.SealedCopy, fx.Start}
     solo.query()
     assert newest(solo) == (fx.SealedCopy(1, "myapp", "users", retry=True),)
-    solo.execute(solo.release(fx.ReservePorts))
+    solo.hold.remove(fx.SealedCopy)
+    solo.execute(solo.release(fx.SealedCopy))
     start = solo.release(fx.Start)
     solo.exited(start.incarnation, start.run, "crashed")
     solo.wait(SECOND)
-    assert (solo.db.state, solo.db.process) == ("waking", "reserving")
+    assert (solo.db.state, solo.db.process) == ("waking", "starting")
     assert newest(solo) == (fx.SealedCopy(1, "myapp", "users"),)
 
 
@@ -76,14 +78,13 @@ def test_F392_a_member_whose_first_run_has_ended_does_not_say_that_nothing_was_w
         assert isinstance(send.message, CurrentResponse)
         return send.message.asleep
 
-    solo.hold |= {fx.ReservePorts, fx.Start}
+    solo.hold |= {fx.Start}
     solo.query()
     assert unwritten()
-    solo.execute(solo.release(fx.ReservePorts))
     start = solo.release(fx.Start)
     solo.exited(start.incarnation, start.run, "crashed")
     solo.wait(SECOND)
-    assert solo.db.process == "reserving"
+    assert solo.db.process == "starting"
     assert not unwritten()
 
 

@@ -58,10 +58,8 @@ def test_F12_nobody_is_answered_before_a_strong_read_passed() -> None:
 
 
 def test_P11_creation_promise_and_record_are_durable_before_rqlited_starts() -> None:
-    solo = Solo(hold={fx.ReservePorts})
-    solo.query()
-    ticket = solo.release(fx.ReservePorts).ticket
-    effects = solo.step(ip.PortsReserved, ticket=ticket, http=5001, raft=7001)
+    solo = Solo()
+    effects = solo.step(ip.DatabaseRequest, request=1, app="myapp", name="users")
     kinds = {write.key.split("/")[0] for write in effects.writes}
     assert kinds >= {"identity", "name", "record", "promise", "instance", "seen"}
     assert [type(action) for action in effects.actions] == [fx.Start]
@@ -72,7 +70,7 @@ def test_F1_too_few_nodes_names_got_and_need_and_frees_the_offer() -> None:
     answer = solo.answers[solo.query()]
     assert answer.problem == "insufficient-nodes"
     assert "insufficient nodes responded: got 1, need 3" in answer.detail
-    assert solo.actions(fx.ReleasePorts)
+    assert "offer released" in solo.events()
     assert not solo.node.state.leases
     assert not solo.node.view()
 
@@ -84,11 +82,11 @@ def test_F2_an_offer_that_no_confirm_reaches_ends_by_its_lease() -> None:
     solo = Solo(BEHIND_ANOTHER)
     request = CreateRequest(Attempt(1, "p0"), "myapp", "users", 1)
     effects = solo.step(ip.Received, sender="p0", message=request)
-    assert [type(action) for action in effects.actions] == [fx.ReservePorts]
+    assert not effects.actions
     assert solo.node.state.leases
     solo.wait(OFFER_LEASE + SECOND)
     assert not solo.node.state.leases
-    assert solo.actions(fx.ReleasePorts)
+    assert "offer released" in solo.events()
 
 
 def test_F8_a_coordinator_that_is_silent_is_followed_by_the_next() -> None:
@@ -129,33 +127,25 @@ def test_F9_R38_a_failed_first_start_names_its_cause_and_the_database_serves_lat
     assert solo.db.incarnation == incarnation
 
 
-def test_F9_a_port_that_is_stolen_before_the_first_start_costs_no_request() -> None:
+def test_F9_a_first_start_that_fails_costs_no_request() -> None:
     solo = Solo(hold={fx.Start})
     request = solo.query()
     first = solo.release(fx.Start)
-    solo.hold = {fx.ReservePorts}
+    solo.hold = set()
     solo.exited(first.incarnation, first.run, "port_taken", "address already in use")
     solo.wait(SECOND)
-    solo.execute(evolve(solo.release(fx.ReservePorts), raft=7999))
     assert solo.answers[request].problem is None
-    assert solo.actions(fx.Start)[-1].peers == ((first.node_id, "127.0.0.1:7999"),)
 
 
 def test_F6_offers_in_flight_count_against_max_databases() -> None:
-    config = Config("p1", replication_factor=1, max_databases=2, starts=8)
-    solo = Solo(config, hold={fx.ReservePorts})
-    requests = [solo.query(name) for name in ("one", "two", "three")]
-    assert list(solo.node.state.room_waits) == [requests[2]]
+    solo = Solo(Config("p1", replication_factor=1, max_databases=2, starts=8))
+    for name in ("one", "two"):
+        solo.step(
+            ip.Received, sender="p0", message=CreateRequest(Attempt(1, "p0"), "myapp", name, 1)
+        )
+    request = solo.query("three")
+    assert list(solo.node.state.room_waits) == [request]
     assert "max_databases (2) reached" in solo.actions(fx.ExtendWake)[0].full
-
-
-def test_R61_exhausted_port_ranges_are_named() -> None:
-    solo = Solo(hold={fx.ReservePorts})
-    request = solo.query()
-    ticket = solo.release(fx.ReservePorts).ticket
-    solo.step(ip.PortsRefused, ticket=ticket, detail="no free port in 5001-5999")
-    assert solo.answers[request].problem == "no-ports"
-    assert "5001-5999" in solo.answers[request].detail
 
 
 def test_F82_a_name_that_is_no_name_is_refused_with_the_rule() -> None:
@@ -163,16 +153,15 @@ def test_F82_a_name_that_is_no_name_is_refused_with_the_rule() -> None:
     for name in ("", "../etc", "a/b", "A", "x" * 64, "a\x00", "-a", "a_"):
         answer = solo.answers[solo.query(name)]
         assert answer.problem == "invalid-name", name
-    assert not solo.actions(fx.ReservePorts)
+    assert "create request received" not in solo.events()
 
 
 # --- sleep ----------------------------------------------------------------------------------------
 
 
-def test_R42_P34_idle_database_sleeps_sealed_with_its_http_port_freed() -> None:
+def test_R42_P34_idle_database_sleeps_sealed() -> None:
     solo = Solo().asleep()
     assert (solo.db.phase, solo.db.seal) == ("hibernating", (2, 5))
-    assert solo.actions(fx.ReleasePorts)[-1] == fx.ReleasePorts(1, raft=False)
     assert solo.actions(fx.Forget)
 
 
@@ -319,19 +308,13 @@ def test_P34_a_killed_stop_is_not_sealed() -> None:
 # --- wake -----------------------------------------------------------------------------------------
 
 
-def test_R43_a_query_wakes_it_on_its_old_ports() -> None:
+def test_R43_a_query_wakes_it_on_its_data() -> None:
     solo = Solo().asleep()
-    http, raft = solo.db.http, solo.db.raft
     request = solo.query()
     assert solo.answers[request].problem is None
-    assert (solo.db.state, solo.db.phase, solo.db.http, solo.db.raft) == (
-        "active",
-        "active",
-        http,
-        raft,
-    )
+    assert (solo.db.state, solo.db.phase) == ("active", "active")
     start = solo.actions(fx.Start)[-1]
-    assert (start.mode, start.peers) == ("restart", None)
+    assert (start.mode, start.join) == ("restart", ())
 
 
 def test_P40_P41_the_wake_spends_the_epoch_after_the_sleep_and_writes_under_the_next() -> None:
@@ -382,29 +365,6 @@ def test_F46_a_missing_binary_is_said_at_once() -> None:
     solo.exited(start.incarnation, start.run, "binary_missing", "rqlited not found")
     assert "rqlited not found" in solo.answers[request].detail
     assert solo.db.state == "hibernating"
-
-
-def test_F47_P42_a_taken_raft_port_is_replaced_under_a_promised_epoch() -> None:
-    solo = Solo().asleep()
-    solo.hold |= {fx.ReservePorts, fx.Start}
-    request = solo.query()
-    requested = solo.release(fx.ReservePorts)
-    assert (
-        solo.step(ip.PortsReserved, ticket=requested.ticket, http=5001, raft=7001).actions == ()
-    ), "an earlier answer, once more (F84)"
-    effects = solo.step(
-        ip.PortsReserved,
-        ticket=requested.ticket,
-        http=5050,
-        raft=7777,
-        reservation=requested.reservation,
-    )
-    start = solo.release(fx.Start)
-    assert start.peers == ((start.node_id, "127.0.0.1:7777"),)
-    assert any(write.key.startswith("promise/") for write in effects.writes)
-    assert solo.db.members[0].raft == 7777
-    solo.ready(start)
-    assert solo.answers[request].problem is None
 
 
 def test_F49_waking_respects_max_databases() -> None:
@@ -527,24 +487,13 @@ def test_F24_F61_a_new_process_restarts_what_was_awake() -> None:
     assert solo.db.promised > epoch, "P3: a start spends an epoch"
 
 
-def test_F24_a_new_process_leaves_what_slept_asleep_and_keeps_its_raft_port() -> None:
+def test_F24_a_new_process_leaves_what_slept_asleep() -> None:
     solo = Solo().asleep()
     starts = len(solo.actions(fx.Start))
     solo.boot()
     assert solo.db.state == "hibernating"
     assert len(solo.actions(fx.Start)) == starts
-    assert solo.actions(fx.HoldPort)[-1].raft == solo.db.raft
     assert solo.answers[solo.query()].problem is None
-
-
-def test_F84_a_new_process_holds_every_raft_port_before_it_looks_for_one() -> None:
-    solo = Solo(evolve(CONFIG, hibernation_timeout=0)).awake()
-    assert solo.answers[solo.query("orders")].problem is None
-    effects = solo.boot()
-    kinds = [
-        type(one) for one in effects.actions if isinstance(one, (fx.HoldPort, fx.ReservePorts))
-    ]
-    assert kinds == [fx.HoldPort, fx.HoldPort, fx.ReservePorts, fx.ReservePorts]
 
 
 def test_P32_a_vote_dies_with_its_process() -> None:

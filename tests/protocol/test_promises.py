@@ -87,7 +87,7 @@ def test_P1_who_knows_newer_members_refuses() -> None:
 def test_P1_a_promise_survives_its_process() -> None:
     solo = with_another_member()
     assert solicit(solo, 5).granted
-    solo.hold.add(fx.ReservePorts)  # the restart itself spends an epoch; look before it does
+    solo.hold.add(fx.Start)  # the restart itself spends an epoch; look before it does
     solo.boot()
     assert solo.db.promised >= 5
     assert (
@@ -327,24 +327,6 @@ def test_P33_P41_a_member_that_is_used_does_not_follow_a_sleep_and_calls_the_oth
     assert not solo.actions(fx.Terminate)
     assert solo.db.promised > 7
     assert solo.held[-1].open
-
-
-def test_P42_P62_a_member_that_has_forgotten_its_move_tells_its_group_again() -> None:
-    solo = with_another_member("p3")
-    record: Record = solo.node.state.records[solo.db.incarnation]
-    members = tuple(
-        evolve(one, raft=one.raft + 1) if one.peer == "p1" else one for one in record.members
-    )
-    changed = Record(record.creation, Version(1, 7, 0, "bb"), "active", members, Stamp(1, 1, 2))
-    solo.step(ip.Received, sender="p2", message=RecordUpdate(changed))
-    solo.exited(solo.db.incarnation, solo.db.run, "crashed")
-    solo.wait(SECOND)
-    (moved,) = [
-        entry
-        for entry in solo.log
-        if isinstance(entry, fx.Decision) and entry.event == "port replaced"
-    ]
-    assert moved.because == "its group may not know yet where it is"
 
 
 def test_P40_an_intent_for_another_sleep_is_void() -> None:

@@ -33,7 +33,7 @@ from protocol.wire.records import (
     join,
     quarantined,
 )
-from protocol.wire.rows import ReplicaPorts
+from protocol.wire.rows import ReplicaDirectory
 from tests.protocol.setups import agreed, asleep, created, formed
 from tests.protocol.several import Group, Machine, Several
 
@@ -183,14 +183,13 @@ def test_P15_a_node_that_has_both_reopens_the_gate_of_the_chosen_one() -> None:
     world.execute = intercept
     world.groups[older.incarnation] = Group()
     replica = state.replicas[first]
-    copy = evolve(deepcopy(replica), record=older, ticket=99)
+    copy = evolve(deepcopy(replica), record=older)
     copy.epochs.promise = evolve(replica.epochs.promise, incarnation=older.incarnation)
     state.add_replica(copy)
-    state.by_ticket[99] = older.incarnation
     world.machines["p1"].rows |= {
         f"promise/{older.incarnation}": codec.encode(copy.epochs.promise),
         f"instance/{older.incarnation}": codec.encode(
-            ReplicaPorts(older.incarnation, older.creation.internal, 0, 0)
+            ReplicaDirectory(older.incarnation, older.creation.internal)
         ),
     }
     notify(world, older, "p1")

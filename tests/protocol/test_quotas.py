@@ -106,7 +106,7 @@ def test_R69_creations_in_progress_count() -> None:
     effects = solo.step(ip.SetLimits, request=-1, app="myapp", values=(("databases", 2),))
     (passed,) = [one for one in effects.actions if isinstance(one, fx.Limits)]
     assert [one.value for one in passed.changed] == [2]
-    solo.hold = {fx.ReservePorts}
+    solo.hold = {fx.Start}
     requests = [solo.query(name) for name in ("a", "b", "c", "a")]
     solo.hold = set()
     while solo.held:

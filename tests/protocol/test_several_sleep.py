@@ -1,5 +1,5 @@
-"""Sleep and wake while messages are lost, and members die or lose their disks or ports. No member
-stays behind (P4, P33), none is awaited needlessly (P31, P54), and one may move (P42)."""
+"""Sleep and wake while messages are lost, and members die or lose their disks. No member stays
+behind (P4, P33), and none is awaited needlessly (P31, P54)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,6 @@ from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn
 from protocol.wire.messages import (
     JoinRequest,
-    MembersStored,
     PromiseRequest,
     PromiseResponse,
     RecordUpdate,
@@ -33,13 +32,11 @@ from protocol.wire.messages import (
 )
 from protocol.wire.rows import EpochPromise
 from tests.protocol.setups import (
-    agreed,
     all_asleep,
     asleep,
     created,
     formed,
     nothing,
-    port_of,
     record,
     until,
 )
@@ -289,98 +286,6 @@ def test_P2_two_members_that_ask_at_one_moment_do_not_do_so_for_ever() -> None:
             )
         world.run(SECOND)
     assert world.phases() == {"active"}, world.story()
-
-
-# --- P42, P6: one member moves --------------------------------------------------------------------
-
-
-def test_F47_P42_P6_one_member_of_three_moves_and_all_learn_it() -> None:
-    world = asleep()
-    old = port_of(world, "p2")
-    world.taken.add(("p2", old))
-    request = world.query("p1")
-    world.run(4 * SECOND)
-    assert world.problem(request) is None
-    assert world.states()["p2"] == "active", world.story()
-    assert port_of(world, "p2") != old
-    agreed(world)
-    world.run(20 * SECOND)
-    all_asleep(world)
-    world.crash("p2")
-    world.run(SECOND)
-    world.boot("p2")
-    request = world.query("p3")
-    world.run(4 * SECOND)
-    assert world.problem(request) is None
-    assert world.states()["p2"] == "active", "it wakes where it moved to"
-
-
-def test_P42_two_members_of_three_never_move() -> None:
-    """With two addresses unknown to the third there is no quorum that could be told: both wait for
-    their ports."""
-    world = asleep()
-    old = {peer: port_of(world, peer) for peer in ("p2", "p3")}
-    world.taken |= set(old.items())
-    request = world.query("p1")
-    world.run(12 * SECOND)
-    assert world.problem(request) is not None
-    assert {peer: port_of(world, peer) for peer in old} == old
-    world.taken.clear()
-    request = world.query("p1")
-    world.run(5 * SECOND)
-    assert world.problem(request) is None, world.story()
-
-
-def test_P42_one_of_two_members_never_moves() -> None:
-    world = asleep(2, 2)
-    old = port_of(world, "p2")
-    world.taken.add(("p2", old))
-    request = world.query("p1")
-    world.run(12 * SECOND)
-    assert world.problem(request) is not None
-    assert port_of(world, "p2") == old
-    world.taken.clear()
-    request = world.query("p1")
-    world.run(5 * SECOND)
-    assert world.problem(request) is None, world.story()
-
-
-def test_P42_F46_who_moved_goes_back_where_the_others_cannot_be_told() -> None:
-    """p2 starts on another port, and before anybody is told of it p3 is gone for good: only where
-    p1 knows p2 are the two a quorum."""
-    world = asleep()
-    old = port_of(world, "p2")
-    world.taken.add(("p2", old))
-    world.query("p1")
-    for _ in range(4_000):
-        if port_of(world, "p2") != old:
-            break
-        world.run(SECOND // 1000)
-    assert port_of(world, "p2") != old
-    world.crash("p3")
-    world.taken.clear()
-    world.run(20 * SECOND)
-    assert port_of(world, "p2") == old, world.story()
-    request = world.query("p1")
-    world.run(SECOND)
-    assert world.problem(request) is None, world.story()
-    moved = [key for key in world.machines["p2"].rows if key.startswith("moved/")]
-    assert not moved, "its group knows it there"
-
-
-def test_P6_an_address_that_no_majority_has_stored_is_not_used() -> None:
-    world = asleep()
-    old = port_of(world, "p2")
-    world.taken.add(("p2", old))
-    world.lose = only(MembersStored)
-    request = world.query("p1")
-    world.run(3 * SECOND)
-    assert world.problem(request) is None, "the others serve"
-    group = next(iter(world.groups.values()))
-    assert not any(where[0] == "p2" for where in group.running.values()), "it has not started there"
-    world.lose = nothing
-    world.run(15 * SECOND)
-    assert world.states()["p2"] in ("active", "idle", "hibernating"), world.story()
 
 
 # --- counted --------------------------------------------------------------------------------------

@@ -25,7 +25,7 @@ def unhealthy(world: Several, peer: str = "p1") -> dict[str, str]:
 
 
 def block(world: Several, *links: str) -> None:
-    """``12``: p1 cannot connect to the Raft ports of p2."""
+    """``12``: p1 cannot connect to the Raft port of p2."""
     for source, target in links:
         world.step(f"p{source}", ip.RaftChecked, peer=f"p{target}", reached=False)
     world.run(2 * SECOND)
@@ -76,7 +76,7 @@ def test_F488_one_broken_link_is_named_and_makes_nobody_unhealthy() -> None:
     world = created(3)
     block(world, "12", "21")
     assert unhealthy(world) == {}
-    assert "p1 cannot connect to the Raft ports of p2" in message_with(world, "p3")
+    assert "p1 cannot connect to the Raft port of p2" in message_with(world, "p3")
 
 
 def test_F488_a_node_is_not_blamed_for_those_that_nobody_reaches() -> None:

@@ -1,12 +1,11 @@
-title: A lone voter on a new Raft port keeps its data
-story: The port is another, the node id is the same; a peers.json of this start says so.
+title: A lone voter at a new advertised address keeps its data
+story: The node id stays the same. A lone voter connects to nobody, so the address in its configuration does not matter.
 steps:
   - [start bootstrap, ready]
   - [write 1, acknowledged]
   - [stop, stopped]
-  - [take raft, ""]
-  - [move raft, ""]
-  - [start restart with peers, ready]
+  - [move, ""]
+  - [start restart, ready]
   - [read, "1"]
   - [write 2, acknowledged]
   - [kill, killed]

@@ -2,11 +2,11 @@
 outcome of a step is one short text that means the same on the model and on a
 real process, so that the two lists can be compared.
 
-    start bootstrap|restart [as other] [with peers] → ready | the cause of its exit     stop → the cause      kill → the cause
+    start bootstrap|restart [as other] → ready | the cause of its exit     stop → the cause      kill → the cause
     write N → acknowledged | refused           read → the rows, in order | refused  snapshot → folded | failed
     count [strong] → requests of clients counted | not running                      sealed → yes | no
     report N: a read begins that lasts N seconds; report over: until it has ended    → nothing to see
-    take|free http|raft, move raft, lose marker|raft|directory → nothing to see
+    move: the next start advertises another address; lose marker|raft|directory      → nothing to see
 
 The scripts in ``group/`` are for the members a, b and c of one Raft group, whose timers never expire.
 

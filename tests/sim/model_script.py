@@ -27,7 +27,7 @@ def _started(groups: Groups, host: Host, start: Start) -> Start:
     """As in the engine, a bootstrap writes the directory, and a restart follows."""
     if start.mode != "bootstrap":
         return start
-    voters = ((start.node_id, f"{host.name}:{start.raft}"),)
+    voters = ((start.node_id, f"{host.address}:{host.port}"),)
     assert bootstrap(groups, host, evolve(start, voters=voters)) == ("bootstrapped", "")
     return evolve(start, mode="restart")
 
@@ -39,7 +39,6 @@ class Stage:
         self.schedule = Schedule()
         self.host = Host(self.schedule, Random(seed), Disk(Random(seed)), heartbeat=50_000)
         self.groups = Groups()
-        self.ports = {"http": 5001, "raft": 7001}
         self.process: Rqlited | None = None
         self.seen: list[str] = []
         self.runs = 0
@@ -64,18 +63,7 @@ class Stage:
     def _start(self, mode: Mode, *words: str) -> str:
         self.runs += 1
         node_id = OTHER if "other" in words else NODE_ID
-        peers = ((NODE_ID, f"127.0.0.1:{self.ports['raft']}"),) if "peers" in words else None
-        start = Start(
-            "app_users",
-            INCARNATION,
-            self.runs,
-            mode,
-            node_id,
-            self.ports["http"],
-            self.ports["raft"],
-            (),
-            peers,
-        )
+        start = Start("app_users", INCARNATION, self.runs, mode, node_id)
         start = _started(self.groups, self.host, start)
         self.process = Rqlited(
             self.groups, self.host, start, lambda _: self._record("ready"), self._exited
@@ -154,16 +142,8 @@ class Stage:
             self._directory().raft = False
         return ""
 
-    def _take(self, which: str) -> str:
-        assert self.host.steal(self.ports[which], 0)
-        return ""
-
-    def _free(self, which: str) -> str:
-        del self.host.bound[self.ports[which]]
-        return ""
-
-    def _move(self, which: str) -> str:
-        self.ports[which] += 1
+    def _move(self) -> str:
+        self.host.port += 1
         return ""
 
 
@@ -197,10 +177,9 @@ class GroupStage:
             self.schedule.run(self.schedule.now + 1000)
 
     def _start(self, name: str, mode: Mode) -> str:
-        join = ("a:7001",) if mode == "join" else ()
-        start = Start(
-            "app_users", INCARNATION, 1, mode, f"{name}.{INCARNATION}.0", 5001, 7001, join
-        )
+        first = self.hosts["a"]
+        join = (f"{first.address}:{first.port}",) if mode == "join" else ()
+        start = Start("app_users", INCARNATION, 1, mode, f"{name}.{INCARNATION}.0", join)
         process = self.running[name] = Rqlited(
             self.groups,
             self.hosts[name],

@@ -65,7 +65,6 @@ FORGOTTEN = (
     "creations",
     "leases",
     "timers",
-    "by_ticket",
     *("known", "peers", "leaves", "runs", "probes", "pending"),
 )
 """The fields that this scenario depends on. Comparing whole states covers the others."""

@@ -168,13 +168,6 @@ def test_P41_a_start_before_the_observed_exit_is_noticed(monkeypatch: pytest.Mon
     assert "P41" in broken(story("sleep_and_wake")) or "F61" in broken(story("sleep_and_wake"))
 
 
-def test_R42_a_sleeping_database_that_keeps_its_port_is_noticed(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setitem(HANDLERS, effects.ReleasePorts, lambda _self, _action: None)
-    assert "R42" in broken(story("sleep_and_wake"))
-
-
 def test_F3_a_request_that_is_answered_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     def answer(self: Executor, action: Any) -> None:
         real(self, action)

@@ -52,13 +52,13 @@ def _victim(verb: str, target: str) -> str:
 
 
 def with_fault(verb: str, target: str) -> Scenario:
-    while_asleep = dict.fromkeys(("steal", "fail", "hang", "fill", "remove", "damage"), 16)
+    while_asleep = dict.fromkeys(("fail", "hang", "fill", "remove", "damage"), 16)
     at = (while_asleep | {"repeat": 20}).get(verb, 6) * SECOND + SECOND // 2
     machines = evolve(THREE.machines, late=("n3",)) if verb == "start" else THREE.machines
     if "bucket" in (verb, target):
         machines = evolve(machines, bucket=True, evict_after=SECOND)  # which reads the bucket back
         at = 16 * SECOND if verb == "fork" else at
-    named = ("steal", "fail", "hang", "drop", "resize", "fork", "restore", "recover")
+    named = ("fail", "hang", "drop", "resize", "fork", "restore", "recover")
     fault = Fault(
         verb,
         target,

@@ -11,7 +11,6 @@ from protocol.config import Config
 from runtime.settings.load import load
 from sim.__main__ import main
 from sim.plan import needs, trial
-from sim.scenario.scenario import Machines
 
 SMALL = "--databases 20 --awake 50% --queries 50/s --visit 10s --sleep-after 10s"
 """The load that specs/guide/capacity.md compares with real nodes."""
@@ -70,11 +69,10 @@ def test_R64_settings_that_are_too_small_are_named(plan: Any) -> None:
     assert not advice[3:], "hibernating databases hold no ports"
     large = plan("--databases 3 --queries 1/s --size 500GiB")["advice"]
     assert large[-1] == "Set database.max_size to more than 500GiB."
-    real, assumed = load(None).database, Machines()
+    real = load(None).database
     assert real.max_size == needs.MAX_SIZE
     assert real.max_databases == Config("").max_databases
-    assert (real.port_range_raft_start, real.port_range_raft_end) == assumed.raft_ports
-    assert (real.port_range_http_start, real.port_range_http_end) == assumed.http_ports
+    assert real.port_range_http_end - real.port_range_http_start + 1 == needs.PORTS
 
 
 @pytest.mark.parametrize(

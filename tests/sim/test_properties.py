@@ -46,7 +46,7 @@ def faults(draw: st.DrawFn) -> Fault:
         target,
         draw(st.one_of(moments, times())),
         database=draw(st.sampled_from(("", *DATABASES)))
-        if verb in ("kill", "pause", "steal", "fail", "hang")
+        if verb in ("kill", "pause", "fail", "hang")
         else "",
         lasts=draw(st.sampled_from((50, 300, 1000, 4000, 7000))) * MS,
         back=draw(st.sampled_from((0, 50, 500, 3000))) * MS,

@@ -8,7 +8,7 @@ import pytest
 
 from protocol.cluster import epochs
 from protocol.create import coordinator
-from protocol.replica import process
+from protocol.membership import change
 from sim.scenario import loader
 from sim.scenario.play import play
 from sim.search import fuzz
@@ -34,9 +34,9 @@ def always(*_: object) -> bool:
     [
         (epochs, "enough", always, "create", "P2"),
         (coordinator, "majority", one, "create", "P11"),
-        (process, "enough", always, "taken_port", "P6"),
+        (change, "enough", always, "rebuild_dies_half_way", "P6"),
     ],
-    ids=["epochs", "creations", "addresses"],
+    ids=["epochs", "creations", "members"],
 )
 def test_a_majority_of_one_is_noticed(
     monkeypatch: pytest.MonkeyPatch,

@@ -152,7 +152,7 @@ def test_until_stops_at_that_step_and_shows_it(
     code, output = replayed(capsys, recorded.directory, "--until", 3)
     assert code == 0
     assert "000001.rec, step 3, at 0.000002 s: DatabaseRequest(2, 1, 'myapp', 'users', " in output
-    assert "! ReservePorts(" in output
+    assert "! Start(" in output
     assert "steps: 3;" in output
 
 

@@ -24,7 +24,6 @@ SEVERAL = (
     "paused_coordinator",
     "sleep_with_dead_member",
     "wake_with_wiped_member",
-    "taken_port",
     "late_joiner",
     "all_restart",
     "two_founders",

@@ -35,8 +35,6 @@ def test_the_reference_run_goes_through_every_kind_of_effect_of_a_life() -> None
     assert seen["Terminate"] == 2
     assert seen.keys() >= {
         "Write",
-        "ReservePorts",
-        "ReleasePorts",
         "Probe",
         "Snapshot",
         "Gate",

@@ -1,4 +1,4 @@
-"""The parts of the world, each by itself: time, chance, disk, ports, the trace and the history of
+"""The parts of the world, each by itself: time, chance, disk, the trace and the history of
 clients."""
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from protocol.effects import Start, Write
 from protocol.limits import SECOND
 from sim.checks.client_history import History
 from sim.rqlite.disk import Disk
-from sim.rqlite.host import Full, Host, Ports, StartFault
+from sim.rqlite.host import Host, StartFault
 from sim.rqlite.raft import Groups
 from sim.rqlite.rqlited import Rqlited, bootstrap
 from sim.schedule import Schedule
@@ -157,21 +157,6 @@ def test_a_start_fault_applies_only_to_its_database() -> None:
     machine.schedule.run(60 * SECOND)
     assert (process.alive, process.listening) == (True, False)
     assert [fault.internal for fault in machine.start_faults] == ["other_db"]
-
-
-# --- ports ---
-
-
-def test_F84_the_last_free_pair_is_found_and_a_failed_reservation_changes_nothing() -> None:
-    ports = Ports(host(), (5001, 5002), (7001, 7002), Random(1))
-    first, second = ports.reserve(1, 0, 0), ports.reserve(2, 0, 0)
-    assert isinstance(first, tuple)
-    assert isinstance(second, tuple)
-    assert len({*first, *second}) == 4
-    assert ports.reserve(3, 0, 0) == Full("no free HTTP port in 5001-5002")
-    assert set(ports.held) == {1, 2}
-    ports.release(3, True)  # F83: a ticket without ports releases nothing
-    assert ports.reserve(2, *second) == second
 
 
 # --- what clients saw ---

@@ -11,7 +11,7 @@ from protocol import inputs as ip
 from protocol.limits import SECOND
 from protocol.wire.messages import DropPrepared, RollbackNotice
 from tests.protocol.replaced import REPLACE_AFTER
-from tests.protocol.setups import drop, lose, order, port_of, record
+from tests.protocol.setups import drop, lose, order, record
 from tests.protocol.several import Several, only
 
 TIMEOUT = 5 * SECOND
@@ -90,13 +90,6 @@ def woken() -> Recorded:
     world = _asleep()
     world.query("p1")
     return world.after(2)
-
-
-def moved() -> Recorded:
-    world = _asleep()
-    world.taken.add(("p3", port_of(world, "p3")))
-    world.query("p1")
-    return world.after(4)
 
 
 def read_asleep() -> Recorded:

@@ -83,18 +83,6 @@ def sampled(**fields: Any) -> Change:
     return change
 
 
-def reserved(trial: Trial) -> None:
-    """The ports come for which the last step has asked."""
-    solicit = trial.first(fx.ReservePorts)
-    happens(
-        ip.PortsReserved,
-        ticket=solicit.ticket,
-        http=5001,
-        raft=7001,
-        reservation=solicit.reservation,
-    )(trial)
-
-
 def candidate(name: str) -> Change:
     return recorded(members=lambda _, old: (*old, Member(name, f"h{name}", 0)))
 

@@ -6,7 +6,6 @@ from typing import Any
 
 from attrs import evolve
 
-from protocol import inputs as ip
 from protocol import limits
 from protocol.state.rounds import CreationRound
 from protocol.wire import messages as ms
@@ -47,7 +46,8 @@ CLOSES = expires("offers")
 
 def gathered(*steps: Change, why: Change = AS_IT_IS) -> Trial:
     """p1 has its own offer, and then takes these steps."""
-    trial = moment("p1", on=ip.PortsReserved).when(why)
+    trial = moment("p1", "create request received").when()
+    why(trial)
     for step in steps:
         trial.take(step)
     return trial
@@ -69,7 +69,7 @@ def test_F3_a_request_joins_the_creation_under_way_unless_its_attempt_is_higher(
             FIRST,
         )
     assert waiting().take(requests("p4", LATER)).due("retry") is None
-    assert moment("p2", "ReservePorts").when().due("creation") is None
+    assert moment("p2", "CreateResponse").when().due("creation") is None
 
 
 def test_F105_a_coordinator_uses_no_attempt_that_it_may_have_used_before() -> None:

@@ -27,7 +27,6 @@ from tests.protocol.rules.members.steps import (
     at,
     expires,
     record_update,
-    reserved,
     rows,
     sampled,
     twin,
@@ -68,7 +67,7 @@ def test_P62_a_member_that_adopts_a_database_durably_distrusts_its_promises() ->
         row, record = rows(trial), trial.replica.record
         assert (row["promise"].epoch, row["promise"].holder) == (record.version.epoch, "")
         assert row["forgotten"]
-        assert row["instance"].raft == trial.first(fx.ReservePorts).raft == port
+        assert row["instance"].internal == record.creation.internal
         assert trial.replica.needs_copy == (not port)
         assert trial.due("wake") == trial.state.config.wake_deadline
         assert trial.due("quorum") == limits.QUORUM_POLL
@@ -88,7 +87,7 @@ def test_P54_nothing_is_adopted_that_nobody_could_copy() -> None:
 
 def test_F185_a_candidate_beside_an_only_member_requests_the_data_awake_or_asleep() -> None:
     adopts = at(stories.grown, "p2", "new member")
-    assert adopts.when().take(reserved).recipients(ms.JoinRequest) == ["p1"]
+    assert adopts.when().take(expires("rebuild")).recipients(ms.JoinRequest) == ["p1"]
     assert adopts.when(message_with(record=but(phase="hibernating"))).state.unreplicated
 
 
@@ -106,9 +105,9 @@ def test_P51_a_node_asks_for_and_makes_only_so_many_copies_at_once() -> None:
     for step in (queries, joins):
         step.unless(others_lack("starting", "ready"))
         step.even_if(others_lack("starting", "none", "stopping", requested=0))
-    crowded = others_lack("starting", "reserving", requested=limits.PROMISE_WINDOW - 1)
+    crowded = others_lack("starting", "requesting", requested=limits.PROMISE_WINDOW - 1)
     queries.unless(crowded)
-    queries.even_if(others_lack("starting", "reserving", requested=limits.PROMISE_WINDOW))
+    queries.even_if(others_lack("starting", "requesting", requested=limits.PROMISE_WINDOW))
     assert queries.when(crowded).take(expires("rebuild")).due("rebuild") == limits.REBUILD_REPEAT
     assert copying(others_lack("ready", "ready")).due("rebuild")
     trial = queries.when(others_lack("ready"))
@@ -116,13 +115,11 @@ def test_P51_a_node_asks_for_and_makes_only_so_many_copies_at_once() -> None:
     assert "JoinRequest" in trial.take(expires("rebuild")).emitted
 
 
-def test_P53_an_order_for_other_ports_or_an_earlier_process_is_void() -> None:
-    at(stories.rebuilt, "p3", "copy begun").unless(
-        node(process="next"), database(reservation=plus(1))
-    )
+def test_P53_an_order_for_an_earlier_start_or_process_is_void() -> None:
+    at(stories.rebuilt, "p3", "copy begun").unless(node(process="next"), database(run=plus(1)))
 
 
-def test_P54_a_request_names_the_reserved_port_and_a_copy_that_can_go_on() -> None:
+def test_P54_a_request_names_the_raft_address_and_a_copy_that_can_go_on() -> None:
     queries = at(stories.rebuilt, "p3", "JoinRequest")
     new = member("p3", raft=0)
     for why, join in (
@@ -130,7 +127,7 @@ def test_P54_a_request_names_the_reserved_port_and_a_copy_that_can_go_on() -> No
         (both(new, voter("p4")), 0),
         (both(new, database(copied=True)), 4),
     ):
-        trial = queries.when(why, database(joining=4), given(raft=7044))
+        trial = queries.when(why, database(joining=4), node(config=but(raft=7044)))
         assert trial.first(ms.JoinRequest).offer == Member("p3", "hp3", 7044, join)
 
 
@@ -139,7 +136,6 @@ def test_P54_a_copy_goes_on_only_under_the_stamp_that_it_was_begun_with() -> Non
     stamp = anew.replica.record.member("p3").join
     assert (anew.first(fx.Start).mode, rows(anew)["joining"].join) == ("join", stamp)
     assert (anew.replica.membership.awaited, anew.replica.process.woken_at) == (77, anew.now)
-    assert "instance" in rows(anew)
     start = copying(database(joining=stamp)).first(fx.Start)
     assert (start.mode, start.join) == ("restart", ("hp1:7001", "hp2:7001"))
 
@@ -167,14 +163,8 @@ def test_P54_a_complete_copy_is_one_like_any_other() -> None:
 def test_P54_an_incomplete_copy_is_looked_at_again_while_it_wakes() -> None:
     for state in ("waking", "hibernating"):
         trial = at(stories.rebuilt, "p3", "copy complete").when(database(awaited=50))
-        trial.take(expires("reprobe")).take(
-            sampled(applied=50), database(state=state, moved_from=1)
-        )
-        assert (
-            ("copy complete" in trial.emitted)
-            == (not trial.replica.process.moved_from)
-            == (state == "waking")
-        )
+        trial.take(expires("reprobe")).take(sampled(applied=50), database(state=state))
+        assert ("copy complete" in trial.emitted) == (state == "waking")
 
 
 @pytest.mark.parametrize(

@@ -86,7 +86,6 @@ def test_F165_a_member_withdraws_only_for_the_newest_epoch() -> None:
 def test_F164_a_member_reports_when_its_process_has_ended() -> None:
     reports = Moment(stories.dropped, "p2", "DropPrepared", ip.ProcessExited)
     reports.unless(OUTBID, database(promise=but(holder="")))
-    assert "ReleasePorts" in reports.when().emitted
 
 
 def test_F164_a_drop_is_known_when_all_have_stopped_or_most_have_for_long() -> None:

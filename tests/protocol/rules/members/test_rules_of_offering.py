@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from attrs import evolve
 
-from protocol import effects as fx
-from protocol import inputs as ip
 from protocol import limits
 from protocol.wire import messages as ms
 from protocol.wire.records import Attempt, Member, initial_record, quarantined
@@ -28,7 +26,7 @@ from tests.protocol.rules.members.creations import (
     received,
     requests,
 )
-from tests.protocol.rules.members.steps import at, expires, happens, reserved, rows
+from tests.protocol.rules.members.steps import at, expires, rows
 from tests.protocol.rules.moments import (
     Change,
     Trial,
@@ -40,12 +38,8 @@ from tests.protocol.rules.moments import (
 )
 
 
-def reserving(*changes: Change) -> Trial:
-    return moment("p2", "ReservePorts").when(*changes)
-
-
 def offered(*changes: Change) -> Trial:
-    return reserving(*changes).take(reserved)
+    return moment("p2", "CreateResponse").when(*changes)
 
 
 def test_P10_the_coordinator_gets_the_answer_whoever_has_asked() -> None:
@@ -56,14 +50,14 @@ def test_P10_the_coordinator_gets_the_answer_whoever_has_asked() -> None:
         (knows(quarantined(EXISTING)), "known"),
         (promised(RIVAL), "superseded"),
     ):
-        trial = reserving(why, given(sender="p3"))
+        trial = offered(why, given(sender="p3"))
         answer = trial.first(ms.CreateResponse)
         assert (trial.recipients(ms.CreateResponse), answer.stance) == (["p1"], stance)
         assert ("name" in rows(trial)) == (stance == "denied")
         assert bool(answer.record) == (stance == "known")
     assert offered(given(sender="p3")).recipients(ms.CreateResponse) == ["p1"]
-    assert reserving(promised(LATER)).first(ms.CreateResponse).higher == LATER.n
-    assert reserving(FULL).first(ms.CreateResponse).shortage == "max-databases"
+    assert offered(promised(LATER)).first(ms.CreateResponse).higher == LATER.n
+    assert offered(FULL).first(ms.CreateResponse).shortage == "max-databases"
 
 
 def test_P62_P11_an_answer_names_the_life_of_its_store_and_the_nodes_that_it_counts() -> None:
@@ -71,15 +65,15 @@ def test_P62_P11_an_answer_names_the_life_of_its_store_and_the_nodes_that_it_cou
     for answer in (offered(node(life=3)).first(ms.CreateResponse), stored):
         assert answer.life == 3
         assert {one.peer for one in answer.known} >= {"p1", "p3", "p4", "p5"}
-    assert not reserving(SYNCING, node(whole=False)).first(ms.CreateResponse).known
+    assert not offered(SYNCING, node(whole=False)).first(ms.CreateResponse).known
 
 
 def test_P11_a_stored_creation_outlives_higher_promises_and_is_in_every_denial() -> None:
     stored = Attempt(0, "p3")
     held = both(promised(FIRST, OTHER, stored), message_with(attempt=RIVAL))
-    assert rows(reserving(held))["name"] == NamePromise(NAME, RIVAL, OTHER, stored)
+    assert rows(offered(held))["name"] == NamePromise(NAME, RIVAL, OTHER, stored)
     repeated = offered().take(promised(FIRST, OTHER, stored), requests("p1"))
-    for trial in (offered(held), reserving(held, FULL), repeated):
+    for trial in (offered(held), offered(held, FULL), repeated):
         answer = trial.first(ms.CreateResponse)
         assert (answer.creation, answer.stored) == (OTHER, stored)
 
@@ -93,19 +87,16 @@ def test_F6_an_offer_says_how_much_room_is_left_beside_other_offers() -> None:
     )
 
 
-def test_F2_a_lease_ends_by_its_deadline_by_a_rival_or_for_lack_of_ports() -> None:
+def test_F2_a_lease_ends_by_its_deadline_or_by_a_rival() -> None:
     assert offered().due("lease") == limits.OFFER_LEASE
-    assert "ReleasePorts" in offered().take(requests("p4", RIVAL)).emitted
-    ticket = reserving().first(fx.ReservePorts).ticket
-    refused = reserving().take(happens(ip.PortsRefused, ticket=ticket, detail="none"))
-    assert refused.first(ms.CreateResponse).shortage == "no-ports"
-    for trial in (offered().take(expires("lease")), refused):
-        assert (trial.first(fx.ReleasePorts), trial.state.load()) == (fx.ReleasePorts(ticket), 0)
+    assert "offer released" in offered().take(requests("p4", RIVAL)).emitted
+    trial = offered().take(expires("lease"))
+    assert (trial.emitted, trial.state.load()) == ({"offer released"}, 0)
 
 
 def test_P11_one_attempt_stores_one_creation_durably() -> None:
     def requested(why: Change) -> Trial:
-        return reserving(why, comes("p1", ms.StoreCreation(OTHER, FIRST)))
+        return offered(why, comes("p1", ms.StoreCreation(OTHER, FIRST)))
 
     for why in (promised(EARLIER), promised(FIRST, THIRD, EARLIER)):
         assert rows(requested(why))["name"] == NamePromise(NAME, FIRST, OTHER, FIRST)
@@ -125,8 +116,8 @@ def test_F7_a_node_with_an_offer_requests_the_record_until_it_comes() -> None:
 
 
 def test_F49_a_database_that_begins_asleep_needs_no_slot() -> None:
-    assert "ReservePorts" in reserving(FULL, message_with(asleep=True)).emitted
-    assert "ReservePorts" not in reserving(DECOMMISSIONING, message_with(asleep=True)).emitted
+    assert offered(FULL, message_with(asleep=True)).state.leases
+    assert not offered(DECOMMISSIONING, message_with(asleep=True)).state.leases
 
 
 def test_F49_a_full_node_offers_the_room_of_a_database_that_can_sleep() -> None:
@@ -136,10 +127,4 @@ def test_F49_a_full_node_offers_the_room_of_a_database_that_can_sleep() -> None:
 
     elsewhere = evolve(EXISTING, creation=evolve(OTHER, name="elsewhere"))
     assert requested(ms.ReplacementNeeded(OTHER.incarnation)).first(ms.ReplacementOffer).room == 1
-    assert (
-        requested(ms.CreateRequest(FIRST, "myapp", "new", 3))
-        .take(reserved)
-        .first(ms.CreateResponse)
-        .room
-        == 1
-    )
+    assert requested(ms.CreateRequest(FIRST, "myapp", "new", 3)).first(ms.CreateResponse).room == 1

@@ -67,8 +67,6 @@ def test_P38_a_member_pauses_after_its_second_copy_was_set_aside() -> None:
     queries = Moment(stories.rebuilt, "p3", "JoinRequest")
     queries.unless(
         database(copies_set_aside=2, set_aside_at=ago(limits.SET_ASIDE_PAUSE - 1)),
-        given(reservation=plus(1)),
-        given(reservation=plus(-1)),
     )
     queries.even_if(
         database(copies_set_aside=1, set_aside_at=ago(SECOND)),
@@ -236,10 +234,10 @@ def test_P53_a_member_obeys_only_the_order_that_it_waits_for() -> None:
         database(lost=""),
         both(newer, member("p3", join=99)),
     )
-    done = joins.when(database(moved_from=7999, copied=True, promise=but(epoch=1)))
+    done = joins.when(database(copied=True, promise=but(epoch=1)))
     assert done.first(fx.Start).mode == "join"
     assert (done.due("rebuild"), done.due("wake")) == (None, limits.COPY_WINDOW)
-    assert (done.replica.process.moved_from, done.replica.membership.copied) == (0, False)
+    assert not done.replica.membership.copied
     assert done.replica.epochs.promise.epoch == done.replica.record.version.epoch
 
 
@@ -273,7 +271,7 @@ def test_F185_a_second_member_gets_its_vote_after_its_copy() -> None:
     assert not Moment(stories.grown, "p2", "copy begun").when().first(fx.Start).votes
     ready = Moment(stories.grown, "p2", "copy ready").when()
     assert "Terminate" in ready.emitted
-    assert "ReservePorts" in ready.take(exits("stopped")).emitted
+    assert "JoinRequest" in ready.take(exits("stopped")).take(passes("rebuild")).emitted
 
 
 def test_R44_a_candidate_is_removed_if_the_member_is_back() -> None:

@@ -293,7 +293,7 @@ def test_F189_a_database_stays_awake_only_for_a_copy_that_can_be_made() -> None:
         idle.even_if(both(short, other))
 
 
-def test_R9_P42_who_leaves_and_who_gets_its_place() -> None:
+def test_R9_who_leaves_and_who_gets_its_place() -> None:
     seeks = Moment(stories.shrunk, "p1", "PromiseRequest")
     for why, left in (
         (both(), "p1 p2 p3 p4"),

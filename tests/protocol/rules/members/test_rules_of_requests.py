@@ -39,11 +39,11 @@ from tests.protocol.rules.moments import (
 
 def requested(*changes: Change) -> Trial:
     """The clients 7 and 8 of p2 wait for the name, of which no other node has asked before."""
-    return moment("p2", "ReservePorts").when(*changes, client(7)).take(client(8))
+    return moment("p2", "CreateResponse").when(*changes, client(7)).take(client(8))
 
 
 def looked_up(*changes: Change) -> Trial:
-    return moment("p2", "ReservePorts").when(*changes, client(7, creates=False))
+    return moment("p2", "CreateResponse").when(*changes, client(7, creates=False))
 
 
 def next_attempt(trial: Trial, *changes: Change) -> Attempt:
@@ -116,15 +116,17 @@ def test_P10_the_next_attempt_is_above_all_that_have_superseded_this_one() -> No
 def test_F2_a_failure_ends_no_later_attempt(
     attempt: Attempt, name: str, answered: bool, released: bool
 ) -> None:
-    trial = requested().take(comes("p1", ms.CreateFailed(attempt, "myapp", name, "no-ports", "")))
-    assert answers(trial) == ({7: "no-ports", 8: "no-ports"} if answered else {})
+    trial = requested().take(comes("p1", ms.CreateFailed(attempt, "myapp", name, "busy", "")))
+    assert answers(trial) == ({7: "busy", 8: "busy"} if answered else {})
     assert (trial.due("request") is None) == answered
-    assert ("ReleasePorts" in trial.emitted) == (trial.due("lease") is None) == released
+    assert ("offer released" in trial.emitted) == (trial.due("lease") is None) == released
 
 
 def test_F203_a_node_is_sure_of_an_unknown_name_only_if_it_stores_no_creation_of_it() -> None:
     def notified(*changes: Change) -> Trial:
-        return moment("p2", "ReservePorts").when(*changes, comes("p1", ms.LookupRequest("t", NAME)))
+        return moment("p2", "CreateResponse").when(
+            *changes, comes("p1", ms.LookupRequest("t", NAME))
+        )
 
     stored = promised(FIRST, OTHER, FIRST)
     for why in (promised(FIRST), both(OTHER_DROPPED, stored)):

@@ -33,7 +33,7 @@ KEYS = {
     rows.NamePromise: "name/{0.internal}",
     rows.Seen: "seen/{0.store}",
     rows.EpochPromise: "promise/{0.incarnation}",
-    rows.ReplicaPorts: "instance/{0.incarnation}",
+    rows.ReplicaDirectory: "instance/{0.incarnation}",
     rows.PreparedDrop: "withdrawn/{0.incarnation}",
     ApiKey: "key/{0.digest}",
 }
@@ -64,7 +64,7 @@ def replica_rows(digits: str = "123", incarnation: str = ID, **fields: Any) -> t
     """The rows that a member has of such a database."""
     one = record(digits, incarnation, **fields)
     promise = rows.EpochPromise(incarnation, one.version.epoch, "p2")
-    return one, promise, rows.ReplicaPorts(incarnation, one.creation.internal, 5001, 7001)
+    return one, promise, rows.ReplicaDirectory(incarnation, one.creation.internal)
 
 
 def promise_request(epoch: int) -> ms.PromiseRequest:

@@ -105,7 +105,7 @@ def test_P2_P3_F187_an_epoch_is_won_by_a_majority_and_spent_when_none_can_come(
     assert (bench.replica.epochs.round is None) == bool(result)
 
 
-@pytest.mark.parametrize("purpose", ["address", "rebuild", "replace"])
+@pytest.mark.parametrize("purpose", ["rebuild", "replace"])
 @pytest.mark.parametrize(
     ("digits", "left", "answers", "won"),
     [
@@ -118,17 +118,10 @@ def test_P2_P3_F187_an_epoch_is_won_by_a_majority_and_spent_when_none_can_come(
         ("12", "", "yr", False),
     ],
 )
-def test_P42_P51_F153_voters_change_only_if_those_that_stay_are_a_running_quorum(
+def test_P51_F153_voters_change_only_if_those_that_stay_are_a_running_quorum(
     purpose: str, digits: str, left: str, answers: str, won: bool
 ) -> None:
     assert (outcome(token(digits, purpose, left), answers) == "won") == won
-
-
-@pytest.mark.parametrize(("former", "result"), [(7001, "won"), (7002, "lost")])
-def test_P42_only_a_return_to_the_former_address_needs_no_running_quorum(
-    former: int, result: str
-) -> None:
-    assert outcome(token("123", "address").having(database(moved_from=former)), "yyy") == result
 
 
 @pytest.mark.parametrize("purpose", ["rebuild", "replace"])

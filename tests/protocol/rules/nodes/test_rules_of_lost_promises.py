@@ -213,7 +213,6 @@ def test_P62_F111_F157_nothing_that_a_node_coordinates_outlives_its_store() -> N
     under_way = {
         "epochs__round": rounds.PromiseRound(6, "wake"),
         "sleep__round": rounds.SleepRound(6),
-        "moving": rounds.MembersRound(record()),
         "drop__round": rounds.DropRound(6, set()),
         "change": rounds.Change(offers={}),
         "idle": {"p2"},

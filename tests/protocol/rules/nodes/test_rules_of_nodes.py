@@ -42,7 +42,6 @@ from tests.protocol.rules.moments import (
 def test_F111_a_store_that_went_back_ends_every_round_with_its_deadline() -> None:
     echo = comes("p4", ms.RollbackNotice("elsewhere", 2, "", 0))
     for story, who, effect, timer in (
-        (stories.moved, "p3", "StoreMembers", "members"),
         (stories.rebuilt, "p1", "StoreMembers", "change"),
         (stories.shrunk, "p1", "StoreMembers", "change"),
         (stories.dropped, "p1", "PromiseRequest", "promise"),

@@ -44,7 +44,7 @@ def test_F159_databases_are_alike_only_if_they_lack_the_same() -> None:
     assert len({one.membership for one in kinds}) == len(kinds)
 
 
-def test_P42_an_address_of_IPv6_has_brackets() -> None:
+def test_an_address_of_IPv6_has_brackets() -> None:
     assert Member("p1", "::1", 7001).address == "[::1]:7001"
 
 

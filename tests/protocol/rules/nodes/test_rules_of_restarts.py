@@ -31,7 +31,6 @@ from tests.protocol.rules.nodes.bench import (
 
 FOUND = ((NAME, ID),)
 MARKS = (
-    rows.Moved(ID, 7002),
     rows.Joining(ID, 4),
     rows.Unstarted(ID, 1, ()),
     rows.PreparedDrop(ID, 3),
@@ -62,11 +61,7 @@ def test_F32_the_store_of_another_peer_is_neither_whole_nor_the_own() -> None:
 
 def test_F24_every_row_of_a_replica_is_taken_up() -> None:
     replica = Bench(*replica_rows(), *MARKS).replica
-    assert (replica.process.moved_from, replica.membership.joining, replica.drop.epoch) == (
-        7002,
-        4,
-        3,
-    )
+    assert (replica.membership.joining, replica.drop.epoch) == (4, 3)
     assert replica.process.unstarted in MARKS
 
 
@@ -96,18 +91,6 @@ def test_P54_a_copy_that_was_not_complete_is_still_missing(
     bench = Bench(*stored)
     assert bench.replica.membership.lost == lost
     assert bool(bench.state.incomplete) == bool(lost)
-
-
-@pytest.mark.parametrize("raft", [0, 7009])
-def test_F84_P42_the_ports_of_the_last_starts_are_held_before_anything_starts(raft: int) -> None:
-    other = (
-        *replica_rows("123", "s3-1-00", name="b"),
-        rows.ReplicaPorts("s3-1-00", "myapp_b", 0, raft),
-    )
-    actions = Bench(*replica_rows(phase="active"), *other, hibernation_timeout=0).effects.actions
-    *held, _gate, requested = (one for one in actions if not isinstance(one, fx.KeepTail))
-    assert held == [fx.HoldPort(1, 7001), fx.HoldPort(2, raft or 7001)]
-    assert (requested.ticket, requested.http, requested.raft) == (1, 5001, 7001)
 
 
 @pytest.mark.parametrize(

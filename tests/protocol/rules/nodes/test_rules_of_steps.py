@@ -164,7 +164,7 @@ def test_F6_an_offer_takes_room() -> None:
 @pytest.mark.parametrize("state", ["hibernating", "quarantined", "dropping"])
 def test_F49_what_does_not_serve_takes_room_until_its_process_has_ended(state: str) -> None:
     bench = Bench(*replica_rows())
-    for process, load in (("reserving", 1), ("stopping", 1), ("none", 0)):
+    for process, load in (("requesting", 1), ("stopping", 1), ("none", 0)):
         bench.having(database(state=state, process__state=process)).state.reindex(bench.replica)
         assert bench.state.load() == load
 
@@ -209,9 +209,9 @@ def test_P54_F185_a_member_asks_for_a_copy_only_if_one_helps_and_can_be_had(
     bench = Bench(evolve(record, members=stamped), *others, rows.Joining(ID, 4))
     replica = bench.having(database(**fields)).replica
     assert replica.needs_copy == needs
-    for process in ("none", "reserving", "starting"):
+    for process in ("none", "requesting", "starting"):
         replica.process.state = process
-        assert replica.requests_copy == (needs and process == "reserving")
+        assert replica.requests_copy == (needs and process == "requesting")
 
 
 @pytest.mark.parametrize(

@@ -49,12 +49,28 @@ stopping = after(stories.falls_asleep, "p2", "Terminate")
 stopped = after(stories.falls_asleep, "p2", "SleepReport")
 """No record says yet that the database sleeps."""
 asleep = after(stories.falls_asleep, "p2", on=ms.RecordUpdate)
-reserving = after(stories.woken, "p2", "ReservePorts")
 starting = after(stories.woken, "p2", "Start")
 woken = after(stories.woken, "p2", "woken")
 """The record still says that the database sleeps."""
 outside = after(stories.falls_asleep, "p4", on=ms.RecordUpdate)
 """The database sleeps, and this node is no member."""
+
+
+def launches(*changes: Change) -> Trial:
+    """The step in which the member is called to wake, with these changes."""
+    return step(stories.woken, "p2", "Start").when(*changes)
+
+
+def queued(*changes: Change) -> Trial:
+    """Its start waits for its turn."""
+    trial = launches(settings(starts=0))
+    return trial.take(*changes) if changes else trial
+
+
+def requesting(*changes: Change) -> Trial:
+    """It has no data, and waits for a join order."""
+    trial = step(stories.rebuilt, "p3", "JoinRequest").when()
+    return trial.take(*changes) if changes else trial
 
 
 def following(*changes: Change) -> Trial:
@@ -172,17 +188,3 @@ def sample(*, ok: bool = True, **fields: Any) -> Change:
         outcome(ip.Probed, token=replica.process.probe[0], ok=ok, **usual | fields)(trial)
 
     return change
-
-
-def _of_ports(kind: type, *values: Any) -> Change:
-    return lambda trial: gets(
-        kind, trial.replica.ticket, *values, trial.replica.process.reservation
-    )(trial)
-
-
-def ports(raft: int = PORT) -> Change:
-    return _of_ports(ip.PortsReserved, 5001, raft)
-
-
-def no_ports() -> Change:
-    return _of_ports(ip.PortsRefused, "the range is full")

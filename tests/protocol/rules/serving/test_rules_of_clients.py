@@ -46,7 +46,6 @@ from tests.protocol.rules.serving.situations import (
     asleep,
     gets,
     outside,
-    ports,
     promised,
     queries,
     reads,
@@ -168,7 +167,7 @@ def test_P34_a_start_waits_for_the_readers_of_every_worker() -> None:
     trial = asleep(reads(1), TWO_WORKERS).take(reads(2)).take(queries())
     closed = actions(trial, fx.SealedCopy)
     assert [(one.worker, one.open) for one in closed] == [(1, False), (2, False)]
-    assert "Start" not in trial.take(ports()).emitted
+    assert "Start" not in trial.emitted
     done = instead(ip.SealedAck, worker=2, generation=closed[1].generation, in_flight=0)
     assert not trial.take(gets(ip.WorkerLeft, 1)).emitted
     for flaw in (given(in_flight=1), given(generation=plus(-1)), given(incarnation="dropped")):
@@ -206,7 +205,7 @@ def test_P35_a_wake_ends_the_proof_and_tells_all_who_wait() -> None:
 
 
 def test_R39_the_wake_behind_a_read_calls_all_members_if_there_is_room() -> None:
-    assert {"WakeIntent", "ReservePorts"} <= asleep(passes("behind")).emitted
+    assert {"WakeIntent", "Start"} <= asleep(passes("behind")).emitted
     assert asleep(passes("behind"), FULL).replica.state == "hibernating"
 
 

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from protocol import effects as fx
 from protocol.report import advice
 from protocol.wire import messages as ms
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import comes, without
 from tests.protocol.rules.moments import Moment, database, message_with
-from tests.protocol.setups import port_of
 
 
 @pytest.mark.parametrize(
@@ -29,13 +27,6 @@ def test_F268_copies_may_differ_until_they_are_found_alike(
     trial = stops.when(database(conflict=before, thorough=thorough), message_with(index=index))
     assert ("may differ" in str(advice.local(trial.state, 0))) == warns
     assert not trial.replica.sleep.thorough
-
-
-def test_F270_an_only_member_that_has_to_move_wakes_for_another_node() -> None:
-    world = stories.Recorded(stories.TIMEOUT, replicas=1).after(7)
-    world.taken.add(("p1", port_of(world, "p1")))
-    request = world.query("p4")
-    assert isinstance(world.after(2).answers.get(request), fx.Route)
 
 
 def test_F273_a_node_that_gives_its_copy_up_sends_one_intent_for_its_clients() -> None:

@@ -38,7 +38,6 @@ from tests.protocol.rules.serving.situations import (
     following,
     gets,
     idle,
-    ports,
     queries,
     ready,
     record_update,
@@ -98,7 +97,7 @@ def test_F40_a_query_is_in_flight_until_its_own_worker_is_done_or_gone(report: C
 
 
 def test_F60_queries_end_with_their_process() -> None:
-    trial = active(uses(in_flight=1)).take(exits()).take(ports()).take(ready())
+    trial = active(uses(in_flight=1)).take(exits()).take(ready())
     assert poll(trial, UNUSED).replica.state == "idle"
 
 
@@ -171,7 +170,7 @@ def test_F189_a_database_stays_awake_for_a_missing_copy_unless_its_sleep_is_want
 def test_F176_a_restart_is_no_use_and_forgets_none() -> None:
     for since, unused in ((SECOND, SECOND), (2 * HOUR, HOUR)):
         trial = woken(exits(), sleeps_after(HOUR), database(last_used=ago(since)))
-        assert trial.take(ports()).take(ready()).replica.sleep.last_used == trial.now - unused
+        assert trial.take(ready()).replica.sleep.last_used == trial.now - unused
 
 
 def test_P30_a_sample_of_the_counters_counts_only_while_the_gate_is_open() -> None:
@@ -194,6 +193,6 @@ def test_F176_a_member_says_at_each_look_that_it_is_idle_until_a_sleep_is_under_
 
 
 def test_F189_the_time_for_a_missing_copy_counts_from_the_last_start() -> None:
-    trial = asleep(queries()).take(ports()).take(ready())
+    trial = asleep(queries()).take(ready())
     assert poll(trial, UNUSED, wanted(4)).replica.state == "replacing"
     assert poll(trial, database(woken_at=ago(HOUR))).replica.state == "idle"

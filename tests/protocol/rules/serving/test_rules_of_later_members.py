@@ -22,10 +22,9 @@ from tests.protocol.rules.serving.situations import (
     active,
     asleep,
     gets,
-    ports,
+    launches,
     queries,
     reads,
-    reserving,
     sends,
     starting,
     step,
@@ -43,7 +42,7 @@ def test_R44_a_member_added_after_the_creation_gets_the_same_messages_as_the_oth
         (asleep(reads(current=True), later), ms.CurrentRequest),
     ):
         assert trial.recipients(kind) == ["p1", "p4"]
-    assert reserving(ports(), later).first(fx.Start).sources == ("p1", "p4")
+    assert launches(later).first(fx.Start).sources == ("p1", "p4")
     hops = active(queries(elsewhere=True), later).first(fx.Route).hops
     assert {hop.peer for hop in hops} == {"p1", "p4"}
 
@@ -60,15 +59,9 @@ def test_P31_a_candidate_receives_the_proposal_of_a_sleep_and_its_outcome() -> N
 
 def test_P6_a_candidate_makes_no_majority() -> None:
     candidate = both(CANDIDATE, given(sender="p4"))
-    step(stories.moved, "p3", "Start").unless(candidate)
+    step(stories.rebuilt, "p1", "JoinOrder").unless(candidate)
     step(stories.read_asleep, "p1", "SealedCopy").unless(candidate)
     vote = step(stories.falls_asleep, "p1", on=ms.SleepVote)
     assert not vote.when(candidate, down("p2"), down("p3")).emitted
     report = step(stories.falls_asleep, "p1", on=ms.SleepReport)
     assert "sleep incomplete" in report.when(candidate).take(passes("stops")).emitted
-
-
-def test_P42_a_member_that_has_moved_starts_at_its_new_address() -> None:
-    trial = asleep(queries(), member("p2", raft=7999))
-    assert trial.first(fx.ReservePorts).raft == 7999
-    assert trial.take(ports(7999)).first(fx.Start).raft == 7999

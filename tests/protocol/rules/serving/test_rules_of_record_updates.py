@@ -16,7 +16,6 @@ from tests.protocol.rules.circumstances import (
     prepare_drop,
     recorded,
     wanted,
-    without,
 )
 from tests.protocol.rules.moments import (
     Trial,
@@ -31,8 +30,6 @@ from tests.protocol.rules.serving.situations import (
     AWAKE_BY_RECORD,
     CLIENT,
     NO_COPY,
-    ONLY_VOTER,
-    PORT,
     SLEEP,
     active,
     after,
@@ -90,7 +87,7 @@ def test_P53_a_member_leaves_only_for_a_newer_list_and_sends_its_clients_on() ->
     trial = starting(replaced, AWAITED)
     assert trial.first(fx.Route).request == CLIENT
     assert {"Terminate", "Forget"} <= trial.emitted
-    assert not {"RemoveReplica", "ReleasePorts"} & trial.emitted
+    assert "RemoveReplica" not in trial.emitted
     assert "RemoveReplica" in trial.take(exits("stopped")).emitted
     assert not starting(replaced, recorded(stamp=Stamp(1, 10, 0))).emitted
 
@@ -101,7 +98,6 @@ def test_P15_clients_that_wait_learn_of_a_quarantine_at_once() -> None:
             trial.take(record_update("quarantined", SLEEP)).first(fx.Answer).problem
             == "instance-failed"
         )
-    assert "ReleasePorts" in active(record_update("quarantined", 1)).take(exits("stopped")).emitted
 
 
 def test_P33_a_member_wakes_for_a_record_from_after_its_sleep() -> None:
@@ -134,20 +130,6 @@ def test_P6_members_are_stored_unless_their_epoch_or_their_list_is_overtaken() -
         assert answer.status.record.stamp != NEWER
     assert "MembersStored" not in active(store, SYNCING).emitted
     assert outside(store).emitted == {"ReplicaStatus"}
-
-
-def test_P42_P62_only_a_forgotten_move_of_one_of_several_voters_is_remembered() -> None:
-    moved = both(record_update("active", 9, stamp=NEWER), member("p2", raft=7999))
-    assert rows(active(moved))["moved"].raft == 7999
-    for why in (
-        member("p2", raft=PORT),
-        member("p2", raft=0),
-        member("p2", join=3),
-        without("p2"),
-        database(moved_from=7998),
-    ):
-        assert "moved" not in rows(active(moved, why))
-    assert "moved" not in rows(active(ONLY_VOTER, moved))
 
 
 def test_R44_a_missing_copy_is_looked_for_as_soon_as_member_and_record_are_awake() -> None:

@@ -42,7 +42,6 @@ from tests.protocol.rules.serving.situations import (
     after,
     asleep,
     gets,
-    ports,
     queries,
     sends,
     settings,
@@ -84,13 +83,15 @@ def chosen(trial: Trial, event: str) -> list[str]:
     return [one.database.removeprefix("myapp_") for one in decisions if one.event == event]
 
 
+def waiting(*changes: Change) -> Trial:
+    """A start that was queued gets its turn, under these circumstances."""
+    return crowd(CALLED, settings(starts=0)).take(passes("room"), settings(starts=4), *changes)
+
+
 def second_start(trial: Trial) -> Trial:
     """A client of p1 wakes ``more0`` too."""
     second = named(trial, "more0")
-    sought = trial.take(CALLED, message_with(incarnation=second.incarnation)).first(fx.ReservePorts)
-    return trial.take(
-        gets(ip.PortsReserved, sought.ticket, sought.http, sought.raft, sought.reservation)
-    )
+    return trial.take(CALLED, message_with(incarnation=second.incarnation))
 
 
 @pytest.mark.parametrize(
@@ -118,7 +119,7 @@ def test_F49_a_full_node_wakes_one_database_for_each_that_can_leave(
 
 
 def test_F49_a_start_that_waits_for_a_place_counts_against_the_next() -> None:
-    trial = crowd(queries(), NO_PLACE, other("more1", in_flight={1: 1})).take(ports())
+    trial = crowd(queries(), NO_PLACE, other("more1", in_flight={1: 1}))
     assert trial.take(queries(8, "more0")).first(fx.ExtendWake).full.startswith("max_databases")
 
 
@@ -131,7 +132,7 @@ def test_F49_R68_a_database_wakes_if_it_still_has_its_place_or_its_node_only_dra
 def test_F49_room_is_asked_of_the_longest_idle_and_then_of_another(
     oldest: str, younger: str
 ) -> None:
-    trial = crowd(CALLED).take(ports(), NO_PLACE, other(oldest, last_used=ago(60 * SECOND)))
+    trial = crowd(CALLED, NO_PLACE, other(oldest, last_used=ago(60 * SECOND)))
     assert chosen(trial, "eviction requested") == [oldest]
     assert trial.recipients(ms.SleepRequest) == ["p1", "p2"]
     assert trial.first(ms.SleepRequest).idle == limits.LEAST_AWAKE
@@ -142,11 +143,11 @@ def test_F49_room_is_asked_of_the_longest_idle_and_then_of_another(
 
 
 def test_F49_no_more_room_is_made_than_clients_need() -> None:
-    assert not crowd(CALLED).take(ports(), NO_PLACE, database(requested=False)).emitted
+    assert not waiting(NO_PLACE, database(requested=False)).emitted
     stops = other("more0", process__state="stopping")
-    assert not crowd(CALLED).take(ports(), NO_PLACE, stops, database(requested=False)).emitted
+    assert not waiting(NO_PLACE, stops, database(requested=False)).emitted
     for places, needed in ((2, 2), (3, 1)):
-        trial = second_start(crowd(CALLED, settings(starts=0)).take(ports()))
+        trial = second_start(crowd(CALLED, settings(starts=0)))
         trial.take(passes("room"), settings(starts=4, max_databases=places))
         assert (
             len(chosen(trial, "eviction requested")) == needed == 2 - len(actions(trial, fx.Start))
@@ -160,7 +161,7 @@ def test_F129_starts_take_turns_and_those_of_clients_go_first(
     sought: bool, order: list[str]
 ) -> None:
     trial = second_start(
-        crowd(CALLED, settings(starts=0)).take(ports(), database(requested=sought))
+        crowd(CALLED, settings(starts=0)).take(passes("room"), database(requested=sought))
     )
     for timer, name in zip(("room", "start"), order, strict=True):
         trial.take(passes(timer), settings(starts=1))
@@ -169,24 +170,20 @@ def test_F129_starts_take_turns_and_those_of_clients_go_first(
 
 
 def test_F129_a_start_that_has_had_its_time_frees_only_its_own_turn() -> None:
-    trial = second_start(crowd(CALLED).take(ports()))
+    trial = second_start(crowd(CALLED))
     assert len(trial.take(passes("start")).state.starting) == 1
 
 
 def test_F129_only_starts_that_clients_wait_for_fill_the_queue() -> None:
-    queue = [
-        other(f"more{n}", state="waking", process__state="reserving", requested=True)
-        for n in range(3)
-    ]
+    held = {"process__state": "starting", "queued": starting().first(fx.Start)}
+    queue = [other(f"more{n}", state="waking", requested=True, **held) for n in range(3)]
     crowded = both(queries(), *queue, settings(starts=1), node(starting={"another"}))
     assert crowd(crowded).first(fx.Answer).problem == "busy"
-    held = other("more0", process__state="starting", queued=starting().first(fx.Start))
-    assert crowd(crowded, held).first(fx.Answer).problem == "busy"
     for relief in (
         node(starting=set()),
         other("more0", requested=False),
-        other("more0", lost="missing"),
-        other("more0", process__state="starting"),
+        other("more0", process__state="requesting", queued=None),
+        other("more0", queued=None),
     ):
         assert "WakeIntent" in crowd(crowded, relief).emitted
 

@@ -78,9 +78,8 @@ def test_P34_a_stop_is_clean_only_after_a_good_snapshot_of_its_own() -> None:
     assert not snapshotting(outcome(ip.Snapshotted, ok=True), given(run=plus(-1))).emitted
 
 
-def test_R42_a_stop_frees_the_http_port_and_is_reported_once_for_its_own_sleep() -> None:
+def test_R42_a_stop_is_reported_once_for_its_own_sleep() -> None:
     trial = stopping(exits("stopped"), OUTBID)
-    assert trial.first(fx.ReleasePorts) == fx.ReleasePorts(trial.replica.ticket, raft=False)
     assert trial.first(ms.SleepReport).epoch == SLEEP
     assert "Forget" in trial.emitted
     assert not trial.take().emitted
@@ -137,7 +136,7 @@ def test_F132_a_wake_after_sigterm_hurries_the_exit_and_is_used_up_by_one_start(
     trial = stopping(queries())
     assert (trial.first(fx.Terminate).kill_after, fenced(trial)) == (limits.HURRY, SLEEP + 1)
     assert not trial.take(queries(8)).emitted
-    assert "ReservePorts" in trial.take(exits("stopped")).emitted
+    assert "Start" in trial.take(exits("stopped")).emitted
     assert (trial.replica.sleep.wake_pending, fenced(trial), trial.due("doubt")) == (
         False,
         None,
@@ -150,8 +149,8 @@ def test_P33_a_member_without_a_record_of_its_sleep_starts_when_another_has_none
     for _ in range(2):
         assert trial.take(passes("doubt")).recipients(ms.ReplicaStatusRequest) == ["p1", "p3"]
         assert trial.due("doubt") == limits.DOUBT + limits.RANK_DELAY
-    assert "ReservePorts" in trial.take(SLEEPS_TOO).take(passes("doubt")).emitted
-    assert "ReservePorts" in stopped(passes("doubt"), ONLY_VOTER).emitted
+    assert "Start" in trial.take(SLEEPS_TOO).take(passes("doubt")).emitted
+    assert "Start" in stopped(passes("doubt"), ONLY_VOTER).emitted
     assert own_report(passes("doubt"), database(doubt="shared")).emitted == {"ReplicaStatusRequest"}
     assert not asleep(passes("doubt")).emitted
 
@@ -172,9 +171,9 @@ def test_P33_a_member_that_still_runs_ends_a_sleep_only_once_it_is_doubted() -> 
     runs = sends("p3", ms.ReplicaStatus, SLEEP, "idle")
     assert not stopped(runs).emitted
     for doubt in ("queried", "shared"):
-        assert "ReservePorts" in stopped(runs, database(doubt=doubt)).emitted
+        assert "Start" in stopped(runs, database(doubt=doubt)).emitted
         assert not own_report(runs, database(doubt=doubt)).emitted
-    assert "ReservePorts" in asleep(runs, message_with(promised=SLEEP + 1), OUTBID).emitted
+    assert "Start" in asleep(runs, message_with(promised=SLEEP + 1), OUTBID).emitted
 
 
 def test_F130_after_a_restart_a_sleep_is_recorded_only_if_no_member_runs() -> None:

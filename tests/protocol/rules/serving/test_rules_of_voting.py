@@ -118,7 +118,7 @@ def test_P54_a_node_is_absent_only_if_it_knows_the_database_and_makes_no_copy() 
 
 
 def test_P33_a_proposal_of_a_later_sleep_wakes_a_member_that_missed_the_wake() -> None:
-    assert "ReservePorts" in asleep(sends("p1", ms.SleepProposal, 9), promised(9, "p1")).emitted
+    assert "Start" in asleep(sends("p1", ms.SleepProposal, 9), promised(9, "p1")).emitted
     assert stopped(sends("p1", ms.SleepProposal, SLEEP)).emitted == {"SleepVote"}
     assert active(sends("p1", ms.SleepProposal, 9), promised(9, "p1")).emitted == {"SleepVote"}
 

@@ -1,4 +1,4 @@
-"""Each condition of a start, also of one that fails or needs another address (P40–P42)."""
+"""Each condition of a start, also of one that fails (P40, P41)."""
 
 from __future__ import annotations
 
@@ -10,21 +10,17 @@ from protocol import limits
 from protocol.limits import SECOND
 from protocol.state.rounds import SleepRound
 from protocol.wire import messages as ms
-from protocol.wire.records import Stamp
 from tests.protocol.rules import stories
 from tests.protocol.rules.circumstances import (
     FULL,
     OTHER_EPOCHS,
-    OUTBID,
     UNKNOWN,
     comes,
     down,
     exits,
-    member,
     passes,
     reachable,
     recorded,
-    without,
 )
 from tests.protocol.rules.moments import (
     Moment,
@@ -58,50 +54,11 @@ def test_P40_F158_a_member_starts_for_the_sleep_that_it_is_in() -> None:
     assert "Terminate" in starts.when(database(process__state="stopping")).emitted
 
 
-def test_P42_a_member_starts_at_once_only_where_its_group_knows_it() -> None:
-    starts = Moment(stories.woken, "p2", "Start")
-    starts.unless(
-        given(reservation=plus(1)),
-        given(reservation=plus(-1)),
-        given(raft=plus(-1)),
-        database(moved_from=7999),
-    )
-    assert starts.when(database(process__state="none")).emitted == {"ReleasePorts"}
-    assert not starts.when().effects.writes
-    assert starts.when(given(http=5999)).effects.writes
-    assert "PromiseRequest" in starts.when(given(raft=7999)).emitted
-    for fixed in (without("p3"),):
-        put_off = starts.when(given(raft=7999), fixed)
-        assert put_off.emitted == {"start postponed"}
-        assert put_off.due("backoff") == 2 * limits.RESTART_BACKOFF
-
-
-def test_P42_P6_a_member_moves_when_the_others_serve_and_have_stored_it() -> None:
-    Moment(stories.moved, "p3", "StoreMembers").unless(
-        OUTBID,
-        message_with(granted=False),
-        database(process__state="none"),
-        message_with(status=but(ready=False)),
-    )
-    starts = Moment(stories.moved, "p3", "Start")
-    starts.unless(
-        *OTHER_EPOCHS,
-        UNKNOWN,
-        message_with(stored=False),
-        given(sender="p4"),
-        database(process__state="none"),
-    )
-    assert "RecordUpdate" in starts.when().emitted
-    assert len(starts.when().first(fx.Start).join) == 2
-    assert not starts.when(database(moving=but(back=True))).first(fx.Start).join
-    assert starts.when(passes("members")).emitted == {"start postponed"}
-
-
 def test_P33_only_a_member_that_runs_asks_why_it_has_no_quorum() -> None:
     starting = Moment(stories.woken, "p2", on=ip.ProcessReady)
     assert starting.when(passes("quorum")).recipients(ms.ReplicaStatusRequest) == ["p1", "p3"]
     waits = database(queued=Moment(stories.woken, "p2", "Start").when().first(fx.Start))
-    for other in (waits, database(process__state="reserving"), database(lost="missing")):
+    for other in (waits, database(process__state="requesting"), database(lost="missing")):
         assert not starting.when(passes("quorum"), other).emitted
 
 
@@ -134,13 +91,8 @@ def test_F60_the_pause_after_a_failed_start_doubles_up_to_its_limit() -> None:
 def test_P41_a_good_start_forgives_the_earlier_ones() -> None:
     serves = Moment(stories.woken, "p2", "woken")
     serves.unless(given(run=plus(-1)), given(run=plus(1)), database(process__state="stopping"))
-    after = serves.when(database(hung=2, overdue=1, back=True, moved_from=7999)).replica
-    assert (
-        after.process.hung,
-        after.process.overdue,
-        after.process.back,
-        after.process.moved_from,
-    ) == (0, 0, False, 0)
+    after = serves.when(database(hung=2, overdue=1)).replica
+    assert (after.process.hung, after.process.overdue) == (0, 0)
 
 
 def test_P2_members_record_a_wake_one_after_the_other() -> None:
@@ -153,15 +105,6 @@ def test_P2_members_record_a_wake_one_after_the_other() -> None:
         assert trial.due("activate") == 2 * timeout * SECOND + limits.RANK_DELAY
         trial.take(passes("promise"))
         assert not trial.replica.epochs.promise.holder, "P3"
-
-
-def test_P42_a_member_remembers_where_its_group_may_still_look_for_it() -> None:
-    stores = Moment(stories.moved, "p3", "StoreMembers")
-    old = Moment(stories.moved, "p3", "ReservePorts").when().first(fx.ReservePorts).raft
-    assert stores.when().replica.process.moved_from == old
-    assert stores.when(database(moved_from=7999)).replica.process.moved_from == 7999
-    back = stores.when(database(moved_from=7999, raft=7999, back=True)).replica
-    assert (back.process.moved_from, back.process.back) == (old, False)
 
 
 def test_F51_a_node_without_a_copy_asks_again_for_a_newer_sleep_only() -> None:
@@ -178,7 +121,7 @@ def test_P33_of_two_members_the_one_that_is_behind_follows() -> None:
     asleep = Moment(stories.woken, "p2", "wakeup request received")
     intent = asleep.when().given.message
     runs = comes("p1", ms.ReplicaStatus(intent.incarnation, intent.epoch + 1, "active"))
-    assert "ReservePorts" in asleep.when(runs).emitted
+    assert "Start" in asleep.when(runs).emitted
     for other in (
         message_with(promised=plus(-1)),
         message_with(state="hibernating"),
@@ -221,16 +164,12 @@ def test_F176_a_start_is_a_use_only_if_a_client_asked_for_it() -> None:
         assert done.now - done.replica.sleep.last_used == unused
 
 
-@pytest.mark.parametrize("port", [1, 60_000])
-def test_P42_F24_a_move_is_remembered_until_the_database_is_gone(port: int) -> None:
-    trial = Moment(stories.falls_asleep, "p2", on=ms.RecordUpdate).when(
-        member("p2", raft=port), message_with(record=but(stamp=Stamp(1, 9, 0)))
-    )
+def test_F24_a_join_stamp_is_erased_with_its_database() -> None:
+    trial = Moment(stories.falls_asleep, "p2", on=ms.RecordUpdate).when()
     incarnation = trial.replica.incarnation
-    assert trial.replica.process.moved_from == port
     trial.take(comes("p1", ms.Dropped(incarnation)), database(joining=3))
     erased = {write.key for write in trial.effects.writes if write.value is None}
-    assert erased >= {f"moved/{incarnation}", f"joining/{incarnation}"}
+    assert f"joining/{incarnation}" in erased
 
 
 def test_F49_a_process_that_still_stops_takes_room() -> None:
