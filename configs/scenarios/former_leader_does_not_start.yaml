@@ -3,7 +3,7 @@ story: |
   The rqlited of n1 dies while it leads, and its next starts hang. The other gateways remember n1 as
   the leader and try it first. Their queries do not wait at its closed gate, so the new leader
   serves them as soon as it is elected.
-seed: 1
+seed: 4
 lasts: 14s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}
 workload:

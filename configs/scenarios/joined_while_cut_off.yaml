@@ -1,9 +1,8 @@
 title: A node counts the peers that joined in its absence before it creates a name (F104, P11)
 story: |
   n4 and n5 join while n1 is away. When it returns, n1 and n2 are cut off from the rest. n2 knows
-  five nodes and n1 only three, and the heartbeat that would correct n1 is lost. But n2's response
-  to the creation names all five too. So n1 finds no majority, and the other side creates the only
-  database of that name.
+  five nodes and n1 only three. But n2 names all five when it responds to the creation. So n1 finds
+  no majority, and the other side creates the only database of that name.
 seed: 7
 lasts: 30s
 nodes: {count: 5, replication_factor: 1, health_interval: 1s, hibernation_timeout: 20s, late: [n4, n5]}
@@ -15,7 +14,6 @@ faults:
   - {start: node, node: n4, at: 10100ms}
   - {start: node, node: n5, at: 10100ms}
   - {partition: both, node: n1, side: [n1, n2], at: 11500ms, for: 8s}
-  - {partition: out, node: n2, side: [n2], at: {event: create request received}, for: 200us}
 expect:
   - {seen: database created, database: myapp/users, times: 1}
   - {never: conflict}

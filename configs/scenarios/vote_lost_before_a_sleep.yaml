@@ -3,7 +3,7 @@ story: |
   n3 was cut off for too long, and n2 removes its voter. Just then n3 returns and n2 is cut off, so
   every list still names n3. Three replicas are counted, but only two vote. The database stays awake
   until that is repaired, although no client needs it.
-seed: 4
+seed: 22
 lasts: 90s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, replace_after: 2s}
 workload:

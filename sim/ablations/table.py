@@ -145,7 +145,10 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "P11",
         "a coordinator ignores the nodes that responses name",
         off.replaced(known_nodes, "add_known", count_nobody),
-        "joined_while_cut_off",
+        UnitTest(
+            "test_creation",
+            "test_F104_P11_a_coordinator_counts_whom_an_answer_names_when_the_hint_beside_it_is_lost",
+        ),
     ),
     Ablation(
         "P12",
@@ -353,7 +356,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "F6",
         "nothing counts against max_databases",
         off.replaced(NodeState, "load", off.zero),
-        "full_node",
+        UnitTest("test_lifecycle", "test_F6_offers_in_flight_count_against_max_databases"),
     ),
     Ablation(
         "F40", "direct clients are not noticed", off.blind_to_direct_clients, "direct_traffic"
@@ -416,7 +419,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "R3",
         "underscores are not doubled",
         off.replaced(ids.DatabaseName, "internal", property(off.one_underscore)),
-        "slow_network_between_two_replicas",
+        UnitTest("test_names", "test_R3_the_classic_collision"),
     ),
     Ablation(
         "F111",

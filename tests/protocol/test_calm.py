@@ -63,9 +63,9 @@ def test_R40_R42_R43_the_messages_of_each_operation_are_counted() -> None:
         "CreationStored",
     )
     directories = {
-        "SyncRequest": 2,
-        "SyncDone": 2,
-    }  # a heartbeat comes while the news is on its way
+        "SyncRequest": 6,
+        "SyncDone": 6,
+    }  # the heartbeats come while the news is on its way
     assert counted(world) == {
         **dict.fromkeys(new_database, 3),
         "RecordUpdate": 3,

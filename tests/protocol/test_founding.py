@@ -387,7 +387,7 @@ def test_F81_P61_who_is_named_in_the_settings_counts_before_it_was_heard() -> No
     reachable = []
     for now, peer in enumerate(("p2", "p9", "p1"), 1):
         requested = CreateRequest(Attempt(1, peer), "myapp", f"of-{peer}", 1)
-        reachable.append(bool(node.step(ip.Received(now, peer, requested)).actions))
+        reachable.append(bool(node.step(ip.Received(now, peer, requested)).sends))
     assert reachable == [True, False, False]
     fields = (b"k" * 32, "myapp", "read")
     (answer,) = [

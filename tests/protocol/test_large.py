@@ -78,9 +78,12 @@ def test_F392_a_member_whose_first_run_has_ended_does_not_say_that_nothing_was_w
         assert isinstance(send.message, CurrentResponse)
         return send.message.asleep
 
-    solo.hold |= {fx.Start}
+    solo.read()  # a reader holds the first start back
+    solo.hold |= {fx.SealedCopy, fx.Start}
     solo.query()
     assert unwritten()
+    solo.execute(solo.release(fx.SealedCopy))
+    solo.node.state.config = evolve(solo.config, starts=0)  # the second start stays queued
     start = solo.release(fx.Start)
     solo.exited(start.incarnation, start.run, "crashed")
     solo.wait(SECOND)

@@ -138,7 +138,7 @@ def test_F9_a_first_start_that_fails_costs_no_request() -> None:
 
 
 def test_F6_offers_in_flight_count_against_max_databases() -> None:
-    solo = Solo(Config("p1", replication_factor=1, max_databases=2, starts=8))
+    solo = Solo(evolve(BEHIND_ANOTHER, replication_factor=2, max_databases=2, starts=8))
     for name in ("one", "two"):
         solo.step(
             ip.Received, sender="p0", message=CreateRequest(Attempt(1, "p0"), "myapp", name, 1)

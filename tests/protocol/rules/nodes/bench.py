@@ -22,7 +22,7 @@ ID, NAME = "s2-1-00", "myapp_users"
 EPOCH = 5
 """Of the record, and of the promise."""
 ALL = ("p1", "p2", "p3", "p4", "p5")
-CONFIG = Config("p1", "hp1")
+CONFIG = Config("p1", "hp1", 7001)
 IDENTITY = rows.Identity("p1", "s1", 4, 1, "before", 7, (), whole=True, decommissioning=False)
 JOINING = evolve(IDENTITY, whole=False)
 BOOTED = 2 * HOUR
