@@ -413,7 +413,7 @@ class Quorums:
                 f"{peer} starts {start.internal}: it slept in epoch {slept}, and "
                 f"{promised} is promised",
             )
-        if start.mode == "restart" and start.join and start.votes:
+        if start.join and start.votes:
             given = self._listed[start.incarnation, start.node_id]
             if not _decide(given, self._stored[peer, start.incarnation]):
                 what = (

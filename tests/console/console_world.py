@@ -18,7 +18,7 @@ from protocol.effects import Write
 from protocol.ids import Dot, incarnation_id
 from protocol.wire import codec
 from protocol.wire.records import Attempt, Creation, Member, Record, Stamp, Version
-from protocol.wire.rows import EpochPromise, ReplicaPorts, Seen
+from protocol.wire.rows import EpochPromise, ReplicaDirectory, Seen
 from runtime.machine.directories import Directories
 from runtime.node.store import Store
 from runtime.spawned_cluster import node_rpc
@@ -80,7 +80,7 @@ async def add_sleepers(w: Node, count: int) -> None:
         version = Version(1, 2, 0, store)
         rows[f"record/{key}"] = Record(creation, version, "hibernating", members, Stamp(1, 0, 0))
         rows[f"promise/{key}"] = EpochPromise(key, 2, "")
-        rows[f"instance/{key}"] = ReplicaPorts(key, creation.internal, 0, raft)
+        rows[f"instance/{key}"] = ReplicaDirectory(key, creation.internal)
         Directories(w.data).create(creation.internal, key, members[0].node_id(key)).raft_log.touch()
     with Store(w.data) as store:
         store.write(Write(key, codec.encode(row)) for key, row in rows.items())

@@ -42,7 +42,7 @@ BUSY = Scenario(
     machines=Machines(hibernation_timeout=1 * SECOND),
     workload=(
         Traffic("a/b", 1 * SECOND, writes=1.0),
-        Traffic("a/b", Moment("Write", 5), writes=0.0, takes=3 * SECOND),
+        Traffic("a/b", Moment("Write", 4), writes=0.0, takes=3 * SECOND),
         Traffic("a/b", 8 * SECOND, writes=1.0),
     ),
 )
@@ -151,11 +151,13 @@ def test_F61_an_orphan_that_nobody_stopped_is_noticed(monkeypatch: pytest.Monkey
 
 def test_P3_a_promise_that_goes_back_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     def fence(turn: Any, replica: Any, epoch: int) -> None:
-        replica.epochs.promise = EpochPromise(replica.incarnation, max(0, epoch - 2), "")
-        turn.write(f"promise/{replica.incarnation}", replica.epochs.promise)
+        real(turn, replica, epoch)
+        earlier = EpochPromise(replica.incarnation, max(0, epoch - 2), "")
+        turn.write(f"promise/{replica.incarnation}", earlier)
 
+    real = promises.fence
     monkeypatch.setattr(promises, "fence", fence)
-    assert "P" in broken(story("sleep_and_wake"))[:1]
+    assert broken(story("sleep_and_wake")).startswith("P3")
 
 
 def test_P41_a_start_before_the_observed_exit_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -34,7 +34,7 @@ def always(*_: object) -> bool:
     [
         (epochs, "enough", always, "create", "P2"),
         (coordinator, "majority", one, "create", "P11"),
-        (change, "enough", always, "rebuild_dies_half_way", "P6"),
+        (change, "enough", always, "new_list_cut_off", "P6"),
     ],
     ids=["epochs", "creations", "members"],
 )

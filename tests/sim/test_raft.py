@@ -34,19 +34,12 @@ class Three:
 
     def start(self, name: str, run: int) -> Rqlited:
         mode = "restart" if run > 1 or name == "a" else "join"
-        start = Start(
-            "app_users",
-            "s-1-x",
-            run,
-            mode,
-            f"{name}.s-1-x.0",
-            5001,
-            7001,
-            () if name == "a" else ("a:7001",),
-        )
+        first = f"a:{self.hosts['a'].port}"
+        join = () if name == "a" else (first,)
+        start = Start("app_users", "s-1-x", run, mode, f"{name}.s-1-x.0", join)
         if (name, run) == ("a", 1):
             bootstrap(
-                self.groups, self.hosts[name], evolve(start, voters=((start.node_id, "a:7001"),))
+                self.groups, self.hosts[name], evolve(start, voters=((start.node_id, first),))
             )
         return Rqlited(
             self.groups,

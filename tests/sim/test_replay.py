@@ -94,7 +94,7 @@ def stepped_by(it: Recorded) -> Callable[[Node, Any], Effects]:
 
 @pytest.fixture
 def recorded(tmp_path: Path) -> Recorded:
-    return a_life(tmp_path / "recorder", 10)
+    return a_life(tmp_path / "recorder", 7)
 
 
 def replayed(capsys: pytest.CaptureFixture[str], *arguments: object) -> tuple[int, str]:
@@ -181,7 +181,7 @@ def test_an_engine_that_decides_otherwise_is_found_and_shown(
     code, output = replayed(capsys, recorded.directory)
     assert code == 1
     assert "then the replay diverges" in output
-    assert "step 14, at 2.000006 s: Tick(2000006)" in output
+    assert "step 12, at 2.000004 s: Tick(2000004)" in output
     assert [line[:9] for line in output.splitlines() if line.startswith(("-", "+"))] == [
         "- ! Probe",
         "+ nothing",

@@ -62,8 +62,8 @@ def test_F24_a_crash_keeps_whole_transactions_up_to_some_point_and_everything_sy
 
 def rqlited(host: Host, run: int = 1, groups: Groups | None = None) -> Rqlited:
     """The only member of a new database. A later run needs the ``groups`` of the first."""
-    groups, voters = groups or Groups(), (("n.s-1-x.0", ":7001"),)
-    start = Start("app_users", "s-1-x", run, "restart", "n.s-1-x.0", 5001, 7001, voters=voters)
+    groups, voters = groups or Groups(), (("n.s-1-x.0", f":{host.port}"),)
+    start = Start("app_users", "s-1-x", run, "restart", "n.s-1-x.0", voters=voters)
     if run == 1:
         bootstrap(groups, host, start)
     return Rqlited(groups, host, start, lambda _: None, lambda *_: None)

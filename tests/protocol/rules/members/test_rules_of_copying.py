@@ -38,7 +38,6 @@ from tests.protocol.rules.moments import (
     both,
     but,
     database,
-    given,
     message_with,
     node,
     plus,
