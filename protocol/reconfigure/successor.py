@@ -125,6 +125,13 @@ def _after(record: Record, end: LogEnd, origin: Origin | None, number: int) -> G
     return Generation(number, origin, max(end.index, record.generation.index), end)
 
 
+def _without_offer(member: Member, offers: Mapping[Peer, Member]) -> Member:
+    """A member that has made no offer keeps its address, unless another one has it now and would be
+    counted twice. Then it gets a name that never resolves (RFC 2606), until it returns (P79)."""
+    taken = any(offer.address == member.address for offer in offers.values())
+    return Member(member.peer, f"{member.peer}.invalid" if taken else member.host, member.raft)
+
+
 def _first_record(
     record: Record,
     goal: Goal,
@@ -132,8 +139,7 @@ def _first_record(
     generation: Generation,
     version: Version,
 ) -> Record:
-    """A member that has made no offer keeps its address."""
-    known = {one.peer: Member(one.peer, one.host, one.raft) for one in record.joined} | {**offers}
+    known = {member.peer: _without_offer(member, offers) for member in record.joined} | {**offers}
     peers = goal.members or [one.peer for one in record.joined]
     receipts = record.receipts
     if goal.key:

@@ -101,7 +101,7 @@ def give_up(turn: Turn, replica: Replica) -> None:
         if replica.process.state == "none" and not turn.state.timers.is_set(
             "backoff", replica.incarnation
         ):
-            # It was still waiting for its readers, so no exit will come.
+            # Its start was still queued, so no exit will come.
             process.retry_later(turn, replica)
 
 

@@ -3,7 +3,7 @@
 rqlited does not check who connects to it, so it listens only on loopback, and advertises this port
 instead. A relay process accepts the connections, and lets one through to an rqlited only if the
 client has proved that database's TLS identity (:mod:`runtime.rqlited.relay_server`). It is a
-process of its own, so that a busy node delays no election, and so that a stranger's bytes are
+process of its own, so that a busy node delays no election, and so that an attacker's bytes are
 parsed where there is no cluster secret.
 
 This module is the node's side. It keeps the listening socket, so connections wait in its backlog

@@ -9,10 +9,11 @@ from protocol import limits
 from protocol.cluster import health
 from protocol.ids import Peer
 from protocol.membership import observe, unhealthy
-from protocol.replica import election
+from protocol.reconfigure import successor
+from protocol.replica import election, process
 from protocol.serve import requests
 from protocol.turn import Turn
-from protocol.wire.records import Record
+from protocol.wire.records import Member, Record
 from sim.ablations.ablation import Ablation, UnitTest
 from sim.ablations.sleepers import nobody
 from sim.ablations.switches import Switch, always, never, nothing, replaced
@@ -37,6 +38,13 @@ def compare_only_hosts() -> Switch:
     return patch.object(observe, "moved", at_other_hosts)
 
 
+def unchanged(member: Member, _offers: object) -> Member:
+    return Member(member.peer, member.host, member.raft)
+
+
+TAKEN_ADDRESS: Final = UnitTest(
+    "test_unhealthy", "test_P79_member_at_the_former_address_of_another_is_never_taken_for_it"
+)
 UNHEALTHY: Final[tuple[Ablation, ...]] = (
     Ablation(
         "F303",
@@ -132,4 +140,16 @@ UNHEALTHY: Final[tuple[Ablation, ...]] = (
         "all_have_new_addresses",
     ),
     Ablation("P79", "the Raft port is not compared", compare_only_hosts, "new_raft_port"),
+    Ablation(
+        "P79",
+        "a member accepts connections at an address that the record does not have",
+        replaced(process, "_at_recorded_address", always),
+        TAKEN_ADDRESS,
+    ),
+    Ablation(
+        "P79",
+        "an absent member keeps an address that another one has now",
+        replaced(successor, "_without_offer", unchanged),
+        TAKEN_ADDRESS,
+    ),
 )

@@ -1,4 +1,4 @@
-"""A node's open ports give a stranger nothing, and its Raft port survives faults of its own."""
+"""A node's open ports give an attacker nothing, and its Raft port survives faults of its own."""
 
 from __future__ import annotations
 
@@ -82,8 +82,8 @@ async def attack(
 
 
 @pytest.mark.private_network
-async def test_stranger_gets_nothing_from_any_open_port(tmp_path: Path) -> None:
-    """This process is the stranger: it has a network namespace and an address of its own."""
+async def test_attacker_gets_nothing_from_any_open_port(tmp_path: Path) -> None:
+    """This process is the attacker: it has a network namespace and an address of its own."""
     switch()
     with ExitStack() as stack:
         cables = [stack.enter_context(cable(number)) for number in (1, 2, 3)]
@@ -118,7 +118,7 @@ async def test_stranger_gets_nothing_from_any_open_port(tmp_path: Path) -> None:
                 assert value.encode() not in received, (address, what)
                 assert address[1] != RAFT or how is None or not received, (address, what)
 
-            before, strangers = (
+            before, attackers = (
                 processes(),
                 (None, client(None), holder(other, 1), holder(users, 1)),
             )
@@ -126,7 +126,7 @@ async def test_stranger_gets_nothing_from_any_open_port(tmp_path: Path) -> None:
                 assert open_ports(machine) == {4001, RAFT, 8080, 8443, JOIN}
                 for port in open_ports(machine):
                     async with trio.open_nursery() as nursery:
-                        for how, what in product(strangers, ATTACKS):
+                        for how, what in product(attackers, ATTACKS):
                             nursery.start_soon(check, (machine.host, port), how, what)
 
             assert processes() == before
@@ -176,6 +176,18 @@ async def test_P79_databases_follow_nodes_to_other_raft_ports(tmp_path: Path) ->
             await nodes[0].execute("users", "INSERT INTO t VALUES (?)", [number])
             for node in nodes:
                 await until_rows(node, range(number + 1))
+
+        # A node takes the port of one that is down, and the two that run are a quorum.
+        before = (await inspected(nodes[0]))["members"]
+        for node in nodes[1:]:
+            await node.close()
+        nodes[1].configure(node={"raft_port": first})
+        await nodes[1].start()
+        await until_all(nodes[:2], lambda view: view["members"] != before)
+        await nodes[0].execute("users", "INSERT INTO t VALUES (3)")
+        nodes[2].configure(node={"raft_port": third})
+        await nodes[2].start()
+        await until_rows(nodes[2], range(4))
 
 
 async def test_node_does_not_start_while_its_raft_port_is_taken(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from protocol.limits import LATE, SECOND
 from protocol.report import views
 from protocol.state.replica import Replica
 from protocol.wire.records import Record
-from tests.protocol.several import Several
+from tests.protocol.several import Machine, Several
 from tests.protocol.solo import Solo
 
 
@@ -152,3 +152,16 @@ def lag(solo: Solo, deadlines: int) -> None:
         assert solo.node.deadline is not None
         solo.now = solo.node.deadline + LATE // 2
         solo.step(ip.Tick)
+
+
+def watch(world: Several, kind: type) -> list[tuple[str, Any]]:
+    """From now on: each action of this kind, with its node."""
+    seen, execute = list[tuple[str, Any]](), world.execute
+
+    def intercept(machine: Machine, action: object) -> None:
+        if isinstance(action, kind):
+            seen.append((machine.peer, action))
+        execute(machine, action)
+
+    world.execute = intercept  # type: ignore[method-assign]
+    return seen

@@ -15,25 +15,12 @@ from protocol.limits import MILLISECOND, SECOND
 from protocol.replica import bootstrap
 from protocol.wire.messages import CreationStored, FetchOrigin
 from protocol.wire.records import EMPTY, Origin, Position
-from tests.protocol.setups import drop, formed, nothing, record, restored, until
-from tests.protocol.several import Machine, Several, only
+from tests.protocol.setups import drop, formed, nothing, record, restored, until, watch
+from tests.protocol.several import Several, only
 from tests.protocol.solo import Solo
 
 ORIGIN = Origin("aa-1-00", Position(1, 42))
 ALL = ("p1", "p2", "p3")
-
-
-def watch(world: Several, kind: type) -> list[tuple[str, Any]]:
-    """From now on: each action of this kind, with its node."""
-    seen, execute = list[tuple[str, Any]](), world.execute
-
-    def intercept(machine: Machine, action: object) -> None:
-        if isinstance(action, kind):
-            seen.append((machine.peer, action))
-        execute(machine, action)
-
-    world.execute = intercept  # type: ignore[method-assign]
-    return seen
 
 
 def modes(starts: list[tuple[str, fx.Start]], peer: str) -> list[str]:

@@ -6,6 +6,7 @@ from __future__ import annotations
 import pytest
 from attrs import evolve
 
+from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
@@ -15,7 +16,7 @@ from protocol.state.rounds import Election
 from protocol.turn import Turn
 from protocol.wire.messages import PreVoteRequest
 from tests.protocol.replaced import REPLACE_AFTER, created
-from tests.protocol.setups import lose, message_with, record, until
+from tests.protocol.setups import lose, message_with, record, until, watch
 from tests.protocol.several import COPY_BYTES, Several
 
 
@@ -167,3 +168,19 @@ def test_P79_a_busy_database_waits_for_its_moved_member_to_fetch_what_it_has_mis
         world.run(SECOND)
     assert not world.events("hibernated")
     assert [one.host for one in record(world).members] == ["hp1", "hp2", "elsewhere"]
+
+
+def test_P79_member_at_the_former_address_of_another_is_never_taken_for_it() -> None:
+    """At p2's former address, p3 would get the requests for p2's vote, also its own."""
+    world = created(3)
+    starts = watch(world, fx.Start)
+    world.crash("p2")
+    world.crash("p3")
+    world.machines["p3"].config = evolve(world.machines["p3"].config, host="hp2")
+    world.boot("p3")
+    for _ in range(10):
+        world.query("p3")
+        world.run(SECOND)
+    accepts = {(start.generation.number, start.accepts) for peer, start in starts if peer == "p3"}
+    assert accepts == {(1, False), (2, True)}
+    assert [member.host for member in record(world).members] == ["hp1", "p2.invalid", "hp2"]

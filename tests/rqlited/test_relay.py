@@ -148,7 +148,7 @@ async def test_removed_route_admits_nobody(tmp_path: Path) -> None:
         assert await served.as_member(SECOND) == b"hello"
 
 
-async def test_idle_connections_of_a_stranger_do_not_displace_a_member(tmp_path: Path) -> None:
+async def test_idle_connections_of_an_attacker_do_not_displace_a_member(tmp_path: Path) -> None:
     """The member's connection is the oldest that waits, but its address is not the busiest."""
     async with relayed(tmp_path) as served, AsyncExitStack() as idle:
         plain = await trio.open_tcp_stream(LOOPBACK, served.port)
