@@ -201,7 +201,7 @@ def test_an_engine_that_remembers_otherwise_is_found_at_the_next_segment(
     monkeypatch.setattr(Node, "step", step)
     code, output = replayed(capsys, recorded.directory)
     assert code == 1
-    assert "10 steps match" in output
+    assert "7 steps match" in output
     assert "000001.rec does not lead to the state with which 000002.rec begins" in output
     assert [line for line in output.splitlines() if line.startswith(("-", "+"))] == [
         "- rejected_peers: set()",
