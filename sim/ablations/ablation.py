@@ -10,14 +10,6 @@ from sim.ablations.switches import Switch
 
 
 @frozen
-class Twin:
-    """A second guard of the same invariant. ``off`` and ``switch`` are as in :class:`Ablation`."""
-
-    off: str
-    switch: Callable[[], Switch]
-
-
-@frozen
 class UnitTest:
     """A test function without fixtures. ``module`` is its file under ``tests/protocol/``, without
     ``.py``. Of a parametrized test, one failing case suffices."""
@@ -45,8 +37,6 @@ class Ablation:
     """Returns a context manager within which the guard is disabled."""
     proof: str | UnitTest | Search
     """What fails without the guard. A string is the name of a stored scenario."""
-    twin: Twin | None = None
-    """A redundant guard: the proof fails only if it is disabled too."""
 
     def __str__(self) -> str:
         return f"{self.invariant} {self.off}"

@@ -34,13 +34,12 @@ class Crash(Exception):
 def detection(ablation: Ablation) -> str:
     """How the proof fails with the guard off, or an empty string. Raises Crash."""
     proof = ablation.proof
-    twin = ablation.twin.switch if ablation.twin else nullcontext
     if isinstance(proof, UnitTest):
         # Import first, so that the module keeps no reference to a patched function.
         module = importlib.import_module(f"tests.protocol.{proof.module.replace('/', '.')}")
-        with ablation.switch(), twin():
+        with ablation.switch():
             return _failure_of_test(getattr(module, proof.function))
-    with ablation.switch(), twin():
+    with ablation.switch():
         return _failure_of_search(proof) if isinstance(proof, Search) else _failure_of(proof)
 
 
@@ -86,14 +85,6 @@ def _cases(test: Callable[..., None]) -> Iterator[dict[str, object]]:
 @pytest.mark.parametrize("ablation", ABLATIONS, ids=str)
 def test_disabled_guard_is_detected(ablation: Ablation) -> None:
     assert detection(ablation), f"{ablation.proof} passes although {ablation.off}"
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("ablation", [entry for entry in ABLATIONS if entry.twin], ids=str)
-def test_disabled_twin_alone_is_not_detected(ablation: Ablation) -> None:
-    assert ablation.twin
-    twin = Ablation(ablation.invariant, ablation.twin.off, ablation.twin.switch, ablation.proof)
-    assert not detection(twin)
 
 
 @pytest.mark.parametrize(
