@@ -74,8 +74,8 @@ async def add_sleepers(w: Node, count: int) -> None:
     store = "0" * 16
     rows: dict[str, Any] = {f"seen/{store}": Seen(store, count, ())}
     for number in range(count):
-        key, raft = incarnation_id(Dot(store, number + 1), "0" * 8), 2000 + number
-        members = (Member(w.peer, "127.0.0.1", raft),)
+        key = incarnation_id(Dot(store, number + 1), "0" * 8)
+        members = (Member(w.peer, "127.0.0.1", w.settings["node"]["raft_port"]),)
         creation = Creation(key, "old", f"d{number}", 1, members, Attempt(1, w.peer))
         version = Version(1, 2, 0, store)
         rows[f"record/{key}"] = Record(creation, version, "hibernating", members, Stamp(1, 0, 0))
