@@ -69,7 +69,13 @@ class _ForkServer:
             raise
         finally:
             theirs.close()
-        return Confined(self, number, ours.dup(), await Channel.over(ours))
+        files = ours.dup()
+        try:
+            return Confined(self, number, files, await Channel.over(ours))
+        except BaseException:
+            self.kill(number)
+            files.close()
+            raise
 
     def kill(self, number: int) -> None:
         """Kill one of the others."""
