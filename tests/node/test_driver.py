@@ -11,8 +11,9 @@ import pytest
 import trio
 import trio.testing
 
-from protocol.effects import Answer, Effects, ReservePorts, Start, Write
-from protocol.inputs import Boot, DatabaseRequest, Input, PortsReserved, Tick
+from protocol.effects import Answer, Effects, Start, Write
+from protocol.inputs import Boot, DatabaseRequest, Input, Tick
+from protocol.limits import SECOND, WAKE_DEADLINE
 from protocol.node import Config, Node
 from runtime.node.driver import Driver, EngineFailed, QueueFull
 from runtime.node.store import Store
@@ -40,7 +41,7 @@ async def test_P3_when_rqlited_is_started_its_creation_is_on_the_disk(tmp_path: 
 
         def run_effects(effects: Effects) -> None:
             on_disk = dict(store.rows())
-            for write in effects.writes:
+            for write in {write.key: write for write in effects.writes}.values():
                 # A later step of the same transaction may have counted on in the store's own row.
                 assert (
                     write.key in on_disk
@@ -48,8 +49,6 @@ async def test_P3_when_rqlited_is_started_its_creation_is_on_the_disk(tmp_path: 
                     else on_disk.get(write.key) == write.value
                 )
             for action in effects.actions:
-                if isinstance(action, ReservePorts):
-                    driver.feed(PortsReserved(0, action.ticket, 5001, 7001))
                 if isinstance(action, Start):
                     assert any(key.startswith("record/") for key in on_disk)
                     started.set()
@@ -66,14 +65,12 @@ async def test_P3_when_rqlited_is_started_its_creation_is_on_the_disk(tmp_path: 
 
 async def test_one_commit_for_all_that_waits(tmp_path: Path) -> None:
     with Counting(tmp_path, create=True) as store:
-        asked: list[int] = []
+        started: list[Start] = []
         everyone = trio.Event()
 
         def run_effects(effects: Effects) -> None:
-            asked.extend(
-                action.ticket for action in effects.actions if isinstance(action, ReservePorts)
-            )
-            if len(asked) == 50:
+            started.extend(action for action in effects.actions if isinstance(action, Start))
+            if len(started) == 50:
                 everyone.set()
 
         driver = Driver(node(starts=100), store, run_effects)
@@ -110,8 +107,8 @@ async def test_F43_deadlines_are_met_without_an_input_and_time_is_stamped_at_the
 
         def run_effects(effects: Effects) -> None:
             nonlocal now
-            if any(isinstance(action, ReservePorts) for action in effects.actions):
-                now += 11_000_000  # nobody answers for ten seconds
+            if any(isinstance(action, Start) for action in effects.actions):
+                now += WAKE_DEADLINE + SECOND  # the start never ends
             if any(isinstance(action, Answer) for action in effects.actions):
                 answered.set()
 
@@ -130,7 +127,7 @@ async def test_F43_deadlines_are_met_without_an_input_and_time_is_stamped_at_the
                 await answered.wait()
             nursery.cancel_scope.cancel()
     assert [type(each) for each in seen] == [Boot, DatabaseRequest, Tick]
-    assert [each.now for each in seen] == [1_000_000, 1_000_000, 12_000_000]
+    assert [each.now for each in seen] == [1_000_000, 1_000_000, 2_000_000 + WAKE_DEADLINE]
 
 
 async def test_an_engine_that_raises_ends_the_process(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from tests.cli.command import answer
-from tests.launcher import action, event, outcome, single_node
+from tests.launcher import event, outcome, single_node
 from tests.waits import listening, open_files_below, until_asleep
 
 pytestmark = pytest.mark.real
@@ -139,7 +139,7 @@ async def test_R40_too_few_nodes_are_reported_with_numbers_and_leave_nothing(
         assert reply.status_code == 503
         assert "insufficient nodes responded: got 1, need 3" in reply.json()["detail"]
         assert w.count(event("too few nodes for new databases")) == 1
-        await w.until(action("ReleasePorts"))
+        await w.until(event("offer released"))
         assert not (w.data / "shop_orders").exists()
         (problem,) = (await answer(w, "status"))["problems"]
         assert problem["text"].startswith("database.replication_factor is 3 and 1 node is known")

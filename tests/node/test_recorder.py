@@ -17,7 +17,7 @@ import trio
 import trio.testing
 
 from protocol.effects import Effects
-from protocol.inputs import Boot, DatabaseRequest, Input, PortsRefused, Probed, Tick
+from protocol.inputs import Boot, DatabaseRequest, Input, Probed, Tick
 from protocol.limits import SECOND
 from protocol.node import Config, Node
 from protocol.report import recording
@@ -76,16 +76,12 @@ class Fed:
         return wanted
 
     def ask(self, times: int = 1) -> None:
-        """A creation that finds no ports: it leaves little behind in the engine's state, and much
-        in a recording."""
+        """A request with an invalid name, which leaves nothing behind in the engine's state, and
+        much in a recording."""
         for _ in range(times):
             self._asked += 1
             self.now += SECOND
-            wanted = self.step(DatabaseRequest(self.now, self._asked, "app", "users"))
-            for one in wanted.actions:
-                if type(one).__name__ == "ReservePorts":
-                    self.now += 1
-                    self.step(PortsRefused(self.now, one.ticket, "none is free " * 20))  # type: ignore[union-attr]
+            self.step(DatabaseRequest(self.now, self._asked, "app", "not a name " * 80))
 
     @property
     def files(self) -> list[Path]:
@@ -290,7 +286,7 @@ async def test_a_directory_that_cannot_be_used_is_a_warning(tmp_path: Path) -> N
         fed.boot()
         fed.recorder.flush()
         fed.ask(5)
-        assert fed.recorder.left_out == 10
+        assert fed.recorder.left_out == 5
     assert fed.directory.read_text() == "a file is in the way"
 
 

@@ -113,7 +113,7 @@ def test_R13_a_bad_configuration_is_one_line_with_key_and_line_and_touches_nothi
 ) -> None:
     refused(
         in_process(changed(config, database={"replication_factor": 0}), "--found"),
-        "node.yaml:6",
+        "node.yaml:7",
         "replication_factor",
     )
     refused(in_process(changed(config, database={"replicas": 3}), "--found"), "database.replicas")

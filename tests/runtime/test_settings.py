@@ -353,7 +353,10 @@ def test_R13_port_ranges_that_cannot_serve_are_refused(
 
 
 def test_R13_ranges_that_touch_without_overlapping_are_fine() -> None:
-    made = load(None, ["database.port_range_http_end=7000", "database.max_databases=999"])
+    made = load(
+        None,
+        ["database.port_range_http_end=7000", "database.max_databases=999", "node.raft_port=4002"],
+    )
     assert made.database.port_range_http_end + 1 == made.database.port_range_raft_start
 
 
