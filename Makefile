@@ -38,7 +38,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited test-tools django-tests run test test-slow test-real long lint types format pages docs console-libraries screenshot fuzz seeds chaos storm bench lock dist clean distclean
+.PHONY: help install dev rqlited test-tools django-tests run test test-slow test-real long lint types format pages docs console-libraries screenshot fuzz fuzz-parsers seeds chaos storm bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
@@ -103,6 +103,9 @@ screenshot: dev test-tools ## Take the picture of the console that the README an
 
 fuzz: dev ## The property tests with the long profile (many minutes; a failure prints the command that replays it)
 	HYPOTHESIS_PROFILE=long $(PY) -m pytest --timeout=0 -m hypothesis $(ARGS)
+
+fuzz-parsers: dev ## Ten minutes of atheris for each parser of outside input (ARGS='hrana api': only these; failures/ gets what breaks)
+	for parser in $(or $(ARGS),hrana api anonymous sandboxes peers); do $(PY) -m tests.parsers $$parser 10 || exit 1; done
 
 seeds: $(VENV)/.run ## Generated scenarios of all kinds in turn (SEEDS=2000 FIRST=1 JOBS=2; failures/ gets what breaks, shrunk)
 	$(PY) -m sim fuzz --profile all --seeds $(SEEDS) --first $(FIRST) --jobs $(JOBS) $(ARGS)

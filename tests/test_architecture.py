@@ -175,6 +175,36 @@ def test_a_file_has_one_concern_and_says_it_first(path: Path) -> None:
     assert ast.get_docstring(ast.parse(text)), f"{path.name} does not say what it keeps"
 
 
+DECOMPRESSING = {
+    "runtime/compression.py",
+    "protocol/report/recording.py",  # has its own limit, since the engine imports nothing of ours
+    "runtime/cli/importing/sources.py",  # unpacks the user's own file to the user's disk
+}
+
+
+def test_only_the_function_with_a_limit_decompresses() -> None:
+    compressing = {"compress", "crc32", "ZstdCompressor"}
+    libraries = {"zlib", "gzip", "zstandard", "bz2", "lzma", "zipfile", "tarfile", "brotli"}
+
+    def may_decompress(node: ast.AST) -> bool:
+        match node:
+            case ast.Attribute(value=ast.Name(id=library), attr=name):
+                return library in libraries and name not in compressing
+            case ast.ImportFrom(module=str(module)):
+                return module in libraries or module == "wsproto.extensions"
+            case ast.alias(name=library, asname=str()):
+                return library in libraries
+            case _:
+                return False
+
+    assert {
+        str(path.relative_to(ROOT))
+        for path in modules("protocol", "runtime")
+        if re.search("|".join(libraries) + "|wsproto", text := path.read_text(encoding="utf-8"))
+        if any(map(may_decompress, ast.walk(ast.parse(text))))
+    } == DECOMPRESSING
+
+
 def test_no_test_borrows_from_another_one() -> None:
     """Whoever changes a test changes that one alone: what several need has a file of its own."""
     statement = re.compile(r"^ *(?:from|import) tests\.(?:\w+\.)*test_\w+", re.MULTILINE)

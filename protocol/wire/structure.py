@@ -226,10 +226,21 @@ def array(value: Any, count: int | None, expected: str) -> list[Any]:
     return cast("list[Any]", value)
 
 
+class _NoTags(dict[int, Any]):
+    """Rejects all of CBOR's tags, which we never write. Some refer to an earlier value, so that a
+    few bytes could stand for a tree of any size."""
+
+    def __missing__(self, tag: int) -> Any:
+        raise CodecError(f"the tag {tag} is not allowed")
+
+
+_NO_TAGS = _NoTags()
+
+
 def loads(data: bytes) -> Any:
     """CBOR as plain values. Raises :class:`CodecError`, whatever the bytes."""
     try:
-        return cbor2.loads(data)
+        return cbor2.loads(data, semantic_decoders=_NO_TAGS, strict_hashable_types=True)
     except (cbor2.CBORDecodeError, ValueError, RecursionError, MemoryError, OverflowError) as error:
         raise CodecError(f"not CBOR: {type(error).__name__}") from error
 

@@ -12,6 +12,7 @@ from typing import Any, Final
 import orjson
 from attrs import frozen
 
+_SHORTENED: Final = 200
 PREFIX: Final = "urn:torpor:problem:"
 
 _TABLE: Final[dict[str, tuple[int, str]]] = {
@@ -109,6 +110,12 @@ RETRY_AFTER: Final = frozenset(
     }
 )
 """Types whose cause usually passes within about a second."""
+
+
+def shortened(detail: str) -> str:
+    """The beginning of an error's text, which may quote a whole statement. This is for a response
+    that repeats the error for each of thousands of statements."""
+    return detail if len(detail) <= _SHORTENED else f"{detail[:_SHORTENED]}…"
 
 
 def status_and_title(kind: str) -> tuple[int, str]:

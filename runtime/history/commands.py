@@ -5,11 +5,14 @@ Only a handful of fields are read, so there is no generated code. Malformed byte
 
 from __future__ import annotations
 
-import json
 import struct
-import zlib
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
+
+import orjson
+
+from runtime.compression import decompress
+from runtime.gateway.sql.batch import LARGEST
 
 Value = int | float | str | bytes | None
 
@@ -34,14 +37,11 @@ def request(command: bytes) -> Request:
     fields = dict(_fields(command))
     if fields.get(1) not in (_EXECUTE, _EXECUTE_QUERY):
         raise ValueError(f"rqlited's command of type {fields.get(1)} is not one that Torpor sends")
-    body = fields.get(2, b"")
+    body = _bytes(fields.get(2, b""))
     if fields.get(3):
-        try:
-            body = zlib.decompress(body, wbits=31)
-        except zlib.error as error:
-            raise ValueError(str(error)) from None
-    inner = [*_fields(dict(_fields(body)).get(1, b""))]
-    return Request((1, 1) in inner, [value for number, value in inner if number == 2])
+        body = decompress(body, "gzip", 2 * LARGEST)
+    inner = [*_fields(_bytes(dict(_fields(body)).get(1, b"")))]
+    return Request((1, 1) in inner, [_bytes(value) for number, value in inner if number == 2])
 
 
 def origins(command: bytes) -> list[dict[str, Any]]:
@@ -51,7 +51,7 @@ def origins(command: bytes) -> list[dict[str, Any]]:
     statements = request(command).statements
     match statement(statements[0])[1] if len(statements) > 1 else []:
         case [str(text)]:
-            return json.loads(text)
+            return orjson.loads(text)
         case _:
             return []
 
@@ -61,9 +61,9 @@ def statement(data: bytes) -> tuple[str, list[Value]]:
     sql, args = "", list[Value]()
     for number, value in _fields(data):
         if number == 1:
-            sql = value.decode()
+            sql = _bytes(value).decode()
         elif number == 2:
-            args.append(_value(value))
+            args.append(_value(_bytes(value)))
     return sql, args
 
 
@@ -71,16 +71,22 @@ def _value(parameter: bytes) -> Value:
     match [*_fields(parameter)]:
         case []:
             return None
-        case [(1, number)]:
+        case [(1, int(number))]:
             return (number >> 1) ^ -(number & 1)
-        case [(2, data)]:
+        case [(2, bytes(data))] if len(data) == _DOUBLE.size:
             return _DOUBLE.unpack(data)[0]
         case [(3 | 4, value)]:
             return value
-        case [(5, data)]:
+        case [(5, bytes(data))]:
             return data.decode()
         case _:
             raise ValueError("a parameter has a name, or an unknown type")
+
+
+def _bytes(value: int | bytes) -> bytes:
+    if isinstance(value, int):
+        raise ValueError("a field has the wrong type")  # noqa: TRY004 (the bytes are wrong)
+    return value
 
 
 def _fields(data: bytes) -> Iterator[tuple[int, Any]]:
@@ -93,7 +99,7 @@ def _fields(data: bytes) -> Iterator[tuple[int, Any]]:
         else:
             value = shift = 0
             while True:
-                if at >= end:
+                if at >= end or shift > 63:
                     raise ValueError("a command is cut short")
                 byte, at = data[at], at + 1
                 value |= (byte & 127) << shift

@@ -33,6 +33,8 @@ import zstandard
 from attrs import evolve, frozen
 
 from protocol.wire.records import EMPTY, LogEnd, Origin, Position
+from runtime.compression import decompress
+from runtime.gateway.sql import batch
 from runtime.history.errors import Damaged
 from runtime.machine.directories import sync_directory
 
@@ -44,9 +46,9 @@ DRAFT: Final = ".draft"
 """Ends the name of a file that is being written."""
 HASH: Final = 16
 """Bytes of a page's hash."""
-
 _BLOCK: Final = 1 << 20
-_LARGEST: Final = 1 << 30
+_LARGEST: Final = 2 * batch.LARGEST
+"""Bytes of a block. Its last write may be the largest batch."""
 _HEADER: Final = struct.Struct(">cII")
 """Of a block: its type, its length, and the CRC-32 of its compressed bytes."""
 _WRITE: Final = struct.Struct(">QQI")
@@ -178,7 +180,7 @@ def _blocks(
 ) -> Iterator[tuple[bytes, bytes]]:
     """The blocks of the wanted types. Others are skipped, unchecked."""
     name = path.name if segment is None else segment.name
-    decompressor, headers = zstandard.ZstdDecompressor(), 0
+    headers = 0
     with path.open("rb") as file:
         if file.read(len(MAGIC)) != MAGIC:
             raise Damaged(name, "it does not begin like one")
@@ -192,8 +194,8 @@ def _blocks(
                 if len(packed := file.read(size)) != size or zlib.crc32(packed) != checksum:
                     raise Damaged(name, "a block fails its checksum")
                 try:
-                    data = decompressor.decompress(packed)
-                except zstandard.ZstdError as error:
+                    data = decompress(packed, "zstd", _LARGEST)
+                except ValueError as error:
                     raise Damaged(name, str(error)) from None
                 if kind == _END:
                     if data[:4] != headers.to_bytes(4) or file.read(1):
@@ -295,6 +297,8 @@ def read_entries(path: Path, segment: Segment | None = None) -> Iterator[Write]:
     for _, block in _blocks(path, (_WRITES,), segment):
         at = 0
         while at < len(block):
+            if at + _WRITE.size > len(block):
+                raise Damaged(path.name, "a write is cut short")
             index, time, size = _WRITE.unpack_from(block, at)
             at += _WRITE.size + size
             yield Write(index, time, block[at - size : at])
@@ -370,10 +374,18 @@ def _runs(numbers: Sequence[int]) -> Iterator[tuple[int, int]]:
             begin = at
 
 
+def _shape(segment: Segment, block: bytes) -> tuple[int, int]:
+    """Bytes of a page, and the number of pages. Raises :class:`Damaged`."""
+    size, count = _SHAPE.unpack(block) if len(block) == _SHAPE.size else (0, 0)
+    if not 512 <= size <= 65536:
+        raise Damaged(segment.name, "it has no valid page size")
+    return size, count
+
+
 def file_size(path: Path, segment: Segment) -> int:
     """Bytes of the SQLite file of a checkpoint. Raises :class:`Damaged` and OSError."""
     for _, block in _blocks(path, (_SIZE,), segment):
-        size, count = _SHAPE.unpack(block)
+        size, count = _shape(segment, block)
         return size * count
     raise Damaged(segment.name, "it has no pages")
 
@@ -394,8 +406,10 @@ def read_pages(
         for kind, block in _blocks(path, wanted, segment):
             poll()
             if kind == _SIZE:
-                size, count = _SHAPE.unpack(block)
-                hashes = hashes[: count * HASH].ljust(count * HASH, b"\0")
+                size, count = _shape(segment, block)
+                del hashes[
+                    count * HASH :
+                ]  # added pages are listed, so their number is not believed
                 if into is not None:
                     into.truncate(count * size)
             elif kind == _HASHES:
@@ -404,7 +418,7 @@ def read_pages(
                 for first, n in _runs(numbers):
                     hashes[first * HASH : (first + n) * HASH] = listed[at : (at := at + n * HASH)]
             elif into is not None:
-                if _hashes(block, size) != listed:
+                if not size or _hashes(block, size) != listed:
                     raise Damaged(segment.name, "a page does not have its hash")
                 view, at = memoryview(block), 0
                 for first, n in _runs(numbers):

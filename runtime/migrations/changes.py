@@ -170,7 +170,7 @@ def _squashed(old: MigrationSet, squash: Sequence[Migration], names: list[str]) 
     if (squash[0].name, squash[0].checksum) in _replaced(old.plan):
         detail = f"{squash[0].name} was squashed, so this folder is from before the squash"
         raise Rejected(f"nothing was pushed: {detail}. Push the current one", "conflict")
-    following = names[len(squash) :]
+    following = set(names[len(squash) :])
     replaced = [*takewhile(lambda stored: stored.name not in following, old.plan.migrations)]
     if len(squash) > len(replaced):
         detail = f"{len(squash)} migrations cannot be a squash of {len(replaced)}"

@@ -29,14 +29,13 @@ from runtime.gateway.frames import MigrationSets, SetsLoaded
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.problems import ApiError
 from runtime.gateway.sql import sets
+from runtime.gateway.sql.plans import LARGEST, TOO_LARGE
 from runtime.gateway.sql.sets import SYSTEM_APP, MigrationSet
 from runtime.monitoring.peer_query import PeerQuery
 from runtime.operations import Rejected
 from runtime.transport.network import Network
 
 DATABASE: Final = DatabaseName(SYSTEM_APP, "migrations")
-LARGEST: Final = 1 << 20
-"""Bytes of all sets of one application."""
 GOSSIP_S: Final = 2.0
 ANNOUNCE_S: Final = 10.0
 """How long a change waits for a node that counts as live, but does not confirm it."""
@@ -164,8 +163,7 @@ class SetStore:
         while (new := changed(old := self.of_app.get(app, ()))) != old:
             text = msgspec.json.encode(new)
             if len(text) > LARGEST:
-                detail = f"the migrations of one application may have {LARGEST >> 20} MiB"
-                raise Rejected(f"{detail}: import large data instead", "body-too-large")
+                raise Rejected(TOO_LARGE, "body-too-large")
             args = [app, secrets.token_hex(8), text.decode(), self._revisions.get(app, "")]
             try:
                 done = await self._send(

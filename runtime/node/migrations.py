@@ -11,7 +11,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-import trio
 from msgspec.structs import replace
 
 from protocol.ids import DatabaseName, InvalidName, check_pattern
@@ -19,9 +18,9 @@ from protocol.state.node import NodeState
 from protocol.wire.records import Record
 from runtime import operations
 from runtime.gateway.sql import sets
-from runtime.gateway.sql.plans import Finding, Migration, Plan, Squash, Task
+from runtime.gateway.sql.plans import TOO_LARGE, Finding, Folder, Migration, Plan, Squash, Task
 from runtime.gateway.sql.sets import SYSTEM_APP, MigrationSet
-from runtime.migrations import changes, folders
+from runtime.migrations import changes
 from runtime.migrations.store import Sets, SetStore
 from runtime.node import undo
 from runtime.node.rehearsals import Rehearsals
@@ -51,13 +50,13 @@ class Migrations:
         self._state, self._store, self._rehearsals = state, store, rehearsals
 
     async def check(self, given: operations.CheckMigrations) -> Rehearsal:
-        folder = await _parsed(given)
+        folder = await self._parsed(given)
         pushed = await self._pushing(given, folder)
         return await self._rehearse(given, pushed(self._stored(given)).plan, folder)
 
     async def push(self, given: operations.PushMigrations) -> operations.Pushed:
         """A deployment pushes its folder every time. If nothing is new, nothing is rehearsed."""
-        folder = await _parsed(given)
+        folder = await self._parsed(given)
         pushed = partial(await self._pushing(given, folder), eager=given.eager, force=given.force)
         new, rehearsal = pushed(stored := self._stored(given)), None
         old = next((one.plan for one in stored if one.match == given.match), Plan())
@@ -75,6 +74,18 @@ class Migrations:
         what = "is being rolled out" if one.state == "rolling" else what
         detail = f"schema {one.plan.last} ({one.plan.names[-1]}) of {_label(given)} {what}"
         return operations.Pushed(detail, one.plan.last, rehearsal)
+
+    async def _parsed(self, given: operations.CheckMigrations) -> list[Migration]:
+        _check(given)
+        try:
+            parsed = await self._rehearsals.parse(given.app, Folder(given.files), self._timeout_s)
+        except OSError as error:
+            raise Rejected(f"the folder could not be read: {error}", "busy") from None
+        if parsed.too_large:
+            raise Rejected(TOO_LARGE, "body-too-large")
+        if not parsed.migrations:
+            raise Rejected(parsed.error, "bad-request")
+        return parsed.migrations
 
     def _stored(self, given: operations.OfApp) -> Sets:
         return self._store.of_app.get(given.app, ())
@@ -299,14 +310,6 @@ def _check(given: operations.OfSet) -> None:
         raise Rejected(str(error), "invalid-name") from None
     if given.app == SYSTEM_APP:
         raise Rejected(f"the databases of {SYSTEM_APP} are Torpor's own", "forbidden")
-
-
-async def _parsed(given: operations.CheckMigrations) -> list[Migration]:
-    _check(given)
-    try:
-        return await trio.to_thread.run_sync(folders.parse, given.files)
-    except folders.FolderError as error:
-        raise Rejected(str(error), "bad-request") from None
 
 
 def _why_not(rehearsal: Rehearsal) -> str:

@@ -24,7 +24,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 import structlog
@@ -41,8 +41,8 @@ from runtime.gateway.file_stat import is_sealed
 from runtime.gateway.sandbox.child import STARTS_S
 from runtime.gateway.sandbox.framing import LENGTH, framed
 from runtime.gateway.sandbox.limits import environment
-from runtime.gateway.sql.messages import Limits, encode
-from runtime.gateway.sql.plans import Finding, Task
+from runtime.gateway.sql.messages import Limits, decode, encode
+from runtime.gateway.sql.plans import LARGEST, Finding, Folder, Parsed, Task
 from runtime.history.errors import HistoryError
 from runtime.history.service import Histories
 from runtime.machine import priority
@@ -64,6 +64,8 @@ _UNUSED_S: Final = 30.0
 """A job that nobody polls, and a sandbox without a job, end after this time at the latest."""
 _GRACE_S: Final = 5.0
 """SQLite notices a deadline only between two instructions. This much later it is killed."""
+
+T = TypeVar("T")
 
 log = structlog.stdlib.get_logger("migrations")
 
@@ -139,36 +141,45 @@ class _Sandbox:
     async def ready(self) -> None:
         """Raises OSError."""
         with trio.move_on_after(STARTS_S), suppress(_Ended):
-            await self._receive()
+            await self._receive(_FINDING_BYTES)
             return
         raise OSError(0, "the process that runs the migrations did not start")
 
     async def run(self, message: Task | str, files: Sequence[int], seconds: float) -> Finding:
         """Send a task, or the name and the files of a database. Raises :class:`_Ended`."""
+        return await self._request(message, files, seconds, Finding, _FINDING_BYTES)
+
+    async def parse(self, folder: Folder, seconds: float) -> Parsed:
+        """Raises :class:`_Ended`."""
+        return await self._request(folder, (), seconds, Parsed, LARGEST)
+
+    async def _request(
+        self, message: object, files: Sequence[int], seconds: float, reply: type[T], limit: int
+    ) -> T:
         with trio.move_on_after(seconds + _GRACE_S):
             try:
                 await self.channel.send_all(b"".join(framed(encode(message))))
                 if files:
                     rights = (socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", files))
                     await self.channel.socket.sendmsg([b"f"], [rights])
-                return msgspec.msgpack.decode(await self._receive(), type=Finding)
+                return decode(await self._receive(limit), reply)
             except (OSError, trio.BrokenResourceError, msgspec.MsgspecError, _Ended):
                 raise _Ended("the migrations have crashed SQLite, or it was killed") from None
         raise _Ended(f"the migrations take longer than {seconds:g} s")
 
-    async def _receive(self) -> bytes:
+    async def _receive(self, limit: int) -> bytes:
         (size,) = LENGTH.unpack(await self._exactly(LENGTH.size))
-        if size > _FINDING_BYTES:
+        if size > limit:
             raise _Ended
         return await self._exactly(size)
 
     async def _exactly(self, size: int) -> bytes:
-        data = b""
+        data = bytearray()
         while len(data) < size:
             if not (more := await self.channel.socket.recv(size - len(data))):
                 raise _Ended
             data += more
-        return data
+        return bytes(data)
 
     async def end(self) -> None:
         self.channel.socket.close()
@@ -256,6 +267,23 @@ class Rehearsals:
                 return await _on(sandbox, f"{database.app}/{database.name}", task, path)
             except (_Ended, OSError) as error:
                 return Finding(error=f"it could not be rehearsed: {error}")
+            finally:
+                if sandbox is not None:
+                    await sandbox.end()
+
+    async def parse(self, app: str, folder: Folder, seconds: float) -> Parsed:
+        """Parse a folder in a sandbox on this node, which its rehearsal can then use. Raises
+        OSError if no sandbox starts."""
+        async with self._slots[app, True]:
+            sandbox = await _Sandbox.start(self._limits)
+            try:
+                await sandbox.ready()
+                parsed = await sandbox.parse(folder, seconds)
+                sandbox = self._keep_idle(app, sandbox)
+            except _Ended as error:
+                return Parsed(error=f"the folder could not be read: {error}")
+            else:
+                return parsed
             finally:
                 if sandbox is not None:
                     await sandbox.end()
@@ -380,9 +408,7 @@ class Rehearsals:
                 while order.databases:
                     key, version = order.databases.popitem()
                     await self._rehearse(sandbox, key, version, order, progress)
-                if order.app not in self._idle:
-                    self._idle[order.app], sandbox = sandbox, None
-                    self._tasks.start_soon(self._end_if_unused, order.app, self._idle[order.app])
+                sandbox = self._keep_idle(order.app, sandbox)
             except (_Ended, OSError) as error:
                 if key:
                     progress.findings[key] = Finding(error=str(error))
@@ -397,6 +423,14 @@ class Rehearsals:
             finally:
                 if sandbox is not None:
                     await sandbox.end()
+
+    def _keep_idle(self, app: str, sandbox: _Sandbox) -> _Sandbox | None:
+        """Keep it for the application's next job. Returns it if another one is kept already."""
+        if app in self._idle:
+            return sandbox
+        self._idle[app] = sandbox
+        self._tasks.start_soon(self._end_if_unused, app, sandbox)
+        return None
 
     async def _end_if_unused(self, app: str, sandbox: _Sandbox) -> None:
         try:

@@ -29,7 +29,6 @@ LOCAL: Final = (
     "runtime.demo",
     "runtime.gateway",
     "runtime.metrics",
-    "runtime.migrations.folders",
     "runtime.operations",
     "runtime.rqlited",
     "runtime.settings",

@@ -17,10 +17,11 @@ import apsw
 import msgspec
 
 from runtime.gateway.sandbox import import_build
+from runtime.gateway.session import folders
 from runtime.gateway.session.rehearsal import Rehearsal
 from runtime.gateway.sql.messages import Outcome, Request, Statement
 from runtime.gateway.sql.plans import Finding, Plan, Task
-from runtime.migrations import changes, folders
+from runtime.migrations import changes
 from runtime.pages import convert, outer
 from runtime.pages.layout import AppliedMigration
 from tests.page_file.replica import LIMITS, Replica, replica_with_sandbox

@@ -11,11 +11,11 @@ import pytest
 import trio
 
 from protocol.ids import DatabaseName
+from runtime.gateway.session.folders import FolderError, parse
 from runtime.gateway.session.rehearsal import Rehearsal
 from runtime.gateway.sql.plans import Finding, Plan, Squash, Task
 from runtime.gateway.sql.sets import MigrationSet
 from runtime.migrations import changes
-from runtime.migrations.folders import FolderError, parse
 from runtime.node.migrations import Migrations
 from runtime.operations import Rejected
 from tests.migrations.sandbox import (

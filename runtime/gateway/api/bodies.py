@@ -9,7 +9,8 @@ unchanged, and bytes as ``{"base64": "…"}``.
 from __future__ import annotations
 
 from functools import cache
-from typing import Annotated, Any, Literal, TypeVar
+from itertools import islice
+from typing import Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
 from msgspec import Meta, Struct
@@ -20,7 +21,7 @@ from runtime.gateway.sql.messages import Failure, State
 Integer = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
 
 
-class Typed(Struct, frozen=True, forbid_unknown_fields=True):
+class Typed(Struct, frozen=True, gc=False, forbid_unknown_fields=True):
     """Bytes as ``base64``. In an argument also an infinite number, as ``real``."""
 
     base64: bytes | msgspec.UnsetType = msgspec.UNSET
@@ -474,9 +475,30 @@ class Problem(Struct, frozen=True):
 
 T = TypeVar("T")
 
+ALLOCATIONS: Final = 1 << 20
+"""The most arrays, objects and members of objects in one body."""
+
+
+def check_allocations(body: bytes, marks: bytes = b"[{:") -> None:
+    """Raises :class:`ApiError` if JSON has more than :data:`ALLOCATIONS` of these characters
+    outside its strings.
+
+    Decoding cannot be interrupted, and a body of nothing but brackets would hold the event loop for
+    ten seconds, and take a gigabyte."""
+    if len(body) <= ALLOCATIONS or sum(map(body.count, marks)) <= ALLOCATIONS:
+        return
+    unescaped = body.replace(rb"\\", b"").replace(rb"\"", b"")
+    others = bytes(set(range(256)).difference(marks, b'"'))
+    # Without two adjacent quotes, the same characters are within strings.
+    pieces = unescaped.translate(None, others).replace(b'""', b"").split(b'"')
+    if sum(map(len, islice(pieces, 0, None, 2))) > ALLOCATIONS:
+        detail = f"it has more than {ALLOCATIONS} arrays, objects and members: send less at a time"
+        raise ApiError("body-too-large", detail)
+
 
 def decode(body: bytes, kind: type[T]) -> T:
     """Decode a body into this type. Raises :class:`ApiError`."""
+    check_allocations(body)
     try:
         return _decoder(kind).decode(body)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:

@@ -205,6 +205,10 @@ class Handlers:
 
     # SQL.
 
+    async def parse(self, call: Call, texts: list[statements.Given]) -> list[Statement]:
+        """See :func:`statements.parse`."""
+        return await statements.parse(call, texts, self.config, self.scheduler)
+
     async def sql(self, call: Call) -> bytes:
         return await self._text(call, bodies.decode(call.body, bodies.Sql))
 
@@ -216,8 +220,7 @@ class Handlers:
 
     async def _text(self, call: Call, body: bodies.Query | bodies.Exec) -> bytes:
         name = checked(call, body.database)
-        await self.scheduler.yield_if_large(call.app, call.body)
-        parsed = statements.parse([statements.given(body.sql, body.args)], self.config)
+        parsed = await self.parse(call, [(body.sql, body.args)])
         at = body.at if isinstance(body, bodies.Query) else None
         if call.endpoint == "query" and at is None and statements.writes(parsed):
             raise ApiError("wrong-endpoint", "this statement writes: send it to /v1/database/exec")
@@ -250,8 +253,7 @@ class Handlers:
     async def transaction(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.Transaction)
         name = checked(call, body.database)
-        await self.scheduler.yield_if_large(call.app, call.body)
-        parsed = statements.parse(statements.all_given(body.queries, self.config), self.config)
+        parsed = await self.parse(call, statements.all_given(body.queries, self.config))
         parsed = statements.in_transaction(parsed, begins=True, ends=True)
 
         def render(outcome: Outcome, more: bytes) -> bytes:
@@ -288,7 +290,7 @@ class Handlers:
     async def create_table(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.CreateTable)
         name = checked(call, body.database)
-        parsed = statements.parse([(body.schema, None)], self.config)
+        parsed = await self.parse(call, [(body.schema, None)])
         head = lexer.words(parsed[0].sql, 3)
         if len(parsed) > 1 or parsed[0].verb != "create" or "table" not in head[1:]:
             raise ApiError("wrong-endpoint", "schema must be one CREATE TABLE statement")
@@ -300,7 +302,7 @@ class Handlers:
         if "\0" in body.table_name:
             raise ApiError("bad-request", "table_name must be the name of a table")
         sql = f"DROP TABLE {lexer.quoted(body.table_name)}"
-        return await self._definition(call, name, statements.parse([(sql, None)], self.config))
+        return await self._definition(call, name, await self.parse(call, [(sql, None)]))
 
     async def _definition(self, call: Call, name: str, parsed: list[Statement]) -> bytes:
         def render(outcome: Outcome, more: bytes) -> bytes:

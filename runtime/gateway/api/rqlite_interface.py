@@ -27,7 +27,7 @@ from attrs import frozen
 from starlette.datastructures import QueryParams
 from starlette.routing import Route
 
-from runtime.gateway.api import statements
+from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.endpoint import (
     CALL,
     CALLER,
@@ -45,7 +45,7 @@ from runtime.gateway.api.endpoint import (
 )
 from runtime.gateway.api.handlers import Handlers, Reading
 from runtime.gateway.calls import MEMBERS, ByName, Call, Caller, checked
-from runtime.gateway.problems import ApiError
+from runtime.gateway.problems import ApiError, shortened
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.messages import Form, Outcome, Request, Statement
 from runtime.gateway.worker_config import WorkerConfig
@@ -124,7 +124,7 @@ class RqliteInterface:
         texts: list[statements.Given],
     ) -> bytes:
         began = time.monotonic()
-        parsed = statements.parse(texts, self.config)
+        parsed = await statements.parse(call, texts, self.config, self.sql.scheduler, _value)
         writing: set[int] = set()
         if operation == "query":  # only those texts fail, and the others read one snapshot anyway
             writing = {one.entry for one in parsed if statements.writes([one])}
@@ -190,12 +190,13 @@ def _results(parsed: list[Statement], outcome: Outcome, atomic: bool) -> dict[in
 def _errors(count: int, detail: str) -> bytes:
     """An error for each text, sent with HTTP 200. This is also used for an unknown outcome, because
     rqlite clients would repeat the request after any other status (F86)."""
-    return orjson.dumps({"results": [{"error": detail}] * count})
+    return orjson.dumps({"results": [{"error": shortened(detail)}] * count})
 
 
 def _texts(body: bytes, limit: int) -> list[statements.Given]:
     """Read a JSON body: an array of texts, and of arrays that begin with a text. Raises
     :class:`ApiError`."""
+    bodies.check_allocations(body)
     try:
         members: Any = orjson.loads(body)
     except orjson.JSONDecodeError as error:
@@ -215,9 +216,9 @@ def _text(member: Any) -> statements.Given:
         case str():
             return member, None
         case [str(sql), {**named}]:
-            return sql, {str(name): _value(value) for name, value in named.items()}
+            return sql, named
         case [str(sql), *values]:
-            return sql, [*map(_value, values)]
+            return sql, values
         case _:
             raise ApiError(
                 "bad-request",

@@ -85,8 +85,7 @@ class SessionEndpoints:
         )
 
     async def _parse(self, call: Call, body: bodies.Steps | bodies.Commit) -> list[Statement]:
-        await self.sql.scheduler.yield_if_large(call.app, call.body)
-        return statements.parse(statements.all_given(body.queries, self.config), self.config)
+        return await self.sql.parse(call, statements.all_given(body.queries, self.config))
 
     def _creating(self, call: Call, request: Request) -> Call:
         creates = self.config.writes_create and statements.writes(request.statements)

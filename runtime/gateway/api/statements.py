@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import msgspec
 
 from runtime.gateway.api import bodies
+from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.calls import Call
 from runtime.gateway.problems import ApiError
 from runtime.gateway.sql import lexer
@@ -22,16 +24,7 @@ PER_TEXT: Final = 20
 """A request may have this many statements for each text that it may have."""
 
 Given = tuple[str, list[Any] | dict[str, Any] | None]
-"""A text, and its arguments as SQLite takes them."""
-
-
-def given(sql: str, args: bodies.Arguments) -> Given:
-    """Raises :class:`ApiError`."""
-    if isinstance(args, dict):
-        return sql, {name: _value(value) for name, value in args.items()}
-    if args and bodies.Typed in map(type, args):
-        return sql, [*map(_value, args)]
-    return sql, args
+"""A text, and its arguments as its body has them."""
 
 
 def all_given(queries: Sequence[str | bodies.Statement], config: WorkerConfig) -> list[Given]:
@@ -39,7 +32,9 @@ def all_given(queries: Sequence[str | bodies.Statement], config: WorkerConfig) -
     if len(queries) > config.statements:
         detail = f"{len(queries)} statements; at most {config.statements} are allowed"
         raise ApiError("too-many-statements", detail)
-    return [(one, None) if isinstance(one, str) else given(one.sql, one.args) for one in queries]
+    return [
+        (query, None) if isinstance(query, str) else (query.sql, query.args) for query in queries
+    ]
 
 
 def _value(value: bodies.Argument) -> Any:
@@ -50,16 +45,28 @@ def _value(value: bodies.Argument) -> Any:
     return {"Infinity": math.inf, "-Infinity": -math.inf}.get(value.real or "", value.base64)
 
 
-def parse(texts: Sequence[Given], config: WorkerConfig) -> list[Statement]:
-    """The statements of these texts. Raises :class:`ApiError` if they exceed a limit."""
+async def parse(
+    call: Call,
+    texts: Sequence[Given],
+    config: WorkerConfig,
+    scheduler: Scheduler,
+    convert: Callable[[Any], Any] = _value,
+) -> list[Statement]:
+    """The statements of these texts. Other requests may run between two texts. ``convert`` makes a
+    value for SQLite of an argument. Raises :class:`ApiError` if the texts exceed a limit."""
     statements: list[Statement] = []
     limit = PER_TEXT * config.statements
-    for entry, (sql, args) in enumerate(texts):
+    for entry, (sql, given) in enumerate(texts):
+        await scheduler.yield_if_large(call.app, call.body)
         if is_longer(sql, config.sql_bytes):
             raise ApiError("sql-too-long", f"more than {config.sql_bytes} bytes")
-        if args and len(args) > config.parameters:
-            detail = f"{len(args)} arguments; at most {config.parameters} are allowed"
+        if given and len(given) > config.parameters:
+            detail = f"{len(given)} arguments; at most {config.parameters} are allowed"
             raise ApiError("too-many-parameters", detail)
+        if isinstance(given, dict):
+            args = {name: convert(value) for name, value in given.items()}
+        else:
+            args = given and [*map(convert, given)]
         parts = lexer.split(sql, limit)
         if len(statements) + len(parts) > limit:
             raise ApiError("too-many-statements", f"its texts have more than {limit} statements")
@@ -94,18 +101,21 @@ def in_transaction(statements: list[Statement], *, begins: bool, ends: bool) -> 
 
 def check_closed(statements: Sequence[Statement]) -> None:
     """Raises :class:`ApiError` if a request without a session would leave its transaction open."""
-    begun, savepoints = False, list[str]()
-    for one in statements:
-        if one.verb in ("savepoint", "release"):
-            *_, name = map(lexer.unquoted, lexer.tokens(one.sql.lower()))
-            if one.verb == "savepoint":
+    begun, savepoints, counts = False, list[str](), Counter[str]()
+    for statement in statements:
+        if statement.verb in ("savepoint", "release"):
+            *_, name = map(lexer.unquoted, filter(None, lexer.words(statement.sql, 3)))
+            if statement.verb == "savepoint":
                 savepoints.append(name)
-            while one.verb == "release" and name in savepoints and savepoints.pop() != name:
-                pass
-        elif one.verb in lexer.BEGINS:
+                counts[name] += 1
+            else:
+                remaining = counts[name] - 1
+                while counts[name] > remaining >= 0:
+                    counts[savepoints.pop()] -= 1
+        elif statement.verb in lexer.BEGINS:
             begun = True
-        elif one.verb in lexer.ENDS:
-            begun, savepoints = False, []
+        elif statement.verb in lexer.ENDS:
+            begun, savepoints, counts = False, [], Counter[str]()
     if begun or savepoints:
         raise ApiError(
             "sql-refused",
@@ -121,7 +131,7 @@ def form_of(body: bodies.Query | bodies.Exec | bodies.Transaction | bodies.Steps
 def digest_of(call: Call, request: Request) -> str:
     """Two requests are the same when their statements, arguments and forms are, however their JSON
     was written."""
-    same = (call.endpoint, request.statements, request.form)
+    same = (call.endpoint, request.packed().statements, request.form)
     return hashlib.sha256(msgspec.msgpack.encode(same, order="sorted")).hexdigest()[:32]
 
 
@@ -147,7 +157,7 @@ def shaped(result: Result, endpoint: str, body: bodies.Query | bodies.Exec) -> R
     if endpoint == "exec":
         return Result(result.counts or b'"rows_affected":0,"last_insert_id":0', result.rows)
     rows = b'"columns":[],"types":[],"rows":[]' if body.format == "rows" else b'"items":[]'
-    return Result(rows=result.rows or rows + b',"count":0')
+    return Result(b"", result.rows or rows + b',"count":0')
 
 
 def error_of(failure: Failure, where: str = "") -> ApiError:

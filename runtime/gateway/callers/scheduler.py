@@ -125,7 +125,7 @@ class Scheduler:
         if self._queues:
             self._loop.call_later(TICK_S, self._tick)
 
-    async def yield_if_large(self, app: str, given: bytes) -> None:
+    async def yield_if_large(self, app: str, given: bytes | str) -> None:
         """Call before each step whose time grows with the size of ``given``."""
         if len(given) <= SMALL:
             return

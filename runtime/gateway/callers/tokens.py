@@ -252,7 +252,7 @@ class Tokens:
 def _time(claims: dict[str, Any], name: str) -> float:
     """A NumericDate. Raises :class:`ApiError`."""
     value = claims[name]
-    if isinstance(value, bool) or not isinstance(value, int | float):
+    if isinstance(value, bool) or not isinstance(value, int | float) or not abs(value) < 2**63:
         raise unauthorized(f"the token's claim {name!r} is no time")
     return float(value)
 

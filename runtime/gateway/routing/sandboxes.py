@@ -16,13 +16,14 @@ from typing import Final
 
 import msgspec
 from attrs import define
+from msgspec.structs import replace
 
 from runtime.gateway.calls import Call
 from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing.stages import Stages
 from runtime.gateway.sandbox.child import Ended
 from runtime.gateway.sandbox.processes import Confined, Processes
-from runtime.gateway.sql.messages import Limits, Reply, Request, Run, encode
+from runtime.gateway.sql.messages import Limits, Reply, Request, Run, decode, encode
 
 REQUESTS: Final = 32
 """How many sandboxes of a worker run requests without a session."""
@@ -36,7 +37,6 @@ _MARGIN_S: Final = 0.02
 cause."""
 _LONG_S: Final = 0.1
 _PROCESS: Final = "runtime.gateway.session.process"
-_decode: Final = msgspec.msgpack.Decoder(Reply).decode
 
 _Tenant = tuple[str, str]
 
@@ -158,10 +158,10 @@ class Sandbox:
         loop, channel = asyncio.get_running_loop(), self.process.channel
         self.reusable = False
         try:
-            channel.send(encode(run))
+            channel.send(encode(replace(run, requests=[*map(Request.packed, run.requests)])))
             while True:
                 answer = await channel.answer(self.limit, deadline + _GRACE_S - loop.time())
-                reply = _decode(answer)
+                reply = decode(answer, Reply)
                 if reply.status == "files":
                     # A disk that hangs must not stop the worker.
                     async with asyncio.timeout_at(deadline):

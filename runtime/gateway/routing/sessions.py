@@ -48,6 +48,8 @@ _POLL_S: Final = 0.25
 _ENDED: Final = 10_000
 """A worker remembers the outcome of this many ended sessions."""
 _ENDED_BYTES: Final = 4096
+_WINDOW: Final = 16
+"""At least so many statements of a step go to its sandbox at a time."""
 _ORIGINS: Final = 32
 _TOKEN: Final = re.compile(
     r"([0-9A-Za-z]+)\.([0-9a-f]{16})\.([0-9a-f]{8,9}-[0-9a-f]{32}-[0-9a-f]{24})\.([a-z0-9_-]+)"
@@ -227,13 +229,14 @@ class Sessions:
         self, call: Call, session: Session, request: Request, consistency: str, outcome: Outcome
     ) -> None:
         writer, gate = session.local.writer, session.local.replica.gate
-        rest, key = request.statements, request.key
+        rest, key, window = request.statements, request.key, len(request.statements)
         writes = call.caller.may("write") and any(one.verb in lexer.WRITES for one in rest)
         if writes:
             await writer.yield_to_healthy(call.deadline)
             outcome.error = self._services.storage.failure(gate.app, gate.incarnation, NOTHING)
         while outcome.error is None:
-            part = msgspec.structs.replace(request, statements=rest, key=key)
+            fetch = request.fetch if len(rest) <= window else 0
+            part = msgspec.structs.replace(request, statements=rest[:window], key=key, fetch=fetch)
             part.schema = call.schema, call.schema_digest
             reply = await self._run(call, session, part, consistency)
             (ran,) = reply.outcomes
@@ -242,6 +245,8 @@ class Sessions:
             if ran.error is not None and ran.behind:
                 raise ApiError(ran.error.type, ran.error.detail)
             done, rest = rest[: len(ran.results)], rest[len(ran.results) :]
+            # The sandbox stops at each commit, so to send all the rest again would be quadratic.
+            window = max(_WINDOW, 2 * len(done))
             outcome.results += ran.results
             outcome.error, outcome.state = ran.error, ran.state or outcome.state
             if reply.status == "lock":

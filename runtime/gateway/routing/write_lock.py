@@ -32,6 +32,7 @@ import msgspec
 import orjson
 from attrs import define, frozen
 
+from runtime.compression import decompress
 from runtime.gateway.calls import Call
 from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing.divergence import DivergenceCheck
@@ -43,6 +44,7 @@ from runtime.gateway.routing.storage import Storage, growth_of
 from runtime.gateway.sql import batch
 from runtime.gateway.sql.batch import Batch, Key, Sql
 from runtime.gateway.sql.messages import (
+    GROUP,
     ChangeSet,
     Failure,
     Outcome,
@@ -52,6 +54,7 @@ from runtime.gateway.sql.messages import (
     Result,
     Run,
     Statement,
+    decode,
     encode,
 )
 from runtime.gateway.sql.responses import results_of
@@ -62,6 +65,8 @@ FINAL: Final = ("sql-error", "sql-refused", "transaction-gone")
 """Failures that use up an idempotency key. After any other one the request may be tried again."""
 STORED_BYTES: Final = 64 << 10
 """Rows are stored with an idempotency key only up to this size."""
+OUTCOME_BYTES: Final = 2 << 20
+"""And the other parts of its results only up to this size."""
 RESOLVE_S: Final = 10.0
 """How long a writer waits for a leader, to resolve an unknown outcome."""
 DIVERT_AFTER_S: Final = 0.5
@@ -70,7 +75,6 @@ _DEFLATE_BYTES: Final = 512
 _DEFLATED: Final = b"x"
 """The first byte of zlib's format. No outcome begins with it."""
 _POLL_S: Final = 0.05
-_GROUP: Final = 128
 _GROUP_BYTES: Final = 1 << 20
 _GROUP_S: Final = 2.0
 """If a sandbox has not answered for several requests by then, each is run alone."""
@@ -82,7 +86,6 @@ _ORIGIN_CHARACTERS: Final = 200
 _ORIGIN_STATEMENTS: Final = 32
 _OPTIONS: Final = "noparse&retries=0"
 """A follower passes a batch on only once, or nobody would know the outcome of the first try."""
-_decode: Final = msgspec.msgpack.Decoder(Outcome).decode
 
 
 class _OverQuota(Exception):
@@ -137,8 +140,10 @@ def stored(found: tuple[str, bytes], digest: str) -> Outcome:
         return Outcome(error=reused, repeated=True)
     try:
         packed = found[1].startswith(_DEFLATED)
-        outcome = _decode(zlib.decompress(found[1]) if packed else found[1])
-    except (msgspec.MsgspecError, zlib.error):
+        outcome = decode(
+            decompress(found[1], "zlib", OUTCOME_BYTES) if packed else found[1], Outcome
+        )
+    except (msgspec.MsgspecError, ValueError):
         outcome = Outcome()
     outcome.repeated = True
     return outcome
@@ -254,7 +259,7 @@ class Writer:
     def _next_group(self) -> list[_Write]:
         group: list[_Write] = []
         size, keys = 0, set[str]()
-        while self._queue and len(group) < _GROUP and size < _GROUP_BYTES:
+        while self._queue and len(group) < GROUP and size < _GROUP_BYTES:
             write = self._queue[0]
             if group and (write.alone or group[0].alone or write.request.key in keys):
                 break
@@ -354,10 +359,13 @@ class Writer:
     def key(self, key: str, digest: str, outcome: Outcome) -> Key:
         """An idempotency key with this outcome, for a batch."""
         if sum(len(result.rows) for result in outcome.results) > STORED_BYTES:
-            counts = [Result(result.counts) for result in outcome.results]
+            counts = [Result(result.counts, b"") for result in outcome.results]
             outcome = msgspec.structs.replace(outcome, results=counts)
         encoded = encode(outcome)
-        if len(encoded) > _DEFLATE_BYTES:  # the results of a batch are much alike
+        if len(encoded) > OUTCOME_BYTES:
+            empty = [Result(b"", b"")] * len(outcome.results)
+            encoded = encode(msgspec.structs.replace(outcome, results=empty))
+        elif len(encoded) > _DEFLATE_BYTES:  # the results of a batch are much alike
             encoded = zlib.compress(encoded, 1)
         now = int(time.time())
         return Key(key, digest, encoded, now, now - self._services.key_ttl_s)
@@ -436,7 +444,7 @@ class Writer:
         if position is None:
             raise Fenced
         try:
-            body = orjson.dumps(write(position))
+            body = batch.encoded(write(position))
         except batch.Invalid:
             raise Crashed(late=False) from None
         now = asyncio.get_running_loop().time()

@@ -5,6 +5,7 @@ pages go to the worker, which replicates them through rqlited (decisions 0048 an
 
 - ``process``: the sandbox's main loop. ``runner``: requests, and the steps of a session.
 - ``connection``: one statement, and what it may not do. ``pragmas``, ``errors``: its rules.
+- ``parameters``: binds Hrana's arguments. ``folders``: reads what migration tools write.
 - ``standing``: which migrations of its set a database has, by ``migration_record`` and
   ``tool_tables``. ``migration``: applies the others. ``rehearsal``: a sandbox that tries them and
   discards the result.

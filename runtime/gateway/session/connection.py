@@ -18,7 +18,7 @@ import msgspec
 import orjson
 from msgspec.structs import astuple
 
-from runtime.gateway.session import pragmas
+from runtime.gateway.session import parameters, pragmas
 from runtime.gateway.session.alter_column import AlterColumn
 from runtime.gateway.session.changed_rows import ChangedRows
 from runtime.gateway.session.errors import Aborted, Failed, NeedsLock, failed
@@ -31,6 +31,7 @@ from runtime.gateway.sql.functions import MODULES, add_functions
 from runtime.gateway.sql.lexer import literal
 from runtime.gateway.sql.messages import (
     BEHIND,
+    PRAGMA_CHARACTERS,
     STAGE_BYTES,
     ChangeSet,
     Failure,
@@ -248,6 +249,9 @@ class Connection:
             self._query(f"PRAGMA {name} = {literal(value.replace(chr(0), ''))}")
 
     def _remember(self, name: str, value: str) -> None:
+        if len(value) > PRAGMA_CHARACTERS:
+            detail = f"the value of PRAGMA {name} may have {PRAGMA_CHARACTERS} characters"
+            raise Failed("sql-refused", detail)
         if name not in self._defaults:
             found = self._query(f"PRAGMA {name}")
             self._defaults[name] = str(found[0][0]) if found else "0"
@@ -361,7 +365,7 @@ class Connection:
 
     def _describe(self, sql: str) -> bytes:
         """The members of Hrana's ``DescribeResult``. Raises :class:`Failed`."""
-        names, verb = lexer.parameters(sql), lexer.verb(sql)
+        names, verb = parameters.names(sql), lexer.verb(sql)
         if verb in lexer.PRAGMAS:
             name, value = lexer.pragma(sql)
             # SQLite sets a pragma already when it prepares it.

@@ -58,6 +58,8 @@ class _Sandbox:
                 self._close()
 
     def _run(self, run: Run) -> Reply:
+        for request in run.requests:
+            request.unpack()
         while True:
             if self._runner is None:
                 if run.session == "resume":

@@ -2,7 +2,8 @@
 
 It applies them as a writer's session would, to a database that it can only read, and discards the
 change set. Its node sends a :class:`Task`, or the name and then the descriptors of a database. Each
-is answered with a :class:`Finding`; that of a task is about an empty database.
+is answered with a :class:`Finding`; that of a task is about an empty database. It also parses
+a :class:`Folder`.
 """
 
 from __future__ import annotations
@@ -20,12 +21,13 @@ import msgspec
 
 from runtime.gateway.sandbox import limits
 from runtime.gateway.sandbox.framing import READY, receive, send
+from runtime.gateway.session import folders
 from runtime.gateway.session.connection import Connection
 from runtime.gateway.session.errors import NO_MEMORY, Failed, no_room
 from runtime.gateway.session.migration import Migrator
 from runtime.gateway.session.standing import Schema, differences
 from runtime.gateway.sql.messages import Limits, encode
-from runtime.gateway.sql.plans import Finding, Plan, Task
+from runtime.gateway.sql.plans import LARGEST, Finding, Folder, Parsed, Plan, Task
 from runtime.pages.inner import cost
 from runtime.pages.outer import Damaged
 from runtime.pages.snapshot import FilesReplaced, SnapshotLost
@@ -106,6 +108,17 @@ class Rehearsal:
                 )
 
 
+def _parse(folder: Folder) -> bytes:
+    """An encoded :class:`Parsed` of at most :data:`LARGEST` bytes."""
+    try:
+        reply = encode(Parsed(folders.parse(folder.files)))
+    except folders.FolderError as error:
+        return encode(Parsed(error=str(error)[:_CHARACTERS]))
+    except MemoryError:
+        reply = None
+    return reply if reply and len(reply) <= LARGEST else encode(Parsed(too_large=True))
+
+
 def main(bounds: Limits) -> None:
     channel = socket.socket(fileno=sys.stdin.fileno())
     limits.end_with(os.getppid())
@@ -114,8 +127,10 @@ def main(bounds: Limits) -> None:
     send(channel, READY)
     rehearsal = Rehearsal(Task(Plan(), runs=False), bounds)
     while (message := receive(channel)) is not None:
-        given = msgspec.msgpack.decode(message, type=Task | str)
-        if isinstance(given, Task):
+        given = msgspec.msgpack.decode(message, type=Folder | Task | str)
+        if isinstance(given, Folder):
+            send(channel, _parse(given))
+        elif isinstance(given, Task):
             rehearsal = Rehearsal(given, bounds)
             send(channel, encode(rehearsal.run("", [])))
         else:

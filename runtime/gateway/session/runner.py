@@ -24,7 +24,7 @@ from typing import Final
 import orjson
 from attrs import frozen
 
-from runtime.gateway.session import pragmas
+from runtime.gateway.session import parameters, pragmas
 from runtime.gateway.session.connection import Connection
 from runtime.gateway.session.errors import NO_MEMORY, Aborted, Failed, NeedsLock, no_room
 from runtime.gateway.session.results import Cursor, hrana_columns
@@ -225,7 +225,7 @@ class Runner:
                     ends_request = error.failure.type in ("query-timeout", FORBIDDEN)
                     if isinstance(error, Aborted) or ends_request or not request.keep_going:
                         raise
-                    outcome.results.append(Result(b'"error":%b' % orjson.dumps(str(error))))
+                    outcome.results.append(Result(b'"error":%b' % orjson.dumps(str(error)), b""))
                     failed_entry = statement.entry
             if connection.in_transaction and not request.keep_going:
                 raise Failed("sql-refused", "its transaction was left open, and is rolled back")
@@ -264,6 +264,7 @@ class Runner:
         connection, form = self._connection, request.form
         began = time.monotonic() if form.timings else 0.0
         max_rows = self._max_rows(form, fetch)
+        statement = parameters.bound(statement) if form.hrana else statement
         try:
             counts, cursor, rows = connection.run(
                 statement, form, max_rows, self._bytes_left, page=page
@@ -277,7 +278,7 @@ class Runner:
             self._cursor = cursor
         self._note(_Seen(statement, form, counts, cursor))
         if statement.verb == lexer.DESCRIBE:
-            return Result(rows=rows)
+            return Result(b"", rows)
         if form.hrana:
             rowid = (
                 b'"%d"' % connection.last_insert_rowid() if statement.verb == "insert" else b"null"
@@ -351,7 +352,7 @@ class Runner:
         max_rows = min(fetch, self._limits.rows)
         rows = self._connection.read(cursor, max_rows, self._bytes_left, page=True)
         self._cursor = None if cursor.done else cursor
-        return Result(rows=rows)
+        return Result(b"", rows)
 
     def _reply(self, status: Status, outcome: Outcome) -> Reply:
         connection = self._connection
@@ -391,11 +392,12 @@ class Runner:
         connection, limits = self._connection, self._limits
         cursor = None
         try:
-            if seen.cursor is not None and seen.statement.verb not in lexer.WRITES:
-                cursor = connection.open(seen.statement, seen.form)
+            statement = parameters.bound(seen.statement) if seen.form.hrana else seen.statement
+            if seen.cursor is not None and statement.verb not in lexer.WRITES:
+                cursor = connection.open(statement, seen.form)
                 return cursor is not None and connection.repeats(cursor, seen.cursor)
             counts, cursor, _ = connection.run(
-                seen.statement, seen.form, self._max_rows(seen.form), limits.result_bytes
+                statement, seen.form, self._max_rows(seen.form), limits.result_bytes
             )
             same = cursor is None or (seen.cursor is not None and cursor.repeats(seen.cursor))
             return same and seen.failure is None and counts == seen.counts

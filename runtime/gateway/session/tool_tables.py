@@ -2,7 +2,7 @@
 
 Torpor reads and writes them as each tool does, so the two agree on what a database has, whichever
 of them has migrated it. The named parameters of the statements are a migration's keys for that
-tool, which :mod:`runtime.migrations.folders` derives from the files.
+tool, which :mod:`runtime.gateway.session.folders` derives from the files.
 """
 
 from __future__ import annotations

@@ -31,7 +31,7 @@ import msgspec
 import orjson
 from attrs import frozen
 
-from runtime.gateway.sql.messages import ChangeSet, Position
+from runtime.gateway.sql.messages import STAGE_BYTES, ChangeSet, Position
 from runtime.pages.layout import Edits, is_valid_edit
 
 Sql = list[Any]
@@ -39,9 +39,11 @@ Sql = list[Any]
 
 POSITION: Final = "SELECT epoch, batches, began, writer FROM state"
 """See :class:`runtime.pages.layout.State`."""
+LARGEST: Final = 64 << 20
+"""Bytes of a batch as JSON. History does not decompress much more than this."""
 
 _NEXT_EPOCH: Final = "UPDATE state SET epoch = epoch + 1, began = batches, writer = "
-_STAGE_ROWS: Final = 1 << 20
+_STAGE_ROWS: Final = 2 * STAGE_BYTES
 """The keys of the table ``staged`` that are set aside for each stage."""
 _KEYS_SWEPT: Final = 16
 _decode_edits: Final = msgspec.msgpack.Decoder(Edits).decode
@@ -93,6 +95,14 @@ class Batch:
                 [f"UPDATE state SET foreign_keys = ? WHERE {accepted}", int(self.foreign_keys)]
             ]
         return statements
+
+
+def encoded(statements: list[Sql]) -> bytes:
+    """The body of a request to rqlited. Raises :class:`Invalid`."""
+    body = orjson.dumps(statements)
+    if len(body) > LARGEST:
+        raise Invalid("the batch is too large")
+    return body
 
 
 def is_accepted(results: Sequence[dict[str, Any]]) -> bool:
@@ -168,7 +178,9 @@ def _apply(changes: ChangeSet, accepted: str) -> Iterator[Sql]:
 def _as_json(edits: Edits) -> str:
     """Rqlited 8.26 has no arguments that are blobs. One long argument is cheaper for it than many
     short ones, and than a long statement, which it would compress."""
-    if len(edits) >= _STAGE_ROWS or not all(map(is_valid_edit, edits, edits.values())):
+    if len(edits) + sum(map(len, edits.values())) >= 2 * STAGE_BYTES:
+        raise Invalid("the edits should have been divided into stages")
+    if not all(map(is_valid_edit, edits, edits.values())):
         raise Invalid("an edit is outside its page")
     return "{" + ",".join([f'"{at}":"{data.hex()}"' for at, data in edits.items()]) + "}"
 

@@ -4,7 +4,8 @@ This is enough to route a request: whether it may write, and whether it leaves s
 session. SQLite itself parses the statement, in a sandbox. A wrong guess here cannot change a
 database, because a session without the write lock cannot write. Scopes do not depend on it.
 
-All expressions are possessive, so their time is linear in the length of the text.
+All expressions are possessive, so their time is linear in the length of the text. What a worker
+calls takes no step of Python for each token, which would hold its event loop for seconds.
 """
 
 from __future__ import annotations
@@ -17,20 +18,27 @@ from typing import Final
 
 _COMMENT: Final = r"--[^\n]*+|/\*(?:[^*]++|\*(?!/))*+(?:\*/)?"
 _SPACE: Final = re.compile(rf"(?:[ \t\n\f\r\ufeff]++|{_COMMENT})*+")
+_BETWEEN: Final = re.compile(rf"(?:[; \t\n\f\r\ufeff]++|{_COMMENT})*+")
 _QUOTED: Final = r"""(?:'[^']*+'?)++|(?:"[^"]*+"?)++|(?:`[^`]*+`?)++|\[[^\]]*+\]?"""
 _TOKEN: Final = re.compile(
     rf"{_SPACE.pattern}({_QUOTED}|[0-9]*+\.[0-9]++|[\w$\x80-\U0010ffff]++|.)", re.DOTALL
 )
 _COMMENTS: Final = re.compile(rf"{_QUOTED}|({_COMMENT})")
 _TO_SEMICOLON: Final = re.compile(rf"""(?:[^;'"`\[/-]++|{_QUOTED}|{_COMMENT}|[/-])*+""")
-_TO_PARENTHESIS: Final = re.compile(rf"""(?:[^()'"`\[/-]++|{_QUOTED}|{_COMMENT}|[/-])*+""")
+_END_OF_WORD: Final = r"(?![\w$\x80-\U0010ffff])"
+_TRIGGER_END: Final = re.compile(
+    rf"{_QUOTED}|{_COMMENT}|(;{_SPACE.pattern}[Ee][Nn][Dd]{_END_OF_WORD})"
+)
+_VERB_AFTER_WITH: Final = re.compile(
+    rf"\){_SPACE.pattern}(select|values|insert|replace|update|delete){_END_OF_WORD}",
+    re.IGNORECASE | re.ASCII,
+)
 _PARAMETER: Final = re.compile(
     rf"(\?[0-9]*+|[:@$][\w$\x80-\U0010ffff]++)|[\w$\x80-\U0010ffff]++|{_QUOTED}|{_COMMENT}"
 )
-_PARAMETERS: Final = 250_000
-"""No build of SQLite allows a higher number."""
 _CACHED: Final = 2048
-"""Texts of up to this many characters are remembered with their statements."""
+_CACHED_STATEMENTS: Final = 8
+"""A text is remembered with its statements if it has no more characters and semicolons."""
 
 DML: Final = frozenset({"insert", "update", "delete"})
 DDL: Final = frozenset({"create", "create temp", "alter", "drop", "analyze", "pragma optimize"})
@@ -102,26 +110,17 @@ def words(sql: str, count: int, at: int = 0) -> list[str]:
     return found + [""] * (count - len(found))
 
 
-def parameters(sql: str) -> list[str | None]:
-    """The name of each parameter by its number, as ``sqlite3_bind_parameter_name`` gives it."""
-    names: list[str | None] = []
-    known: set[str] = set()
-    for name in filter(None, _PARAMETER.findall(sql)):
-        if name == "?":
-            names.append(None)
-        elif name[0] != "?":
-            names += [name] * (name not in known)
-            known.add(name)
-        elif 0 < (number := int(name[1:12])) <= _PARAMETERS:  # SQLite rejects the others
-            names += [None] * (number - len(names))
-            names[number - 1] = names[number - 1] or name
-    return names
+def parameters(sql: str) -> Iterator[str]:
+    """Each occurrence of a parameter, as it is written."""
+    return filter(None, _PARAMETER.findall(sql))
 
 
 def split(sql: str, limit: int) -> tuple[tuple[str, str], ...]:
     """The text and the verb of each statement, without its semicolon. There is always at least one.
     It stops after ``limit + 1`` statements."""
-    return _split_short(sql) if len(sql) <= _CACHED else tuple(islice(_split(sql), limit + 1))
+    if len(sql) <= _CACHED and sql.count(";") <= _CACHED_STATEMENTS:
+        return _split_short(sql)
+    return tuple(islice(_split(sql), limit + 1))
 
 
 @lru_cache(4096)
@@ -131,21 +130,14 @@ def _split_short(sql: str) -> tuple[tuple[str, str], ...]:
 
 def _split(sql: str) -> Iterator[tuple[str, str]]:
     at, found = 0, False
-    while (begin := _skip(_SPACE, sql, at)) < len(sql):
-        end = _skip(_TO_SEMICOLON, sql, begin)
-        if end < len(sql) and sql[begin] in "cCeE" and _is_trigger(sql, begin):
+    while (begin := _skip(_BETWEEN, sql, at)) < len(sql):
+        at = _skip(_TO_SEMICOLON, sql, begin)
+        if at < len(sql) and sql[begin] in "cCeE" and _is_trigger(sql, begin):
             # As in sqlite3_complete(): a trigger ends with "; END".
-            while end < len(sql):
-                last = words(sql, 1, end + 1) == ["end"]
-                end = _skip(_TO_SEMICOLON, sql, end + 1)
-                if last:
-                    break
-        if end > begin:
-            found = True
-            yield sql[begin:end], verb(sql[begin:end])
-        at = end + 1
-        while sql[at : at + 1] == ";":
-            at += 1
+            ends = (end.end() for end in _TRIGGER_END.finditer(sql, at) if end[1])
+            at = _skip(_TO_SEMICOLON, sql, next(ends, len(sql)))
+        found, text = True, sql[begin:at]
+        yield text, verb(text)
     if not found:
         yield "", EMPTY
 
@@ -185,14 +177,12 @@ def verb(sql: str) -> str:
 
 def _after_with(sql: str) -> str:
     """The verb follows the parenthesis that closes the last table expression."""
-    at = depth = 0
-    while (at := _skip(_TO_PARENTHESIS, sql, at)) < len(sql):
-        depth += 1 if sql[at] == "(" else -1
-        at += 1
+    bare, at, depth = _COMMENTS.sub(" ", sql), 0, 0  # without comments and quoted texts
+    for found in _VERB_AFTER_WITH.finditer(bare):
+        depth += bare.count("(", at, found.end()) - bare.count(")", at, found.end())
+        at = found.end()
         if not depth:
-            (word,) = words(sql, 1, at)
-            if (word := _SYNONYMS.get(word, word)) in DML or word == "select":
-                return word
+            return _SYNONYMS.get(word := found[1].lower(), word)
     return "select"
 
 

@@ -7,10 +7,11 @@ a change set to rqlited as arguments.
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 from runtime.pages.layout import AppliedMigration, Edits
 
@@ -19,6 +20,13 @@ FORBIDDEN: Final = "forbidden"
 STAGE_BYTES: Final = 512 << 10
 """A change set is divided into stages of about this size. Each is one entry of the Raft log, of
 which rqlited keeps the last hundreds in memory."""
+GROUP: Final = 128
+"""The most requests in one :class:`Run`."""
+PRAGMA_CHARACTERS: Final = 64
+"""The longest value of a pragma that a session remembers."""
+
+T = TypeVar("T")
+_Short = Annotated[str, Meta(max_length=PRAGMA_CHARACTERS)]
 
 
 class Limits(Struct, frozen=True):
@@ -53,6 +61,11 @@ class Statement(Struct, frozen=True, array_like=True):
     verb: str
     args: list[Any] | dict[str, Any] | None = None
     entry: int = -1
+    named: dict[str, Any] | None = None
+    """Hrana's arguments by name, besides those by position. The sandbox merges the two."""
+    sql_of: int = -1
+    args_of: int = -1
+    """Only in a packed request: the earlier statements that have its text and its arguments."""
 
 
 class Form(Struct, frozen=True, array_like=True):
@@ -73,7 +86,7 @@ class State(Struct, frozen=True, forbid_unknown_fields=True):
     """What a connection remembers between its statements, besides a transaction and temporary
     tables. The client keeps it, so an idle session holds nothing on a node."""
 
-    pragmas: dict[str, str] = {}
+    pragmas: Annotated[dict[_Short, _Short], Meta(max_length=64)] = {}
     last_insert_rowid: Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)] = 0
     changes: Annotated[int, Meta(ge=0, le=2**62)] = 0
     total_changes: Annotated[int, Meta(ge=0, le=2**62)] = 0
@@ -120,6 +133,33 @@ class Request(Struct, array_like=True):
     read_only: bool = False
     """The caller has the scope ``read``. A statement that writes fails with :data:`FORBIDDEN`."""
 
+    def packed(self) -> Request:
+        """The request for encoding, with each text and each set of arguments only once.
+
+        Thousands of statements may share a stored text of Hrana, or the arguments of a script. In
+        memory that costs nothing, but MessagePack would repeat them."""
+        if len(self.statements) < 2:
+            return self
+        texts, arguments, statements = dict[str, int](), dict[int, int](), list[Statement]()
+        for n, statement in enumerate(self.statements):
+            short = statement
+            if (first := texts.setdefault(statement.sql, n)) < n:
+                short = replace(short, sql="", sql_of=first)
+            if statement.args and (first := arguments.setdefault(id(statement.args), n)) < n:
+                short = replace(short, args=None, args_of=first)
+            statements.append(short)
+        return replace(self, statements=statements)
+
+    def unpack(self) -> None:
+        """Undo :meth:`packed`, after decoding."""
+        statements = self.statements
+        for n, short in enumerate(statements):
+            if short.sql_of >= 0:
+                statements[n] = replace(short, sql=statements[short.sql_of].sql, sql_of=-1)
+            if short.args_of >= 0:
+                args = statements[short.args_of].args
+                statements[n] = replace(statements[n], args=args, args_of=-1)
+
 
 class Position(Struct, frozen=True, array_like=True):
     """How far a replica is: the epoch of the newest writer, and how many batches it has applied."""
@@ -143,11 +183,12 @@ class Run(Struct, array_like=True):
     """Empty: the requests are independent. Otherwise there is one, a step of a session."""
 
 
-class Result(Struct, frozen=True, array_like=True):
-    """The result of one statement, as members of a JSON object. Either part may be empty."""
+class Result(Struct, frozen=True, array_like=True, gc=False):
+    """The result of one statement, as members of a JSON object. Either part may be empty. Neither
+    has a default, or each byte of a hostile reply could become an object."""
 
-    counts: bytes = b""
-    rows: bytes = b""
+    counts: bytes
+    rows: bytes
 
     def json(self, *more: bytes) -> bytes:
         """The JSON object, with ``more`` members."""
@@ -204,7 +245,7 @@ class Reply(Struct, array_like=True):
     """The response to a :class:`Run`. Requests without an outcome have not run."""
 
     status: Status
-    outcomes: list[Outcome] = []
+    outcomes: Annotated[list[Outcome], Meta(max_length=GROUP)] = []
     changes: ChangeSet | None = None
     in_transaction: bool = False
     pinned: bool = False
@@ -219,3 +260,11 @@ class Reply(Struct, array_like=True):
 
 
 encode: Final = msgspec.msgpack.Encoder().encode
+
+
+def decode(message: bytes, kind: type[T]) -> T:
+    """What a sandbox has sent. Raises ``msgspec.DecodeError``, whatever the bytes are."""
+    try:
+        return msgspec.msgpack.decode(message, type=kind)
+    except (UnicodeError, RecursionError) as error:
+        raise msgspec.DecodeError(str(error)) from None

@@ -14,12 +14,17 @@ from runtime.gateway.sql.messages import Statement
 
 NO_MIGRATION: Final = "none"
 """The baseline of a database whose tables come from none of the migrations, so that all run."""
+LARGEST: Final = 1 << 20
+"""Bytes of all sets of one application."""
+TOO_LARGE: Final = (
+    f"the migrations of one application may have {LARGEST >> 20} MiB: import large data instead"
+)
 REPLICATED_BYTES_PER_S: Final = 3e6
 """How fast a large change set reaches three replicas; see the guide's page on capacity."""
 
 
 class Migration(Struct, frozen=True, omit_defaults=True):
-    """One step of a schema, as :func:`runtime.migrations.folders.parse` gives it. ``name`` and
+    """One step of a schema, as :func:`runtime.gateway.session.folders.parse` gives it. ``name`` and
     ``checksum`` identify it. The other fields may change when its folder grows."""
 
     name: str
@@ -126,7 +131,22 @@ def title(migration: Migration) -> str:
 # Rehearsals, between a node and :mod:`runtime.gateway.session.rehearsal`.
 
 
-class Task(Struct):
+class Folder(Struct, tag=True):
+    """A folder to parse; see :func:`runtime.gateway.session.folders.parse`."""
+
+    files: dict[str, str]
+
+
+class Parsed(Struct):
+    """The migrations of a :class:`Folder`, or why it is rejected."""
+
+    migrations: list[Migration] = []
+    error: str = ""
+    too_large: bool = False
+    """They have more than :data:`LARGEST` bytes, so they are not sent."""
+
+
+class Task(Struct, tag=True):
     """What to find out about each database."""
 
     plan: Plan

@@ -18,6 +18,7 @@ import msgspec
 import zstandard
 
 from protocol.wire.records import Origin, Position
+from runtime.compression import decompress
 from runtime.history.bucket.catalog import Catalog
 from runtime.history.bucket.encryption import BLOCK, Damaged, WrongSecret
 from runtime.history.bucket.objects import Missing, Objects, Stored, Unavailable, timestamp
@@ -27,6 +28,8 @@ from runtime.history.timeline import Timeline
 
 BATCH: Final = 16 << 20
 """Bytes of writes that are in memory at one time, give or take one object of the journal."""
+_LARGEST: Final = 1 << 30
+"""Bytes of the contents of a journal entry or a catalog."""
 _RELISTS: Final = 5
 
 T = TypeVar("T")
@@ -232,8 +235,8 @@ def _pack(value: object) -> bytes:
 
 def _unpack(data: bytes, kind: type[T], stored: Stored) -> T:
     try:
-        return msgspec.msgpack.decode(zstandard.decompress(data), type=kind)
-    except (msgspec.MsgspecError, zstandard.ZstdError) as error:
+        return msgspec.msgpack.decode(decompress(data, "zstd", _LARGEST), type=kind)
+    except (msgspec.MsgspecError, ValueError) as error:
         raise Damaged(f"the object {stored.name} is of another version: {error}") from None
 
 

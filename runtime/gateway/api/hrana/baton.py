@@ -11,18 +11,19 @@ from __future__ import annotations
 
 import base64
 import hmac
-import zlib
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
+from msgspec import Meta
 
 from runtime.gateway.api.hrana.messages import violation
-from runtime.gateway.api.hrana.stream import TEXT_CHARACTERS, Saved, Texts
+from runtime.gateway.api.hrana.stream import TEXT_CHARACTERS, TEXTS, Saved, Texts
 from runtime.gateway.sql.messages import encode
 
 _SIGNATURE: Final = 16
-_LARGEST: Final = 5 * TEXT_CHARACTERS
-_decode: Final = msgspec.msgpack.Decoder(tuple[Saved, dict[int, str]]).decode
+_Text = Annotated[str, Meta(max_length=TEXT_CHARACTERS)]
+_Content = tuple[Saved, Annotated[dict[int, _Text], Meta(max_length=TEXTS)]]
+_decode: Final = msgspec.msgpack.Decoder(_Content).decode
 
 
 def _signature(credential: str, database: str, content: bytes) -> bytes:
@@ -31,7 +32,7 @@ def _signature(credential: str, database: str, content: bytes) -> bytes:
 
 def write(credential: str, database: str, saved: Saved, texts: Texts) -> bytes:
     """A baton, as ASCII that needs no escapes in JSON."""
-    content = zlib.compress(encode((saved, texts.by_id)), 1)
+    content = encode((saved, texts.by_id))
     return base64.urlsafe_b64encode(_signature(credential, database, content) + content)
 
 
@@ -43,8 +44,8 @@ def read(credential: str, database: str, baton: str | None) -> tuple[Saved, Text
         given = base64.urlsafe_b64decode(baton)
         signature, content = given[:_SIGNATURE], given[_SIGNATURE:]
         if hmac.compare_digest(signature, _signature(credential, database, content)):
-            saved, texts = _decode(zlib.decompressobj().decompress(content, _LARGEST))
+            saved, texts = _decode(content)
             return saved, Texts(texts)
-    except (ValueError, zlib.error, msgspec.MsgspecError):
+    except (ValueError, RecursionError, msgspec.MsgspecError):
         pass
     raise violation("Received an invalid baton: it is not one of this database and this token")

@@ -56,7 +56,7 @@ _REPLICATION: Final = r"info|pull-updates|(?:sync|export|wal_log\.ReplicationLog
 _KNOWN: Final = "|".join((*_OPERATIONS, *_PROBES))
 _PATH: Final = re.compile(
     rf"/(?:(?P<unnamed>db/)?(?P<known>{_KNOWN})|(?P<other>v3-protobuf(?:/.*)?|{_REPLICATION})"
-    r"|db/(?P<name>[^/]+)(?:/+(?P<below>.*))?)"
+    r"|db/(?P<name>[^/]+)(?:/++(?P<below>.*))?)"
 )
 _NO_REPLICAS: Final = (
     "embedded replicas (syncUrl) are not supported by Torpor: use its URL as the url"
@@ -192,7 +192,7 @@ class Http:
             if operation.endswith("pipeline"):
                 pipeline = decode(_PIPELINE, body)
                 stream, texts = opened(pipeline.baton)
-                results, closed = await self._pipeline(pipeline, stream, texts)
+                results, closed = await self._pipeline(call, pipeline, stream, texts)
                 answer = b'%b,"results":[%b]}' % (
                     head(None if closed else stream.saved, texts),
                     b",".join(results),
@@ -223,13 +223,14 @@ class Http:
             await respond(send, 200, JSON, answer, [request_id])
 
     async def _pipeline(
-        self, pipeline: _Pipeline, stream: Stream, texts: Texts
+        self, call: Call, pipeline: _Pipeline, stream: Stream, texts: Texts
     ) -> tuple[list[bytes], bool]:
         """The result of each request, and whether the stream is closed."""
         # Everything is checked first, so that a broken pipeline has no effect.
         results: list[bytes] = []
         left, closed = self._config.body_bytes, False
         for request in pipeline.requests:
+            await self._runs.scheduler.yield_if_large(call.app, call.body)
             if closed:
                 raise violation("a request follows the close of its stream")
             closed = isinstance(request, messages.Close)
@@ -246,6 +247,7 @@ class Http:
             (n for n, r in enumerate(pipeline.requests) if isinstance(r, running)), default=0
         )
         for n, request in enumerate(pipeline.requests):
+            await self._runs.scheduler.yield_if_large(call.app, call.body)
             stream.closing = closed and n == last
             if isinstance(request, messages.Close):
                 await stream.close()

@@ -9,21 +9,22 @@ from __future__ import annotations
 import binascii
 import re
 from collections.abc import Sequence
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
 import orjson
 from msgspec import Meta, Struct
 
+from runtime.gateway.api.bodies import check_allocations
 from runtime.gateway.problems import ApiError, status_and_title
-from runtime.gateway.sql import lexer
 
 T = TypeVar("T")
 Id = Annotated[int, Meta(ge=-(2**31), lt=2**31)]
 
 _CONDITION_DEPTH: Final = 20
-_ESCAPE: Final = re.compile(
-    rb"\\(?:\\|ud[89ab]..\\ud[c-f]..|(?P<half>ud[89a-f][0-9a-f]{2}))", re.IGNORECASE
+_HALF_A_PAIR: Final = re.compile(
+    rb"\\u[dD](?:[89abAB]%b(?!\\u[dD][c-fC-F])|(?<!\\u[dD][89abAB]..\\u[dD])[c-fC-F]%b)"
+    % (b"[0-9a-fA-F]{2}", b"[0-9a-fA-F]{2}")
 )
 
 
@@ -50,12 +51,12 @@ class Blob(Struct, tag="blob", gc=False):
 Value = Null | Integer | Float | Text | Blob
 
 
-class NamedArg(Struct):
+class NamedArg(Struct, gc=False):
     name: str
     value: Value
 
 
-class Sql(Struct, kw_only=True):
+class Sql(Struct, kw_only=True, gc=False):
     """An SQL text, or the id of a stored one."""
 
     sql: str | None = None
@@ -68,34 +69,17 @@ class Stmt(Sql):
     want_rows: bool | None = None
 
 
-class Ok(Struct, tag="ok"):
-    step: Annotated[int, Meta(ge=0)]
+class Condition(Struct, gc=False):
+    """One class for all types. For a tagged union, the decoder would first skip to the member
+    ``type``, and so read a nested condition again at each level."""
+
+    type: Literal["ok", "error", "not", "and", "or", "is_autocommit"]
+    step: int = -1
+    cond: Condition | None = None
+    conds: list[Condition] | None = None
 
 
-class Failed(Struct, tag="error"):
-    step: Annotated[int, Meta(ge=0)]
-
-
-class Not(Struct, tag="not"):
-    cond: Condition
-
-
-class And(Struct, tag="and"):
-    conds: list[Condition]
-
-
-class Or(Struct, tag="or"):
-    conds: list[Condition]
-
-
-class IsAutocommit(Struct, tag="is_autocommit"):
-    pass
-
-
-Condition = Ok | Failed | Not | And | Or | IsAutocommit
-
-
-class BatchStep(Struct):
+class BatchStep(Struct, gc=False):
     stmt: Stmt
     condition: Condition | None = None
 
@@ -203,73 +187,62 @@ def violation(detail: str) -> ApiError:
 def decode(decoder: msgspec.json.Decoder[T], message: bytes) -> T:
     """Half of a surrogate pair, which a string of JavaScript may have, becomes U+FFFD, as it does
     when libSQL's client writes to a local file. Raises :class:`ApiError`."""
+    check_allocations(message, b"[{")  # members cost nothing here, since objects become structs
     try:
         try:
             return decoder.decode(message)
         except msgspec.DecodeError:
-            return decoder.decode(_ESCAPE.sub(_whole, message))
+            plain = message.replace(rb"\\", rb"\u005c")  # now each backslash begins an escape
+            return decoder.decode(_HALF_A_PAIR.sub("\ufffd".encode(), plain))
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
         raise violation(f"this is not a Hrana message in JSON: {error}") from None
 
 
-def _whole(escape: re.Match[bytes]) -> bytes:
-    return rb"\ufffd" if escape["half"] else escape[0]
-
-
 def check_condition(condition: Condition | None, step: int, depth: int = 0) -> None:
-    """Raises :class:`ApiError` unless it refers only to steps before this one."""
+    """Raises :class:`ApiError` unless it is complete, and refers only to steps before this one."""
     if depth > _CONDITION_DEPTH:
         raise violation("a condition is nested too deeply")
-    if isinstance(condition, Ok | Failed):
-        if condition.step >= step:
-            raise violation(f"the condition of step {step} refers to step {condition.step}")
-    elif isinstance(condition, Not):
+    if condition is None or condition.type == "is_autocommit":
+        return
+    if condition.type in ("ok", "error"):
+        if not 0 <= condition.step < step:
+            raise violation(f"the condition of step {step} refers to no earlier step")
+    elif condition.type == "not" and condition.cond is not None:
         check_condition(condition.cond, step, depth + 1)
-    elif isinstance(condition, And | Or):
-        for one in condition.conds:
-            check_condition(one, step, depth + 1)
+    elif condition.type != "not" and condition.conds is not None:
+        for part in condition.conds:
+            check_condition(part, step, depth + 1)
+    else:
+        raise violation(f"the condition {condition.type} of step {step} has no operand")
 
 
 def holds(condition: Condition | None, earlier: Sequence[object], autocommit: bool) -> bool:
     """``earlier``: for each step before, its result, its :class:`Error`, or None if skipped."""
-    match condition:
-        case None:
-            return True
-        case Ok():
+    if condition is None:
+        return True
+    match condition.type:
+        case "ok":
             answer = earlier[condition.step]
             return answer is not None and not isinstance(answer, Error)
-        case Failed():
+        case "error":
             return isinstance(earlier[condition.step], Error)
-        case Not():
+        case "not":
             return not holds(condition.cond, earlier, autocommit)
-        case And():
-            return all(holds(one, earlier, autocommit) for one in condition.conds)
-        case Or():
-            return any(holds(one, earlier, autocommit) for one in condition.conds)
-        case IsAutocommit():
+        case "and":
+            return all(holds(part, earlier, autocommit) for part in condition.conds or ())
+        case "or":
+            return any(holds(part, earlier, autocommit) for part in condition.conds or ())
+        case "is_autocommit":
             return autocommit
 
 
-def arguments(stmt: Stmt, sql: str, verb: str) -> list[Any]:
-    """The arguments of a statement by position. A name may lack its prefix, and EXPLAIN needs no
-    arguments. Raises :class:`Error`."""
-    args = [*map(_value, stmt.args or ())]
-    if not stmt.named_args and verb != "explain":
-        return args  # SQLite compares their number with that of the parameters
-    named = {one.name: _value(one.value) for one in stmt.named_args or ()}
-    unused = set(named)
-    for n, name in enumerate(lexer.parameters(sql)):
-        given = name and (name if name in named else name[1:])
-        if given in named:
-            args[n : n + 1] = [named[given]]
-            unused.discard(given)
-        elif n >= len(args):
-            if verb != "explain":
-                raise _arguments(f"value for parameter {name or n + 1} not found")
-            args.append(None)
-    if unused:
-        raise _arguments(f"the statement has no parameter {min(unused)[:80]}")
-    return args
+def arguments(stmt: Stmt, limit: int) -> tuple[list[Any], dict[str, Any] | None]:
+    """The arguments of a statement by position and by name, at most ``limit`` of each. Raises
+    :class:`Error`."""
+    args, named = stmt.args or (), stmt.named_args or ()
+    if max(len(args), len(named)) > limit:
+        raise _arguments(f"a statement may have {limit} arguments (gateway.max_parameters)")
+    return [*map(_value, args)], {arg.name: _value(arg.value) for arg in named} or None
 
 
 def _arguments(detail: str) -> Error:

@@ -94,7 +94,8 @@ class Runs:
         if run.session is None and run.commits:
             slot = heapq.heappop(self._free) if self._free else next(self._slots)
             run.request.key, run.request.serial = f"gateway {self._id} {slot}", next(self._serials)
-        call = replace(call, endpoint=ENDPOINT, body=encode(run), doubt=Doubt())
+        body = encode(replace(run, request=run.request.packed()))
+        call = replace(call, endpoint=ENDPOINT, body=body, doubt=Doubt())
         try:
             return _decode_ran(await self._when_there_is_room(call, run))
         except ApiError as problem:
@@ -115,7 +116,9 @@ class Runs:
             await asyncio.sleep(random.uniform(0, _BACKOFF_S))
 
     async def _forwarded(self, call: Call) -> bytes:
-        return await self._execute(call, _decode_run(call.body))
+        run = _decode_run(call.body)
+        run.request.unpack()
+        return await self._execute(call, run)
 
     async def _execute(self, call: Call, run: Run) -> bytes:
         name, request, sessions = checked(call, run.database), run.request, self._sessions.sessions

@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from typing import Final
 
 import msgspec
-from attrs import define
+from attrs import define, evolve
 from msgspec import Raw, Struct
 from msgspec.structs import replace
 
@@ -28,27 +28,28 @@ from runtime.gateway.api.hrana.runs import NEW, Ran, Run, Runs
 from runtime.gateway.api.routes import ROWS, SQL
 from runtime.gateway.api.statements import PER_TEXT, error_of, is_longer
 from runtime.gateway.calls import Call
-from runtime.gateway.problems import ApiError
+from runtime.gateway.problems import ApiError, shortened
 from runtime.gateway.routing.sessions import GONE
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.messages import FORBIDDEN, Form, Request, Result, State, Statement
 
 TEXTS: Final = 150
-TEXT_CHARACTERS: Final = 1 << 20
-"""The most stored SQL texts, and their length together."""
+TEXT_CHARACTERS: Final = 5_000
+"""The most stored SQL texts, and the length of each. libSQL's server has the same limit, so clients
+store no longer ones. It bounds the work that the few bytes of a reference can cause."""
 _CLOSE_S: Final = 2.0
 """How long closing a stream waits for its session. One that is not reached ends by its timeout."""
 _NEXT_MESSAGE_S: Final = 0.05
 """How long a pragma on a socket waits for a ``close_stream`` that was sent together with it."""
 _FORM: Final = Form(rows=True, hrana=True)
 _NO_COLUMNS: Final = b'"cols":[]'
-_DONE: Final = Result(_NO_COLUMNS + b',"affected_row_count":0,"last_insert_rowid":null')
+_DONE: Final = Result(_NO_COLUMNS + b',"affected_row_count":0,"last_insert_rowid":null', b"")
 _ONE: Final = Result(
     b'"cols":[{"name":"1","decltype":null}],"affected_row_count":0,"last_insert_rowid":null',
     b'"rows":[[{"type":"integer","value":"1"}]]',
 )
 _ONE_DESCRIBED: Final = Result(
-    b'"params":[],"is_explain":false,"is_readonly":true,"cols":[{"name":"1","decltype":null}]'
+    b'"params":[],"is_explain":false,"is_readonly":true,"cols":[{"name":"1","decltype":null}]', b""
 )
 _OF_STATEMENT: Final = (*SQL, *ROWS, "result-too-large", FORBIDDEN)
 """Problems that concern only their statement. After any other one, the rest of the client's message
@@ -56,6 +57,8 @@ fails too: it was written for a database that works, and BEGIN may be what has f
 
 Answer = Result | Error | None
 """What became of a step. None: its condition was false."""
+_Split = dict[str, tuple[tuple[str, str], ...]]
+"""The statements of the texts of one batch, so that a stored text is split and kept only once."""
 
 
 class Step(Struct):
@@ -97,10 +100,11 @@ class Texts:
             return b'{"type":"close_sql"}'
         if request.sql_id in self.by_id:
             raise violation(f"the SQL text {request.sql_id} is stored already")
-        length = len(request.sql) + sum(map(len, self.by_id.values()))
-        if len(self.by_id) >= TEXTS or length > TEXT_CHARACTERS:
-            detail = f"at most {TEXTS} texts with {TEXT_CHARACTERS} characters can be stored"
-            raise Error("SQL_STORE_TOO_MANY", detail)
+        if len(self.by_id) >= TEXTS:
+            raise Error("SQL_STORE_TOO_MANY", f"at most {TEXTS} texts can be stored")
+        if len(request.sql) > TEXT_CHARACTERS:
+            detail = f"a stored text may have {TEXT_CHARACTERS} characters: send this one as sql"
+            raise Error("SQL_STORE_TOO_LARGE", detail)
         self.by_id[request.sql_id] = request.sql
         return b'{"type":"store_sql"}'
 
@@ -155,7 +159,7 @@ class Stream:
         client has broken the protocol."""
         match request:
             case messages.Execute():
-                result = _json(await self._one(self._step(request.stmt)))
+                result = _json(await self._one(request.stmt))
                 return b'{"type":"execute","result":%b}' % result
             case messages.Batch():
                 return b'{"type":"batch","result":%b}' % batch_result(await self.batch(request))
@@ -163,8 +167,8 @@ class Stream:
                 await self._script(request.sql or "")
                 return b'{"type":"sequence"}'
             case messages.Describe():
-                step = self._step(messages.Stmt(sql=request.sql), describe=True)
-                return b'{"type":"describe","result":%b}' % (await self._one(step)).json()
+                described = await self._one(messages.Stmt(sql=request.sql), describe=True)
+                return b'{"type":"describe","result":%b}' % described.json()
             case messages.GetAutocommit():
                 answer = b"false" if self.saved.in_transaction else b"true"
                 return b'{"type":"get_autocommit","is_autocommit":%b}' % answer
@@ -173,8 +177,9 @@ class Stream:
         """What became of each step. Raises as :meth:`answer` does."""
         self._count(len(request.batch.steps))
         steps: list[Step] = []
+        split: _Split = {}
         for n, given in enumerate(request.batch.steps):
-            steps.append(self._step(given.stmt))
+            steps.append(await self._step(given.stmt, split))
             steps[n].condition = given.condition
         return await self._steps(steps)
 
@@ -200,9 +205,22 @@ class Stream:
             self._broken = messages.error_of(ApiError("too-many-statements", detail))
             raise self._broken
 
-    def _step(self, stmt: messages.Stmt, *, describe: bool = False) -> Step:
+    async def _statements_of(self, text: str, limit: int) -> tuple[tuple[str, str], ...]:
+        """As :func:`lexer.split`, after other requests have had their time. Raises
+        :class:`Error`."""
+        longest = self._config.sql_bytes
+        await self._runs.scheduler.yield_if_large(self._call.app, text)
+        if is_longer(text, longest):
+            detail = f"a statement or script may have {longest} bytes (gateway.max_sql)"
+            raise Error("SQL_TOO_LONG", detail)
+        return lexer.split(text, limit)
+
+    async def _step(self, stmt: messages.Stmt, split: _Split, *, describe: bool = False) -> Step:
+        text = stmt.sql or ""
+        await self._runs.scheduler.yield_if_large(self._call.app, self._call.body)
         try:
-            (sql, verb), *more = lexer.split(stmt.sql or "", 1)
+            split[text] = split.get(text) or await self._statements_of(text, 1)
+            (sql, verb), *more = split[text]
             if more:
                 raise Error("SQL_MANY_STATEMENTS", "SQL string contains more than one statement")
             if verb == lexer.EMPTY:
@@ -214,28 +232,26 @@ class Stream:
         return step
 
     def _checked(self, sql: str, verb: str, stmt: messages.Stmt, describe: bool = False) -> Step:
-        limit, may_write = self._config.sql_bytes, self._call.caller.may("write")
-        if is_longer(sql, limit):
-            raise Error("SQL_TOO_LONG", f"a statement may have {limit} bytes (gateway.max_sql)")
+        may_write = self._call.caller.may("write")
         read_only = verb == "begin" and "readonly" in lexer.words(sql, 3)
         # Clients begin every transaction for writing, so a key's scope is judged by its statements.
         if read_only or (verb == "begin immediate" and not may_write):
             sql, verb = "BEGIN", "begin"
         if describe:
             return Step(Statement(sql, lexer.DESCRIBE, None, 0))
-        args = messages.arguments(stmt, sql, verb)
-        return Step(Statement(sql, verb, args, 0), read_only=read_only)
+        args, named = messages.arguments(stmt, self._config.parameters)
+        return Step(Statement(sql, verb, args, 0, named), read_only=read_only)
 
-    async def _one(self, step: Step) -> Result:
+    async def _one(self, stmt: messages.Stmt, *, describe: bool = False) -> Result:
         self._count(1)
-        (answer,) = await self._steps([step])
+        (answer,) = await self._steps([await self._step(stmt, {}, describe=describe)])
         if isinstance(answer, Error):
             raise answer
         assert answer is not None
         return answer
 
     async def _script(self, text: str) -> None:
-        parts = lexer.split(text, self._statements_left)
+        parts = await self._statements_of(text, max(0, self._statements_left))
         self._count(len(parts))
         steps, nothing = list[Step](), messages.Stmt()
         for sql, verb in parts:
@@ -244,7 +260,7 @@ class Stream:
             except Error as error:
                 step = Step(error)
             if verb != lexer.EMPTY:
-                step.condition = messages.Ok(len(steps) - 1) if steps else None
+                step.condition = Condition("ok", len(steps) - 1) if steps else None
                 steps.append(step)
         for answer in await self._steps(steps):
             if isinstance(answer, Error):
@@ -258,6 +274,7 @@ class Stream:
         """Steps from here on are sent one at a time. Otherwise each failure would send the rest of
         a batch again."""
         while (n := len(answers)) < len(steps):
+            await self._runs.scheduler.yield_if_large(self._call.app, self._call.body)
             if not holds(steps[n].condition, answers, not self.saved.in_transaction):
                 answers.append(None)
             elif (answer := await self._without_database(steps[n])) is not None:
@@ -277,7 +294,8 @@ class Stream:
         if isinstance(statement, Error):
             return self._broken or statement
         if saved.lost:
-            detail = f"the transaction was rolled back, and has to be begun again: {saved.lost}"
+            cause = shortened(saved.lost)
+            detail = f"the transaction was rolled back, and has to be begun again: {cause}"
             if statement.verb in lexer.ENDS | lexer.BEGINS:
                 await self.close()
             if statement.verb == "rollback":
@@ -293,7 +311,7 @@ class Stream:
             return Error("SQLITE_READONLY", "SQLite error: attempt to write a readonly database")
         # Connection pools ping with this, which must not keep a database awake.
         pings = len(statement.sql) == 8 and statement.sql.upper() == "SELECT 1"
-        if not pings or statement.args or saved.session is not None:
+        if not pings or statement.args or statement.named or saved.session is not None:
             return None
         return _ONE_DESCRIBED if statement.verb == lexer.DESCRIBE else _ONE
 
@@ -419,7 +437,6 @@ class Stream:
             return ApiError("result-too-large", "the results of this message are too large")
         if _now() >= call.deadline:
             return ApiError("query-timeout", call.too_late)
-        await self._runs.scheduler.yield_if_large(call.app, call.body)
         try:
             ran = await self._runs.send(call, run)
             if ran.nonce == run.nonce:
@@ -432,7 +449,7 @@ class Stream:
     def _read(self, ran: Ran | ApiError) -> tuple[list[Result], Error | None, str]:
         """The results of a run, its error, and the problem type of that."""
         if isinstance(ran, ApiError):
-            self._broken = messages.error_of(ran)
+            self._broken = messages.error_of(evolve(ran, detail=shortened(ran.detail)))
             return [], self._broken, ran.type
         outcome, failure = ran.outcome, ran.outcome.error
         # Without a state, the run was discarded as a whole.
@@ -450,7 +467,7 @@ class Stream:
         problem = ApiError(failure.type, failure.detail, True) if doubt else error_of(failure)
         error = messages.error_of(problem)
         if failure.type not in _OF_STATEMENT or outcome.state is None:
-            self._broken = error
+            self._broken = Error(error.code, shortened(error.message), error.extended)
         return results, error, failure.type
 
 

@@ -2,6 +2,8 @@
 
 Each migration also gets the keys by which the tools' own tables identify it
 (:mod:`runtime.gateway.session.tool_tables`).
+
+Only the sandbox of a rehearsal runs this, because some folders take quadratic time and memory.
 """
 
 from __future__ import annotations
@@ -12,8 +14,8 @@ import re
 import sys
 import uuid
 from bisect import bisect
-from collections.abc import Iterator, Mapping
-from datetime import UTC, datetime
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import datetime
 from fnmatch import fnmatchcase
 from itertools import pairwise
 from typing import Final
@@ -133,9 +135,7 @@ def parse(files: _Files) -> list[Migration]:
     _check_nothing_is_left_out(files, {path for path, _ in read})
     if not read:
         raise FolderError("there are no migrations: name the folder that your tool writes")
-    names = sorted(migration.name for _, migration in read)
-    if twice := next((a for a, b in pairwise(names) if a == b), None):
-        raise FolderError(f"the migration {twice} occurs twice")
+    _check_unique(migration.name for _, migration in read)
     # Wrangler applies the files of other tools too. Alembic's revisions have no files of their own.
     return [
         migration
@@ -143,6 +143,11 @@ def parse(files: _Files) -> list[Migration]:
         else replace(migration, keys=migration.keys | {"wrangler": {"file": path}})
         for path, migration in read
     ]
+
+
+def _check_unique(names: Iterable[str]) -> None:
+    if twice := next((a for a, b in pairwise(sorted(names)) if a == b), None):
+        raise FolderError(f"the migration {twice} occurs twice")
 
 
 def _by_tool(files: _Files) -> _Read:
@@ -294,6 +299,7 @@ def _drizzle(listing: str, texts: dict[str, str]) -> _Read:
         raise FolderError(f"{_JOURNAL}: {error}") from None
     if journal.dialect not in ("sqlite", "turso"):
         raise FolderError(f"{_JOURNAL} is for {journal.dialect}: generate it for sqlite or turso")
+    _check_unique(entry.tag for entry in journal.entries)
     paths = [f"{entry.tag}.sql" for entry in journal.entries]
     if stray := sorted(texts.keys() - paths):
         raise FolderError(f"{stray[0]} is not in the journal: use `drizzle-kit generate --custom`")
@@ -312,7 +318,7 @@ def _drizzle_1(texts: dict[str, str]) -> _Read:
     entries: list[tuple[str, str, str, int]] = []
     for folder, text in texts.items():
         try:
-            time = datetime.strptime(folder[:14], "%Y%m%d%H%M%S").replace(tzinfo=UTC)
+            time = datetime.fromisoformat(f"{folder[:8]}T{folder[8:14]:_<6}Z")
         except ValueError:
             raise FolderError(
                 f"{folder} has to begin with a time, as drizzle-kit names it"

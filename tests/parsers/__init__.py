@@ -1,0 +1,5 @@
+"""Outside a sandbox, time and memory are linear in the bytes received (decision 0078).
+
+:mod:`tests.parsers.table` lists the parsers of outside input, and :mod:`tests.parsers.cost` has the
+bound. ``test_cost.py`` checks it with Hypothesis, and ``python -m tests.parsers`` with atheris.
+"""
