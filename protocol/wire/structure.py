@@ -30,6 +30,7 @@ Encode = Callable[[Any], Any]
 Decode = Callable[[Any], Any]
 
 _PLAIN = (int, str, bool, bytes, float)
+_BIGNUM_BYTES = 64
 
 
 class CodecError(ValueError):
@@ -226,21 +227,27 @@ def array(value: Any, count: int | None, expected: str) -> list[Any]:
     return cast("list[Any]", value)
 
 
-class _NoTags(dict[int, Any]):
-    """Rejects all of CBOR's tags, which we never write. Some refer to an earlier value, so that a
-    few bytes could stand for a tree of any size."""
+class _Tags(dict[int, Any]):
+    """Rejects those of CBOR's tags that it lacks. Some refer to an earlier value, so that a few
+    bytes could stand for a tree of any size."""
 
     def __missing__(self, tag: int) -> Any:
         raise CodecError(f"the tag {tag} is not allowed")
 
 
-_NO_TAGS = _NoTags()
+def _bignum(value: Any, _immutable: bool) -> int:
+    if type(value) is not bytes or len(value) > _BIGNUM_BYTES:
+        _fail(f"a number of at most {_BIGNUM_BYTES} bytes", value)
+    return int.from_bytes(value)
+
+
+_TAGS = _Tags({2: _bignum})
 
 
 def loads(data: bytes) -> Any:
     """CBOR as plain values. Raises :class:`CodecError`, whatever the bytes."""
     try:
-        return cbor2.loads(data, semantic_decoders=_NO_TAGS, strict_hashable_types=True)
+        return cbor2.loads(data, semantic_decoders=_TAGS, strict_hashable_types=True)
     except (cbor2.CBORDecodeError, ValueError, RecursionError, MemoryError, OverflowError) as error:
         raise CodecError(f"not CBOR: {type(error).__name__}") from error
 
