@@ -118,6 +118,11 @@ def shortened(detail: str) -> str:
     return detail if len(detail) <= _SHORTENED else f"{detail[:_SHORTENED]}…"
 
 
+def is_known(kind: str) -> bool:
+    """Whether this release has a problem of this type."""
+    return kind in _TABLE
+
+
 def status_and_title(kind: str) -> tuple[int, str]:
     """The HTTP status and the title of a type. An unknown type, from a newer node, counts as
     unavailable."""

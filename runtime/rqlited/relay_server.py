@@ -19,6 +19,7 @@ from __future__ import annotations
 import encodings.idna  # noqa: F401  # pyright: ignore[reportUnusedImport] (ssl imports it on first use)
 import json
 import os
+import random
 import resource
 import select
 import socket
@@ -133,13 +134,20 @@ class Server:
         listener, channel = self._listener.fileno(), self._channel.fileno()
         while True:
             ready = dict(self._epoll.poll(HANDSHAKE_TIMEOUT / 10 if self._deadlines else -1))
-            # The ends are looked up first: a new socket may get the number of one that is closed.
-            for end, events in [(self._ends.get(fd), events) for fd, events in ready.items()]:
-                if end is not None and end.connection.ends:
-                    self._serve(end, events)
+            handshakes: list[_End] = []
+            for descriptor, events in ready.items():
+                if (end := self._ends.get(descriptor)) is None:
+                    continue
+                if end.connection in self._deadlines:
+                    handshakes.append(end)
+                else:
+                    self._copy(end, events)
+            # A handshake takes a hundred times as long as a message, and anybody can begin one. So
+            # a round has only one, and epoll reports the others again.
+            if handshakes:
+                self._continue(random.choice(handshakes))
             if channel in ready and not self._read_routes():
                 return
-            # One at a time, so that a flood of new connections does not starve the members.
             if listener in ready:
                 self._accept()
             if self._deadlines:
@@ -159,15 +167,6 @@ class Server:
             return False
         return True
 
-    def _serve(self, end: _End, events: int) -> None:
-        try:
-            if end.connection in self._deadlines:
-                self._handshake(end)
-            else:
-                self._copy(end, events)
-        except OSError:  # which includes the errors of TLS; Raft connects again
-            self._close(end.connection)
-
     # The first two stages.
 
     def _accept(self) -> None:
@@ -181,6 +180,12 @@ class Server:
             self._add(connection, plain, self._first, None)
         except OSError:  # the client has left already
             self._close(connection)
+
+    def _continue(self, end: _End) -> None:
+        try:
+            self._handshake(end)
+        except OSError:  # which includes the errors of TLS
+            self._close(end.connection)
 
     def _select(self, client: ssl.SSLSocket, name: str | None, _: ssl.SSLContext) -> int | None:
         """OpenSSL calls this with the server name of a ClientHello."""
@@ -256,18 +261,20 @@ class Server:
         receiver slows its sender, and a connection buffers one record in each direction."""
         client, server = end.connection.ends
         other = server if end is client else client
-        if events & select.EPOLLOUT:
-            self._send(end, other)
-        if events & select.EPOLLIN and not other.unsent:
-            try:
+        try:
+            if events & select.EPOLLOUT:
+                self._send(end, other)
+            if events & select.EPOLLIN and not other.unsent:
                 other.unsent = end.tls.recv(_RECORD)
-            except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
-                return
-            if not other.unsent:
+                if not other.unsent:
+                    raise ConnectionResetError
+                self._send(other, end)
+            elif events & (select.EPOLLERR | select.EPOLLHUP):
                 raise ConnectionResetError
-            self._send(other, end)
-        elif events & (select.EPOLLERR | select.EPOLLHUP):
-            raise ConnectionResetError
+        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            pass  # only a part of a record has arrived
+        except OSError:  # Raft connects again
+            self._close(end.connection)
 
     def _send(self, target: _End, source: _End) -> None:
         try:  # noqa: SIM105 (this runs for every message, and suppress() takes a microsecond)
@@ -309,6 +316,8 @@ def main() -> None:
     Standard input is the channel."""
     listener, first, last = map(int, sys.argv[1:])
     server = Server(socket.socket(fileno=listener), socket.socket(fileno=0))
+    # Python would print a traceback for each server name that is not ASCII.
+    sys.unraisablehook = lambda _: None
     confine(range(first, last + 1))
     server.run()
 

@@ -169,6 +169,15 @@ def test_only_an_admin_imports_shadow_tables(tmp_path: Path, module: str) -> Non
     copy(source, tmp_path / "accepted", 0, foreign_keys=True, admin=True)
 
 
+def test_scope_is_checked_before_a_virtual_table_parses_its_pages(tmp_path: Path) -> None:
+    filled = "CREATE VIRTUAL TABLE v USING fts5(a); INSERT INTO v VALUES ('word')"
+    source = made(tmp_path, f"{filled}; UPDATE v_data SET block = x'ffffffffffff' WHERE id > 1")
+    for admin, problem in ((False, "forbidden"), (True, "invalid-file")):
+        with pytest.raises(ApiError) as rejected:
+            copy(source, tmp_path / f"copy-{admin}", 0, foreign_keys=True, admin=admin)
+        assert rejected.value.type == problem
+
+
 def test_F85_the_confined_process_sorts_on_disk_and_keeps_its_limit(tmp_path: Path) -> None:
     """The default of an added column makes a small file large."""
     table = f"CREATE TABLE t AS {ROWS.format(3000)} SELECT i FROM n"

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from runtime.gateway.sql.messages import Failure, decode, encode
 from tests.launcher import Node
 from tests.sql.database import Database
 from tests.sql.hrana import Failed, Stream, answers_of, stmt
@@ -108,3 +109,24 @@ def test_rqlited_evaluates_no_constraint_of_a_large_change(db: Database) -> None
     db.run(f"CREATE TABLE u (a CHECK ({check}))", f"INSERT INTO u {rows}")
     assert db.run("SELECT count(*) FROM u") == [(10_001,)]
     assert db.replicas() == [db.contents()] * 3
+
+
+def test_message_of_an_error_is_cut_short_before_it_leaves_the_sandbox(db: Database) -> None:
+    """SQLite quotes the whole path. The failed write stores its error with its idempotency key."""
+    value = "json_extract('{}', hex(zeroblob(10000000)))"
+    steps = [{"stmt": stmt(sql)} for sql in (f"SELECT {value}", f"INSERT INTO t VALUES ({value})")]
+    with little_memory(db.nodes):
+        answers = answers_of(Stream(db).request({"type": "batch", "batch": {"steps": steps * 3}}))
+    assert all("bad JSON path" in str(answer) and len(str(answer)) < 2_100 for answer in answers)
+
+
+def test_names_of_columns_count_towards_the_size_of_a_result(db: Database) -> None:
+    wide = f'WITH w("{"a" * 3500}") AS (SELECT 1) SELECT {",".join("*" * 700)} FROM w WHERE 0'
+    steps = [{"stmt": stmt(wide)}] * 20  # 2.4 MB for each
+    answers = answers_of(Stream(db).request({"type": "batch", "batch": {"steps": steps}}))
+    assert "exceed gateway.max_result" in str(answers[-1])
+
+
+def test_hostile_reply_cannot_name_a_problem_or_fill_a_log() -> None:
+    hostile = encode({"type": "x" * 10_000, "detail": "x" * 10_000})
+    assert decode(hostile, Failure) == Failure("internal-error", "x" * 1_999 + "…")

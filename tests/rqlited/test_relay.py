@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 
 import psutil
+import pytest
 import trio
 import trio.testing
 from attrs import Factory, define
@@ -137,6 +138,20 @@ async def test_no_other_client_reaches_a_database(tmp_path: Path) -> None:
             assert await served.exchange(context, incarnation, b"hello") == b"", what
         assert served.reached == 0
         assert await served.as_member(FIRST) == b"hello"
+
+
+async def test_server_name_that_is_not_ascii_prints_nothing(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    hello = ssl.MemoryBIO()
+    with suppress(ssl.SSLWantReadError):
+        client(None).wrap_bio(ssl.MemoryBIO(), hello, server_hostname="x" * 8).do_handshake()
+    async with relayed(tmp_path) as served:
+        async with await trio.open_tcp_stream(LOOPBACK, served.port) as stream:
+            await stream.send_all(hello.read().replace(b"x" * 8, b"\xff" * 8))
+            assert (await stream.receive_some())[0] == 21, "a TLS alert"
+        assert await served.as_member(FIRST) == b"hello"
+    assert capfd.readouterr().err == ""
 
 
 async def test_removed_route_admits_nobody(tmp_path: Path) -> None:

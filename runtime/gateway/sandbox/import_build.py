@@ -92,13 +92,7 @@ def copy(source: Path, into: Path, max_bytes: int, *, foreign_keys: bool, admin:
 
 def _copy(source: Path, into: Path, max_bytes: int, *, admin: bool) -> None:
     with connected(immutable(source)) as old, connected(into) as new:
-        kinds = definitions(old)
-        if kinds["virtual"] and not admin:
-            raise ApiError(
-                "forbidden",
-                f"a file with the virtual table {kinds['virtual'][0].name!r} needs the scope "
-                "admin: upload it without that table, and then create and fill the table with SQL",
-            )
+        kinds = definitions(old, admin=admin)
         convert.reserve_bytes(new)
         new.execute(
             "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; "

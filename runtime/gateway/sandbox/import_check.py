@@ -66,10 +66,10 @@ def check_whole(file: Path) -> None:
         raise ApiError("invalid-file", "it is cut short: its last page is not whole")
 
 
-def definitions(database: Database) -> Kinds:
+def definitions(database: Database, *, admin: bool = True) -> Kinds:
     """The schema of a database that is not damaged, without SQLite's own tables. It
-    may only contain what could also come in as statements. Raises :class:`ApiError` and
-    apsw.Error."""
+    may only contain what could also come in as statements, and virtual tables only for an
+    ``admin``. Raises :class:`ApiError` and apsw.Error."""
     database.execute("PRAGMA cell_size_check = ON")
     if odd := database.execute(_ODD).fetchone():
         raise ApiError("invalid-file", f"its entry {odd[0]} in sqlite_schema was changed by hand")
@@ -82,6 +82,14 @@ def definitions(database: Database) -> Kinds:
         for kind, name, sql in found
         if sql and sql not in _INTERNAL and name not in _FORMER_TABLES
     ]
+    # From here on SQLite runs the code of a virtual table on the file's pages.
+    for definition in schema if not admin else ():
+        if lexer.words(definition.sql, 2)[1] == "virtual":
+            raise ApiError(
+                "forbidden",
+                f"a file with the virtual table {definition.name!r} needs the scope admin: upload "
+                "it without that table, and then create and fill the table with SQL",
+            )
     tables = {name: kind for _place, name, kind, *_ in database.execute("PRAGMA main.table_list")}
     kinds: Kinds = defaultdict(list)
     for one in schema:

@@ -54,7 +54,13 @@ T = TypeVar("T")
 _MODULES: Final = (*MODULES, "vec_each", "json_each", "json_tree", "jsonb_each", "jsonb_tree")
 _OUTSIDE: Final = ("load_extension", "fts3_tokenizer")
 _WRITING: Final = (apsw.SQLITE_INSERT, apsw.SQLITE_UPDATE, apsw.SQLITE_DELETE)
-_VECTOR_CHUNKS: Final = re.compile(r"_vector_chunks\d\d\Z")
+_REDEFINING: Final = (
+    apsw.SQLITE_ALTER_TABLE,
+    apsw.SQLITE_CREATE_TRIGGER,
+    apsw.SQLITE_CREATE_TEMP_TRIGGER,
+)
+"""Actions that lead to a write of the table in their second argument."""
+_VECTOR_CHUNKS: Final = re.compile(r"_vector_chunks\d\d\Z", re.IGNORECASE)
 """Shadow tables that sqlite-vec does not declare as such, so SQLite would not protect them."""
 _CACHED: Final = lexer.DML | {"select"}
 _ANALYZING: Final = ("analyze", "pragma optimize")
@@ -591,6 +597,8 @@ class Connection:
             self._denied = f"{second}() is not allowed"
         elif action in _WRITING and self._preparing and _VECTOR_CHUNKS.search(name):
             self._denied = f"table {first} may not be modified"
+        elif action in _REDEFINING and self._preparing and _VECTOR_CHUNKS.search(second or ""):
+            self._denied = f"table {second} may not be altered"
         elif action == apsw.SQLITE_PRAGMA and name != self._permitted:
             if name in pragmas.INSPECTING or (second is None and name not in pragmas.ACTIONS):
                 return apsw.SQLITE_OK

@@ -27,8 +27,8 @@ class Failed(Exception):
     """A statement has failed. Its transaction goes on, unless SQLite has rolled it back."""
 
     def __init__(self, type: str, detail: str, code: str = "") -> None:
-        super().__init__(detail)
         self.failure = Failure(type, detail, code)
+        super().__init__(self.failure.detail)
 
 
 class Aborted(Failed):

@@ -56,6 +56,7 @@ SLOW_S: Final = 0.25
 """A request that takes longer is run again, first in a batch, so that earlier ones do not wait."""
 _HISTORY_BYTES: Final = 16 << 20
 _CHANGED: Final = "another transaction has changed what this one has read: run it again"
+_TOO_MANY_COLUMNS: Final = "with the names of their columns, the results exceed gateway.max_result"
 _READ_ONLY: Final = "this statement writes, and this key or token has the scope read"
 _TOO_OLD: Final = "the snapshot that this transaction was reading is too old: run it again"
 
@@ -284,6 +285,9 @@ class Runner:
                 b'"%d"' % connection.last_insert_rowid() if statement.verb == "insert" else b"null"
             )
             columns = hrana_columns(() if cursor is None else cursor.description)
+            self._bytes_left -= len(columns)
+            if self._bytes_left < 0:  # the statement has run, so what it has written is discarded
+                raise Aborted("result-too-large", _TOO_MANY_COLUMNS)
             changed = b'"affected_row_count":%d' % (counts[0] if counts else 0)
             return Result(b'%b,%b,"last_insert_rowid":%b' % (columns, changed, rowid), rows)
         members: list[bytes] = []

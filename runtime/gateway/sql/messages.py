@@ -11,8 +11,9 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
 from msgspec import Meta, Struct
-from msgspec.structs import replace
+from msgspec.structs import force_setattr, replace
 
+from runtime.gateway.problems import is_known
 from runtime.pages.layout import AppliedMigration, Edits
 
 BEHIND: Final = "schema-behind"
@@ -22,6 +23,8 @@ STAGE_BYTES: Final = 512 << 10
 which rqlited keeps the last hundreds in memory."""
 GROUP: Final = 128
 """The most requests in one :class:`Run`."""
+DETAIL_CHARACTERS: Final = 2000
+"""The longest message of an error."""
 PRAGMA_CHARACTERS: Final = 64
 """The longest value of a pragma that a session remembers."""
 
@@ -97,7 +100,15 @@ class Failure(Struct, frozen=True, omit_defaults=True):
 
     type: str
     detail: str
-    code: str = ""
+    code: _Short = ""
+
+    def __post_init__(self) -> None:
+        """This also runs when a reply is decoded. A message can quote a value of any size, and is
+        stored with an idempotency key. A type becomes part of the log and of a metric's label."""
+        if len(self.detail) > DETAIL_CHARACTERS:
+            force_setattr(self, "detail", f"{self.detail[: DETAIL_CHARACTERS - 1]}…")
+        if not is_known(self.type):
+            force_setattr(self, "type", "internal-error")
 
 
 class Request(Struct, array_like=True):

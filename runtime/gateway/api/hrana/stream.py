@@ -454,7 +454,8 @@ class Stream:
         outcome, failure = ran.outcome, ran.outcome.error
         # Without a state, the run was discarded as a whole.
         results = [] if outcome.state is None else outcome.results
-        self.result_bytes += sum(len(one.rows) for one in results)
+        self.result_bytes += sum(len(result.counts) + len(result.rows) for result in results)
+        self.result_bytes += len(failure.detail) if failure is not None else 0
         if outcome.repeated and not all(map(_is_whole, results)):
             self._broken = Error(
                 messages.OUTCOME_UNKNOWN,
