@@ -307,8 +307,8 @@ def _close(turn: Turn, work: CreationRound) -> None:
         kind: Problem = "insufficient-nodes"
         if known >= work.replication_factor:
             short = {one.shortage for one in work.answers.values() if one.error}
-            for one in ("max-databases", "busy"):  # the one that ends soonest wins
-                kind = one if one in short else kind
+            for shortage in ("max-databases", "busy"):  # the one that ends soonest wins
+                kind = shortage if shortage in short else kind
         what = "responded" if kind == "insufficient-nodes" else "have room"
         if any(one.error and not one.shortage for one in work.answers.values()):
             what = "are healthy"

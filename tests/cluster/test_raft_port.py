@@ -23,6 +23,7 @@ from tests.cluster.actions import until_written, write_on
 from tests.harness.network import Cable, cable, switch
 from tests.launcher import APP, Node, cluster, single_node
 from tests.ports import free_port
+from tests.rqlited.attacker import client
 from tests.waits import inspected, until_all, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -51,14 +52,6 @@ def open_ports(machine: Cable) -> set[int]:
             if state in ("0A", "07") and host != "0100007F":  # LISTEN, or an unconnected UDP socket
                 found.add(int(port, 16))
     return found
-
-
-def client(identity_file: Path | None) -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    if identity_file is not None:
-        context.load_cert_chain(identity_file)
-    return context
 
 
 async def attack(

@@ -25,6 +25,7 @@ from runtime.rqlited.relay_server import Route
 from runtime.spawned import children
 from runtime.transport.bounds import PENDING
 from tests.ports import free_port, port_block
+from tests.rqlited.attacker import client
 
 FIRST, SECOND = "s1-1-aaaa", "s1-2-bbbb"
 GENERATION = 2
@@ -74,15 +75,6 @@ class Served:
 
     async def as_member(self, incarnation: str, data: bytes = b"hello") -> bytes:
         return await self.exchange(client(self.identity(incarnation)), incarnation, data)
-
-
-def client(identity: Path | None) -> ssl.SSLContext:
-    """Like an attacker's client, it accepts any server."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    if identity is not None:
-        context.load_cert_chain(identity)
-    return context
 
 
 def relay_process() -> psutil.Process:
