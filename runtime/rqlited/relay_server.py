@@ -24,6 +24,7 @@ import resource
 import select
 import socket
 import ssl
+import struct
 import sys
 import time
 from contextlib import ExitStack, suppress
@@ -40,6 +41,10 @@ _RECORD: Final = 1 << 14
 epoll would not see it."""
 _KEEPALIVE: Final = 15
 """Seconds, as in Go. Otherwise the connection of a machine that has lost power would stay open."""
+_RESET: Final = struct.pack("ii", 1, 0)
+"""With this ``SO_LINGER``, closing a socket resets its connection. After an orderly close, one more
+write of the other side would succeed. If two requests were in flight, hashicorp/raft then waits for
+ever to queue that third one: the leader replicates nothing more to this member, and cannot exit."""
 _SYSTEM_CALLS: Final[frozenset[seccomp.Call]] = seccomp.COMPUTE | {
     seccomp.Only("socket", 0, socket.AF_INET),
     *("accept4", "connect", "getpeername", "getsockname", "getsockopt", "setsockopt", "ioctl"),
@@ -205,6 +210,7 @@ class Server:
         with plain:
             plain.setblocking(False)
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            plain.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
             plain.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _KEEPALIVE)
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, _KEEPALIVE)

@@ -44,7 +44,7 @@ async def test_F398_the_token_of_a_dropped_database_opens_no_newer_one(tmp_path:
                 theirs = Tx(owner)
                 await theirs.do("INSERT INTO t VALUES (1)")
                 step = {"transaction": theirs.token, "queries": ["SELECT * FROM t"]}
-                assert kind_of(await old.post("/v1/transaction/step", json=step)) == "unauthorized"
+                assert kind_of(await old.post("/v1/transaction/step", json=step)) == "forbidden"
                 await theirs.commit()
 
             member.engine.outdated["one", "gone"] = "dropped too"

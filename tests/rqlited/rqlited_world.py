@@ -96,12 +96,15 @@ class World:
     supervisor: Supervisor
     nursery: trio.Nursery
     runs: int = 0
-    ports: tuple[int, int] = field(factory=lambda: (free_port(), free_port()))
-    """The HTTP port and the Raft port of its starts, unless they name others."""
+    _ports: dict[str, tuple[int, int]] = field(factory=dict, init=False)
+
+    def ports(self, incarnation: str = INCARNATION) -> tuple[int, int]:
+        """The HTTP port and the Raft port of each start of this database."""
+        return self._ports.setdefault(incarnation, (free_port(), free_port()))
 
     def spec(self, mode: str = "bootstrap", **changes: object) -> StartSpec:
         self.runs += 1
-        http, raft = self.ports
+        http, raft = self.ports(str(changes.get("incarnation", INCARNATION)))
         given = {"http_port": http, "raft_port": raft, "mode": mode, "run": self.runs} | changes
         return StartSpec(**{"name": NAME, "incarnation": INCARNATION, "node_id": NODE_ID} | given)  # type: ignore[arg-type]
 

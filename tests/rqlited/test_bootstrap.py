@@ -78,7 +78,7 @@ async def test_F402_members_of_an_earlier_generation_cannot_overwrite_a_later_on
         await g.start(1, 2)
         await g.insert(1, 1)
         with trio.fail_after(30):
-            while not any("certificate" in line for line in g.lines[0]):  # noqa: ASYNC110
+            while not any("certificate" in line for line in (*g.lines[1], *g.lines[2])):  # noqa: ASYNC110
                 await trio.sleep(0.02)
         assert await g.rows(0) == [7]
         assert g.worlds[0].directories.generation(g.runs[0].files) == 2

@@ -166,7 +166,9 @@ class RealGroup:
     async def _start(self, name: str, mode: str) -> str:
         member = NAMES.index(name)
         join = (self.group.specs[0].raft_address,) if mode == "join" else ()
-        self.group.launch(member, mode, join=join)
+        run = self.group.launch(member, mode, join=join)
+        if join:  # until then its log may be blank
+            await run.until_ready()
         await self._until(lambda: self._leaders().get(member) is not None)
         return "up"
 

@@ -83,7 +83,7 @@ def alive(pid: int) -> bool:
 
 
 async def orphaned(w: World) -> int:
-    return await trio.to_thread.run_sync(killed_node, w.data, *w.ports)
+    return await trio.to_thread.run_sync(killed_node, w.data, *w.ports())
 
 
 async def test_F61_the_orphan_of_a_killed_node_is_stopped_in_order_and_its_data_serves_again(

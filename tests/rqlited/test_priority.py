@@ -10,7 +10,6 @@ import trio
 
 from runtime.machine import priority
 from runtime.rqlited.monitors import cpu_share
-from tests.ports import free_port
 from tests.rqlited.rqlited_world import Run, world
 
 pytestmark = pytest.mark.real
@@ -61,8 +60,7 @@ async def test_F278_a_cpu_heavy_application_is_lowered_and_restored(
         await monitor.check()
         await compute()
         assert not behind(busy), "it is alone"
-        http, raft = free_port(), free_port()
-        other = await w.start(name="b_b", incarnation="s2-1-ffff", http_port=http, raft_port=raft)
+        other = await w.start(name="b_b", incarnation="s2-1-ffff")
         with trio.fail_after(60):
             while not behind(busy):
                 await compute()

@@ -34,7 +34,7 @@ SECRET = b"secret"
 
 @define
 class Served:
-    """A relay with the databases FIRST and SECOND behind it."""
+    """A relay with the databases FIRST and SECOND behind it. They echo, or close at ``exit``."""
 
     directory: Path
     port: int
@@ -53,6 +53,8 @@ class Served:
         self.reached += 1
         with suppress(trio.BrokenResourceError):
             async for data in stream:
+                if data == b"exit":
+                    return
                 await stream.send_all(data)
 
     async def exchange(self, context: ssl.SSLContext, incarnation: str, data: bytes) -> bytes:
@@ -146,6 +148,19 @@ async def test_server_name_that_is_not_ascii_prints_nothing(
     assert capfd.readouterr().err == ""
 
 
+async def test_no_write_succeeds_once_a_member_has_seen_its_connection_end(tmp_path: Path) -> None:
+    """Such a write can block a leader's pipeline for ever."""
+    async with relayed(tmp_path) as served:
+        plain = await trio.open_tcp_stream(LOOPBACK, served.port)
+        context, name = client(served.identity(FIRST)), tls.server_name(FIRST)
+        async with trio.SSLStream(plain, context, server_hostname=name) as stream:
+            await stream.send_all(b"exit")
+            with suppress(trio.BrokenResourceError):
+                await plain.receive_some()
+            with pytest.raises(trio.BrokenResourceError):
+                await plain.send_all(b"one more request")
+
+
 async def test_removed_route_admits_nobody(tmp_path: Path) -> None:
     async with relayed(tmp_path) as served:
         assert await served.as_member(FIRST) == b"hello"
@@ -165,7 +180,8 @@ async def test_idle_connections_of_an_attacker_do_not_displace_a_member(tmp_path
             )
             for _ in range(PENDING + 10)
         ]
-        assert await flood[10].receive_some() == b""
+        with pytest.raises(trio.BrokenResourceError):
+            await flood[10].receive_some()
         context, name = client(served.identity(FIRST)), tls.server_name(FIRST)
         async with trio.SSLStream(plain, context, server_hostname=name) as stream:
             await stream.send_all(b"hello")
