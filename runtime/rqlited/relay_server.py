@@ -78,14 +78,17 @@ def _context(*, server: bool, identity: str = "") -> ssl.SSLContext:
     context.minimum_version, context.verify_mode = ssl.TLSVersion.TLSv1_3, ssl.CERT_REQUIRED
     if server:
         context.num_tickets = 0  # a resumed session would skip the certificate
+    else:
+        # This side is on loopback. Some systems prefer P-384, which takes four times the CPU time.
+        context.set_ecdh_curve("prime256v1")
     if identity:
         descriptor = os.memfd_create("identity")
         try:
             os.write(descriptor, identity.encode())
             context.load_cert_chain(f"/proc/self/fd/{descriptor}")
-            context.load_verify_locations(f"/proc/self/fd/{descriptor}")
         finally:
             os.close(descriptor)
+        context.load_verify_locations(cadata=identity[identity.index(ssl.PEM_HEADER) :])
     return context
 
 
