@@ -186,7 +186,8 @@ async def test_a_WebSocket_works_over_TLS_and_is_closed_when_its_gateway_stops(
 ) -> None:
     def connect(world: World) -> Socket:
         opened = Socket(world.address, "none", world.keys["one"], AUTHORITY.trusting())
-        opened.request({"type": "store_sql", "sql_id": 1, "sql": "SELECT 1" + " " * 500_000})
+        padding = " " * 500_000  # so that the message takes many TLS records
+        opened.request({"type": "store_sql", "sql_id": 1, "sql": "SELECT 1", "padding": padding})
         assert opened.run("SELECT 1") == [["1"]]
         return opened
 
