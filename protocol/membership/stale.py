@@ -17,6 +17,8 @@ and is reported."""
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from protocol import limits
 from protocol.cluster import rollback
 from protocol.effects import KeepAside, KeepTail
@@ -32,8 +34,9 @@ from protocol.wire.records import enough
 from protocol.wire.rows import RolledBack
 
 
-def on_rollback(turn: Turn, witness: Peer | None = None) -> None:
-    """This store was rolled back, so its replicas may be as old. ``witness`` has noticed it."""
+def on_rollback(turn: Turn, unaware: Collection[Peer], witness: Peer | None = None) -> None:
+    """This store was rolled back, so its replicas may be as old. ``witness`` has noticed it. The
+    peers in ``unaware`` have been in contact with this process, and have not."""
     for replica in tuple(turn.state.replicas.values()):
         record = replica.record
         if record.only(turn.me):
@@ -45,7 +48,7 @@ def on_rollback(turn: Turn, witness: Peer | None = None) -> None:
         if replica.membership.lost == "missing" and not replica.membership.joining:
             continue  # it has no log, and waits for a copy already
         leader = _leader(turn, replica)
-        heard = {peer for peer in (turn.me, leader, *turn.state.peers) if peer != witness}
+        heard = {peer for peer in (turn.me, leader, *unaware) if peer != witness}
         followed = (leader or replica.process.ready_at) and leader != witness
         if not followed or replica.membership.lost or not enough(heard, record):
             _distrust(turn, replica)

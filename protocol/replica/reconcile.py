@@ -34,9 +34,11 @@ from protocol.wire.records import Record
 
 def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
     before = turn.state.records.get(message.record.incarnation)
+    # A peer that has only sent a heartbeat may be about to report the rollback itself (P71).
+    synced = frozenset(turn.state.synced)
     if rollback.on_record(turn, message.record):
         directory_sync.begin_syncing(turn)
-        stale.on_rollback(turn)
+        stale.on_rollback(turn, synced)
     record = directory.merge(turn, message.record)
     if record is None:
         if sender != turn.me:

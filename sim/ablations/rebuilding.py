@@ -34,6 +34,15 @@ def remove_nobody(turn: Turn, replica: Replica, epoch: int, _voters: tuple[str, 
     change.on_removed(turn, replica, removed)
 
 
+def trust_heartbeats() -> Switch:
+    on_rollback = stale.on_rollback
+
+    def trusting(turn: Turn, _unaware: object, witness: str | None = None) -> None:
+        on_rollback(turn, turn.state.peers, witness)
+
+    return patch.object(stale, "on_rollback", trusting)
+
+
 def complete_at_once() -> Switch:
     complete = join.complete
 
@@ -95,6 +104,12 @@ REBUILDING: Final[tuple[Ablation, ...]] = (
         "a replica on which rqlited always dies is kept",
         replaced(limits, "DAMAGED", 1 << 30),
         "replica_damaged",
+    ),
+    Ablation(
+        "P71",
+        "a peer's heartbeat shows that it has noticed no rollback",
+        trust_heartbeats,
+        "rollback_shown_by_a_record",
     ),
     Ablation(
         "P71",
