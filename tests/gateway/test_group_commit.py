@@ -9,7 +9,7 @@ import httpx
 import pytest
 import trio
 
-from tests.gateway.gateway_world import gateway, kind_of, post, rqliteds
+from tests.gateway.gateway_world import gateway, keyed, kind_of, post, rqliteds
 from tests.gateway.proxy import behind_proxy
 from tests.gateway.transactions_world import Tx, rows
 
@@ -39,6 +39,26 @@ async def test_R61_writes_that_wait_share_a_batch(tmp_path: Path) -> None:
         assert len(proxy.batches()) < WRITERS / 2
         assert dict(await rows(client, "SELECT rowid, v FROM t")) == ids
         assert len(ids) == WRITERS
+
+
+async def test_F86_a_key_that_is_repeated_among_waiting_writes_counts_once(tmp_path: Path) -> None:
+    repeated: list[str] = []
+
+    async def insert(key: str) -> None:
+        answer = await keyed(client, key, "exec", sql="INSERT INTO t VALUES (?)", args=[key])
+        if answer.raise_for_status().json().get("repeated"):
+            repeated.append(key)
+
+    async with behind_proxy(tmp_path, "CREATE TABLE t (v)") as (_, client, proxy):
+        first = proxy.inject(hold="response")
+        async with trio.open_nursery() as nursery:
+            for key in "abcbdcb":
+                nursery.start_soon(insert, key)
+                await first.held.wait()
+            await trio.sleep(PAUSE_S)
+            first.release.set()
+        assert await rows(client, "SELECT v FROM t ORDER BY v") == [["a"], ["b"], ["c"], ["d"]]
+        assert sorted(repeated) == ["b", "b", "c"]
 
 
 async def test_R37_F107_P30_a_write_that_times_out_in_the_queue_is_never_sent(

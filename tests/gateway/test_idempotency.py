@@ -13,6 +13,7 @@ import trio
 
 from runtime.gateway.routing.write_lock import STORED_BYTES
 from runtime.gateway.sql.batch import Batch, Key
+from runtime.gateway.sql.messages import GROUP
 from tests.gateway.gateway_world import (
     World,
     gateway,
@@ -234,6 +235,23 @@ async def test_old_keys_are_swept_a_few_at_a_time(tmp_path: Path) -> None:
                 assert left == [4, 0, 0]
                 rest = await rqlited.post("/db/query", json=["SELECT count(*) FROM keys"])
                 assert rest.json()["results"][0]["values"] == [[4]], "the younger ones stay"
+
+
+def test_a_full_batch_stores_its_keys_with_one_statement_and_its_sweep_keeps_up(
+    tmp_path: Path,
+) -> None:
+    def store(at: int, expired: int) -> list[Key]:
+        keys = [Key(f'"{at}\\{n}', str(n), bytes([n, 0]), at, expired) for n in range(GROUP)]
+        statements = Batch((), keys=keys).statements(replica.position)
+        assert len(statements) == 3, "the fence, the keys and the sweep"
+        assert replica.apply(statements)
+        return keys
+
+    with closing(Replica(tmp_path / "db")) as replica:
+        for at in range(1, 5):
+            store(at, expired=0)
+        expected = {(key.key, key.now, key.digest, key.outcome) for key in store(9, expired=5)}
+        assert {*replica.db.execute("SELECT * FROM keys")} == expected
 
 
 def test_F124_a_key_is_met_again_although_the_clocks_of_two_gateways_differ(tmp_path: Path) -> None:

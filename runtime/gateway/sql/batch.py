@@ -46,6 +46,7 @@ _NEXT_EPOCH: Final = "UPDATE state SET epoch = epoch + 1, began = batches, write
 _STAGE_ROWS: Final = 2 * STAGE_BYTES
 """The keys of the table ``staged`` that are set aside for each stage."""
 _KEYS_SWEPT: Final = 16
+"""How many expired keys a batch may delete for each key that it stores."""
 _decode_edits: Final = msgspec.msgpack.Decoder(Edits).decode
 
 
@@ -88,8 +89,8 @@ class Batch:
         statements = [_fence(after, self.changes, self.origins)]
         if self.changes is not None:
             statements += _apply(self.changes, accepted)
-        for key in self.keys:
-            statements += _store(key, accepted)
+        if self.keys:
+            statements += _store(self.keys, accepted)
         if self.foreign_keys is not None:
             statements += [
                 [f"UPDATE state SET foreign_keys = ? WHERE {accepted}", int(self.foreign_keys)]
@@ -185,11 +186,19 @@ def _as_json(edits: Edits) -> str:
     return "{" + ",".join([f'"{at}":"{data.hex()}"' for at, data in edits.items()]) + "}"
 
 
-def _store(key: Key, accepted: str) -> Iterator[Sql]:
+def _store(keys: Sequence[Key], accepted: str) -> Iterator[Sql]:
     # A key is never older than those before it, or the next writer would delete the keys of one
     # whose clock is behind.
-    at = "max(?, coalesce((SELECT max(at) FROM keys), 0))"
-    expired = f"SELECT key FROM keys WHERE at < ? LIMIT {_KEYS_SWEPT}"
-    values = key.key, key.now, key.digest, key.outcome.hex()
-    yield [f"REPLACE INTO keys SELECT ?, {at}, ?, unhex(?) WHERE {accepted}", *values]
-    yield [f"DELETE FROM keys WHERE {accepted} AND key IN ({expired})", key.expired]
+    at = "max(value ->> 1, coalesce((SELECT max(at) FROM keys), 0))"
+    columns = f"value ->> 0, {at}, value ->> 2, unhex(value ->> 3)"
+    rows = [(key.key, key.now, key.digest, key.outcome.hex()) for key in keys]
+    yield [
+        f"REPLACE INTO keys SELECT {columns} FROM json_each(?) WHERE {accepted}",
+        orjson.dumps(rows).decode(),
+    ]
+    expired = "SELECT key FROM keys WHERE at < ? LIMIT ?"
+    yield [
+        f"DELETE FROM keys WHERE {accepted} AND key IN ({expired})",
+        min(key.expired for key in keys),
+        _KEYS_SWEPT * len(keys),
+    ]
