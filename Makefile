@@ -105,7 +105,7 @@ fuzz: dev ## The property tests with the long profile (many minutes; a failure p
 	HYPOTHESIS_PROFILE=long $(PY) -m pytest --timeout=0 -m hypothesis $(ARGS)
 
 fuzz-parsers: dev ## Ten minutes of atheris for each parser of outside input (ARGS='hrana api': only these; failures/ gets what breaks)
-	for parser in $(or $(ARGS),hrana api anonymous sandboxes peers); do $(PY) -m tests.parsers $$parser 10 || exit 1; done
+	for parser in $(or $(ARGS),hrana api statistics anonymous sandboxes peers); do $(PY) -m tests.parsers $$parser 10 || exit 1; done
 
 seeds: $(VENV)/.run ## Generated scenarios of all kinds in turn (SEEDS=2000 FIRST=1 JOBS=2; failures/ gets what breaks, shrunk)
 	$(PY) -m sim fuzz --profile all --seeds $(SEEDS) --first $(FIRST) --jobs $(JOBS) $(ARGS)

@@ -115,6 +115,7 @@ logging:
   format: console               # for a person; json = one object on each line
   file: ""                      # appended to, by gateway workers too; "" = standard error
   access: false                 # a line for each request; never statements, arguments or keys
+  slow_query: 1s                # a line for each SQL request that takes this long; 0: none
 
 recorder:                       # every step of the protocol, without keys, statements or rows: python -m sim replay data/recorder
   enabled: true

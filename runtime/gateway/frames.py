@@ -18,6 +18,7 @@ from protocol.wire.versions import OLDEST
 from runtime.credentials import TokenKey
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.quota import AppLimits, Full
+from runtime.statistics.tally import DatabaseTallies
 
 Request = NewType("Request", int)
 """Identifies one request of a worker, within the node's process. The upper bits are the worker."""
@@ -532,6 +533,9 @@ class Served:
     received: int
     sent: int
     """Bytes of their bodies, and of those of their responses."""
+    statements: tuple[DatabaseTallies, ...] = ()
+    since: float = 0.0
+    """When the worker began to count these, by the machine's monotonic clock."""
 
 
 ToWorker = (

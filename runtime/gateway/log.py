@@ -5,9 +5,9 @@ node's standard error (R60).
 
 - Each line is one write, so it never mixes with a line of another process. A line that cannot be
   written is lost, but causes no other failure.
-- No line contains a key, a statement or an argument, whatever a client sends. So a path is logged
-  only when it is one of ours. An unexpected error is logged with its type and the places in our
-  code, but without its text.
+- No line contains a key, an argument, or a value or name from a statement, whatever a client sends.
+  So a path is logged only when it is one of ours. An unexpected error is logged with its type and
+  the places in our code, but without its text.
 - structlog is loaded only when the worker already serves, so that a quiet worker does not wait for
   it.
 """
@@ -21,6 +21,8 @@ from traceback import extract_tb
 from typing import Any, Final
 
 import orjson
+
+from runtime.statistics.normalization import Normalized
 
 _STDERR: Final = 2
 LEVELS: Final = {"debug": 10, "info": 20, "warning": 30, "error": 40}
@@ -67,6 +69,20 @@ class Log:
             else self._logger.debug
         )
         emit("request", **fields)
+
+    def slow_query(
+        self, request_id: str, database: str, form: Normalized, seconds: float, problem: str
+    ) -> None:
+        """The line has no names of tables or columns, because a log outlives an erasure."""
+        self._logger.warning(
+            "slow query",
+            request_id=request_id,
+            database=database,
+            ms=round(seconds * 1000, 2),
+            statement_id=form.id,
+            statement=form.shape,
+            problem=problem,
+        )
 
     def failed(self, request_id: str, error: Exception) -> None:
         """Log a bug in our code. Only the log shows where it happened, never the client."""

@@ -155,12 +155,22 @@ def assemble(
         lambda app: storage.limits.rates.get(app, 0),
     )
     gate = SchemaGate(sets, router, queues, sandboxes, config.migration_timeout_s)
+    metrics = RequestMetrics(config, send, log)
     sql = Handlers(
-        config, queues, router, sandboxes, sealed_reader, storage, exports, scheduler, past, gate
+        config,
+        queues,
+        router,
+        sandboxes,
+        sealed_reader,
+        storage,
+        exports,
+        scheduler,
+        past,
+        gate,
+        metrics,
     )
     sessions = Sessions(config, services, router, siblings)
     of_sessions = SessionEndpoints(config, sql, sessions)
-    metrics = RequestMetrics(config.worker, send)
     gateway = Gateway(config, gates, sql, of_sessions, callers, rate_limits, log, metrics, send)
     member_port = MemberPort(gateway.internal, config.client_timeout_s)
     return Components(

@@ -116,6 +116,8 @@ class WorkerConfig:
     """The host name ``NAME.domain`` names a database."""
     access: bool = False
     """Whether every request gets a log line."""
+    slow_query_s: float = 1.0
+    """An SQL request that takes this long gets a log line; 0 means that none does."""
     writes: bool = True
     """Whether this node accepts writes when the worker starts."""
     full: Full = field(factory=Full)

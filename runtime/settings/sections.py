@@ -516,6 +516,13 @@ class LoggingSettings:
         "endpoint, application, status and time. This never includes statements, arguments or "
         "keys.",
     )
+    slow_query: float = setting(
+        duration(0.001, 86400.0, zero="none is logged"),
+        1.0,
+        "An SQL request that takes this long, waiting included, is logged as a warning with its "
+        "database and the shape of its statements. The line has no values, and no names of tables "
+        "or columns.",
+    )
 
 
 @frozen

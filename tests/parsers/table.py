@@ -1,6 +1,6 @@
 """The parsers of outside input that run outside a sandbox, grouped by where the input comes from.
 
-SQL itself, uploaded files and migration folders are not here, because only sandboxes read them.
+SQL's grammar, uploaded files and migration folders are not here, because only sandboxes read them.
 """
 
 from __future__ import annotations
@@ -53,6 +53,7 @@ from runtime.history.bucket.objects import Stored
 from runtime.history.errors import Damaged
 from runtime.join.server import JoinServer
 from runtime.pages.layout import PAGE, AppliedMigration
+from runtime.statistics.normalization import normalized
 from tests.formats import samples
 from tests.parsers.cost import Parser
 from tests.parsers.worker import Worker
@@ -198,6 +199,26 @@ API = Parser(
         "Export? «at=1&»database=d",
     ),
     (ApiError,),
+)
+
+
+# The statistics of statements.
+
+
+def _normalized(text: bytes) -> None:
+    normalized([Statement(sql, "select") for sql in text.decode(errors="replace").split(";")])
+
+
+STATISTICS = Parser(
+    "statistics",
+    {"normalize": _normalized},
+    _seeds(
+        "normalize SELECT \"t\".a FROM t WHERE b IN («-1.5e3, x'00', »:a) /*«*»",
+        "normalize INSERT INTO t VALUES «(?, f()), »(«(»«)»",
+        "normalize «$a(»«(?,»«[\x1b»",
+        "normalize «SELECT a, b, c;»",
+    ),
+    (),
 )
 
 
@@ -376,4 +397,4 @@ PEERS = Parser(
     expands_to={"file": segment._LARGEST, "command": segment._LARGEST, "object": prefix._LARGEST},
 )
 
-PARSERS = {parser.name: parser for parser in (HRANA, API, ANONYMOUS, SANDBOXES, PEERS)}
+PARSERS = {parser.name: parser for parser in (HRANA, API, STATISTICS, ANONYMOUS, SANDBOXES, PEERS)}

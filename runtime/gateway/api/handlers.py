@@ -8,6 +8,7 @@ hibernating database serves reads from a sealed replica.
 from __future__ import annotations
 
 import math
+import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final, Literal
@@ -18,6 +19,7 @@ from attrs import frozen
 
 from runtime import durations
 from runtime.gateway.api import bodies, statements
+from runtime.gateway.api.metrics import RequestMetrics
 from runtime.gateway.api.past import Past
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.callers.scheduler import Scheduler
@@ -81,6 +83,7 @@ class Handlers:
     scheduler: Scheduler
     past: Past
     schema_gate: SchemaGate
+    metrics: RequestMetrics | None = None
 
     # The path of every statement.
 
@@ -239,7 +242,16 @@ class Handlers:
         request = Request(parsed, statements.form_of(body))
         if at is not None:
             return render(await self._read_past(call, name, request, at), b"")
-        return await self.execute(call, name, request, render, reading)
+        began, error = time.monotonic(), "internal-error"
+        try:
+            answer, error = await self.execute(call, name, request, render, reading), ""
+            return answer
+        except ApiError as problem:
+            error = problem.type
+            raise
+        finally:
+            if self.metrics and not call.caller.forwarded:
+                self.metrics.record(call, name, parsed, time.monotonic() - began, error)
 
     async def _read_past(self, call: Call, name: str, request: Request, at: str) -> Outcome:
         if statements.writes(request.statements):

@@ -6,18 +6,32 @@ all workers, and no count is lost when a worker is replaced.
 
 from __future__ import annotations
 
-from collections import Counter
+import time
+from collections import Counter, defaultdict
 from collections.abc import Callable
+from typing import Final
 
 from runtime.gateway.calls import Call
 from runtime.gateway.frames import Served
+from runtime.gateway.log import Log
+from runtime.gateway.sql.messages import Statement
+from runtime.gateway.worker_config import WorkerConfig
 from runtime.histogram import Histogram
+from runtime.statistics.normalization import normalized
+from runtime.statistics.tally import NO_STATEMENT, DatabaseTallies, Tally
+
+STATEMENTS_OF_DATABASE: Final = 64
+"""In one report. The requests with further statements count only towards their database."""
+TALLIES: Final = 500
+"""A report is sent early when it has so many, which bounds the worker's memory and the frame."""
 
 
 class RequestMetrics:
-    def __init__(self, worker: int, send: Callable[[Served], None]) -> None:
-        self._worker = worker
+    def __init__(self, config: WorkerConfig, send: Callable[[Served], None], log: Log) -> None:
+        self._worker = config.worker
+        self._slow_s = config.slow_query_s or float("inf")
         self._send = send
+        self._log = log
         self._clear()
 
     def _clear(self) -> None:
@@ -25,6 +39,9 @@ class RequestMetrics:
         self._databases = Counter[tuple[str, str]]()
         self._durations = Histogram()
         self._received = self._sent = 0
+        self._statements = defaultdict[tuple[str, str], dict[str, Tally]](dict)
+        self._tallies = 0
+        self._since = time.monotonic()
 
     def count_response(
         self, path: str, status: int, problem: str, seconds: float, sent: int
@@ -39,9 +56,36 @@ class RequestMetrics:
         for database in call.named:
             self._databases[call.app, database] += 1
 
+    def record(
+        self, call: Call, database: str, statements: list[Statement], seconds: float, error: str
+    ) -> None:
+        """Count one SQL request by its statements, and log it if it was slow.
+
+        ``error``: a problem type, or empty if every statement has succeeded. It must not be empty
+        if one has failed or was skipped, even if the response reports that with the status 200:
+        the words of a text that SQLite has not accepted may be values.
+        """
+        form, app = normalized(statements), call.caller.app
+        if seconds >= self._slow_s:
+            self._log.slow_query(call.request_id, f"{app}/{database}", form, seconds, error)
+        tallies = self._statements[app, database]
+        fits = form.id in tallies or len(tallies) < STATEMENTS_OF_DATABASE
+        if (tally := tallies.get(key := form.id if fits else NO_STATEMENT)) is None:
+            tally = tallies[key] = Tally(form.shape)
+            self._tallies += 1
+        tally.requests += 1
+        tally.seconds += seconds
+        tally.max_seconds = max(tally.max_seconds, seconds)
+        if error:
+            tally.errors += 1
+        else:
+            tally.text = form.text
+        if self._tallies >= TALLIES:
+            self.report()
+
     def report(self) -> None:
         """A quiet worker sends nothing."""
-        if self._outcomes:
+        if self._outcomes or self._statements:
             served = Served(
                 self._worker,
                 tuple((*outcome, count) for outcome, count in self._outcomes.items()),
@@ -50,6 +94,8 @@ class RequestMetrics:
                 self._durations.seconds,
                 self._received,
                 self._sent,
+                tuple(DatabaseTallies(*key, by_id) for key, by_id in self._statements.items()),
+                self._since,
             )
-            self._clear()
             self._send(served)
+        self._clear()

@@ -58,6 +58,7 @@ def worker_config(settings: Settings) -> WorkerConfig:
         origins=gateway.cors_origins,
         domain=gateway.domain,
         access=settings.logging.access,
+        slow_query_s=settings.logging.slow_query,
         drain_s=DRAIN,
         log_level=settings.logging.level,
     )
