@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -80,13 +81,14 @@ def test_a_batch_is_atomic(three: list[Node]) -> None:
 def test_a_transaction_is_visible_only_after_its_commit(three: list[Node]) -> None:
     first, second, third = three
     execute(first, "open", TABLE)
-    for end, name, after in (("rollback", "ada", []), ("commit", "grace", ["grace"])):
+    step = partial(post, path="database/session", database="open")
+    for end, name, after in (("ROLLBACK", "ada", []), ("COMMIT", "grace", ["grace"])):
         insert = f"INSERT INTO t (name) VALUES ('{name}')"
-        begun = post(first, "transaction/step", database="open", queries=[insert])["transaction"]
-        read = post(second, "transaction/step", transaction=begun, queries=["SELECT name FROM t"])
+        begun = step(first, queries=["BEGIN", insert], n=1)["session"]
+        read = step(second, session=begun, n=2, queries=["SELECT name FROM t"])
         assert read["results"][0]["items"] == [{"name": name}]
         assert names(third, "open") == []
-        post(third, f"transaction/{end}", transaction=begun)
+        assert "error" not in step(third, session=begun, n=3, queries=[end])
         assert names(second, "open") == after
 
 

@@ -60,13 +60,11 @@ def by_name(headers: Sequence[tuple[bytes, bytes]]) -> ByName:
 CLIENTS: Final = "/v1/database/"
 MEMBERS: Final = "/v1/member/"
 """The paths of the endpoints: for clients, and for the gateways of other nodes."""
-_BESIDE: Final = ("transaction/", "admin/")
 
 
 def public_path(path: str) -> str:
-    """Where clients find an endpoint. Those of open transactions and of management have their own
-    prefix."""
-    return f"/v1/{path}" if path.startswith(_BESIDE) else CLIENTS + path
+    """Where clients find an endpoint. Those of management have their own prefix."""
+    return f"/v1/{path}" if path.startswith("admin/") else CLIENTS + path
 
 
 class Caller(msgspec.Struct, frozen=True):

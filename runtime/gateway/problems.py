@@ -32,7 +32,6 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "request-timeout": (408, "The request took too long to arrive"),
     "conflict": (409, "Another transaction is in the way"),
     "exists": (409, "A database of this name exists"),
-    "already-committed": (409, "The transaction has been committed"),
     "transaction-gone": (410, "The transaction is over, and nothing of it has happened"),
     "not-empty": (409, "The database is not empty"),
     "quota-reached": (409, "The database or its application has reached its quota"),

@@ -10,6 +10,7 @@ from attrs import define, field
 
 from tests.client.answers import problem, written
 from torpor import (
+    Conflict,
     MayHaveCommitted,
     ServerFailed,
     SQLError,
@@ -267,3 +268,14 @@ def test_the_gateway_that_answered_is_tried_first_and_one_that_failed_last() -> 
 def test_what_is_no_gateway_is_refused(peers: Any) -> None:
     with pytest.raises(ValueError, match="gateway"):
         Gateways(peers)
+
+
+@pytest.mark.parametrize(("unsure", "expected"), [(False, Conflict), (True, MayHaveCommitted)])
+def test_transaction_gone_reports_the_outcome_of_earlier_tries(
+    unsure: bool, expected: type[TorporError]
+) -> None:
+    commit = calls.session_step(
+        "users", ["COMMIT"], state={}, session="token", number=2, consistency=None, commits=True
+    )
+    played = play(commit, broken, says("transaction-gone", 410, unsure=unsure))
+    assert type(played.error) is expected

@@ -11,12 +11,13 @@ import pytest
 import trio
 
 from tests.client.users import users
-from torpor import AlreadyCommitted, AsyncClient, AsyncTransaction, Conflict
+from torpor import AsyncClient, AsyncTransaction, Conflict
 from torpor.awaiting import AsyncDatabase
 from torpor.errors import (
     MayHaveCommitted,
     Problem,
     SQLError,
+    SQLRefused,
     Timeout,
     TorporError,
     Unreachable,
@@ -25,6 +26,7 @@ from torpor.errors import (
 pytestmark = pytest.mark.real
 
 ADD = "UPDATE t SET n = n + 1"
+LOST = MayHaveCommitted(Problem("broken", "", may_have_committed=True))
 
 
 @asynccontextmanager
@@ -47,7 +49,7 @@ def failing(client: AsyncClient, error: TorporError, *, sent: bool) -> Callable[
     """A way to the gateway that loses each request, or each answer."""
     request = client.request
 
-    async def lossy(call: Any) -> None:
+    async def lossy(call: Any, _timeout: float | None) -> None:
         if sent:
             await request(call)
         raise error
@@ -85,11 +87,12 @@ async def test_F313_a_statement_without_an_answer_never_commits(
 async def test_F313_a_commit_that_has_failed_can_be_repeated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: type[TorporError], sent: bool
 ) -> None:
+    error = kind(Problem("", "", may_have_committed=sent))
     async with counter(tmp_path) as (client, database):
         transaction = database.begin()
         await transaction.execute(ADD)
         with monkeypatch.context() as cut, pytest.raises(kind):  # noqa: PT012
-            cut.setattr(client, "request", failing(client, kind(Problem("", "")), sent=sent))
+            cut.setattr(client, "request", failing(client, error, sent=sent))
             await transaction.commit()
         if sent:  # "run it again" would do it twice
             with pytest.raises(MayHaveCommitted):
@@ -102,6 +105,81 @@ async def test_F313_a_commit_that_has_failed_can_be_repeated(
         assert await count(database) == 1
 
 
+async def test_F196_a_commit_whose_response_is_lost_is_repeated(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def lose_one(call: Any, _timeout: float | None) -> None:
+        monkeypatch.undo()
+        await client.request(call)
+        raise LOST
+
+    async with counter(tmp_path) as (client, database):
+        async with database.begin() as transaction:
+            await transaction.execute(ADD)
+            monkeypatch.setattr(client, "request", lose_one)
+        assert await count(database) == 1
+
+
+async def test_F313_a_transaction_that_sqlite_has_rolled_back_runs_nothing_more(
+    tmp_path: Path,
+) -> None:
+    async with counter(tmp_path) as (_, database):
+        transaction = database.begin()
+        await transaction.execute(ADD)
+        for ending in ("COMMIT", f"ROLLBACK; {ADD}"):
+            with pytest.raises(SQLRefused):
+                await transaction.execute(ending)
+        with pytest.raises(SQLError, match="UNIQUE"):
+            await transaction.execute("INSERT OR ROLLBACK INTO t VALUES ('k', 1)")
+        with pytest.raises(Conflict, match="UNIQUE"):
+            await transaction.execute(ADD)
+        with pytest.raises(Conflict, match="UNIQUE"):
+            await transaction.commit()
+        assert await count(database) == 0
+
+
+async def test_a_transaction_that_has_only_read_ends_with_its_session(tmp_path: Path) -> None:
+    async with (
+        users(tmp_path) as world,
+        AsyncClient("one", [world.address], world.keys["one"]) as client,
+    ):
+        transaction = client.database("users").begin()
+        await transaction.query("SELECT 1")
+        (worker,) = world.workers()
+        worker.kill()
+        with pytest.raises(Conflict):
+            await transaction.query("SELECT 1")
+
+
+async def test_a_transaction_can_switch_foreign_keys_off_and_a_failed_commit_ends_it(
+    tmp_path: Path,
+) -> None:
+    orphan = "INSERT INTO c VALUES ('nobody')"
+    async with counter(tmp_path) as (_, database):
+        await database.execute("CREATE TABLE c (k REFERENCES t (k) DEFERRABLE INITIALLY DEFERRED)")
+        transaction = database.begin()
+        await transaction.execute(orphan)
+        with pytest.raises(SQLError, match="FOREIGN KEY"):
+            await transaction.commit()
+        with pytest.raises(Conflict):
+            await transaction.execute("DELETE FROM c")
+        async with database.begin() as transaction:
+            await transaction.run(["PRAGMA foreign_keys = OFF", orphan])
+        assert (await database.query("SELECT k FROM c")).rows == (("nobody",),)
+
+
+async def test_F196_a_commit_whose_outcome_is_no_longer_stored_is_not_a_conflict(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    forgotten = MayHaveCommitted(Problem("transaction-gone", "", may_have_committed=True))
+    async with counter(tmp_path) as (client, database):
+        transaction = database.begin()
+        await transaction.execute(ADD)
+        monkeypatch.setattr(client, "request", failing(client, forgotten, sent=True))
+        with pytest.raises(MayHaveCommitted):
+            await transaction.commit()
+
+
 async def test_a_rollback_after_a_lost_commit_is_an_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -109,10 +187,10 @@ async def test_a_rollback_after_a_lost_commit_is_an_error(
         transaction = database.begin()
         await transaction.execute(ADD)
         with monkeypatch.context() as cut, pytest.raises(MayHaveCommitted):  # noqa: PT012
-            lossy = failing(client, MayHaveCommitted(Problem("", "")), sent=True)
+            lossy = failing(client, LOST, sent=True)
             cut.setattr(client, "request", lossy)
             await transaction.commit()
-        with pytest.raises(AlreadyCommitted):
+        with pytest.raises(MayHaveCommitted):
             await transaction.rollback()
 
 

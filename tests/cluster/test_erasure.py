@@ -88,7 +88,6 @@ def provoke_errors(nodes: list[Node], canary: str) -> None:
             for response in (
                 db.post("database/exec", {"Idempotency-Key": node.peer}, sql=quoting),
                 db.post("database/query", sql=quoting.removeprefix("INSERT INTO t "), at="now"),
-                db.post("transaction/step", queries=[quoting]),
                 db.post("database/session", queries=["BEGIN", quoting], close=True),
                 hrana.Stream(db, key=node.key).send(hrana.execute(quoting)),
                 db.http.post(f"{rqlite}/db/execute", json=[quoting], auth=(db.name, node.key)),

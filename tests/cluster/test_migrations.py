@@ -253,9 +253,9 @@ def test_P72_a_client_gets_no_older_schema_than_it_names(fleet: Fleet, tmp_path:
         needs_two = fleet.database("t-imported", node, schema=2)
         with pytest.raises(Unavailable, match="needs schema 2, and the database has schema 1"):
             needs_two.execute(DUPLICATE, idempotency_key="unused")
-    step = {"database": "t-imported", "queries": [DUPLICATE]}
+    step = {"database": "t-imported", "queries": ["BEGIN", DUPLICATE]}
     for schema, problem in (("2", "schema-behind"), ("two", "bad-request")):
-        reply = fleet.post("/v1/transaction/step", step, **{"X-Torpor-Schema": schema})
+        reply = fleet.post("/v1/database/session", step, **{"X-Torpor-Schema": schema})
         assert kind_of(reply) == problem
     with (
         hrana.Socket(

@@ -16,6 +16,7 @@ import trio
 from attrs import Factory, define
 
 from runtime.gateway.routing.write_lock import RESOLVE_S
+from tests.gateway.transaction import Transaction
 from tests.harness.network import Cable, cable, switch
 from tests.launcher import Node, cluster
 from tests.waits import inspected, members, until_leader, until_rows
@@ -50,10 +51,11 @@ class Client:
         await self.post(node, "database/exec", key, database="users", sql=sql)
 
     async def write_in_transaction(self, node: Node) -> None:
-        step = {"database": "users", "queries": [self.next_insert()]}
-        token = (await self.post(node, "transaction/step", **step))["transaction"]
-        await self.post(node, "transaction/step", transaction=token, queries=[self.next_insert()])
-        assert (await self.post(node, "transaction/commit", transaction=token))["committed"]
+        async with node.client() as http:
+            transaction = Transaction(http)
+            for _ in range(2):
+                await transaction.do(self.next_insert())
+            await transaction.commit()
 
     @asynccontextmanager
     async def writing(self, *gateways: Node) -> AsyncGenerator[None]:

@@ -8,7 +8,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import httpx
 import jwt
 import pytest
 import trio
@@ -24,8 +23,8 @@ from runtime.spawned_cluster import node_rpc
 from runtime.transport import identity
 from runtime.transport.identity import DIRECTORY, SECRET
 from tests.cli.command import torpor
-from tests.gateway.gateway_world import kind_of
 from tests.gateway.pair_world import exchange
+from tests.gateway.transaction import Transaction, failure_of
 from tests.launcher import APP, POLL_INTERVAL, Node, action, cluster, event, is_live, merged
 from tests.waits import until_all, until_asleep
 from torpor import AsyncAdmin, AsyncClient
@@ -153,12 +152,9 @@ async def test_P77_F479_F481_F482_two_rotations_under_load_lock_a_retired_machin
             async with node.client() as http:
                 while not over.is_set():
                     written.append(n := len(written))
-                    step = {"database": "users", "queries": [f"INSERT INTO t VALUES ({n})"], "n": 1}
-                    reply = await http.post("/v1/transaction/step", json=step)
-                    assert reply.status_code == 200, reply.text
-                    end = {"transaction": reply.json()["transaction"]}
-                    reply = await http.post("/v1/transaction/commit", json=end)
-                    assert reply.json() == {"committed": True}, reply.text
+                    transaction = Transaction(http)
+                    await transaction.do("INSERT INTO t VALUES (?)", n)
+                    await transaction.commit()
 
         async with trio.open_nursery() as load:
             for node in nodes:
@@ -255,31 +251,22 @@ async def test_F481_a_transaction_delays_the_restart_of_its_database_but_not_for
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, hibernation_timeout="10m") as nodes, nodes[0].client() as http:
-        first, open_ = nodes[0], dict[str, dict[str, Any]]()
-
-        async def step(name: str, sql: str) -> httpx.Response:
-            body = open_.setdefault(name, {"database": name, "n": 0})
-            body["n"] += 1
-            reply = await http.post("/v1/transaction/step", json=body | {"queries": [sql]})
-            if reply.is_success:
-                open_[name] = {"transaction": reply.json()["transaction"], "n": body["n"]}
-            return reply
-
+        first = nodes[0]
+        open_ = {name: Transaction(http, database=name) for name in ("short", "endless")}
         for name in ("short", "endless"):
             await first.execute(name, TABLE)
-        for name in ("short", "endless"):
-            assert (await step(name, "INSERT INTO t VALUES (1)")).is_success
+        for transaction in open_.values():
+            await transaction.do("INSERT INTO t VALUES (1)")
         began = trio.current_time()
         await node_rpc(first, "secret rotate")
-        while (reply := await step("endless", "SELECT 1")).is_success:
+        while (failure := failure_of(await open_["endless"].send("SELECT 1"))) is None:
             for node in nodes:
                 assert await node.rows("endless", "SELECT n FROM t") == []
             if "short" in open_ and trio.current_time() > began + 2 * RETRY_S:
                 assert (await node_rpc(first, "secret"))["awake"] == 2
-                end = {"transaction": open_.pop("short")["transaction"]}
-                assert (await http.post("/v1/transaction/commit", json=end)).json()["committed"]
+                await open_.pop("short").commit()
             await trio.sleep(0.5)
-        assert kind_of(reply) == "transaction-gone"
+        assert failure == "transaction-gone"
         assert trio.current_time() > began + FORCE_AFTER_S
         await until(first, "secret", settled)
         await first.execute("endless", "INSERT INTO t VALUES (2)")

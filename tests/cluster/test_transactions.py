@@ -11,8 +11,7 @@ from runtime.machine.directories import Directories
 from runtime.pages import outer
 from tests.cli.command import torpor
 from tests.cluster.actions import die
-from tests.gateway.gateway_world import kind_of
-from tests.gateway.transactions_world import Tx
+from tests.gateway.transaction import Transaction, failure_of
 from tests.launcher import APP, Node, cluster
 from tests.waits import inspected, members, until_asleep, until_leader
 from torpor import AsyncClient, Conflict
@@ -34,12 +33,9 @@ async def test_R21_a_transaction_wakes_its_database(tmp_path: Path) -> None:
                 await database.execute("CREATE TABLE IF NOT EXISTS t (x)")
                 await until_asleep(nodes)
                 async with node.client() as http:
-                    asked = {"database": "users", "queries": ["INSERT INTO t VALUES (1)"], "n": 1}
-                    answer = await http.post("/v1/transaction/step", json=asked)
-                    assert answer.status_code == 200, answer.text
-                    ended = {"transaction": answer.json()["transaction"]}
-                    answer = await http.post("/v1/transaction/commit", json=ended)
-                    assert answer.json() == {"committed": True}, answer.text
+                    transaction = Transaction(http)
+                    await transaction.do("INSERT INTO t VALUES (1)")
+                    await transaction.commit()
 
 
 @pytest.mark.long
@@ -70,16 +66,16 @@ async def test_F314_a_gateway_without_a_replica_reports_the_outcome_of_a_transac
         await nodes[0].execute("users", "CREATE TABLE t (n)")
         having, (outside,) = members(nodes, await inspected(nodes[0]))
         async with outside.client() as http:
-            done, open_ = Tx(http), Tx(http)
+            done, open_ = Transaction(http), Transaction(http)
             await done.do("INSERT INTO t VALUES (1)")
             await done.commit()
             await open_.do("INSERT INTO t VALUES (2)")
-            await done.commit()  # its answer was lost
-            (holder,) = (one for one in having if open_.token.startswith(one.peer))
+            await done.commit(again=True)  # its answer was lost
+            (holder,) = (node for node in having if str(open_.token).startswith(node.peer))
             await die(holder)
             await until_leader([one for one in having if one is not holder])
-            await done.commit()
-            assert kind_of(await open_.send("SELECT 1")) == "transaction-gone"
+            await done.commit(again=True)
+            assert failure_of(await open_.send("SELECT 1")) == "transaction-gone"
         left = await until_leader([node for node in having if node is not holder])
         (place,) = Directories(left.data).replicas()
         with outer.opened(place.database, place.wal, place.wal_index) as file:

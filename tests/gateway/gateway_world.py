@@ -445,6 +445,10 @@ async def post(client: httpx.AsyncClient, endpoint: str, **members: Any) -> http
     return await client.post(f"/v1/database/{endpoint}", json={"database": "users"} | members)
 
 
+async def rows(client: httpx.AsyncClient, sql: str) -> Any:
+    return (await post(client, "query", sql=sql, format="rows")).json()["rows"]
+
+
 async def prepare(world: World, *schema: str) -> None:
     """Run these statements in the database ``users``."""
     async with world.client() as client:

@@ -23,7 +23,7 @@ import pytest
 from attrs import frozen
 from starlette.routing import Route
 
-from runtime.gateway.api.examples import EXAMPLES, PASTED
+from runtime.gateway.api.examples import EXAMPLES
 from runtime.gateway.api.hrana import http as hrana_http
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.log import Log
@@ -88,7 +88,6 @@ def sql_cases(sql: str, allowed: set[str]) -> list[Case]:
     return [
         Case(allowed, "POST /v1/database/sql", {"sql": sql, "args": []}),
         *cases(allowed, "POST /v1/database/", "transaction session", {"queries": [sql]}),
-        *cases(allowed, "POST /v1/transaction/", "step commit", {"queries": [sql]}),
         *cases(allowed, "POST /db/NAME/", "v2/pipeline v3/pipeline", pipeline),
         *cases(allowed, "POST /db/NAME/", "v1/batch v3/cursor", steps),
         Case(allowed, "POST /db/NAME/v1/execute", {"stmt": {"sql": sql}}),
@@ -107,8 +106,6 @@ CASES = [
     *sql_cases(WRITE, WRITERS),
     *cases(READERS, "GET /v1/database/", "schema settings info export"),
     *cases(READERS, "POST /v1/database/", "query schema settings"),
-    Case(READERS, "POST /v1/transaction/rollback"),
-    Case(WRITERS, "POST /v1/transaction/outcome"),
     *cases(WRITERS, "POST /v1/database/", "exec create create-table drop-table"),
     Case(WRITERS, "POST /db/NAME/v1/upload"),
     Case(CREATORS, "POST /v1/database/fork"),
@@ -212,8 +209,6 @@ class Site:
             )
         elif key:
             headers["Authorization"] = f"Bearer {key}"
-        if isinstance(body, dict) and body.get("transaction") == PASTED:
-            body["transaction"] = self._transaction(headers)
         if path.endswith(("import", "upload")):
             options |= {"params": body, "content": b"no database"}
         else:
@@ -223,20 +218,7 @@ class Site:
         response = self.http.request(
             method, path.replace("docs/*", "docs/start.js").rstrip("*"), **options
         )
-        if path == "/v1/transaction/step" and response.is_success:  # it may hold the write lock
-            ended = {"transaction": response.json()["transaction"]}
-            self.http.post("/v1/transaction/rollback", json=ended, headers=headers)
         return response.status_code, response.text
-
-    def _transaction(self, headers: dict[str, str]) -> str:
-        """A transaction of this caller on the database. If it cannot begin one, the admin's."""
-        step = {"database": NAME, "queries": ["SELECT 1"]}
-        response = self.http.post("/v1/transaction/step", json=step, headers=headers)
-        if response.is_success:
-            return response.json()["transaction"]
-        token = self.as_admin("POST", "/v1/transaction/step", json=step).json()["transaction"]
-        self.as_admin("POST", "/v1/transaction/rollback", json={"transaction": token})
-        return token
 
     def _on_socket(self, key: str, headers: dict[str, str], sql: str) -> tuple[int, str]:
         given = [(name.encode(), value.encode()) for name, value in headers.items()]

@@ -9,9 +9,9 @@ import httpx
 import pytest
 import trio
 
-from tests.gateway.gateway_world import gateway, keyed, kind_of, post, rqliteds
+from tests.gateway.gateway_world import gateway, keyed, kind_of, post, rows, rqliteds
 from tests.gateway.proxy import behind_proxy
-from tests.gateway.transactions_world import Tx, rows
+from tests.gateway.transaction import Transaction
 
 pytestmark = pytest.mark.real
 
@@ -66,7 +66,7 @@ async def test_R37_F107_P30_a_write_that_times_out_in_the_queue_is_never_sent(
 ) -> None:
     schema = "CREATE TABLE t (v)"
     async with behind_proxy(tmp_path, schema, query_timeout_s=2.0) as (world, client, proxy):
-        holder = Tx(client)
+        holder = Transaction(client)
         await holder.do("INSERT INTO t VALUES ('holder')")
         late = await post(client, "exec", sql="INSERT INTO t VALUES ('late')")
         assert (kind_of(late), late.json().get("may_have_committed")) == ("query-timeout", None)

@@ -5,15 +5,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import httpx
 import pytest
 from attrs import evolve
 
 from runtime.gateway.routing.sessions import LONG_S, Token
 from runtime.settings.file import SettingsError
 from runtime.settings.load import load
-from tests.gateway.gateway_world import World, kind_of, one_database, post, prepare
-from tests.gateway.transactions_world import Tx, rows
+from tests.gateway.gateway_world import World, one_database, post, prepare, rows
+from tests.gateway.transaction import Transaction, failure_of
 
 pytestmark = pytest.mark.real
 
@@ -32,7 +31,7 @@ async def served(empty: World) -> World:
 
 async def test_R21_own_writes_are_seen_and_others_see_them_after_the_commit(served: World) -> None:
     async with served.client() as client:
-        tx = Tx(client)
+        tx = Transaction(client)
         assert await tx.do("SELECT count(*) FROM t") == [[2]]
         assert await tx.do("INSERT INTO t(name) VALUES (?), ('Dan')", "Cid") == (2, 4)
         assert await tx.do("UPDATE t SET age = age + 1 WHERE id > ?", 2) == (2, 0)
@@ -50,13 +49,12 @@ async def test_R21_own_writes_are_seen_and_others_see_them_after_the_commit(serv
 
 async def test_R21_a_rollback_leaves_nothing(served: World) -> None:
     async with served.client() as client:
-        tx = Tx(client)
+        tx = Transaction(client)
         await tx.do("DELETE FROM t")
         await tx.do("CREATE TABLE new (x)")
-        assert (await tx.end("rollback")).json() == {"success": True}
+        await tx.do("ROLLBACK")
         assert await rows(client, "SELECT count(*) FROM t") == [[2]]
-        assert kind_of(await tx.send("SELECT 1")) == "transaction-gone"
-        assert (await tx.end("rollback")).json() == {"success": True}
+        assert failure_of(await tx.send("SELECT 1")) == "transaction-gone"
 
 
 async def test_R21_the_first_write_fails_if_an_earlier_read_is_no_longer_true(
@@ -68,17 +66,17 @@ async def test_R21_the_first_write_fails_if_an_earlier_read_is_no_longer_true(
             ("SELECT count(*) FROM t WHERE age > 5", "INSERT INTO t(name, age) VALUES ('Fay', 6)"),
             ("PRAGMA table_info(log)", "ALTER TABLE log ADD COLUMN more"),
         ):
-            tx = Tx(client)
+            tx = Transaction(client)
             await tx.do(read)
             assert (await post(client, "exec", sql=change)).status_code == 200
-            assert kind_of(await tx.send("INSERT INTO log(what) VALUES ('so')")) == "conflict"
-            assert kind_of(await tx.end("commit")) == "transaction-gone"
+            assert failure_of(await tx.send("INSERT INTO log(what) VALUES ('so')")) == "conflict"
+            assert failure_of(await tx.send("COMMIT")) == "transaction-gone"
         assert await rows(client, "SELECT count(*) FROM log") == [[0]]
 
 
 async def test_R21_what_nobody_has_changed_commits_beside_other_writes(served: World) -> None:
     async with served.client() as client:
-        tx = Tx(client)
+        tx = Transaction(client)
         await tx.do("SELECT name FROM t WHERE id = 1")
         await post(client, "exec", sql="UPDATE t SET age = age + 10")
         await tx.do("UPDATE t SET age = age + 1 WHERE id = 1")
@@ -88,14 +86,14 @@ async def test_R21_what_nobody_has_changed_commits_beside_other_writes(served: W
 
 async def test_R21_savepoints_and_errors_are_part_of_it(served: World) -> None:
     async with served.client() as client:
-        tx = Tx(client)
+        tx = Transaction(client)
         await tx.do("SAVEPOINT one")
         taken = await tx.send("INSERT INTO t(name) VALUES ('Ada')")
-        assert kind_of(taken) == "sql-error"
-        assert "UNIQUE constraint failed: t.name" in taken.json()["detail"]
+        assert failure_of(taken) == "sql-error"
+        assert "UNIQUE constraint failed: t.name" in taken.json()["error"]["detail"]
         await tx.do("INSERT INTO log VALUES ('undone')")
         await tx.do("ROLLBACK TO one")
-        assert kind_of(await tx.send("SELECT * FROM nothing")) == "sql-error"
+        assert failure_of(await tx.send("SELECT * FROM nothing")) == "sql-error"
         await tx.do("INSERT INTO log VALUES ('done')")
         await tx.commit()
         assert await rows(client, "SELECT what FROM log") == [["done"]]
@@ -103,50 +101,33 @@ async def test_R21_savepoints_and_errors_are_part_of_it(served: World) -> None:
 
 async def test_R21_an_error_that_would_not_come_again_is_a_conflict(served: World) -> None:
     async with served.client() as client:
-        tx = Tx(client)
+        tx = Transaction(client)
         await tx.do("SELECT count(*) FROM t")
-        assert kind_of(await tx.send("SELECT * FROM later")) == "sql-error"
+        assert failure_of(await tx.send("SELECT * FROM later")) == "sql-error"
         await post(client, "exec", sql="CREATE TABLE later (a)")
-        assert kind_of(await tx.send("INSERT INTO log VALUES ('it is missing')")) == "conflict"
+        assert failure_of(await tx.send("INSERT INTO log VALUES ('it is missing')")) == "conflict"
         assert await rows(client, "SELECT count(*) FROM log") == [[0]]
 
 
 async def test_F196_repeated_steps_and_commits_have_one_effect(served: World) -> None:
     async with served.client() as client:
-        tx = Tx(client)
+        tx = Transaction(client)
         await tx.do("INSERT INTO log VALUES ('a')")
-        tx.steps -= 1
-        again = await tx.send("INSERT INTO log VALUES ('a')")
-        assert again.json()["results"][0]["rows_affected"] == 1
+        again = await tx.send("INSERT INTO log VALUES ('a')", again=True)
+        assert again.json()["results"][-1]["rows_affected"] == 1
         await tx.commit()
-        await tx.commit()
-        assert (await tx.end("outcome")).json() == {"committed": True}
+        await tx.commit(again=True)
         assert await rows(client, "SELECT what FROM log") == [["a"]]
 
 
-async def test_R21_a_commit_may_bring_last_statements(served: World) -> None:
-    async def commit(tx: Tx, *queries: str) -> httpx.Response:
-        body = {"transaction": tx.token, "queries": queries}
-        return await client.post("/v1/transaction/commit", json=body)
-
+async def test_F196_a_commit_that_arrives_after_the_close_fails(served: World) -> None:
     async with served.client() as client:
-        tx, failing = Tx(client), Tx(client)
-        await tx.do("SELECT name FROM t")
-        for _ in range(2):
-            assert (await commit(tx, "INSERT INTO log VALUES ('a')")).json() == {"committed": True}
-        await failing.do("INSERT INTO log VALUES ('b')")
-        assert kind_of(await commit(failing, "INSERT INTO t(name) VALUES ('Ada')")) == "sql-error"
-        assert kind_of(await failing.end("commit")) == "sql-error", "a repeat gets the same answer"
-        assert (await failing.end("outcome")).json() == {"committed": False}
-        assert await rows(client, "SELECT what FROM log") == [["a"]]
-
-
-async def test_F196_the_outcome_not_committed_is_final(served: World) -> None:
-    async with served.client() as client:
-        tx = Tx(client)
+        tx = Transaction(client)
         await tx.do("INSERT INTO log VALUES ('a')")
-        assert (await tx.end("outcome")).json() == {"committed": False}
-        assert kind_of(await tx.end("commit")) == "transaction-gone"
+        late = evolve(tx)
+        tx.steps += 1  # that step is the commit, which is still in flight
+        assert (await tx.send(close=True)).json()["session"] is None
+        assert failure_of(await late.send("COMMIT")) == "transaction-gone"
         assert await rows(client, "SELECT count(*) FROM log") == [[0]]
 
 
@@ -154,17 +135,17 @@ async def test_F196_no_outcome_is_forgotten_while_its_transaction_can_commit(ser
     with pytest.raises(SettingsError, match="idempotency_ttl"):
         load(None, [f"gateway.idempotency_ttl={2 * LONG_S:g}s"])
     async with served.client() as client:
-        tx = Tx(client)
+        tx = Transaction(client)
         await tx.do("SELECT 1")
-        old = Token.read(tx.token)
+        old = Token.read(tx.token or "")
         tx.token = str(evolve(old, id=f"{old.began - 86_400:x}-{32 * '0'}-{old.credential}"))
-        assert (await tx.end("commit")).json()["may_have_committed"] is True
+        assert (await tx.send("COMMIT")).json()["may_have_committed"] is True
 
 
 async def test_F195_P36_it_survives_a_snapshot_of_rqlited(tmp_path: Path) -> None:
     async with one_database(tmp_path, *SCHEMA) as world, world.client() as client:
         url = world.engine.urls["one", "users"]
-        reader, writer = Tx(client), Tx(client)
+        reader, writer = Transaction(client), Transaction(client)
         assert await reader.do("SELECT count(*) FROM log") == [[0]]
         await writer.do("INSERT INTO log VALUES ('a')")
         async with world.client("", base_url=url) as rqlited:
@@ -174,15 +155,15 @@ async def test_F195_P36_it_survives_a_snapshot_of_rqlited(tmp_path: Path) -> Non
         await writer.commit()
         assert await rows(client, "SELECT what FROM log") == [["a"]]
         again = await reader.send("SELECT count(*) FROM log")
-        if again.is_success:
+        if failure_of(again) is None:
             assert again.json()["results"][0]["rows"] == [[0]]
         else:
-            assert kind_of(again) == "conflict", "its snapshot is gone, and its read is not true"
+            assert failure_of(again) == "conflict", "its snapshot is gone, and its read is not true"
 
 
 async def test_F269_one_that_begins_on_an_empty_log_survives_a_snapshot(tmp_path: Path) -> None:
     async with one_database(tmp_path, *SCHEMA) as world, world.client() as client:
-        tx = Tx(client)
+        tx = Transaction(client)
         async with world.client("", base_url=world.engine.urls["one", "users"]) as rqlited:
             assert (await rqlited.post("/snapshot")).status_code == 200
             assert await tx.do("SELECT count(*) FROM t") == [[2]]

@@ -14,8 +14,16 @@ import pytest
 import trio
 
 from runtime.gateway.frames import DatabaseRequest, ListNames, Operate
-from tests.gateway.gateway_world import HISTORY, Rqlited, World, gateway, kind_of, post, rqliteds
-from tests.gateway.transactions_world import Tx
+from tests.gateway.gateway_world import (
+    HISTORY,
+    Rqlited,
+    World,
+    gateway,
+    kind_of,
+    post,
+    rqliteds,
+)
+from tests.gateway.transaction import Transaction, failure_of
 
 pytestmark = pytest.mark.real
 
@@ -26,7 +34,6 @@ REQUESTS: dict[str, tuple[str, dict[str, Any]]] = HISTORY | {
     "create": ("POST", {}),
     "exec": ("POST", {"sql": "UPDATE t SET v = 'taken' RETURNING v"}),
     "transaction": ("POST", {"queries": ["UPDATE t SET v = 'taken'", "SELECT v FROM t"]}),
-    "transaction/step": ("POST", {"queries": ["UPDATE t SET v = 'taken'", "SELECT v FROM t"]}),
     "session": ("POST", {"queries": ["UPDATE t SET v = 'taken'", "SELECT v FROM t"]}),
     "schema": ("POST", {}),
     "settings": ("POST", {"foreign_keys": True}),
@@ -40,8 +47,6 @@ REQUESTS: dict[str, tuple[str, dict[str, Any]]] = HISTORY | {
     "export": ("GET", {}),
     "import": ("POST", {}),
 }
-ENDS = ("transaction/commit", "transaction/rollback", "transaction/outcome")
-"""They name a transaction, and no database."""
 NAMES = (
     "one_users", "one/users", "../one/users", "one.users", "one:users", "one%2Fusers", "..%2fone%2fusers", "USERS", "Users", "users ", " users", "users\0", "users\n", "users/",
     "users?app=one", "one-users", "оne_users", "users\u200b", "", "*", "one_users.db", "%75sers", "users;one", "main", "/users", "C:users", "x" * 300,
@@ -87,7 +92,7 @@ async def served(tmp_path: Path) -> AsyncIterator[tuple[World, dict[str, Rqlited
 
 
 def path_of(endpoint: str) -> str:
-    return f"/v1/{endpoint}" if "/" in endpoint else f"/v1/database/{endpoint}"
+    return f"/v1/database/{endpoint}"
 
 
 async def ask(
@@ -123,7 +128,7 @@ async def test_F85_R36_every_endpoint_is_tried(served: tuple[World, dict[str, Rq
         document = (await client.get("/openapi.json")).json()
     # The management API needs a real node: tests/cluster/test_management.py tries all of it.
     assert {path for path in document["paths"] if "/v1/" in path and "/admin/" not in path} == {
-        path_of(endpoint) for endpoint in (*REQUESTS, *ENDS)
+        path_of(endpoint) for endpoint in REQUESTS
     }
 
 
@@ -132,19 +137,13 @@ async def test_F85_R36_nobody_ends_a_transaction_of_another(
 ) -> None:
     world, _running = served
     async with world.client("one") as one, world.client("two") as two:
-        begun = (await ask(one, "transaction/step", "users")).json()
-        for endpoint in ENDS:
-            asked = {"transaction": begun["transaction"]}
-            answer = await two.post(path_of(endpoint), json=asked)
-            assert SECRET.encode() not in answer.content
-            assert answer.json().get("committed") is not True
+        theirs = Transaction(one)
+        await theirs.do("UPDATE t SET v = 'taken' RETURNING v")
+        for again in (True, False):  # a repeated step, and the next one
+            thief = Transaction(two, theirs.token, theirs.steps)
+            assert failure_of(await thief.send("COMMIT", again=again)) == "forbidden"
         await untouched(world)
-        answer = await one.post(path_of("transaction/commit"), json=asked)
-        assert answer.json() == {"committed": True}, answer.text
-        begun = (await post(one, "session", queries=["BEGIN", "SELECT v FROM t"], n=1)).json()
-        for n in (1, 2):  # a repeated step, and the next one
-            stolen = await post(two, "session", session=begun["session"], queries=["SELECT 1"], n=n)
-            assert kind_of(stolen) == "forbidden"
+        await theirs.commit()
 
 
 async def test_F85_R36_no_endpoint_and_no_header_shows_or_changes_what_is_of_another(
@@ -168,8 +167,6 @@ async def test_F85_R36_no_endpoint_and_no_header_shows_or_changes_what_is_of_ano
                 assert answer.status_code == {"drop-table": 400, "import": 422}.get(
                     endpoint, 404 if endpoint in HISTORY else 200
                 ), answer.text
-                if endpoint == "transaction/step":  # it has the write lock
-                    await Tx(two, answer.json()["transaction"]).end("rollback")
     asked = {(frame.app, frame.name) for frame in world.engine.of(DatabaseRequest)} | {
         (f.app, "") for f in world.engine.of(ListNames)
     }

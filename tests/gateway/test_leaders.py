@@ -18,9 +18,8 @@ from runtime.gateway.frames import NewLeader
 from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.replica import LEASE_S
 from runtime.gateway.sql.batch import takeover
-from tests.gateway.gateway_world import World, keyed, kind_of, post
+from tests.gateway.gateway_world import World, keyed, kind_of, post, rows
 from tests.gateway.proxy import CLOSED, Fault, Response, behind_proxy
-from tests.gateway.transactions_world import rows
 
 pytestmark = pytest.mark.real
 

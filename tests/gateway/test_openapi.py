@@ -28,7 +28,6 @@ async def test_every_endpoint_is_described_with_its_problems() -> None:
     }
     below = "/v1/database/"
     assert set(paths) == {
-        *(f"post /v1/transaction/{name}" for name in ("step", "commit", "rollback", "outcome")),
         *(
             f"post {below}{name}"
             for name in (

@@ -15,10 +15,10 @@ import trio
 
 from runtime.gateway.frames import DatabaseRequest
 from runtime.machine.quota import KEYED, NOTHING, Full
-from tests.gateway.gateway_world import World, gateway, kind_of, post, rqliteds
+from tests.gateway.gateway_world import World, gateway, kind_of, post, rows, rqliteds
 from tests.gateway.pair_world import USERS, certificate, pair
 from tests.gateway.proxy import behind_proxy
-from tests.gateway.transactions_world import Tx, rows
+from tests.gateway.transaction import Transaction, failure_of
 
 USERS_FULL = Full({"one-users": KEYED})
 """By the incarnation that the keeper gives."""
@@ -86,11 +86,11 @@ async def test_F144_a_full_database_takes_only_writes_that_make_room(served: Wor
             json=[GROWS],
         )
         assert (by_rqlite.status_code, by_rqlite.text[:14]) == (409, "quota-reached:")
-        transaction = Tx(client)
+        transaction = Transaction(client)
         await transaction.do("UPDATE t SET v = 0")
         await transaction.do(GROWS)
-        assert kind_of(await transaction.end("commit")) == "quota-reached"
-        assert (await transaction.end("outcome")).json() == {"committed": False}
+        assert failure_of(await transaction.send("COMMIT")) == "quota-reached"
+        assert failure_of(await transaction.send("COMMIT")) == "transaction-gone"
         step = await post(client, "session", queries=["BEGIN", GROWS, "COMMIT"], n=1)
         assert kind_of(step) == "quota-reached"
 
@@ -122,11 +122,11 @@ async def test_F151_database_that_keys_have_grown_stores_one_only_for_a_write_th
             answer = await rqlited.post("/db/query", json=["SELECT count(*) FROM keys"])
         return answer.json()["results"][0]["values"][0][0]
 
-    async def commit(sql: str) -> httpx.Response:
+    async def commit(sql: str) -> str | None:
         """The outcome of a transaction is stored as a key too."""
-        transaction = Tx(client)
+        transaction = Transaction(client)
         await transaction.do(sql)
-        return await transaction.end("commit")
+        return failure_of(await transaction.send("COMMIT"))
 
     small = "DELETE FROM t WHERE id = 1"
     async with served.client() as client:
@@ -134,13 +134,13 @@ async def test_F151_database_that_keys_have_grown_stores_one_only_for_a_write_th
         served.host.limit(Full({"one-users": NOTHING}))
         for sql in (small, "DELETE FROM t WHERE 0", "DELETE FROM nowhere"):
             assert await outcome(client, "exec", True, sql=sql) == "quota-reached", sql
-        assert kind_of(await commit(small)) == "quota-reached"
+        assert await commit(small) == "quota-reached"
         assert await stored_keys() == 0
         assert await outcome(client, "exec", False, sql=small) == "done"
         assert await outcome(client, "exec", True, sql="DELETE FROM t WHERE id = 7") == "done"
-        assert (await commit("DELETE FROM t WHERE id = 8")).is_success
+        assert await commit("DELETE FROM t WHERE id = 8") is None
         served.host.limit(USERS_FULL)
-        assert (await commit("DELETE FROM t WHERE id = 2")).is_success
+        assert await commit("DELETE FROM t WHERE id = 2") is None
         assert await stored_keys() == 3
 
 

@@ -34,7 +34,6 @@ from schemathesis.specs.openapi.checks import (
 )
 
 from tests.gateway.gateway_world import HISTORY, gateway, post, rqliteds
-from tests.gateway.transactions_world import Tx
 
 EXAMPLES = int(os.environ.get("TORPOR_SCHEMATHESIS", "30"))
 CHECKS: list[Any] = [
@@ -96,15 +95,8 @@ async def test_R31_F85_the_gateway_answers_as_its_document_says(tmp_path: Path) 
                 document["paths"] = {
                     p: v for p, v in document["paths"].items() if "/admin/" not in p
                 }
-                transaction = Tx(client)
-                await transaction.do("INSERT INTO t(a) VALUES (1)")
-                await transaction.commit()  # it may be committed again, and its outcome be asked
-                undone = Tx(client)
-                await undone.do("SELECT 1")
-                await undone.end("rollback")
-                tokens = (transaction.token, undone.token)
             answers = await trio.to_thread.run_sync(
-                partial(explore, document, world.address, world.keys["one"], tokens)
+                partial(explore, document, world.address, world.keys["one"])
             )
             assert world.workers()
     assert {status for _path, status in answers} <= {
@@ -124,11 +116,8 @@ async def test_R31_F85_the_gateway_answers_as_its_document_says(tmp_path: Path) 
         assert answers[path, 200], f"nothing at {path} has ever succeeded"
 
 
-def explore(
-    document: dict[str, Any], address: str, key: str, tokens: tuple[str, str]
-) -> Counter[tuple[str, int]]:
-    """Path and status of every response. ``tokens``: of a transaction that has committed, and of
-    one that was rolled back."""
+def explore(document: dict[str, Any], address: str, key: str) -> Counter[tuple[str, int]]:
+    """Path and status of every response."""
     answers: Counter[tuple[str, int]] = Counter()
     with requests.Session() as session:
         for result in schemathesis.openapi.from_dict(document).get_all_operations():
@@ -145,14 +134,13 @@ def explore(
                     continue
                 cases = operation.as_strategy(generation_mode=mode)
                 telling = partial(tell, session, address, key, answers)
-                story(cases, mode, partial(known, tokens), telling)()
+                story(cases, mode, telling)()
     return answers
 
 
 def story(
     cases: st.SearchStrategy[Case],
     mode: GenerationMode,
-    known: Callable[[st.DataObject, Case], None],
     tell: Callable[[Case], None],
 ) -> Callable[[], None]:
     @seed(1)
@@ -168,12 +156,10 @@ def story(
     return run
 
 
-def known(tokens: tuple[str, str], data: st.DataObject, case: Case) -> None:
+def known(data: st.DataObject, case: Case) -> None:
     for header in ("Authorization", "X-API-Key"):  # two keys at once are rejected
         case.headers.pop(header, None)
-    if isinstance(case.body, dict) and case.body.keys() == {"transaction"}:
-        case.body["transaction"] = tokens[case.operation.path.endswith("rollback")]
-    elif isinstance(case.body, dict) and "database" in case.body:
+    if isinstance(case.body, dict) and "database" in case.body:
         case.body["database"] = "users"
         for member, choices in KNOWN.items():
             if member in case.body:

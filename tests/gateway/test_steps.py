@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from runtime.gateway.routing.sandboxes import SESSIONS
-from tests.gateway.gateway_world import World, one_database, prepare
-from tests.gateway.transactions_world import Tx, rows
+from tests.gateway.gateway_world import World, one_database, prepare, rows
+from tests.gateway.transaction import Transaction, failure_of
 
 pytestmark = pytest.mark.real
 
@@ -25,12 +25,12 @@ LONG = "INSERT INTO t(name) VALUES ('ghost')" + ",(NULL)" * 6000
 async def test_F196_a_late_duplicate_of_a_step_has_no_effect(empty: World) -> None:
     await prepare(empty, *LOG)
     async with empty.client() as client:
-        tx = Tx(client)
+        tx = Transaction(client)
         await tx.do("INSERT INTO log VALUES ('one')")
         await tx.do("INSERT INTO log VALUES ('two')")
-        tx.steps = 0  # the first one again, which was still in flight
-        await tx.send("INSERT INTO log VALUES ('one')")
-        await tx.end("commit")
+        late = Transaction(client, tx.token)  # it sends the first step, which was still in flight
+        assert failure_of(await late.send("INSERT INTO log VALUES ('one')")) == "bad-request"
+        await tx.commit()
         assert await rows(client, "SELECT what FROM log") == [["one"], ["two"]]
 
 
@@ -39,17 +39,17 @@ async def test_R36_nobody_sees_the_steps_of_others(empty: World) -> None:
     await prepare(empty, *LOG)
     async with empty.client() as client:
         for _ in range(2):
-            one, ended = Tx(client), trio.Event()
+            one, ended = Transaction(client), trio.Event()
             if (await one.send("INSERT INTO log VALUES (1)")).status_code != 200:
                 continue
 
-            async def commit(one: Tx = one, ended: trio.Event = ended) -> None:
-                await one.end("commit")
+            async def commit(one: Transaction = one, ended: trio.Event = ended) -> None:
+                await one.send("COMMIT")
                 ended.set()
 
             async def other(ended: trio.Event = ended) -> None:
                 await ended.wait()
-                two = Tx(client)
+                two = Transaction(client)
                 for _ in range(6):
                     answer = await two.send("SELECT name FROM t WHERE name IS NOT NULL")
                     told.append(answer.json().get("results", answer.status_code))
@@ -71,7 +71,7 @@ async def test_F277_transactions_that_begin_at_one_moment_all_count(tmp_path: Pa
     most = -(-SESSIONS // 3)  # the share of one database
 
     async def begin() -> None:
-        told.append((await Tx(client).send("SELECT 1")).status_code)
+        told.append((await Transaction(client).send("SELECT 1")).status_code)
 
     async with (
         one_database(tmp_path, *LOG) as world,

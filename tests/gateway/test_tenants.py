@@ -12,11 +12,10 @@ import httpx
 import pytest
 import trio
 
-from runtime.gateway.api.examples import PASTED
 from runtime.spawned_cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.gateway.gateway_world import kind_of, post
-from tests.gateway.transactions_world import Tx
+from tests.gateway.transaction import Transaction, failure_of
 from tests.launcher import APP, Node, cluster, single_node
 from torpor import dbapi
 
@@ -38,8 +37,6 @@ async def tour(client: httpx.AsyncClient) -> dict[str, httpx.Response]:
                 body = sent["json"] = content.get("example")
                 if body is None:
                     sent["content"] = answers["get export"].content
-                elif body.get("transaction") == PASTED:
-                    body["transaction"] = answers["post step"].json()["transaction"]
             name = f"{method} {path.rpartition('/')[2]}"
             answers[name] = await client.request(method, path, **sent)
     return answers
@@ -74,7 +71,6 @@ async def _examples_work(client: httpx.AsyncClient) -> None:
     page = await client.get("/", headers={"Authorization": ""}, follow_redirects=True)
     assert (page.status_code, page.url.path) == (200, "/console/")
     answers = await tour(client)
-    assert kind_of(answers.pop("post rollback")) == "already-committed"
     assert {name: one.text for name, one in answers.items() if not one.is_success} == {}
     for name in ("post sql", "post query"):
         assert answers[name].json()["items"] == [{"id": 1, "text": "Hello"}]
@@ -82,18 +78,18 @@ async def _examples_work(client: httpx.AsyncClient) -> None:
 
 async def _reads_create_nothing(node: Node, client: httpx.AsyncClient, token: str) -> None:
     for name in ("typo", "docs-example"):  # the second one was dropped
-        made_up = Tx(client, f"{token.rpartition('.')[0]}.{name}")
+        made_up = Transaction(client, f"{token.rpartition('.')[0]}.{name}", database=name)
         for refused in (
             await post(client, "query", database=name, sql="SELECT 1"),
             await post(client, "sql", database=name, sql="SELECT 1"),
             await post(client, "transaction", database=name, queries=["SELECT 1"]),
             await post(client, "schema", database=name),
             await client.get(f"/v1/database/export?database={name}"),
-            await Tx(client, database=name).send("SELECT 1"),
+            await Transaction(client, database=name).send("SELECT 1"),
         ):
             assert (refused.status_code, kind_of(refused)) == (404, "no-such-database")
-        for end in ("commit", "outcome"):  # the outcome may have been dropped with its database
-            assert kind_of(await made_up.end(end)) == "transaction-gone"
+        # The outcome may have been dropped with its database.
+        assert failure_of(await made_up.send("COMMIT")) == "transaction-gone"
         assert await as_rqlite(node, name, node.key, "SELECT 1") == 200, "to rqlite it is empty"
         assert name not in await listed(client)
 
@@ -104,7 +100,9 @@ async def _a_key_opens_only_its_own(node: Node, key: str, token: str) -> None:
         read = await post(client, "sql", database="t-1", sql="SELECT count(*) AS n FROM t")
         assert read.json()["items"] == [{"n": 0}]
         assert await listed(client) == ["t-1"]
-        assert kind_of(await Tx(client, token).send("SELECT 1", database="t-1")) == "forbidden"
+        for name, problem in (("users", "forbidden"), ("t-1", "bad-request")):
+            stolen = Transaction(client, token, database=name)
+            assert failure_of(await stolen.send("SELECT 1")) == problem
     assert [await as_rqlite(node, name, key, CREATE) for name in ("t-1", "users")] == [200, 403]
 
 
@@ -121,8 +119,9 @@ async def test_R22_R23_R24_R25_examples_typos_and_keys_of_tenants(tmp_path: Path
         await _examples_work(owner)
         key = await new_key(list(nodes), "--scope", "admin", "--database", "t-*")
         assert [one["databases"] for one in await answer(nodes[1], "key", "list")] == ["t-*"]
-        tx = Tx(owner)
+        tx = Transaction(owner)
         await tx.do(CREATE)
+        assert tx.token is not None
         for node in nodes:
             await _a_key_opens_only_its_own(node, key, tx.token)
             async with node.client() as client:
@@ -137,7 +136,7 @@ async def test_R23_where_creation_is_explicit_it_needs_an_admin(tmp_path: Path) 
         async with node.client(app="tenant") as client:
             refused = {
                 kind_of(await post(client, "exec", sql=CREATE)),
-                kind_of(await Tx(client).send(CREATE)),
+                kind_of(await Transaction(client).send(CREATE)),
             }
             assert refused == {"no-such-database"}
             assert await as_rqlite(node, "users", key, CREATE) == 404

@@ -12,7 +12,7 @@ import pytest
 from runtime.gateway.worker_config import Issuer
 from tests.gateway.gateway_world import World, gateway, kind_of, post, prepare, rqliteds
 from tests.gateway.pair_world import USERS, certificate, pair
-from tests.gateway.transactions_world import Tx
+from tests.gateway.transaction import Transaction, failure_of
 
 pytestmark = pytest.mark.real
 
@@ -41,10 +41,10 @@ async def test_F398_the_token_of_a_dropped_database_opens_no_newer_one(tmp_path:
 
             member = both.member
             async with member.client() as owner, member.client(headers=await bearer(member)) as old:
-                theirs = Tx(owner)
+                theirs = Transaction(owner)
                 await theirs.do("INSERT INTO t VALUES (1)")
-                step = {"transaction": theirs.token, "queries": ["SELECT * FROM t"]}
-                assert kind_of(await old.post("/v1/transaction/step", json=step)) == "forbidden"
+                stolen = Transaction(old, theirs.token, theirs.steps)
+                assert failure_of(await stolen.send("SELECT * FROM t")) == "forbidden"
                 await theirs.commit()
 
             member.engine.outdated["one", "gone"] = "dropped too"

@@ -12,8 +12,8 @@ import pytest
 import trio
 
 from runtime.gateway.frames import WorkerLeft
-from tests.gateway.gateway_world import World, keyed, kind_of, one_database, post
-from tests.gateway.transactions_world import Tx, rows
+from tests.gateway.gateway_world import World, keyed, kind_of, one_database, post, rows
+from tests.gateway.transaction import Transaction
 
 pytestmark = pytest.mark.real
 
@@ -72,25 +72,26 @@ async def test_R21_the_steps_of_a_transaction_may_reach_any_worker(tmp_path: Pat
     async with several(tmp_path) as (_, clients):
         one, other = clients.values()
         for n, (first, second) in enumerate(((one, other), (other, one))):
-            tx = Tx(first)
+            tx = Transaction(first)
             assert await tx.do(INCREMENT) == [[2 * n + 1]]
             tx.client = second
             assert await tx.do(INCREMENT) == [[2 * n + 2]]
             assert await rows(first, "SELECT n FROM t") == [[2 * n]]
             await tx.commit()
-            assert (await Tx(first, tx.token).end("outcome")).json() == {"committed": True}
+            tx.client = first
+            await tx.commit(again=True)
 
 
 async def test_F86_another_worker_takes_over_when_the_writer_is_killed(tmp_path: Path) -> None:
     async with several(tmp_path) as (world, clients):
         (writer, _), (_, survivor) = clients.items()
         assert (await keyed(survivor, "key", "exec", sql=INCREMENT)).status_code == 200
-        tx = Tx(survivor)
+        tx = Transaction(survivor)
         await tx.do("UPDATE t SET n = 100")
         writer.kill()
         await world.engine.until(lambda: world.engine.of(WorkerLeft))
         assert (await keyed(survivor, "key", "exec", sql=INCREMENT)).json()["repeated"] is True
         assert (await post(survivor, "exec", sql=INCREMENT)).json()["items"] == [{"n": 2}]
-        gone = await tx.end("commit")
+        gone = await tx.send("COMMIT")
         assert (kind_of(gone), gone.json().get("may_have_committed")) == ("transaction-gone", None)
         assert await takeovers(world) == 2

@@ -144,7 +144,7 @@ HRANA = Parser(
 
 # The HTTP API and rqlite's, with the lexer.
 
-_ENDPOINTS = ("sql", "transaction", "table/create", "table/drop", "session", "transaction/step")
+_ENDPOINTS = ("sql", "transaction", "table/create", "table/drop", "session")
 _BODIES = {
     *bodies.Named.__subclasses__(),
     *(operation.takes for operation in operations.OPERATIONS.values() if operation.path),
@@ -183,7 +183,7 @@ API = Parser(
         'table/create {"database":"d","schema":"CREATE TABLE t (a«,a»)"}',
         'table/drop {"database":"d","table_name":"«\\"»"}',
         'session {"database":"d","queries":["«SELECT 1;»"],"fetch":1,"state":{"pragmas":{"a":"b"}}}',
-        'transaction/step {"transaction":"«a.»","queries":["SELECT 1"],"n":1}',
+        'session {"database":"d","session":"«a.»","queries":["SELECT 1"],"n":1}',
         "script WITH «()» SELECT 1",
         "script WITH «(»«)select» /**/ DELETE FROM t",
         "script CREATE TRIGGER g BEGIN «;/**/»«';'» END; EXPLAIN SELECT $a(b)",

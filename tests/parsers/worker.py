@@ -91,7 +91,6 @@ class Worker:
             "table/create": sql.create_table,
             "table/drop": sql.drop_table,
             "session": sessions.session,
-            "transaction/step": sessions.step,
             "rqlite": RqliteInterface(CONFIG, sql, _UNUSED).answer,
         }
 

@@ -74,7 +74,7 @@ class Database:
         self.http.close()
 
     def post(self, path: str, headers: dict[str, str] | None = None, **body: Any) -> httpx.Response:
-        named = body if "transaction" in body else {"database": self.name} | body
+        named = {"database": self.name} | body
         node = next(self._round_robin)
         headers = {"Authorization": f"Bearer {self.key or node.key}"} | (headers or {})
         return self.http.post(f"{node.gateway}/v1/{path}", json=named, headers=headers)

@@ -161,24 +161,25 @@ def test_an_upload_changes_neither_the_settings_nor_the_record_of_migrations(
 def test_a_transaction_answers_only_the_credential_that_opened_it(
     db: Database, with_token: WithToken
 ) -> None:
-    owner = with_token("write")
+    owner = Session(with_token("write"))
     insert = "INSERT INTO t VALUES (2) RETURNING a"
-    token = owner.must("transaction/step", queries=[insert], n=1)["transaction"]
+    owner.run("BEGIN", insert)
+    token = owner.answer["session"]
     others = with_token("read"), with_token("write"), db
 
     def nobody_else_reaches_it() -> None:
         for other in others:
-            send = partial(other.must, transaction=token)
+            send = partial(other.must, "database/session", session=token)
             for _node in db.nodes:
-                assert problem_of(send, "transaction/step", queries=[insert], n=1) == "forbidden"
-            for end in ("commit", "rollback", "outcome"):
-                assert problem_of(send, f"transaction/{end}") == "forbidden"
+                assert problem_of(send, queries=[insert], n=1) == "forbidden"
+            assert problem_of(send, queries=["COMMIT"], n=2) == "forbidden"
+            assert problem_of(send, queries=[], close=True, n=2) == "forbidden"
 
     nobody_else_reaches_it()
     assert db.run("SELECT a FROM t") == [(1,)]
-    owner.must("transaction/commit", transaction=token)
+    owner.run("COMMIT")
     nobody_else_reaches_it()
-    assert owner.must("transaction/outcome", transaction=token) == {"committed": True}
+    owner.run("COMMIT", again=True)
 
 
 def test_a_session_and_its_cursor_answer_only_the_credential_that_opened_them(

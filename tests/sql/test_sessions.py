@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 
 import psutil
 import pytest
@@ -25,8 +26,10 @@ def problem(function, *arguments, **named) -> Problem:
     return caught.value
 
 
-def begin(db: Database, *queries: str) -> dict[str, str]:
-    return {"transaction": db.must("transaction/step", queries=queries)["transaction"]}
+def begin(db: Database, *queries: str) -> Session:
+    session = Session(db)
+    session.run("BEGIN", *queries)
+    return session
 
 
 # The write lock.
@@ -71,72 +74,72 @@ def test_an_idle_holder_is_rolled_back_and_all_its_later_statements_fail(db: Dat
     db.run(T)
     holder = begin(db, "INSERT INTO t(v) VALUES ('holder')")
     db.run("INSERT INTO t(v) VALUES ('waiter')")
-    for path, more in (("step", {"queries": [ROWS]}), ("step", {"queries": [ALL]}), ("commit", {})):
-        assert problem(db.must, f"transaction/{path}", **holder, **more).type == "transaction-gone"
-    assert db.must("transaction/outcome", **holder) == {"committed": False}
+    for sql in (ROWS, ALL, "COMMIT"):
+        assert problem(holder.run, sql).type == "transaction-gone"
     assert db.run("SELECT v FROM t") == [("waiter",)]
 
 
 def test_a_transaction_that_sqlite_has_rolled_back_runs_nothing_more(db: Database) -> None:
     db.run(T, ROWS)
-    one = begin(db, "DELETE FROM t WHERE id = 3")
-    failing = ["INSERT OR ROLLBACK INTO t VALUES (1, 1)"]
-    assert problem(db.must, "transaction/step", queries=failing, **one).type == "sql-error"
-    assert problem(db.must, "transaction/step", queries=[ROWS], **one).type == "transaction-gone"
-    assert problem(db.must, "transaction/commit", **one).type == "transaction-gone"
+    session = begin(db, "DELETE FROM t WHERE id = 3")
+    token = session.answer["session"]
+    assert problem(session.run, "INSERT OR ROLLBACK INTO t VALUES (1, 1)").type == "sql-error"
+    assert (session.answer["in_transaction"], session.answer["session"]) == (False, None)
+    session.answer["session"] = token  # as a client that has not received that response
+    for sql in (ROWS, "COMMIT"):
+        assert problem(session.run, sql).type == "transaction-gone"
     assert len(db.run(ALL)) == 3
 
 
-def test_a_commit_may_be_repeated_and_cannot_be_rolled_back(
-    three: list[Node], db: Database
-) -> None:
+def test_a_commit_may_be_repeated(three: list[Node], db: Database) -> None:
     db.run(T)
-    one, session = begin(db, ROWS), Session(db)
-    db.must("transaction/commit", **one)
-    session.run("BEGIN", ROWS)
+    session = begin(db, ROWS)
     session.run("COMMIT")
     leader = blocking(until_leader, three, db.name)
     for forgotten in (False, True):
         if forgotten:
             blocking(node_rpc, leader, "restart-gateway")
-        assert db.must("transaction/commit", **one) == {"committed": True}
-        assert db.must("transaction/outcome", **one) == {"committed": True}
-        assert problem(db.must, "transaction/rollback", **one).type == "already-committed"
-        assert "error" not in session.step("COMMIT", again=True)
-    assert len(db.run(ALL)) == 6
+        session.run("COMMIT", again=True)
+    assert len(db.run(ALL)) == 3
 
 
 def test_the_outcome_of_a_transaction_is_not_guessed_after_its_database_was_dropped(
     db: Database,
 ) -> None:
-    one = begin(db, T)
-    db.must("transaction/commit", **one)
-    peer, _worker, rest = one["transaction"].split(".", 2)
-    one = {"transaction": f"{peer}.{'0' * 16}.{rest}"}  # as if the worker that knows it had ended
-    assert db.must("transaction/outcome", **one) == {"committed": True}
+    session = begin(db, T)
+    peer, _worker, rest = session.answer["session"].split(".", 2)
+    session.run("COMMIT")
+    token = f"{peer}.{'0' * 16}.{rest}"  # as if the worker that knows it had ended
+    repeat = partial(db.must, "database/session", session=token, queries=["COMMIT"], n=session.n)
+    assert "error" not in repeat()
     for change in ("drop", "create"):
         db.must(f"database/{change}")
-        assert "was dropped" in problem(db.must, "transaction/outcome", **one).detail
+        error = problem(repeat)
+        assert "was dropped" in error.detail
+        assert error.may_have_committed
 
 
 def test_one_tenant_cannot_take_all_sessions(three: list[Node], db: Database) -> None:
     db.run(T)
-    held = []
-    while (reply := db.post("transaction/step", queries=[ALL])).status_code == 200:
-        held.append({"transaction": reply.json()["transaction"]})
-    assert Problem(reply.json()).type == "busy"
+    held: list[Session] = []
+
+    def take_all() -> None:
+        while True:
+            held.append(begin(db, ALL))
+
+    assert problem(take_all).type == "busy"
     assert len(held) > 32
     leader = blocking(until_leader, three, db.name)
     for n in range(20):  # until another database has the same leader
         with closing(Database(three, f"neighbour-{n}")) as other:
-            other.must("transaction/commit", **begin(other, T))
+            begin(other, T).run("COMMIT")
             same = blocking(until_leader, three, other.name) is leader
             other.post("database/drop")
         if same:
             break
     assert same
-    for one in held:
-        db.must("transaction/rollback", **one)
+    for session in held:
+        session.run(close=True)
 
 
 # Foreign keys and pragmas.
@@ -149,7 +152,9 @@ def test_foreign_keys_can_be_switched_off_for_a_rebuild(db: Database, how: str) 
     if how == "script":
         db.run(";".join(steps))
     elif how == "open transaction":
-        db.must("transaction/commit", queries=steps[1:], **begin(db, steps[0]))
+        session = begin(db)
+        session.run(steps[0], implicit=True)
+        session.run(*steps[1:], "COMMIT", implicit=True)
     else:
         db.batch(*["UPDATE p SET n = n"] * (how != "batch"), *steps)
     assert db.run(CHILDREN) == [(2,)]

@@ -19,7 +19,6 @@ from torpor.admin import Admin, AsyncAdmin
 from torpor.awaiting import AsyncClient, AsyncDatabase, AsyncStream, AsyncTransaction
 from torpor.blocking import Client, Database, Stream, Transaction
 from torpor.errors import (
-    AlreadyCommitted,
     Conflict,
     Forbidden,
     LimitExceeded,
@@ -55,7 +54,6 @@ from torpor.values import (
 
 __all__ = [
     "Admin",
-    "AlreadyCommitted",
     "AsyncAdmin",
     "AsyncClient",
     "AsyncDatabase",

@@ -19,8 +19,18 @@ import httpx
 from torpor import calls
 from torpor.calls import Call, Consistency, Key, Point, Statement, TokenScope
 from torpor.errors import Conflict, TorporError
-from torpor.policy import Answered, Failed, Gateways, Pause, Rested, Send, conversation
-from torpor.steps import TRIES, Exchange, Steps, pauses
+from torpor.policy import (
+    TRIES,
+    Answered,
+    Failed,
+    Gateways,
+    Pause,
+    Rested,
+    Send,
+    conversation,
+    pauses,
+)
+from torpor.session import Exchange, TransactionSession
 from torpor.stream import Pages
 from torpor.upload import IMPORT_S, Progress, Upload
 from torpor.values import (
@@ -83,6 +93,21 @@ class _File(httpx.AsyncByteStream):
         raise StopAsyncIteration
 
 
+async def drive(client: AsyncClient, exchange: Exchange[T]) -> T:
+    """Send the calls of an exchange, and return its result."""
+    try:
+        call = next(exchange)
+        while True:
+            try:
+                result = await client.request(call, call.timeout)
+            except BaseException as error:  # noqa: BLE001 - an interrupted step may have run too
+                call = exchange.throw(error)
+            else:
+                call = exchange.send(result)
+    except StopIteration as end:
+        return end.value
+
+
 class AsyncTransaction:
     """An interactive, serializable transaction, from :meth:`AsyncDatabase.begin`.
 
@@ -91,9 +116,9 @@ class AsyncTransaction:
     too long.
     """
 
-    def __init__(self, client: AsyncClient, steps: Steps) -> None:
+    def __init__(self, client: AsyncClient, session: TransactionSession) -> None:
         self._client = client
-        self._steps = steps
+        self._session = session
         self._lock = anyio.Lock()
 
     async def query(self, sql: str, args: Arguments = None) -> Rows:
@@ -141,38 +166,29 @@ class AsyncTransaction:
         Raises:
             TorporError: As for :meth:`execute`.
         """
-        return await self._drive(self._steps.run(statements))
+        return await self._drive(self._session.run(statements))
 
     async def commit(self) -> None:
-        """Commit. If the response is lost, the client asks the server for the outcome.
+        """Commit. If the response is lost, the client repeats the step to learn the outcome.
 
         Raises:
             Conflict: The transaction was rolled back. Run it again from the start.
             TorporError: Any other failure, such as ``MayHaveCommitted``. Call ``commit`` again to
                 learn the outcome.
         """
-        await self._drive(self._steps.commit())
+        await self._drive(self._session.commit())
 
     async def rollback(self) -> None:
         """Roll back. This does nothing if no statement has run.
 
         Raises:
-            AlreadyCommitted: An earlier commit, whose response was lost, has succeeded.
+            MayHaveCommitted: The outcome of an earlier commit is unknown.
         """
-        await self._drive(self._steps.rollback())
+        await self._drive(self._session.rollback())
 
     async def _drive(self, exchange: Exchange[T]) -> T:
-        reply: Any = None
         async with self._lock:
-            while True:
-                try:
-                    call = exchange.send(reply)
-                except StopIteration as end:
-                    return end.value
-                try:
-                    reply = await self._client.request(call)
-                except TorporError as error:
-                    reply = error
+            return await drive(self._client, exchange)
 
     async def __aenter__(self) -> Self:
         return self
@@ -401,7 +417,8 @@ class AsyncDatabase:
         Returns:
             The transaction, for use in an ``async with`` block. Nothing has been sent yet.
         """
-        return AsyncTransaction(self._client, Steps(self.name, consistency, immediate))
+        session = TransactionSession(self.name, consistency=consistency, immediate=immediate)
+        return AsyncTransaction(self._client, session)
 
     async def atomically(
         self,

@@ -18,8 +18,18 @@ import httpx
 from torpor import calls
 from torpor.calls import Call, Consistency, Key, Point, Statement, TokenScope
 from torpor.errors import Conflict, Problem, Refused, TorporError
-from torpor.policy import Answered, Failed, Gateways, Pause, Rested, Send, conversation
-from torpor.steps import TRIES, Exchange, Steps, pauses
+from torpor.policy import (
+    TRIES,
+    Answered,
+    Failed,
+    Gateways,
+    Pause,
+    Rested,
+    Send,
+    conversation,
+    pauses,
+)
+from torpor.session import Exchange, TransactionSession
 from torpor.stream import Pages
 from torpor.upload import IMPORT_S, Progress
 from torpor.values import (
@@ -42,6 +52,21 @@ from torpor.wire import failed, late, timeouts, wire
 T = TypeVar("T")
 
 
+def drive(client: Client, exchange: Exchange[T]) -> T:
+    """Send the calls of an exchange, and return its result."""
+    try:
+        call = next(exchange)
+        while True:
+            try:
+                result = client.request(call, call.timeout)
+            except BaseException as error:  # noqa: BLE001 - an interrupted step may have run too
+                call = exchange.throw(error)
+            else:
+                call = exchange.send(result)
+    except StopIteration as end:
+        return end.value
+
+
 class Transaction:
     """An interactive, serializable transaction, from :meth:`Database.begin`.
 
@@ -50,9 +75,9 @@ class Transaction:
     long.
     """
 
-    def __init__(self, client: Client, steps: Steps) -> None:
+    def __init__(self, client: Client, session: TransactionSession) -> None:
         self._client = client
-        self._steps = steps
+        self._session = session
         self._lock = threading.Lock()
 
     def query(self, sql: str, args: Arguments = None) -> Rows:
@@ -100,40 +125,32 @@ class Transaction:
         Raises:
             TorporError: As for :meth:`execute`.
         """
-        return self._drive(self._steps.run(statements))
+        return self._drive(self._session.run(statements))
 
     def commit(self) -> None:
-        """Commit. If the response is lost, the client asks the server for the outcome.
+        """Commit. If the response is lost, the client repeats the step to learn the outcome.
 
         Raises:
             Conflict: The transaction was rolled back. Run it again from the start.
             TorporError: Any other failure, such as ``MayHaveCommitted``. Call ``commit`` again to
                 learn the outcome.
         """
-        self._drive(self._steps.commit())
+        self._drive(self._session.commit())
 
     def rollback(self) -> None:
         """Roll back. This does nothing if no statement has run.
 
         Raises:
-            AlreadyCommitted: An earlier commit, whose response was lost, has succeeded.
+            MayHaveCommitted: The outcome of an earlier commit is unknown.
         """
-        self._drive(self._steps.rollback())
+        self._drive(self._session.rollback())
 
     def _drive(self, exchange: Exchange[T]) -> T:
         # Waiting for the lock could deadlock: greenlets of one thread use this class too.
         if not self._lock.acquire(blocking=False):
             raise Refused(Problem("in-use", "this transaction is busy with another statement"))
         try:
-            reply: Any = None
-            while True:
-                call = exchange.send(reply)
-                try:
-                    reply = self._client.request(call)
-                except TorporError as error:
-                    reply = error
-        except StopIteration as end:
-            return end.value
+            return drive(self._client, exchange)
         finally:
             self._lock.release()
 
@@ -353,7 +370,8 @@ class Database:
         Returns:
             The transaction, for use in a ``with`` block. Nothing has been sent yet.
         """
-        return Transaction(self._client, Steps(self.name, consistency, immediate))
+        session = TransactionSession(self.name, consistency=consistency, immediate=immediate)
+        return Transaction(self._client, session)
 
     def atomically(
         self, work: Callable[[Transaction], T], *, tries: int = TRIES, immediate: bool = True

@@ -59,7 +59,6 @@ CLOSE_S: Final = 2.0
 _KEY: Final = re.compile(r"[!-~]{1,128}")
 _BASE: Final = "/v1/database/"
 _ADMIN: Final = "/v1/admin/"
-_OPEN: Final = "/v1/transaction/"
 
 
 @frozen
@@ -79,6 +78,8 @@ class Call(Generic[T]):
     """However often it is sent, it happens once."""
     upload: Upload | None = None
     """Is sent in place of ``body``."""
+    timeout: float | None = None
+    """The seconds that an exchange allows for it, if not the client's timeout."""
 
     @property
     def headers(self) -> dict[str, str]:
@@ -147,47 +148,6 @@ def transaction(
         writes=True,
         idempotency_key=_key(idempotency_key),
     )
-
-
-@frozen
-class Stepped:
-    """The response to one step of an interactive transaction."""
-
-    transaction: str
-    results: tuple[Rows | Written, ...]
-
-
-def step(
-    database: str,
-    transaction: str | None,
-    number: int,
-    statements: Iterable[Statement],
-    consistency: Consistency | None = None,
-) -> Call[Stepped]:
-    """``transaction``: None begins one. ``number``: that of the step, so that it may be sent
-    again."""
-    members: dict[str, Any] = {"queries": _queries(statements), "n": number, "format": "rows"}
-    if transaction is None:
-        members["database"] = database
-        if consistency == "strong":
-            members["consistency"] = consistency
-    else:
-        members["transaction"] = transaction
-    return Call("POST", f"{_OPEN}step", _stepped, orjson.dumps(members))
-
-
-def commit(transaction: str) -> Call[bool]:
-    body = orjson.dumps({"transaction": transaction})
-    return Call("POST", f"{_OPEN}commit", _committed, body, writes=True, once=True)
-
-
-def rollback(transaction: str) -> Call[bool]:
-    return Call("POST", f"{_OPEN}rollback", _success, orjson.dumps({"transaction": transaction}))
-
-
-def outcome(transaction: str) -> Call[bool]:
-    """Whether it has committed. If not, it never will."""
-    return Call("POST", f"{_OPEN}outcome", _committed, orjson.dumps({"transaction": transaction}))
 
 
 @frozen
@@ -433,11 +393,6 @@ def _results_in(members: Mapping[str, Any], tagged: bool) -> tuple[Rows | Writte
     return tuple(result_of(one, tagged=tagged) for one in results)
 
 
-def _stepped(body: bytes) -> Stepped:
-    members, tagged = decoded(body)
-    return Stepped(members["transaction"], _results_in(members, tagged))
-
-
 def _session_step(body: bytes) -> SessionStep:
     members, tagged = decoded(body)
     problem = None
@@ -466,10 +421,6 @@ def _info(body: bytes) -> Info:
 def _token(body: bytes) -> Token:
     members = orjson.loads(body)
     return Token(members["token"], members["expires_at"])
-
-
-def _committed(body: bytes) -> bool:
-    return orjson.loads(body)["committed"] is True
 
 
 def _success(body: bytes) -> bool:

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from torpor.blocking import Client
+from torpor.blocking import Client, drive
 from torpor.calls import Consistency
 from torpor.dbapi_connection import Connection, Cursor, Row
 from torpor.dbapi_errors import (
@@ -169,9 +169,9 @@ def connect(
             consistency = where.consistency or consistency
             foreign_keys = foreign_keys if where.foreign_keys is None else where.foreign_keys
         client = client_factory(app, peers, key, timeout=timeout)
-        session = Session(client, database, consistency=consistency, create=create)
+        session = Session(database, consistency=consistency, create=create)
         if foreign_keys is not None:
-            session.set_foreign_keys(foreign_keys)
-        return Connection(session, autocommit=autocommit, isolation_level=isolation_level)
+            drive(client, session.set_foreign_keys(foreign_keys))
+        return Connection(client, session, autocommit=autocommit, isolation_level=isolation_level)
     except ValueError as error:
         raise InterfaceError(str(error)) from None

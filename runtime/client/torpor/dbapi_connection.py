@@ -11,14 +11,17 @@ import datetime as dt
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from types import TracebackType
-from typing import Any, Final, Self, TypeAlias, cast
+from typing import Any, Final, Self, TypeAlias, TypeVar, cast
 
+from torpor.blocking import Client, drive
 from torpor.dbapi_errors import ProgrammingError, translated
 from torpor.errors import TorporError
 from torpor.row_buffer import RowBuffer
-from torpor.session import Bound, Session
+from torpor.session import Bound, Exchange, Session
 from torpor.sql_text import Kind, Sql, split
 from torpor.values import Arguments, Value, Written, stored
+
+T = TypeVar("T")
 
 Column: TypeAlias = tuple[str, str, None, None, None, None, None]
 """The name and the declared type. The other five values of PEP 249 are not known."""
@@ -37,8 +40,14 @@ class Connection:
     """A connection to one database, from :func:`torpor.dbapi.connect`."""
 
     def __init__(
-        self, session: Session, *, autocommit: bool | None, isolation_level: str | None = ""
+        self,
+        client: Client,
+        session: Session,
+        *,
+        autocommit: bool | None,
+        isolation_level: str | None = "",
     ) -> None:
+        self._client = client
         self._session: Session | None = session
         self._autocommit = bool(autocommit) or isolation_level is None
         self._legacy = autocommit is None
@@ -91,6 +100,10 @@ class Connection:
             raise ProgrammingError("Cannot operate on a closed database.")
         return self._session
 
+    def drive(self, exchange: Exchange[T]) -> T:
+        """Run an exchange of :attr:`session`, and return its result."""
+        return drive(self._client, exchange)
+
     def cursor(self, factory: Callable[[Connection], Cursor] | None = None) -> Cursor:
         """Return a new cursor. ``factory`` builds it from the connection, if given."""
         _ = self.session
@@ -128,7 +141,7 @@ class Connection:
             InternalError: The outcome is unknown. Call ``commit`` again to learn it.
         """
         with _errors():
-            self.session.commit()
+            self.drive(self.session.commit())
 
     def rollback(self) -> None:
         """Roll back the transaction, if there is one.
@@ -137,13 +150,16 @@ class Connection:
             InternalError: The outcome of its commit is unknown. The connection remains usable.
         """
         with _errors():
-            self.session.rollback()
+            self.drive(self.session.rollback())
 
     def close(self) -> None:
         """Roll back, and close the connection."""
         session, self._session = self._session, None
         if session is not None:
-            session.close()
+            try:
+                self.drive(session.close())
+            finally:
+                self._client.disconnect()
 
     def __enter__(self) -> Self:
         return self
@@ -198,7 +214,9 @@ class Cursor:
             return self
         args = _adapted(parameters)
         with _errors():
-            result, self._buffer = session.execute(sql, args, self.connection.begin_for(sql))
+            result, self._buffer = self.connection.drive(
+                session.execute(sql, args, self.connection.begin_for(sql))
+            )
         self.lastrowid = session.state.get("last_insert_rowid", 0)
         rows = result.returned if isinstance(result, Written) else result
         if isinstance(result, Written) and sql.kind is Kind.DML:
@@ -230,7 +248,9 @@ class Cursor:
         affected = 0
         for batch in _batches((sql, _adapted(one)) for one in seq_of_parameters):
             with _errors():
-                affected += session.execute_batch(batch, self.connection.begin_for(sql))
+                affected += self.connection.drive(
+                    session.execute_batch(batch, self.connection.begin_for(sql))
+                )
         self.rowcount = affected if sql.kind is Kind.DML else -1
         return self
 
@@ -249,12 +269,12 @@ class Cursor:
         """
         session = self._reset()
         with _errors():
-            session.commit()
+            self.connection.drive(session.commit())
             for batch in _batches((sql, None) for sql in split(script)):
                 if len(batch) == 1:
-                    session.execute(*batch[0], None)
+                    self.connection.drive(session.execute(*batch[0], None))
                 else:
-                    session.execute_batch(batch, None)
+                    self.connection.drive(session.execute_batch(batch, None))
         return self
 
     def __iter__(self) -> Self:
@@ -263,7 +283,7 @@ class Cursor:
     def __next__(self) -> Any:
         session, buffer = self._open(), self._buffer
         while not buffer.rows:
-            if not buffer.load() and not session.fetch(buffer):
+            if not buffer.load() and not self.connection.drive(session.fetch(buffer)):
                 if buffer.error is not None:
                     raise translated(buffer.error) from buffer.error
                 raise StopIteration
@@ -295,7 +315,7 @@ class Cursor:
         """Discard the unread rows, and free the server's cursor."""
         buffer, self._buffer, self._closed = self._buffer, RowBuffer(()), True
         with contextlib.suppress(ProgrammingError):
-            self.connection.session.discard(buffer)
+            self.connection.drive(self.connection.session.discard(buffer))
 
     def _open(self) -> Session:
         if self._closed:

@@ -112,10 +112,6 @@ class LimitExceeded(Refused):
     """A statement took too much time or memory, or changed too much. It had no effect."""
 
 
-class AlreadyCommitted(Refused):
-    """A rollback came after the transaction had committed."""
-
-
 class Unavailable(TorporError):
     """Nothing was written, and the cause may be transient. Try again later."""
 
@@ -157,13 +153,15 @@ _BY_TYPE: Final[dict[str, type[TorporError]]] = {
     "too-many-rows": TooLarge,
     "result-too-large": TooLarge,
     "limit-exceeded": LimitExceeded,
-    "already-committed": AlreadyCommitted,
     "conflict": Conflict,
     "exists": Conflict,
     "transaction-gone": Conflict,
     "unreachable": Unreachable,
     "timeout": Timeout,
     "broken": Unavailable,
+    # A session reports these as errors of a statement, which have no status.
+    "query-timeout": Timeout,
+    "storage-low": Unavailable,
 }
 
 

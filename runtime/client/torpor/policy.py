@@ -19,7 +19,8 @@ Every other write that ends without an answer raises
 
 from __future__ import annotations
 
-from collections.abc import Generator, Sequence
+import random
+from collections.abc import Generator, Iterator, Sequence
 from typing import Any, Final, TypeAlias, TypeVar
 
 import orjson
@@ -53,6 +54,10 @@ LONGEST_PAUSE: Final = 1.0
 part of it keeps clients apart."""
 AVOIDED: Final = 2.0
 """For so many seconds, a gateway that has failed is tried last."""
+TRIES: Final = 10
+"""How often ``atomically`` runs a transaction by default."""
+_FIRST_CONFLICT_PAUSE: Final = 0.005
+_LONGEST_CONFLICT_PAUSE: Final = 0.5
 
 
 @frozen
@@ -155,7 +160,7 @@ def conversation(
     """
     deadline, retry_deadline = now + timeout, now + min(retry_timeout, timeout)
     pause = FIRST_PAUSE * (1 + chance)
-    doubt = False  # an earlier try may have committed, and a later failure does not change that
+    doubt = False  # an earlier try may have committed
     latest: dict[str, Problem] = {}
     while True:
         problem = None
@@ -167,7 +172,8 @@ def conversation(
                 gateways.answered(peer)
                 return _read(call, peer, outcome)
             problem, again = _judged(call, peer, outcome)
-            doubt = doubt or problem.may_have_committed
+            # Only `transaction-gone` reports the outcome of the earlier tries too.
+            doubt = problem.may_have_committed or (doubt and problem.type != "transaction-gone")
             if again:
                 latest[peer] = problem
                 problem = max((problem, *latest.values()), key=_information)
@@ -187,6 +193,14 @@ def conversation(
             raise error_of(problem)
         now = (yield Pause(wait)).now
         pause = min(2 * pause, LONGEST_PAUSE)
+
+
+def pauses(tries: int) -> Iterator[float | None]:
+    """The seconds to wait after each try of a transaction; None after the last one. They differ, so
+    that two conflicting transactions do not collide again."""
+    for n in range(tries):
+        longest = min(_LONGEST_CONFLICT_PAUSE, _FIRST_CONFLICT_PAUSE * 2**n)
+        yield random.uniform(0, longest) if n + 1 < tries else None
 
 
 def _information(problem: Problem) -> int:

@@ -1,4 +1,7 @@
-"""The client's side of ``/v1/database/session``: one SQLite connection, for the DB-API module.
+"""The client's side of ``/v1/database/session``: one SQLite connection.
+
+This module does no I/O, so the DB-API module and both clients share it. A method that needs the
+server returns an :data:`Exchange`, and nothing happens until a client's ``drive`` runs that.
 
 The server keeps a session only while it holds a transaction, temporary objects or a cursor, and
 ends it when it is idle. :class:`Session` hides that where it safely can. Its transaction is in one
@@ -19,13 +22,12 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import weakref
-from collections.abc import Iterable, Sequence
-from typing import Any, Final
+from collections.abc import Generator, Iterable, Sequence
+from typing import Any, Final, TypeAlias, TypeVar
 
 from attrs import define, evolve, field
 
 from torpor import calls
-from torpor.blocking import Client
 from torpor.calls import Call, Consistency, SessionStep, Statement
 from torpor.errors import (
     Conflict,
@@ -33,14 +35,20 @@ from torpor.errors import (
     MayHaveCommitted,
     NoSuchDatabase,
     Problem,
+    SQLRefused,
     TorporError,
     error_of,
     rejected,
 )
 from torpor.row_buffer import RowBuffer
-from torpor.sql_text import Kind, Sql
+from torpor.sql_text import Kind, Sql, split
 from torpor.values import Arguments, Row, Rows, Written
 
+T = TypeVar("T")
+
+Exchange: TypeAlias = Generator[Call[Any], Any, T]
+"""Yields calls, and receives the result of each. If a call fails or is interrupted, its exception
+is thrown into the generator. The exchanges of one session must not overlap."""
 Bound = tuple[Sql, Arguments]
 """A statement with its arguments."""
 
@@ -122,15 +130,7 @@ class Session:
 
     ``create``: create the database if the first statement does not find it."""
 
-    def __init__(
-        self,
-        client: Client,
-        database: str,
-        *,
-        consistency: Consistency | None,
-        create: bool,
-    ) -> None:
-        self._client = client
+    def __init__(self, database: str, *, consistency: Consistency | None, create: bool) -> None:
         self._database = database
         self._consistency: Consistency | None = consistency
         self._create = create
@@ -153,17 +153,17 @@ class Session:
 
     def execute(
         self, sql: Sql, args: Arguments, begin: Sql | None
-    ) -> tuple[Rows | Written, RowBuffer]:
+    ) -> Exchange[tuple[Rows | Written, RowBuffer]]:
         """Run one statement. ``begin``: how to begin a transaction if there is none."""
         if self._transaction is not None and sql.kind in (Kind.COMMIT, Kind.ROLLBACK):
-            (self.commit if sql.kind is Kind.COMMIT else self.rollback)()
+            yield from (self.commit if sql.kind is Kind.COMMIT else self.rollback)()
             return Written(0), RowBuffer(())
-        self._prepare(sql, begin)
+        yield from self._prepare(sql, begin)
         if self._transaction is None and sql.verb in ("BEGIN", "SAVEPOINT"):
-            self._begin(sql)
+            yield from self._begin(sql)
             return Written(0), RowBuffer(())
         try:
-            step = self._run([(sql, args)], calls.PAGE)
+            step = yield from self._run([(sql, args)], calls.PAGE)
         except NoSuchDatabase:
             if sql.pragma != "FOREIGN_KEYS" or sql.kind is Kind.READ:
                 raise
@@ -174,20 +174,20 @@ class Session:
             self._cursor = weakref.ref(buffer)
         return step.results[-1], buffer
 
-    def execute_batch(self, batch: Sequence[Bound], begin: Sql | None) -> int:
+    def execute_batch(self, batch: Sequence[Bound], begin: Sql | None) -> Exchange[int]:
         """Run statements that are not transaction control, up to the first that fails. Returns
         the number of affected rows."""
-        self._prepare(batch[0][0], begin)
-        results = self._run(batch, None).results[-len(batch) :]
+        yield from self._prepare(batch[0][0], begin)
+        results = (yield from self._run(batch, None)).results[-len(batch) :]
         return sum(result.rows_affected for result in results if isinstance(result, Written))
 
-    def set_foreign_keys(self, enabled: bool) -> None:
+    def set_foreign_keys(self, enabled: bool) -> Exchange[None]:
         """From the next statement on. Unlike the pragma, this also works inside a transaction."""
-        self.drain()
+        yield from self.drain()
         self._setup.append(f"PRAGMA foreign_keys = {int(enabled)}")
 
-    def _prepare(self, sql: Sql, begin: Sql | None) -> None:
-        self.drain()
+    def _prepare(self, sql: Sql, begin: Sql | None) -> Exchange[None]:
+        yield from self.drain()
         self._check()
         transaction = self._transaction
         if transaction is None:
@@ -197,7 +197,8 @@ class Session:
         elif sql.kind in (Kind.SAVEPOINT, Kind.DML):
             transaction.implicit = False
         elif transaction.implicit and sql.needs_autocommit and not transaction.wrote:
-            self.commit()  # a program written for sqlite3 expects no transaction after a read
+            # A program that was written for sqlite3 expects no transaction after a read.
+            yield from self.commit()
 
     def _check(self) -> None:
         transaction = self._transaction
@@ -207,13 +208,13 @@ class Session:
             detail = f"{transaction.aborted.detail}; call rollback(), and run it again"
             raise Conflict(Problem(_GONE, f"the transaction was aborted: {detail}"))
 
-    def _begin(self, sql: Sql) -> None:
+    def _begin(self, sql: Sql) -> Exchange[None]:
         if sql.deferred:  # it takes no lock, so it can travel with the next statement
             self._transaction = _Transaction(sql.text)
             return
         self._transaction = transaction = _Transaction(None)
         try:
-            self._run([(sql, None)], None)
+            yield from self._run([(sql, None)], None)
         except BaseException:
             if transaction.aborted is None or self._token is None:
                 self._transaction = None
@@ -221,20 +222,21 @@ class Session:
         transaction.wrote = True
         transaction.begin = sql.text if sql.kind is Kind.BEGIN else None
 
-    def _run(self, batch: Sequence[Bound], fetch: int | None) -> SessionStep:
+    def _run(self, batch: Sequence[Bound], fetch: int | None) -> Exchange[SessionStep]:
         token = self._token
         try:
-            step = self._attempt(batch, fetch)
+            step = yield from self._attempt(batch, fetch)
         except TorporError as error:
             transaction = self._transaction
-            if token is None or error.type != _GONE or (transaction and transaction.aborted):
+            if token is None or not _is_gone(error) or (transaction and transaction.aborted):
                 raise
-            step = self._attempt(batch, fetch)  # the session expired with nothing to lose
+            # The session has expired with nothing to lose.
+            step = yield from self._attempt(batch, fetch)
         if step.error is not None:
             raise error_of(step.error)
         return step
 
-    def _attempt(self, batch: Sequence[Bound], fetch: int | None) -> SessionStep:
+    def _attempt(self, batch: Sequence[Bound], fetch: int | None) -> Exchange[SessionStep]:
         if self._has_temporary and self._token is None:
             # Reported once. Otherwise a name could silently mean a table of the main database.
             self._has_temporary = False
@@ -244,9 +246,9 @@ class Session:
         writes = any(sql.kind not in (Kind.READ, Kind.SAVEPOINT) for sql, _ in batch)
         transaction = self._transaction
         if transaction is None:
-            return self._send(self._call(queries, commits=writes, fetch=fetch))
+            return (yield from self._send(self._call(queries, commits=writes, fetch=fetch)))
         if not transaction.open and (transaction.history or not transaction.verifiable):
-            self._resume(transaction)
+            yield from self._resume(transaction)
         if transaction.stale and writes:
             detail = "the connection was idle, and what this transaction has read may have changed"
             transaction.aborted = Problem("conflict", detail)
@@ -258,7 +260,7 @@ class Session:
         implicit = transaction.implicit and sql.pragma == "FOREIGN_KEYS"
         call = self._call([*opening, *queries], commits=commits, fetch=fetch, implicit=implicit)
         harmless = transaction.open and all(sql.kind is Kind.READ for sql, _ in batch)
-        step = self._send_within(transaction, call, harmless=harmless)
+        step = yield from self._send_within(transaction, call, harmless=harmless)
         if not transaction.open and len(step.results) < max(len(opening), 1):
             return step  # BEGIN has failed, so the transaction is still pending
         self._observe(transaction, step)
@@ -282,25 +284,25 @@ class Session:
         else:
             transaction.aborted = step.error
 
-    def _resume(self, transaction: _Transaction) -> None:
+    def _resume(self, transaction: _Transaction) -> Exchange[None]:
         """Open a transaction again, with its savepoints, and compare its reads."""
         assert transaction.begin is not None
         try:
-            opened = self._send(self._call([transaction.begin]))
+            opened = yield from self._send(self._call([transaction.begin]))
             if opened.error is not None:
                 raise error_of(opened.error)
             for seen in list(transaction.history):
                 if transaction.verifiable or seen.sql.kind is not Kind.READ:
-                    if not self._repeats(seen):
+                    if not (yield from self._repeats(seen)):
                         transaction.forget_reads()
         except BaseException:
             self._token = None
             raise
         transaction.open, transaction.stale = True, not transaction.verifiable
 
-    def _repeats(self, seen: _Seen) -> bool:
+    def _repeats(self, seen: _Seen) -> Exchange[bool]:
         again = _Seen(seen.sql, seen.args)
-        step = self._send(self._call([(seen.sql.text, seen.args)], fetch=calls.PAGE))
+        step = yield from self._send(self._call([(seen.sql.text, seen.args)], fetch=calls.PAGE))
         while True:
             if step.error is not None and not step.in_transaction:
                 raise error_of(step.error)
@@ -308,11 +310,11 @@ class Session:
             if not step.more or again.count >= seen.count + seen.complete:
                 error = step.error and step.error.detail
                 return (error, again.digest.digest()) == (seen.error, seen.digest.digest())
-            step = self._send(self._call([], fetch=calls.PAGE))
+            step = yield from self._send(self._call([], fetch=calls.PAGE))
 
     # The open cursor.
 
-    def fetch(self, buffer: RowBuffer) -> bool:
+    def fetch(self, buffer: RowBuffer) -> Exchange[bool]:
         """Append the next page, or the reason why there is none. False after the last one."""
         if self._cursor is None or self._cursor() is not buffer:
             return False
@@ -320,7 +322,7 @@ class Session:
         # This stays if the request is interrupted: the rows must not seem complete.
         buffer.error = TorporError(Problem("broken", "the query was interrupted: run it again"))
         try:
-            step = self._send(self._call([], fetch=calls.PAGE))
+            step = yield from self._send(self._call([], fetch=calls.PAGE))
         except TorporError as error:
             buffer.error = error
             return False
@@ -336,70 +338,68 @@ class Session:
                 transaction.forget_reads()
         return True
 
-    def drain(self) -> None:
+    def drain(self) -> Exchange[None]:
         """Buffer the rest of the open cursor, because the next statement closes it."""
         buffer = self._cursor and self._cursor()
-        while buffer is not None and self.fetch(buffer):
+        while buffer is not None and (yield from self.fetch(buffer)):
             pass
         self._cursor = None
 
-    def discard(self, buffer: RowBuffer) -> None:
+    def discard(self, buffer: RowBuffer) -> Exchange[None]:
         """Nobody will read these rows. End the session if it holds nothing else."""
         if self._cursor is not None and self._cursor() is buffer:
             self._cursor = None
             if self._transaction is None and not self._has_temporary:
-                self._release()
+                yield from self._release()
 
     # The end of a transaction.
 
-    def commit(self) -> None:
+    def commit(self) -> Exchange[None]:
         """After :class:`MayHaveCommitted`, another call reports the outcome of the same commit."""
         transaction = self._transaction
         if transaction is None:
             return
-        self.drain()
+        yield from self.drain()
         if transaction.in_doubt is None:
             self._check()
             if not (transaction.open and transaction.wrote):
-                self.rollback()  # the same for one that has only read, and it cannot fail
+                # For a transaction that has only read, a rollback is the same, and cannot fail.
+                yield from self.rollback()
                 return
         call = transaction.in_doubt or self._call(["COMMIT"], commits=True)
-        step = self._send_within(transaction, call, harmless=True)
+        step = yield from self._send_within(transaction, call, harmless=True)
         self._observe(transaction, step)
         if step.error is not None:
             raise error_of(step.error)
 
-    def rollback(self) -> None:
+    def rollback(self) -> Exchange[None]:
         """End the transaction. Raises only if its commit is in doubt."""
         transaction = self._transaction
         if transaction is None:
             return
-        self.drain()
+        yield from self.drain()
         self._transaction = None
         if transaction.in_doubt is not None:
-            self._release()
+            yield from self._release()
             raise _in_doubt("a rollback cannot undo it, so check the data")
         if self._token is not None and (transaction.open or transaction.aborted):
             ended = False
             try:
                 with contextlib.suppress(TorporError):
-                    ended = not self._send(self._call(["ROLLBACK"])).in_transaction
+                    ended = not (yield from self._send(self._call(["ROLLBACK"]))).in_transaction
             finally:
                 if not ended:  # without its token it can never commit, and it expires
                     self._token = None
 
-    def close(self) -> None:
+    def close(self) -> Exchange[None]:
         self._transaction = self._cursor = None
-        try:
-            self._release()
-        finally:
-            self._client.disconnect()
+        yield from self._release()
 
-    def _release(self) -> None:
+    def _release(self) -> Exchange[None]:
         if self._token is not None:
             call, self._token = self._call([], close=True), None
             with contextlib.suppress(TorporError):  # then it expires
-                self._client.request(call, calls.CLOSE_S)
+                yield evolve(call, timeout=calls.CLOSE_S)
 
     # Requests.
 
@@ -429,15 +429,15 @@ class Session:
 
     def _send_within(
         self, transaction: _Transaction, call: Call[SessionStep], *, harmless: bool
-    ) -> SessionStep:
+    ) -> Exchange[SessionStep]:
         """Send a step of a transaction. ``harmless``: the transaction can go on even if nobody
         knows whether the step has run."""
         had_doubt, transaction.in_doubt = transaction.in_doubt is not None, None
         try:
-            return self._send(call)
+            return (yield from self._send(call))
         except BaseException as error:
             failure = error if isinstance(error, TorporError) else None
-            if failure is not None and failure.type == _GONE:
+            if failure is not None and _is_gone(failure):
                 raise
             if call.writes and (had_doubt or failure is None or failure.may_have_committed):
                 transaction.in_doubt = call
@@ -447,13 +447,13 @@ class Session:
                 transaction.aborted = Problem(_GONE, "one of its statements got no answer")
             raise
 
-    def _send(self, call: Call[SessionStep]) -> SessionStep:
+    def _send(self, call: Call[SessionStep]) -> Exchange[SessionStep]:
         try:
-            step = self._send_creating(call)
+            step = yield from self._send_creating(call)
         except TorporError as error:
-            if error.type != _GONE:
+            # The outcome of a step that commits nothing does not matter once its session is lost.
+            if error.type != _GONE or (call.writes and error.may_have_committed):
                 raise
-            # This answer is final, even if an earlier try of the same step got none.
             problem = evolve(error.problem, may_have_committed=False)
             self._token = None
             if (transaction := self._transaction) is not None:
@@ -469,19 +469,80 @@ class Session:
             self._setup = []
         return evolve(step, results=step.results[skipped:]) if skipped else step
 
-    def _send_creating(self, call: Call[SessionStep]) -> SessionStep:
+    def _send_creating(self, call: Call[SessionStep]) -> Exchange[SessionStep]:
         """An ORM reads the schema before its first write, so a connection creates its database as
         sqlite3 creates its file. Only at first: a read must not bring a dropped database back."""
         try:
-            return self._client.request(call)
+            return (yield call)
         except NoSuchDatabase as missing:
             if not self._create:
                 raise
             try:
-                self._client.request(calls.create(self._database))
+                yield calls.create(self._database)
             except Forbidden:
                 raise missing from None
-        return self._client.request(call)
+        return (yield call)
+
+
+class TransactionSession(Session):
+    """The session of ``Database.begin``, in which no statement runs outside a transaction.
+
+    A transaction ends only by :meth:`commit` or :meth:`rollback`. If anything else ends it, it is
+    aborted. It is never resumed, so all its reads see one snapshot. ``immediate``: it takes the
+    write lock before its first statement."""
+
+    def __init__(self, database: str, *, consistency: Consistency | None, immediate: bool) -> None:
+        super().__init__(database, consistency=consistency, create=False)
+        self._opening = "BEGIN IMMEDIATE" if immediate else "BEGIN"
+
+    def run(self, statements: Iterable[Statement]) -> Exchange[tuple[Rows | Written, ...]]:
+        """Run statements up to the first that fails, and return the result of each."""
+        batch = [_within_transaction(statement) for statement in statements]
+        self._check()
+        if not batch:
+            return ()
+        # A transaction that counts as having written is not resumed.
+        self._transaction = self._transaction or _Transaction(self._opening, wrote=True)
+        return (yield from self._run(batch, None)).results[-len(batch) :]
+
+    def commit(self) -> Exchange[None]:
+        if self._transaction is not None and self._transaction.aborted is not None:
+            yield from self._release()  # no rollback follows at the end of a `with` block
+        try:
+            yield from super().commit()
+        except MayHaveCommitted:
+            # The first try may have spent its whole timeout on a leader that has failed.
+            yield from super().commit()
+
+    def _observe(self, transaction: _Transaction, step: SessionStep) -> None:
+        if step.error is not None and not step.in_transaction:
+            transaction.open, transaction.aborted = False, step.error
+        else:
+            super()._observe(transaction, step)
+
+    def _call(
+        self, queries: Sequence[Statement], *, commits: bool = False, **options: Any
+    ) -> Call[SessionStep]:
+        # The commit closes the session, so that neither a failed commit nor a temporary table keeps
+        # it. PRAGMA foreign_keys takes effect, because no statement can come before the BEGIN.
+        options |= {"implicit": True} | ({"close": True} if commits else {})
+        return super()._call(queries, commits=commits, **options)
+
+
+def _within_transaction(statement: Statement) -> Bound:
+    """Raises :class:`SQLRefused` if its text would begin or end a transaction. It counts as a
+    write, because a text may have several statements."""
+    text, args = (statement, None) if isinstance(statement, str) else statement
+    for sql in split(text):
+        if sql.kind in (Kind.BEGIN, Kind.COMMIT, Kind.ROLLBACK):
+            detail = f"{sql.verb} is not allowed in a transaction: call commit() or rollback()"
+            raise SQLRefused(Problem("sql-refused", detail))
+    return Sql(text, Kind.WRITE, ""), args
+
+
+def _is_gone(error: TorporError) -> bool:
+    """Whether the session has ended, and the step has certainly not committed."""
+    return error.type == _GONE and not error.may_have_committed
 
 
 def _in_doubt(advice: str) -> MayHaveCommitted:

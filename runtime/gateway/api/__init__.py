@@ -1,7 +1,7 @@
 """The HTTP API, in Torpor's format and in rqlite's.
 
 - ``app``: the ASGI application. ``endpoint``: from a request to a call. ``routes``: the table.
-- ``handlers``: SQL and databases. ``sessions``: sessions and open transactions.
+- ``handlers``: SQL and databases. ``sessions``: the endpoint of sessions.
 - ``transfers``, ``imports``: export and import. ``rqlite_interface``: rqlite's own API.
 - ``management``: the endpoints of :mod:`runtime.operations`, which the node runs.
 - ``tokens``: issuing and revoking tokens. ``platform``: Turso's Platform API, on top of the others.

@@ -234,20 +234,6 @@ class Transaction(Struct, frozen=True, forbid_unknown_fields=True):
 Token = Annotated[str, Meta(extra_json_schema={"description": "What the first step has answered."})]
 
 
-class Step(Struct, frozen=True, forbid_unknown_fields=True):
-    """Statements of an open transaction. Without ``transaction`` they begin one on ``database``.
-    ``n``: the number of the step. With it, the step may be repeated: it has one effect.
-    ``consistency``: if it begins with ``strong``, it sees all that was acknowledged before."""
-
-    queries: Annotated[list[Writing | Statement], Meta(min_length=1)]
-    database: Name = ""
-    consistency: Literal["weak", "strong"] = "weak"
-    transaction: Token | None = None
-    n: Annotated[int, Meta(ge=0, le=2**53)] = 0
-    format: Format = "items"
-    big_integers: BigIntegers = "number"
-
-
 class SessionStep(Struct, frozen=True, forbid_unknown_fields=True):
     """Statements of an SQLite connection. ``state`` and ``session``: from the previous response.
     ``n``: the number of the step, which makes it safe to repeat. ``fetch``: the last query returns
@@ -266,22 +252,6 @@ class SessionStep(Struct, frozen=True, forbid_unknown_fields=True):
     consistency: Consistency = "weak"
     format: Format = "items"
     big_integers: BigIntegers = "number"
-
-
-Steps = Step | SessionStep
-
-
-class Ended(Struct, frozen=True, forbid_unknown_fields=True):
-    """An open transaction."""
-
-    transaction: Token
-
-
-class Commit(Ended, frozen=True):
-    """``queries``: final statements, which saves a step. Their results are not returned. If one
-    fails, the transaction is rolled back."""
-
-    queries: list[Writing | Statement] = []
 
 
 class CreateTable(Struct, frozen=True, forbid_unknown_fields=True):
@@ -360,13 +330,6 @@ class Done(Struct, frozen=True):
     repeated: bool | msgspec.UnsetType = msgspec.UNSET
 
 
-class Stepped(Struct, frozen=True):
-    """``results``: one for each statement, in the format of query and exec."""
-
-    transaction: str
-    results: list[dict[str, Any]]
-
-
 class SessionAnswer(Struct, frozen=True):
     """``results``: one for each query before the one that has failed with ``error``. One with
     ``more`` has an open cursor. ``state`` and ``session``: to be sent with the next step."""
@@ -397,12 +360,6 @@ class Configured(Struct, frozen=True):
     """The settings of a database."""
 
     foreign_keys: bool
-
-
-class Committed(Struct, frozen=True):
-    """Whether the transaction has happened. This never changes again."""
-
-    committed: bool
 
 
 class Described(Struct, frozen=True):

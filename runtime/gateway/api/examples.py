@@ -1,8 +1,7 @@
 """The summary and a working example of each endpoint, for ``/docs`` (R25).
 
 The page lists them in this order. Sent from top to bottom, those before the management API leave
-only the imported database and, for a while, the fork behind. Only the rollback fails, if its
-transaction was committed.
+only the imported database and, for a while, the fork behind.
 """
 
 from __future__ import annotations
@@ -11,11 +10,8 @@ from typing import Any, Final
 
 from runtime.operations import OPERATIONS
 
-PASTED: Final = "paste here the transaction that step has answered"
-
 _DATABASE: Final = {"database": "docs-example"}
 _BOOKMARK: Final = _DATABASE | {"name": "before-deploy"}
-_ENDED: Final = {"transaction": PASTED}
 _CREATE: Final = "CREATE TABLE IF NOT EXISTS notes (id INTEGER PRIMARY KEY, text TEXT)"
 _INSERT: Final = {"sql": "INSERT INTO notes (text) VALUES (?)", "args": ["Hello"]}
 _SELECT: Final = "SELECT * FROM notes"
@@ -30,13 +26,6 @@ EXAMPLES: Final[dict[str, tuple[str, dict[str, Any]]]] = {
         "Several statements, all or nothing",
         _DATABASE | {"queries": [_INSERT, _SELECT]},
     ),
-    "transaction/step": (
-        "Begin a transaction that stays open, or go on with it",
-        _DATABASE | {"queries": [_SELECT, _INSERT]},
-    ),
-    "transaction/commit": ("Make it happen, within 30 seconds of its last step", _ENDED),
-    "transaction/rollback": ("Give it up, instead of committing it", _ENDED),
-    "transaction/outcome": ("Whether it has happened", _ENDED),
     "session": (
         "Statements of a connection: BEGIN and COMMIT, pragmas, temporary tables, cursors",
         _DATABASE | {"queries": ["BEGIN IMMEDIATE", _INSERT, "COMMIT"]},

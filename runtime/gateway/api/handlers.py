@@ -266,7 +266,7 @@ class Handlers:
         body = bodies.decode(call.body, bodies.Transaction)
         name = checked(call, body.database)
         parsed = await self.parse(call, statements.all_given(body.queries, self.config))
-        parsed = statements.in_transaction(parsed, begins=True, ends=True)
+        parsed = statements.in_transaction(parsed)
 
         def render(outcome: Outcome, more: bytes) -> bytes:
             statements.check(parsed, outcome, numbered=True)

@@ -131,7 +131,7 @@ class RqliteInterface:
             parsed = [one for one in parsed if one.entry not in writing]
         atomic = "transaction" in options and operation != "query"
         if atomic:
-            parsed = statements.in_transaction(parsed, begins=True, ends=True)
+            parsed = statements.in_transaction(parsed)
         statements.check_closed(parsed)
         form = Form(
             "associative" not in options or operation == "execute",

@@ -87,16 +87,16 @@ def writes(statements: Sequence[Statement]) -> bool:
     return any(one.verb in lexer.WRITES for one in statements)
 
 
-def in_transaction(statements: list[Statement], *, begins: bool, ends: bool) -> list[Statement]:
+def in_transaction(statements: list[Statement]) -> list[Statement]:
     """Statements within a transaction of the gateway's, with the BEGIN and the COMMIT that it
     needs. The client may bring these itself. Raises :class:`ApiError` for any other ones."""
-    first = begins and bool(statements) and statements[0].verb in lexer.BEGINS
-    last = ends and bool(statements) and statements[-1].verb == "commit"
+    first = bool(statements) and statements[0].verb in lexer.BEGINS
+    last = bool(statements) and statements[-1].verb == "commit"
     for one in statements[first : len(statements) - last]:
         if one.verb in lexer.BEGINS | lexer.ENDS:
             detail = "a transaction cannot begin or end within this one: use a script or a session"
             raise ApiError("sql-refused", f"queries[{one.entry}]: {detail}")
-    return [*[BEGIN] * (begins and not first), *statements, *[COMMIT] * (ends and not last)]
+    return ([] if first else [BEGIN]) + statements + ([] if last else [COMMIT])
 
 
 def check_closed(statements: Sequence[Statement]) -> None:
@@ -120,11 +120,11 @@ def check_closed(statements: Sequence[Statement]) -> None:
         raise ApiError(
             "sql-refused",
             "this transaction would be rolled back when its request ends: send its COMMIT in the "
-            "same request, or use an open transaction or a session",
+            "same request, or use a session",
         )
 
 
-def form_of(body: bodies.Query | bodies.Exec | bodies.Transaction | bodies.Steps) -> Form:
+def form_of(body: bodies.Query | bodies.Exec | bodies.Transaction | bodies.SessionStep) -> Form:
     return Form(body.format == "rows", body.big_integers == "text")
 
 

@@ -53,7 +53,7 @@ class _BufferedCursor(_StreamingCursor):
 
     def execute(self, operation: str, parameters: Any = None) -> Self:
         super().execute(operation, parameters)
-        self.connection.session.drain()
+        self.connection.drive(self.connection.session.drain())
         return self
 
 

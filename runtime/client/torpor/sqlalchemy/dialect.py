@@ -81,11 +81,12 @@ class TorporDialect(SQLiteDialect):
         if table is None or not cursor.execute(_BEING_REBUILT, [table]).fetchall():
             cursor.execute(statement, parameters)
             return
-        cursor.connection.session.set_foreign_keys(False)
+        connection = cursor.connection
+        connection.drive(connection.session.set_foreign_keys(False))
         try:
             cursor.execute(statement, parameters)
         finally:
-            cursor.connection.session.set_foreign_keys(True)
+            connection.drive(connection.session.set_foreign_keys(True))
 
     # Transactions.
 
