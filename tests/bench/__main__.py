@@ -25,7 +25,7 @@ from tests.bench.failover import failover
 from tests.bench.figures import BenchFailed, Figure
 from tests.bench.idle import idle
 from tests.bench.lifecycle import lifecycle
-from tests.bench.query import query
+from tests.bench.query import CASES, query
 from tests.bench.scale import scale
 
 _FAILURES: Final = (BenchFailed, NodeDidNotStart, BaselineFailed, httpx.HTTPError)
@@ -99,15 +99,16 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     command.set_defaults(run=_scale, shown=("databases", "window"), beside="beside")
 
     command = commands.add_parser(
-        "query", help="reads and writes beside the raw rqlited; a hop; a flood on a sleeper"
+        "query", help="reads and writes beside plain rqlited; overload; a flood that wakes"
     )
     command.add_argument(
-        "--reads", type=_at_least(100), default=2_000, help="of each side (default: 2000)"
+        "--case", action="append", choices=CASES, help="may be repeated (default: all)"
     )
+    command.add_argument("--rounds", type=_at_least(1), default=3, help="(default: 3)")
     command.add_argument(
-        "--seconds", type=_at_least(1), default=6, help="of load on each side (default: 6)"
+        "--seconds", type=_at_least(1), default=2, help="of each load in a round (default: 2)"
     )
-    command.set_defaults(run=_query, shown=("reads", "seconds"), beside="beside")
+    command.set_defaults(run=_query, shown=("rounds", "seconds"), beside="plain rqlited")
 
     command = commands.add_parser("failover", help="how long a write waits when its leader fails")
     command.add_argument("--runs", type=_at_least(1), default=7, help="of each fault (default: 7)")
@@ -152,7 +153,7 @@ async def _scale(directory: Path, given: Any, console: Console) -> list[Figure]:
 
 
 async def _query(directory: Path, given: Any, console: Console) -> list[Figure]:
-    return await query(directory, given.reads, given.seconds, console)
+    return await query(directory, given.case or CASES, given.rounds, given.seconds, console)
 
 
 def _failures(error: Exception) -> Iterator[Exception]:

@@ -28,17 +28,17 @@ def name_of(number: int) -> str:
     return f"d{number}"
 
 
+def authorization(node: Node, app: str = APP) -> str:
+    """The header line with an application's key, for a :class:`tests.bench.load.Target`."""
+    return f"Authorization: Bearer {node.keys[app]}\r\n"
+
+
 @define(eq=False)
 class Measured:
     """Nodes, and a client for their gateways."""
 
     nodes: list[Node]
     client: httpx.AsyncClient
-
-    @property
-    def by_key(self) -> str:
-        """The header with the key, for :class:`tests.bench.load.Side`."""
-        return f"Authorization: {self.client.headers['Authorization']}\r\n"
 
     async def timed(self, node: int, what: str, database: str, sql: str) -> float:
         """One request to the gateway of a node: milliseconds until it was answered. A read

@@ -78,14 +78,13 @@ async def test_R63_R65_a_node_joins_many_databases_and_the_recordings_replay(
 async def test_F51_F93_R63_queries_beside_the_raw_rqlited_and_a_flood_that_wakes_once(
     tmp_path: Path,
 ) -> None:
-    code, report = await bench(tmp_path, "query", "--reads", "100", "--seconds", "1")
+    code, report = await bench(tmp_path, "query", "--rounds", "1", "--seconds", "1")
     assert code == 0, report
     figures = report["figures"]
-    assert figures["read"]["accepted"] == "≤ 2"
-    assert figures["read_with_a_hop"]["beside"] == figures["read"]["value"]
-    assert figures["reads"]["accepted"] == "≥ 4000"
-    assert figures["first_sight"]["accepted"] == "≤ 1"
-    assert figures["writes"]["ratio"] > 0
+    assert figures["forwarded-read-16_hrana_cpu"]["accepted"] == "≤ 1.1"
+    assert figures["insert-64_native_rate"]["accepted"] == "≥ 1.2"
+    assert figures["overload_quiet_p99"]["accepted"] == "≤ 3"
+    assert all(figure["value"] > 0 for figure in figures.values())
     assert figures["wakes_by_a_flood"]["value"] == 1
 
 
