@@ -15,7 +15,9 @@ node's standard error (R60).
 from __future__ import annotations
 
 import functools
+import math
 import os
+import time
 from contextlib import suppress
 from traceback import extract_tb
 from typing import Any, Final
@@ -36,6 +38,7 @@ class Log:
         self._level = LEVELS.get(level, LEVELS["info"])
         self._worker = worker
         self._access = access
+        self._busy_at = -math.inf
 
     def access(
         self,
@@ -48,8 +51,11 @@ class Log:
         problem: str,
     ) -> None:
         """Log one request. ``path``: one of ours, or empty. Failures of the gateway or its database
-        are warnings."""
+        are warnings. Of ``busy``, only one a second is, since an overloaded worker has no time for
+        more."""
         bad = status >= 500 and problem != "not-leading"  # that is how the leader is found
+        if problem == "busy" and (bad := time.monotonic() > self._busy_at + 1):
+            self._busy_at = time.monotonic()
         if not self._access and self._level > (LEVELS["warning"] if bad else LEVELS["debug"]):
             return
         fields: dict[str, Any] = {

@@ -314,6 +314,13 @@ async def test_F85_no_log_line_holds_a_statement_an_argument_or_a_key(
         assert secret not in said
 
 
+def test_a_flood_of_rejections_does_not_flood_the_log(capfd: pytest.CaptureFixture[str]) -> None:
+    log = Log("info", 1)
+    for _ in range(1_000):
+        log.access("0" * 16, "POST", "/v1/database/query", "one", 503, 0.5, "busy")
+    assert 1 <= capfd.readouterr().err.count('"warning"') < 100
+
+
 def test_an_error_that_nobody_expected_is_logged_by_its_kind_and_place_alone(
     capfd: pytest.CaptureFixture[str],
 ) -> None:

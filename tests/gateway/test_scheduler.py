@@ -1,4 +1,4 @@
-"""No application has a worker for itself while others are active (F276, F277)."""
+"""A saturated worker is shared fairly, and rejects what it cannot serve (F276, F277)."""
 
 from __future__ import annotations
 
@@ -13,10 +13,18 @@ from typing import Any, cast
 
 import pytest
 import trio
+import uvloop
 
 from runtime.gateway.api.endpoint import CALLER, HELD, SCHEDULER, body_of_request
 from runtime.gateway.callers import scheduler as module
-from runtime.gateway.callers.scheduler import ANONYMOUS, BODIES, PER_TICK, Scheduler, Slots, Work
+from runtime.gateway.callers.scheduler import (
+    ANONYMOUS,
+    BODIES,
+    PER_ITERATION,
+    Scheduler,
+    Slots,
+    Work,
+)
 from runtime.gateway.calls import Call, Caller
 from runtime.gateway.frames import Used
 from runtime.gateway.problems import ApiError
@@ -47,14 +55,40 @@ def play(story: Coroutine[Any, Any, None]) -> None:
 
 
 async def leap(seconds: float) -> None:
-    cast("Clock", asyncio.get_running_loop()).now += seconds
+    elapse(seconds)
     for _ in range(10):
         await asyncio.sleep(0)
 
 
-def held_up(scheduler: Scheduler, app: str) -> list[asyncio.Future[None]]:
-    """Those of a hundred requests that have to wait."""
-    return [waiter for _ in range(100) if (waiter := scheduler.admit(app)) is not None]
+def elapse(seconds: float) -> None:
+    """Let time pass within one loop iteration."""
+    cast("Clock", asyncio.get_running_loop()).now += seconds
+
+
+def new_scheduler(*, cpu_short: bool = True) -> Scheduler:
+    return Scheduler(1, lambda: cpu_short, asyncio.get_running_loop().time)
+
+
+def held_up(scheduler: Scheduler, app: str, count: int = 100) -> list[asyncio.Future[None]]:
+    """Those of ``count`` requests that have to wait."""
+    return [waiter for _ in range(count) if (waiter := scheduler.admit(app)) is not None]
+
+
+def flooded(scheduler: Scheduler, app: str, count: int = 100) -> list[asyncio.Future[None]]:
+    """Saturate the worker, and return ``count`` requests that wait."""
+    scheduler.admit(app)
+    elapse(2 * module.SATURATED_S)
+    return held_up(scheduler, app, count + PER_ITERATION)
+
+
+async def drain(waiters: list[asyncio.Future[None]], iteration_s: float) -> int:
+    """Run loop iterations of this length until no request waits. Returns how many were served."""
+    while not all(waiter.done() for waiter in waiters):
+        elapse(iteration_s)
+        await asyncio.sleep(0)
+    errors = [waiter.exception() for waiter in waiters]
+    assert all(isinstance(error, ApiError) and error.type == "busy" for error in errors if error)
+    return errors.count(None)
 
 
 async def work(
@@ -65,38 +99,104 @@ async def work(
         await leap(takes)
 
 
+def test_a_worker_that_keeps_up_delays_no_application() -> None:
+    async def story() -> None:
+        scheduler = new_scheduler()
+        for _ in range(20):
+            for app in ("one", "two", ANONYMOUS):
+                assert not held_up(scheduler, app)
+                elapse(module.SATURATED_S / 4)
+            await asyncio.sleep(0)
+
+    play(story())
+
+
+def test_a_long_iteration_of_uvloop_saturates_the_worker() -> None:
+    async def story() -> None:
+        scheduler = Scheduler(1, lambda: False)
+        scheduler.admit("one")
+        time.sleep(2 * module.SATURATED_S)  # noqa: ASYNC251
+        waiters = held_up(scheduler, "one", 20)
+        assert len(waiters) == 20 - PER_ITERATION
+        await asyncio.gather(*waiters)
+
+    uvloop.run(story())
+
+
 @pytest.mark.parametrize("flooder", ["bad", ANONYMOUS])
 def test_F276_a_flood_waits_in_its_order_and_others_pass_it(flooder: str) -> None:
     async def story() -> None:
-        scheduler = Scheduler(1, lambda: True)
-        scheduler.admit("good")
-        flood = held_up(scheduler, flooder)
-        assert len(flood) == 100 - PER_TICK
-        assert scheduler.admit("good") is None
+        scheduler = new_scheduler()
+        flood = flooded(scheduler, flooder)
+        assert len(flood) == 100
         flood.pop(0).cancel()
-        for beat in range(1, 100 // PER_TICK):
-            await leap(2 * module.TICK_S)
-            assert [waiter for waiter in flood if waiter.done()] == flood[: beat * PER_TICK]
+        for iteration in range(1, 100 // PER_ITERATION + 1):
+            elapse(2 * module.SATURATED_S)
+            assert not held_up(scheduler, "good", PER_ITERATION)
+            await asyncio.sleep(0)
+            begun = [waiter for waiter in flood if waiter.done()]
+            assert begun == flood[: iteration * PER_ITERATION]
+        await asyncio.sleep(0)
+        assert not held_up(scheduler, flooder)
 
     play(story())
 
 
 def test_F276_a_lone_application_never_waits_for_anonymous_clients() -> None:
     async def story() -> None:
-        scheduler = Scheduler(1, lambda: True)
+        scheduler = new_scheduler()
         scheduler.admit("gone")
         await leap(module.ALONE_AFTER_S + 1)
-        scheduler.admit(ANONYMOUS)
+        flood = flooded(scheduler, ANONYMOUS)
+        await asyncio.sleep(0)
         assert not held_up(scheduler, "only")
+        assert not flood[-1].done()
         for _ in range(3):
             await work(scheduler, "only", "file", takes=10, within=0)
 
     play(story())
 
 
+def test_overload_rejects_only_the_requests_that_have_waited_too_long() -> None:
+    async def story() -> None:
+        scheduler = new_scheduler()
+        iterations = 100
+        iteration_s = module.QUEUE_TIMEOUT_S / iterations
+        burst = (iterations - 1) * PER_ITERATION
+        assert await drain(flooded(scheduler, "one", burst), iteration_s) == burst
+        await leap(1)
+        flood = flooded(scheduler, "one", 3 * burst)
+        flood.pop().cancel()
+        assert burst <= await drain(flood, iteration_s) <= burst + 2 * PER_ITERATION
+
+    play(story())
+
+
+def test_a_worker_that_was_stopped_rejects_nothing() -> None:
+    async def story() -> None:
+        scheduler = new_scheduler()
+        waiters = flooded(scheduler, "one")
+        elapse(60)
+        assert await drain(waiters, module.SATURATED_S) == len(waiters)
+
+    play(story())
+
+
+def test_requests_in_a_transaction_go_first_and_are_never_rejected() -> None:
+    async def story() -> None:
+        scheduler = new_scheduler()
+        flood = flooded(scheduler, "one")
+        admitted = [scheduler.admit("one", in_transaction=True) for _ in range(400)]
+        commits = [waiter for waiter in admitted if waiter is not None]
+        assert await drain(commits, module.ITERATION_S) == 400
+        assert await drain(flood, 0) == 0
+
+    play(story())
+
+
 def test_F276_heavy_work_rests_and_holds_up_only_its_own_application() -> None:
     async def story() -> None:
-        scheduler = Scheduler(1, lambda: True)
+        scheduler = new_scheduler()
         scheduler.admit("good")
         scheduler.admit("bad")
         for _ in range(2):
@@ -169,7 +269,7 @@ async def test_F277_requests_that_never_end_leave_room_for_another_application()
 
 def test_F276_heavy_work_does_not_rest_on_a_machine_with_time_to_spare() -> None:
     async def story() -> None:
-        scheduler = Scheduler(1, lambda: False)
+        scheduler = new_scheduler(cpu_short=False)
         for _ in range(5):
             scheduler.admit("other")
             await work(scheduler, "heavy", "file", takes=1, within=0)

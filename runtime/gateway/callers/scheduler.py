@@ -1,13 +1,16 @@
 """Schedules one worker fairly among applications, so that none delays the others (F276).
 
-An application that is alone has the whole worker. While others are active:
+Requests begin at once, unless the worker is saturated: one iteration of its event loop takes more
+than a millisecond. Then each application that sends a request gets a queue, until that is empty:
 
-- It starts only a few requests each tick (a millisecond, or one loop iteration if that is longer).
-  The rest wait in order, and other applications' requests pass them.
-- If the CPU is saturated, its import files are checked one at a time, for a tenth of the time.
+- Only a few of its requests begin in each iteration. So iterations are short again, and a quiet
+  application passes the queue. The worker never idles while a request waits.
+- A request that has waited for half a second is rejected. Rejecting on arrival would free the
+  connection for the next request, and the worker would do little but reject (decision 0083).
 
-Even alone, it never gets all slots for requests in flight (F277), and its large requests get only a
-few milliseconds of each loop iteration (F281).
+While the CPU is saturated and other applications are active, an application's import files are
+checked one at a time, for a tenth of the time. Even alone, it never gets all slots for requests in
+flight (F277), and its large requests get only a few milliseconds of each iteration (F281).
 """
 
 from __future__ import annotations
@@ -28,9 +31,15 @@ from runtime.rates import Rates
 
 ALONE_AFTER_S: Final = 2.0
 """An application is alone when no other has sent a request for this long."""
-TICK_S: Final = 0.001
-PER_TICK: Final = 2
-"""Requests of one application that start each tick. They take about half of it."""
+SATURATED_S: Final = 0.001
+"""The worker is saturated when a callback has waited this long for the event loop."""
+PER_ITERATION: Final = 4
+"""Requests that begin in each loop iteration, of an application that has a queue."""
+QUEUE_TIMEOUT_S: Final = 0.5
+"""How long a request may wait. It is long enough for a burst, because some clients never retry."""
+ITERATION_S: Final = 0.02
+"""The most that one iteration counts towards that timeout. A longer one means that the worker was
+stopped or held up, and not that the application sends too much."""
 HEAVY: Final = 0.1
 """The fraction of time that one kind of heavy work of an application may take."""
 BURST_S: Final = 0.5
@@ -43,17 +52,38 @@ BODIES: Final = 512 << 20
 """The most bytes that the large requests of one application may have together."""
 _ACCOUNTS: Final = 10_000
 ANONYMOUS: Final = ""
-"""The application of all requests without a key. They yield to others, never the reverse."""
+"""The application of all requests without a key. Their queue holds up no other request."""
 
 Work = Literal["file"]
 
 
 @define
 class _Queue:
-    """The requests of one application in the current tick."""
+    """The requests of one application on a saturated worker."""
 
     begun: int = 0
-    waiting: deque[asyncio.Future[None]] = Factory(deque[asyncio.Future[None]])
+    """How many have begun in this loop iteration."""
+    waiting: deque[tuple[float, asyncio.Future[None]]] = Factory(
+        deque[tuple[float, asyncio.Future[None]]]
+    )
+    """Each with its deadline, in the scheduler's queue time."""
+    in_transaction: deque[asyncio.Future[None]] = Factory(deque[asyncio.Future[None]])
+
+    def __bool__(self) -> bool:
+        return bool(self.waiting or self.in_transaction)
+
+    def advance(self, queue_time: float) -> None:
+        """Let the next requests begin, and reject those after them that have waited too long."""
+        self.begun = 0
+        while self and self.begun < PER_ITERATION:
+            first = self.in_transaction
+            waiter = first.popleft() if first else self.waiting.popleft()[1]
+            if not waiter.cancelled():
+                self.begun += 1
+                waiter.set_result(None)
+        while self.waiting and self.waiting[0][0] < queue_time:
+            if not (waiter := self.waiting.popleft()[1]).cancelled():
+                waiter.set_exception(ApiError("busy", "this gateway is overloaded: retry later"))
 
 
 @define
@@ -75,10 +105,13 @@ class _Heavy:
 
 class Scheduler:
     """``limit``: requests in flight for each application. ``cpu_short``: whether the machine's CPU
-    is saturated."""
+    is saturated. ``clock``: in seconds. uvloop's own stands still during an iteration."""
 
-    def __init__(self, limit: int, cpu_short: Callable[[], bool]) -> None:
+    def __init__(
+        self, limit: int, cpu_short: Callable[[], bool], clock: Callable[[], float] = time.monotonic
+    ) -> None:
         self._cpu_short = cpu_short
+        self._clock = clock
         self._limit = limit
         self._loop = asyncio.get_running_loop()
         self._in_flight: dict[str, int] = {}
@@ -87,43 +120,64 @@ class Scheduler:
         """The application of the latest request."""
         self._last_at = self._other_at = -math.inf
         """When that request came, and when the latest one of any other application did."""
+        self._probing = False
+        """Whether :meth:`_next_iteration` waits for the event loop."""
+        self._probed_at = -math.inf
+        """When it was last scheduled."""
+        self._queue_time = 0.0
+        """A clock that runs while there are queues, by at most ITERATION_S in each iteration."""
         self._queues: dict[str, _Queue] = {}
         self._steps: dict[str, _Steps] = {}
         self._heavy: dict[tuple[str, Work], _Heavy] = {}
         self._accounts = Rates[tuple[str, Work]](HEAVY, BURST_S, _ACCOUNTS)
 
-    def _alone(self, app: str, now: float) -> bool:
-        return now - (self._other_at if app == self._last else self._last_at) > ALONE_AFTER_S
+    def _alone(self, app: str) -> bool:
+        other_at = self._other_at if app == self._last else self._last_at
+        return self._clock() - other_at > ALONE_AFTER_S
 
-    def admit(self, app: str) -> asyncio.Future[None] | None:
-        """A future that the request must await before any work, even an error; None if it may
-        start."""
-        now = self._loop.time()
+    def admit(self, app: str, in_transaction: bool = False) -> asyncio.Future[None] | None:
+        """Returns None if a request may begin. Otherwise it must await the returned future before
+        any work, even an error, and that may raise :class:`ApiError` (``busy``).
+
+        ``in_transaction``: the request continues an open transaction, which may hold a write lock.
+        It goes before the application's other requests, and is never rejected.
+        """
+        now = self._clock()
         if app != ANONYMOUS:
             if app != self._last:
                 self._last, self._other_at = app, self._last_at
             self._last_at = now
-        if self._alone(app, now):
-            return None
-        if not self._queues:
-            self._loop.call_later(TICK_S, self._tick)
-        queue = self._queues.setdefault(app, _Queue())
-        if queue.begun < PER_TICK:
+        if app not in self._queues:
+            if now < self._probed_at + SATURATED_S:
+                return None
+            if not self._probing:
+                self._probe(now)
+                return None
+            self._queues[app] = _Queue()
+        queue = self._queues[app]
+        if queue.begun < PER_ITERATION:
             queue.begun += 1
             return None
-        queue.waiting.append(self._loop.create_future())
-        return queue.waiting[-1]
+        waiter = self._loop.create_future()
+        if in_transaction:
+            queue.in_transaction.append(waiter)
+        else:
+            queue.waiting.append((self._queue_time + QUEUE_TIMEOUT_S, waiter))
+        return waiter
 
-    def _tick(self) -> None:
-        self._queues = {app: queue for app, queue in self._queues.items() if queue.waiting}
-        for queue in self._queues.values():
-            queue.begun = 0
-            while queue.waiting and queue.begun < PER_TICK:
-                if not (waiter := queue.waiting.popleft()).done():
-                    waiter.set_result(None)
-                    queue.begun += 1
+    def _probe(self, now: float) -> None:
+        self._probing, self._probed_at = True, now
+        self._loop.call_soon(self._next_iteration)
+
+    def _next_iteration(self) -> None:
+        self._probing = False
+        self._queues = {app: queue for app, queue in self._queues.items() if queue}
         if self._queues:
-            self._loop.call_later(TICK_S, self._tick)
+            now = self._clock()
+            self._queue_time += min(now - self._probed_at, ITERATION_S)
+            for queue in self._queues.values():
+                queue.advance(self._queue_time)
+            self._probe(now)
 
     async def yield_if_large(self, app: str, given: bytes | str) -> None:
         """Call before each step whose time grows with the size of ``given``."""
@@ -140,7 +194,7 @@ class Scheduler:
     def _stepped(self, app: str) -> None:
         """If other applications are active, they get the loop for as long as this one had it."""
         took = time.monotonic() - self._steps[app].began
-        pauses = took > STEPS_S and not self._alone(app, self._loop.time())
+        pauses = took > STEPS_S and not self._alone(app)
         self._loop.call_later(min(took, BURST_S) if pauses else 0, self._next_step, app)
 
     def _next_step(self, app: str) -> None:
@@ -182,7 +236,7 @@ class Scheduler:
     @asynccontextmanager
     async def heavy(self, call: Call, work: Work) -> AsyncGenerator[None]:
         """Wait until this call may do heavy work. Raises :class:`ApiError` (``busy``)."""
-        if self._alone(call.app, self._loop.time()) or not self._cpu_short():
+        if self._alone(call.app) or not self._cpu_short():
             yield
             return
         key = (call.app, work)
