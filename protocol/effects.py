@@ -322,7 +322,8 @@ class KeepAside:
 @frozen
 class Gate:
     """Open or close the database's gate at ``worker`` (None: all). An open gate admits queries to
-    the rqlited at port ``http``. Generations only grow within a process. → GateAck from each."""
+    the rqlited at port ``http``. Generations only grow within a process. ``sealed``: that rqlited
+    has started from a sealed copy, which was equal to every member's (P34). → GateAck from each."""
 
     worker: int | None
     app: str
@@ -331,6 +332,7 @@ class Gate:
     generation: int
     open: bool
     http: int
+    sealed: bool = False
 
 
 @frozen

@@ -164,9 +164,10 @@ SNAPSHOT_WINDOW: Final = 10 * SECOND
 SLOWEST_COPY: Final = 20
 """Bytes per µs, or MB/s. The time for a comparison and for a snapshot grows with the size of the
 database at this rate (F393). It allows for a thorough comparison on a busy disk."""
-IDLE_STEP: Final = 100 << 20
-"""Each this many bytes keep a database awake for one more hibernation timeout (F394)."""
-IDLE_STEPS: Final = 30
+RESTORE_PER_TIMEOUT: Final = 1 * SECOND
+"""A database stays awake for one hibernation timeout for each such time that its last start needed
+to restore it (F394). With the default timeout, that is 60 times as long as the restore took."""
+MOST_TIMEOUTS: Final = 30
 """The most timeouts that it stays awake."""
 PROBE_RETRY: Final = 1 * SECOND
 STOP_MARGIN: Final = 2 * SECOND

@@ -68,13 +68,28 @@ def has_slack(turn: Turn) -> bool:
 
 
 def idle_timeout(turn: Turn, replica: Replica) -> int:
-    """How long a database must be unused before it may sleep (µs). A wake copies the whole
-    database, so a large one waits longer, unless an operator has set its timeout (F394)."""
+    """How long a database must be unused before it may sleep (µs). That grows with the cost of
+    its last wake, unless an operator has set its timeout (F394)."""
     late = turn.state.late_at and turn.now < turn.state.late_at + limits.LATE_FOR
     timeout = replica.sleeps_after(turn.state.config)
     if replica.record.preference.sleep_after < 0:
-        timeout *= min(1 + replica.process.size // limits.IDLE_STEP, limits.IDLE_STEPS)
+        proportional = timeout * _wake_cost(replica) // limits.RESTORE_PER_TIMEOUT
+        timeout = min(max(timeout, proportional), timeout * limits.MOST_TIMEOUTS)
     return gates.idle_interval(timeout) if late else timeout
+
+
+def note_restored(turn: Turn, replica: Replica) -> None:
+    """Its rqlited has restored the database. The time since the spawn includes no wait for a slot
+    or for other members. On a strained node it measures the load, and is ignored: keeping databases
+    awake for longer would add to that load."""
+    if not strained(turn.state):
+        replica.process.restore_time = turn.now - replica.process.spawned_at
+
+
+def _wake_cost(replica: Replica) -> int:
+    """The time of its last restore (µs), as far as its size can explain that. So a small database
+    never stays awake for longer, whatever has delayed its start."""
+    return min(replica.process.restore_time, replica.process.size // limits.SLOWEST_COPY)
 
 
 def start_error(

@@ -47,6 +47,8 @@ def on_leader(turn: Turn, changed: LeaderChanged) -> None:
     ):
         return
     started, leader = not election.raft_running, changed.leader.partition(".")[0]
+    if started:  # Raft begins to run as soon as the snapshot is restored
+        admission.note_restored(turn, replica)
     if leader:
         leads = leader == turn.me
         replica.process.election = Election(raft_running=True, leader=leader, leads=leads)

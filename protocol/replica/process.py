@@ -91,6 +91,7 @@ def spawn(turn: Turn, replica: Replica) -> None:
     """The queued start is admitted."""
     assert replica.process.queued is not None
     turn.act(replica.process.queued)
+    replica.process.spawned_at = turn.now
     note_progress(turn, replica)
     replica.process.queued = None
     turn.state.queued_starts.discard(replica.incarnation)
@@ -156,6 +157,7 @@ def launch(turn: Turn, replica: Replica, mode: Mode, join: tuple[str, ...] = ())
     record, creation = replica.record, replica.record.creation
     node_id, replica.process.runs_as = record.node_id(own), own.join
     replica.process.runs_in = record.generation.number
+    replica.process.from_seal = mode == "restart" and sealed.is_pristine(replica)
     sources = tuple(peer for peer in record.peers if peer != turn.me)
     first = replica.process.unstarted if mode == "bootstrap" else None
     who = creation.internal, creation.incarnation, replica.process.run

@@ -124,10 +124,15 @@ def readable(replica: Replica) -> bool:
     return replica.record.seal == Seal(replica.gate.readers.epoch, replica.gate.readers.index)
 
 
-def first_start(replica: Replica) -> bool:
-    """Whether it wakes from its record's sealed sleep, and no run has been ready or ended since."""
+def is_pristine(replica: Replica) -> bool:
+    """Whether its record's sleep has sealed its files, and no run has been ready or ended since."""
     seal = replica.record.seal
-    return replica.starting and seal is not None and seal == replica.gate.readers.pristine
+    return seal is not None and seal == replica.gate.readers.pristine
+
+
+def first_start(replica: Replica) -> bool:
+    """Whether it wakes from a pristine copy."""
+    return replica.starting and is_pristine(replica)
 
 
 def started(replica: Replica) -> bool:
@@ -153,7 +158,7 @@ def revoke(turn: Turn, replica: Replica) -> None:
 def suspend(turn: Turn, replica: Replica) -> None:
     """End all readers, because a start will delete the file. If it is the first start since the
     seal, they may return once it has begun."""
-    retry = replica.record.seal is not None and replica.record.seal == replica.gate.readers.pristine
+    retry = is_pristine(replica)
     end_current(turn, replica, retry=retry)
     readers, creation = replica.gate.readers, replica.record.creation
     for worker in readers.close():

@@ -59,6 +59,12 @@ class ProcessState:
     runs_as: int = 0
     runs_in: int = 0
     """The join stamp under which it was started, and the generation."""
+    from_seal: bool = False
+    """This run has started from the sealed copy, so no other has changed the files since."""
+    spawned_at: int = 0
+    restore_time: int = 0
+    """When its rqlited was spawned, and how long the last measured one took from then until it had
+    restored its snapshot (F394)."""
     progressed_at: int = 0
     """When its rqlited was spawned, or a member last reported progress (F391)."""
     woken_at: int = 0

@@ -112,6 +112,8 @@ class Gate:
     """It had other members when its rqlited started."""
     run: int = 0
     """Distinguishes this rqlited from earlier ones, which may have had other files at that path."""
+    sealed: bool = False
+    """This rqlited has started from the files of a sealed hibernation."""
 
 
 @frozen

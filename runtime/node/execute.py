@@ -541,7 +541,7 @@ class Executor:
         # A gate opens only after readiness.
         where = self._urls.get(action.incarnation, ("", "", False, 0))
         whose = (action.incarnation, action.app, action.name)
-        gate = frames.Gate(*whose, action.generation, action.open, *where)
+        gate = frames.Gate(*whose, action.generation, action.open, *where, action.sealed)
         self._gateway.send(action.worker, gate)
 
     def _forget(self, action: effects.Forget) -> None:

@@ -117,7 +117,8 @@ class DatabaseSettings:
         duration(0.1, 30 * 86400.0, zero="never"),
         60.0,
         "A database hibernates after it has been idle for this long, or for a quarter of it on an "
-        "overloaded node. Each 100 MiB of size adds this time again, at most 30 times.",
+        "overloaded node. A large one whose last wake took n seconds to copy it stays awake n "
+        "times as long, at most 30 times.",
     )
     create: Literal["write", "explicit"] = setting(
         choice("write", "explicit"),

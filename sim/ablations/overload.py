@@ -41,4 +41,16 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
         replaced(admission, "_preempt", nothing),
         "crossed_starts",
     ),
+    Ablation(
+        "F394",
+        "a database hibernates after one timeout, whatever its wake has cost",
+        replaced(admission, "note_restored", nothing),
+        "slow_wake_stays_awake",
+    ),
+    Ablation(
+        "F394",
+        "a wake that was slow on a strained node keeps its database awake",
+        replaced(admission, "strained", nothing),
+        UnitTest("test_large", "test_F394_a_restore_on_a_strained_node_does_not_count"),
+    ),
 )

@@ -61,6 +61,7 @@ DERIVED: Final = frozenset(
         "voted_at",
         "current_at",
     }  # sent to workers that request a sealed copy, and never compared
+    | {"spawned_at", "restore_time"}  # without effect, because explored databases have no size
 )
 WORKER: Final = 1
 NEVER: Final = 10**13

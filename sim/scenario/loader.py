@@ -230,6 +230,7 @@ def _machines(node: yaml.Node) -> Machines:
             "heartbeat": _duration,
             "cores": _number,
             "asleep": _number,
+            "megabytes": _number,
             "release": _one_of(VERBS["install"]),
         },
     )

@@ -170,6 +170,7 @@ def settings(machines: Machines, name: str, rng: Random | None = None) -> Settin
         swarm="one" if machines.count else name,
         founds=number == founder,
         cores=machines.cores,
+        file_bytes=machines.megabytes * 10**6,
         late=name in machines.late,
         follows=machines.leader not in ("", name),
         offset=rng.randrange(machines.skew) if rng is not None and machines.skew else 0,

@@ -183,6 +183,8 @@ class Machines:
     """The CPU cores of each machine. 0: unlimited."""
     asleep: int = 0
     """The number of hibernating databases that exist from the start (``sim.scenario.preload``)."""
+    megabytes: int = 0
+    """The size that probes report for every database. It slows nothing down."""
     release: str = ""
     """What the nodes run at first (``sim.world.releases``)."""
 

@@ -211,7 +211,8 @@ class Executor:
             seen = (rqlited.applied, rqlited.leader, rqlited.voters)
             if action.reads == "counter":
                 seen = (0, False, ())
-            self._feed(inputs.Probed, *who, True, counter, *seen)
+            file_bytes = self.machine.settings.file_bytes
+            self._feed(inputs.Probed, *who, True, counter, *seen, "", 0, file_bytes)
         else:
             self._feed(inputs.Probed, *who, False, 0, 0, False, (), outcome)
 

@@ -42,6 +42,8 @@ class Settings:
     """Its first boot bootstraps the cluster (P60). Other machines sync at their first boot."""
     cores: int = 0
     """0: unlimited."""
+    file_bytes: int = 0
+    """The size of every database."""
     late: bool = False
     """This machine is not started at the beginning; the scenario starts it later."""
     follows: bool = False

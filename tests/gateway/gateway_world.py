@@ -290,13 +290,14 @@ class FakeEngine:
             self.gate(ask.app, ask.name, is_open=True, worker=ask.worker)
             self.host.send(ask.worker, Answer(ask.request))
 
-    def gate(self, app: str, name: str, *, is_open: bool, worker: int | None = None) -> int:
+    def gate(
+        self, app: str, name: str, *, is_open: bool, worker: int | None = None, sealed: bool = False
+    ) -> int:
         assert self.host is not None
         self.generation += 1
         url = self.urls.get((app, name), "http://127.0.0.1:1")
-        gate = Gate(
-            f"{app}-{name}", app, name, self.generation, is_open, url, databases.get(url, "")
-        )
+        file = databases.get(url, "")
+        gate = Gate(f"{app}-{name}", app, name, self.generation, is_open, url, file, sealed=sealed)
         self.host.send(worker, gate)
         return self.generation
 

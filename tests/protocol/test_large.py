@@ -1,14 +1,17 @@
 """Large databases: a start that makes progress goes on, the sealed copy is read meanwhile, and the
-times for a sleep grow with the size."""
+times for a sleep grow with the size and with the cost of a wake."""
 
 from __future__ import annotations
+
+from unittest.mock import patch
 
 import pytest
 from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
-from protocol.limits import IDLE_STEP, IDLE_STEPS, SECOND
+from protocol import limits
+from protocol.limits import MOST_TIMEOUTS, SECOND
 from protocol.wire.messages import CurrentRequest, CurrentResponse
 from tests.protocol.solo import CONFIG, Solo
 
@@ -100,23 +103,77 @@ def test_F393_a_large_database_gets_more_time_for_its_snapshot() -> None:
     assert solo.db.seal
 
 
+def hibernating(size: int) -> Solo:
+    """A hibernating database of this many bytes, whose next start is held."""
+    solo = Solo(evolve(CONFIG, wake_deadline=100 * SECOND), size=size).asleep()
+    solo.hold.add(fx.Start)
+    return solo
+
+
+def restore(solo: Solo, seconds: int, quorum_seconds: int = 0) -> None:
+    """The held start takes this long to restore the database, and then to find a quorum."""
+    start = solo.release(fx.Start)
+    solo.wait(seconds * SECOND)
+    solo.step(ip.LeaderChanged, incarnation=start.incarnation, run=start.run, leader="")
+    solo.wait(quorum_seconds * SECOND)
+    solo.step(ip.LeaderChanged, incarnation=start.incarnation, run=start.run, leader=start.node_id)
+    solo.ready(start)
+
+
+def assert_hibernates_after(solo: Solo, timeouts: int) -> None:
+    solo.wait(timeouts * CONFIG.hibernation_timeout - SECOND // 10)
+    assert solo.db.state == "active"
+    solo.wait(CONFIG.hibernation_timeout // 2)
+    assert solo.db.state == "hibernating"
+
+
 @pytest.mark.parametrize(
-    ("size", "explicit", "timeouts"),
+    ("size", "seconds", "timeouts"),
     [
-        (IDLE_STEP - 1, False, 1),
-        (10 * IDLE_STEP, False, 11),
-        (100 * IDLE_STEP, False, IDLE_STEPS),
-        (10 * IDLE_STEP, True, 1),
+        (GIGABYTE, 0, 1),
+        (GIGABYTE, 5, 5),
+        (GIGABYTE, 40, MOST_TIMEOUTS),
+        (GIGABYTE // 10, 40, 5),
+        (GIGABYTE // 100, 40, 1),
     ],
 )
-def test_F394_the_idle_time_grows_with_the_size_unless_an_operator_has_set_it(
-    size: int, explicit: bool, timeouts: int
+def test_F394_the_idle_time_grows_with_the_restore_as_far_as_the_size_explains_it(
+    size: int, seconds: int, timeouts: int
 ) -> None:
-    solo, timeout = Solo(size=size).awake(), CONFIG.hibernation_timeout
-    if explicit:
-        wanted = {"incarnation": solo.db.incarnation, "sleep_after": timeout, "replicas": 0}
-        solo.step(ip.SetPreference, request=-1, **wanted)
-    solo.wait(timeouts * timeout - SECOND // 10)
-    assert solo.db.state == "active"
-    solo.wait(timeout // 2)
-    assert solo.db.state == "hibernating"
+    solo = hibernating(size)
+    solo.query()
+    restore(solo, seconds)
+    assert_hibernates_after(solo, timeouts)
+
+
+def test_F394_an_idle_time_that_an_operator_has_set_does_not_grow() -> None:
+    solo = hibernating(GIGABYTE)
+    wanted = {"sleep_after": CONFIG.hibernation_timeout, "replicas": 0}
+    solo.step(ip.SetPreference, request=-1, incarnation=solo.db.incarnation, **wanted)
+    solo.query()
+    restore(solo, 5)
+    assert_hibernates_after(solo, 1)
+
+
+def test_F394_waiting_for_a_slot_or_a_quorum_does_not_count() -> None:
+    solo = hibernating(GIGABYTE)
+    solo.node.state.starting |= {f"other-{n}" for n in range(CONFIG.starts)}
+    solo.query()
+    solo.wait(10 * SECOND)
+    assert not solo.held
+    solo.node.state.starting.clear()
+    solo.used(0)  # any step admits the start
+    restore(solo, 2, quorum_seconds=10)
+    assert_hibernates_after(solo, 2)
+
+
+def test_F394_a_restore_on_a_strained_node_does_not_count() -> None:
+    solo = hibernating(GIGABYTE)
+    solo.query()
+    start, state = solo.release(fx.Start), solo.node.state
+    solo.wait(5 * SECOND)
+    with patch.object(limits, "LIGHT", 0):  # so one database is enough to cause strain
+        state.lag = limits.LAG
+        solo.step(ip.LeaderChanged, incarnation=start.incarnation, run=start.run, leader="")
+    solo.ready(start)
+    assert_hibernates_after(solo, 1)

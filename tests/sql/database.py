@@ -21,7 +21,9 @@ from runtime.gateway.sql.lexer import quoted
 from runtime.pages import convert, outer
 from runtime.pages.layout import State
 from runtime.pages.snapshot import FilesReplaced, SnapshotLost
-from tests.launcher import Node, event
+from runtime.spawned_cluster import node_rpc
+from tests.launcher import Node, blocking, event
+from tests.waits import until_all, until_asleep
 
 T = TypeVar("T")
 _PAGE_ROWS = 2000
@@ -112,6 +114,14 @@ class Database:
             params={"database": self.name} | parameters,
             headers={"Authorization": f"Bearer {self.key or node.key}"},
         ).raise_for_status()
+
+    def seal_and_wake(self) -> None:
+        """Have it hibernate with a seal, and then wake on all nodes without a write."""
+        nodes, named = [*self.nodes], {"app": self.nodes[0].app, "name": self.name}
+        blocking(node_rpc, nodes[0], "sleep", **named)
+        blocking(until_asleep, nodes, self.name, sealed=True)
+        blocking(node_rpc, nodes[0], "wake", **named)
+        blocking(until_all, nodes, lambda view: view["state"] == "active", database=self.name)
 
     def files(self) -> list[Path]:
         """The outer file of each member."""

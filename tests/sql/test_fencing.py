@@ -98,7 +98,8 @@ async def elect(node: Node, name: str) -> None:
 
 
 def increment_without(three: list[Node], name: str, node: Node) -> None:
-    """Increment the counter, and undo that batch on one member, as if its disk had been full."""
+    """Increment the counter, and undo that batch and any takeover before it on one member, as if
+    its disk had been full."""
     with closing(Database(three, name)) as database:
         (state, pages), *_ = database.on_each_member(
             lambda file: (file.state, file.query("SELECT * FROM pages"))
@@ -108,7 +109,7 @@ def increment_without(three: list[Node], name: str, node: Node) -> None:
     (file,) = [file for file in database.files() if file.is_relative_to(node.data)]
     with closing(apsw.Connection(str(file))) as connection, connection:
         connection.executemany("REPLACE INTO pages VALUES (?, ?)", pages)
-        connection.execute("UPDATE state SET batches = ?, head = ?", (state.batches, state.head))
+        connection.execute("DELETE FROM state; INSERT INTO state VALUES (?, ?, ?, ?, ?, ?)", state)
 
 
 def is_damaged(name: str) -> Callable[[Line], bool]:
@@ -222,6 +223,22 @@ def test_F464_a_follower_that_has_missed_the_last_batch_is_not_read_after_its_el
         assert elected.run(VALUE) == [(1,)]
         blocking(elect, stale, name)
         assert (elected.run(VALUE) == [(1,)]) == (name == "read-comparison")
+
+
+@pytest.mark.parametrize("name", ["counters", "without-counters"])
+def test_F464_a_leader_that_has_missed_all_writes_since_the_seal_does_not_write(
+    three: list[Node], counter: Counter, name: str
+) -> None:
+    """Its rqlited has started from the sealed files, and they still have the sealed position."""
+    counter(name)
+    with closing(Database(three, name)) as database:
+        database.seal_and_wake()
+        leader = blocking(until_leader, three, name)
+        stale = next(node for node in three if node is not leader)
+        increment_without(three, name, stale)
+        blocking(elect, stale, name)
+        database.run(INCREMENT)
+        assert database.run(VALUE) == [(2 if name == "counters" else 1,)]
 
 
 @pytest.mark.long

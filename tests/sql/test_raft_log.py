@@ -83,3 +83,18 @@ def test_every_statement_that_rqlited_gets_is_one_of_ours(db: Database) -> None:
                 # The argument of the fence is the origin, which only `torpor history` reads.
                 assert MARK not in sql + (repr(arguments) if n else "")
         assert ours <= {*map(shape, texts)} <= ours | after_a_fault
+
+
+def test_the_first_write_after_a_sealed_hibernation_takes_two_entries(db: Database) -> None:
+    """They are the takeover and the batch. The next write takes one."""
+
+    def entries() -> int:
+        logs = [between(file.with_name("raft.db"), 1, 2**62) for file in db.files()]
+        return max(entry.index for log in logs for entry in log)
+
+    db.run("CREATE TABLE t (v)")
+    db.seal_and_wake()
+    for expected in (2, 1):
+        before = entries()
+        db.run("INSERT INTO t VALUES (1)")
+        assert entries() - before == expected

@@ -45,8 +45,10 @@ _POLL_S: Final = 0.002
 _ANSWER_BYTES: Final = 64 << 20
 _LEADER_ONLY: Final = "/db/query?level=none&freshness=1ns"
 """A follower rejects this as stale without contacting its leader, which might be down."""
+_STRONG: Final = "/db/query?level=strong&noparse"
 _NOTHING: Final = b'["SELECT 1"]'
 _POSITION: Final = orjson.dumps([batch.POSITION])
+_NO_REPORT: Final = (NotSent, Broken, TimeoutError, ValueError, LookupError, TypeError)
 
 
 def not_leading() -> Retry:
@@ -123,11 +125,18 @@ class Replica:
     async def barrier(self, permit: Permit, deadline: float) -> bool:
         """Have a majority confirm the leader. Returns whether that is this replica, which then has
         everything that was committed before. Raises :class:`Retry`."""
+        _, leads = await self.through_log(permit, _STRONG, _NOTHING, deadline)
+        return leads
+
+    async def through_log(
+        self, permit: Permit, target: str, body: bytes, deadline: float
+    ) -> tuple[list[dict[str, Any]], bool]:
+        """Like :meth:`request`, for one that becomes a Raft entry, and so is a barrier too."""
         doubts, began = self._doubts, time.monotonic()
-        _, leads = await self.request(permit, "/db/query?level=strong&noparse", _NOTHING, deadline)
+        results, leads = await self.request(permit, target, body, deadline)
         if leads and doubts == self._doubts:
             self.trusted, self._leads_until = True, max(self._leads_until, began + LEASE_S)
-        return leads
+        return results, leads
 
     async def position(self, permit: Permit, level: str, deadline: float) -> list[int]:
         """The row of :data:`batch.POSITION`, at a consistency level. Raises :class:`Retry`."""
@@ -198,16 +207,36 @@ class Replica:
             detail = "no other member's gateway confirms that the new leader has every write"
             raise Retry(ApiError("unavailable", detail))
 
+    async def is_first_since_seal(
+        self, permit: Permit, write: list[batch.Sql], deadline: float
+    ) -> bool:
+        """Whether this write, which has just succeeded here, is the only one that the replica has
+        been given since a seal found it equal to all others. Then it has missed nothing.
+
+        The position cannot show that, because a write that fails leaves no trace in the file. But
+        rqlited counts each statement before it runs it, and each snapshot that it restores. The
+        first snapshot is the sealed one; another would have come from a leader (decision 0082)."""
+        if self.gate.sealed:
+            with suppress(*_NO_REPORT):
+                counters = await self._report(permit, "/debug/vars", deadline)
+                statements = counters["db"]["executions"] + counters["db"]["requests"]
+                return statements == len(write) and counters["store"]["num_restores"] == 1
+        return False
+
     async def _is_only_voter(self, permit: Permit, deadline: float) -> bool:
         """Rqlited takes milliseconds for this, so it is asked only if no other member is live."""
-        with suppress(NotSent, Broken, TimeoutError, ValueError, LookupError, TypeError):
-            async with (
-                asyncio.timeout_at(deadline),
-                self._upstream.stream(permit.url, "/status", None) as response,
-            ):
-                status = orjson.loads(b"".join([chunk async for chunk in response]))
-            return sum(one["suffrage"] == "Voter" for one in status["store"]["nodes"]) == 1
+        with suppress(*_NO_REPORT):
+            status = await self._report(permit, "/status", deadline)
+            return sum(node["suffrage"] == "Voter" for node in status["store"]["nodes"]) == 1
         return False
+
+    async def _report(self, permit: Permit, target: str, deadline: float) -> Any:
+        """One of rqlited's JSON documents about itself. Raises one of :data:`_NO_REPORT`."""
+        async with (
+            asyncio.timeout_at(deadline),
+            self._upstream.stream(permit.url, target, None) as response,
+        ):
+            return orjson.loads(b"".join([chunk async for chunk in response]))
 
     async def _checked(self, permit: Permit) -> Retry | None:
         began, deadline = time.monotonic(), asyncio.get_running_loop().time() + _CHECK_S

@@ -534,14 +534,11 @@ class Writer:
 
     async def _take_over(self, call: Call, permit: Permit) -> Position:
         replica, writer = self._replica, secrets.randbits(62) + 1
-        (epoch, batches, _, _), own = await self._state(
-            permit, batch.takeover(writer), call.deadline
-        )
+        takeover = batch.takeover(writer)
+        (epoch, batches, _, _), own = await self._state(permit, takeover, call.deadline)
         # A follower has got the leader's numbers, and its own have to become equal to them anyway.
-        if own:
-            await replica.barrier(
-                permit, call.deadline
-            )  # lets followers learn that it is committed
+        if own and not await replica.is_first_since_seal(permit, takeover, call.deadline):
+            await replica.barrier(permit, call.deadline)  # lets followers learn of the commit
             await replica.compare(call, permit, writer, (epoch, batches))
         return Position(epoch, batches)
 
@@ -550,7 +547,7 @@ class Writer:
     ) -> tuple[list[int], bool]:
         """The row that these statements end with, and whether it is this replica's."""
         target = f"/db/request?{_OPTIONS}&transaction"
-        results, own = await self._replica.request(
+        results, own = await self._replica.through_log(
             permit, target, orjson.dumps(statements), deadline
         )
         if error := next((result["error"] for result in results if "error" in result), None):

@@ -53,6 +53,12 @@ def in_worker() -> None:
         if "without-comparison" not in self.gate.name:
             await compare(self, *arguments)
 
+    async def maybe_counted(self, *arguments):
+        if "without-counters" in self.gate.name:
+            return self.gate.sealed
+        return await is_first_since_seal(self, *arguments)
+
+    is_first_since_seal, Replica.is_first_since_seal = Replica.is_first_since_seal, maybe_counted
     Replica.post, Writer._resolve, Replica.compare = (
         faulty_post,
         maybe_resolve,
