@@ -83,7 +83,7 @@ def flooded(scheduler: Scheduler, app: str, count: int = 100) -> list[asyncio.Fu
 
 async def drain(waiters: list[asyncio.Future[None]], iteration_s: float) -> int:
     """Run loop iterations of this length until no request waits. Returns how many were served."""
-    while not all(waiter.done() for waiter in waiters):
+    while not waiters[-1].done():
         elapse(iteration_s)
         await asyncio.sleep(0)
     errors = [waiter.exception() for waiter in waiters]
@@ -165,9 +165,20 @@ def test_overload_rejects_only_the_requests_that_have_waited_too_long() -> None:
         burst = (iterations - 1) * PER_ITERATION
         assert await drain(flooded(scheduler, "one", burst), iteration_s) == burst
         await leap(1)
-        flood = flooded(scheduler, "one", 3 * burst)
+        flood = flooded(scheduler, "one", burst + 100)
         flood.pop().cancel()
-        assert burst <= await drain(flood, iteration_s) <= burst + 2 * PER_ITERATION
+        assert burst <= await drain(flood, iteration_s) < len(flood)
+
+    play(story())
+
+
+def test_rejections_leave_the_worker_time_to_serve() -> None:
+    async def story() -> None:
+        iteration_s = 0.25 / module.REJECTIONS
+        in_time = round(module.QUEUE_TIMEOUT_S / iteration_s) * PER_ITERATION
+        late = 100 * (4 * PER_ITERATION + 1)  # Every fourth iteration may reject one.
+        flood = flooded(new_scheduler(), "one", in_time + late)
+        assert len(flood) - await drain(flood, iteration_s) == pytest.approx(100, abs=2)
 
     play(story())
 

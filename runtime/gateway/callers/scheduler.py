@@ -5,8 +5,8 @@ than a millisecond. Then each application that sends a request gets a queue, unt
 
 - Only a few of its requests begin in each iteration. So iterations are short again, and a quiet
   application passes the queue. The worker never idles while a request waits.
-- A request that has waited for half a second is rejected. Rejecting on arrival would free the
-  connection for the next request, and the worker would do little but reject (decision 0083).
+- Requests that have waited for half a second are rejected, at a limited rate. A rejection costs
+  half as much as a read, so without a limit the worker would do little else (decision 0083).
 
 While the CPU is saturated and other applications are active, an application's import files are
 checked one at a time, for a tenth of the time. Even alone, it never gets all slots for requests in
@@ -37,6 +37,8 @@ PER_ITERATION: Final = 4
 """Requests that begin in each loop iteration, of an application that has a queue."""
 QUEUE_TIMEOUT_S: Final = 0.5
 """How long a request may wait. It is long enough for a burst, because some clients never retry."""
+REJECTIONS: Final = 1_000
+"""The most requests that the queues reject in a second. That takes about a tenth of it."""
 ITERATION_S: Final = 0.02
 """The most that one iteration counts towards that timeout. A longer one means that the worker was
 stopped or held up, and not that the application sends too much."""
@@ -68,12 +70,14 @@ class _Queue:
     )
     """Each with its deadline, in the scheduler's queue time."""
     in_transaction: deque[asyncio.Future[None]] = Factory(deque[asyncio.Future[None]])
+    rejections: float = 0.0
+    """How many it may reject now."""
 
     def __bool__(self) -> bool:
         return bool(self.waiting or self.in_transaction)
 
-    def advance(self, queue_time: float) -> None:
-        """Let the next requests begin, and reject those after them that have waited too long."""
+    def advance(self, queue_time: float, rejections: float) -> None:
+        """Let the next requests begin, and reject some that have waited too long."""
         self.begun = 0
         while self and self.begun < PER_ITERATION:
             first = self.in_transaction
@@ -81,8 +85,10 @@ class _Queue:
             if not waiter.cancelled():
                 self.begun += 1
                 waiter.set_result(None)
-        while self.waiting and self.waiting[0][0] < queue_time:
+        self.rejections = self.rejections % 1 + rejections
+        while self.rejections >= 1 and self.waiting and self.waiting[0][0] < queue_time:
             if not (waiter := self.waiting.popleft()[1]).cancelled():
+                self.rejections -= 1
                 waiter.set_exception(ApiError("busy", "this gateway is overloaded: retry later"))
 
 
@@ -174,9 +180,10 @@ class Scheduler:
         self._queues = {app: queue for app, queue in self._queues.items() if queue}
         if self._queues:
             now = self._clock()
-            self._queue_time += min(now - self._probed_at, ITERATION_S)
+            took = min(now - self._probed_at, ITERATION_S)
+            self._queue_time += took
             for queue in self._queues.values():
-                queue.advance(self._queue_time)
+                queue.advance(self._queue_time, took * REJECTIONS / len(self._queues))
             self._probe(now)
 
     async def yield_if_large(self, app: str, given: bytes | str) -> None:
