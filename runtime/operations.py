@@ -9,7 +9,7 @@ The docstrings of arguments and results appear in the OpenAPI document.
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, Final, Literal, get_args
 
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -35,6 +35,8 @@ KeyScope = Literal["read", "write", "admin", "operator"]
 Idle = Annotated[float, Meta(ge=0.1, le=30 * 86400)] | Literal["never", "default"]
 RolloutState = Literal["rolling", "paused", "done", "undoing", "undone"]
 Wave = Literal["", "first", "ten", "awake", "rest"]
+Figure = Literal["requests", "errors", "seconds", "mean_seconds", "max_seconds"]
+FIGURES: Final[tuple[Figure, ...]] = get_args(Figure)
 
 
 class Rejected(Exception):
@@ -186,6 +188,15 @@ class ReadAudit(Arguments, frozen=True, kw_only=True):
     key: Text = ""
     cursor: Annotated[str, Meta(pattern=r"^([0-9]{1,18}-[0-9A-Za-z]{1,64})?$")] = ""
     limit: Count = PAGE
+
+
+class ReadTop(OfApp, frozen=True, kw_only=True):
+    """The `limit` databases, and as many statements, with the highest `sort`. `name`: only the
+    database of this name."""
+
+    name: Text = ""
+    sort: Figure = "seconds"
+    limit: Annotated[int, Meta(ge=1, le=100)] = 10
 
 
 class OfSet(OfApp, frozen=True, kw_only=True):
@@ -533,6 +544,36 @@ class AuditPage(Struct, frozen=True):
     next_cursor: str | None
 
 
+class DatabaseLoad(Struct, frozen=True):
+    """The SQL `requests` to a database, and how many were `errors`. `seconds`: their total time at
+    the gateway, waiting included."""
+
+    app: str
+    name: str
+    requests: int
+    errors: int
+    seconds: float
+    mean_seconds: float
+    max_seconds: float
+
+
+class StatementLoad(DatabaseLoad, frozen=True):
+    """The requests with one normalized `statement`, which has no values. Until one of them has
+    succeeded, it has `_` for each name. `id` is the `statement_id` of the slow-query log."""
+
+    id: str
+    statement: str
+
+
+class Top(Struct, frozen=True):
+    """Sums over all nodes since each has started, highest first. `missing`: the nodes that did not
+    respond, whose clients' requests are not counted here."""
+
+    databases: list[DatabaseLoad]
+    statements: list[StatementLoad]
+    missing: list[str]
+
+
 class DatabaseError(Struct, frozen=True):
     """What is wrong with one database."""
 
@@ -693,6 +734,8 @@ OPERATIONS: Final = {one.name: one for one in (
               summary="The application and scope of this key"),
     Operation("database list", Paged, False, "admin", "database/list", DatabaseInfo, many=True,
               summary="Databases, with their state, size and use"),
+    Operation("top", ReadTop, False, "admin", "top", Top,
+              summary="The databases and normalized statements that take the most time"),
     Operation("inspect", OneDatabase, False, "operator", "database/inspect", Inspected, many=True,
               summary="The members of a database, and the reasons for its state",
               example=_DATABASE),

@@ -51,6 +51,7 @@ SECTIONS: Final = {
     },
     "Databases": {
         "databases": ("lifecycle_commands:databases", "List all databases."),
+        "top": ("top_command:top", "Show which databases and statements take the most time."),
         "inspect": ("lifecycle_commands:inspect", "Show a database, and why it is as it is."),
         "create": ("create_command:create", "Create an empty database."),
         "set": ("lifecycle_commands:set_", "Change when a database sleeps, or its replicas."),

@@ -8,12 +8,14 @@ import { Connect, Keys } from "./keys.js";
 import { Migrations } from "./migrations.js";
 import { Nodes, verdict } from "./nodes.js";
 import { Tables } from "./tables.js";
+import { Top } from "./top.js";
 import { Badge, Button, Empty, Failure, Field, go, Icon, link, linkTo, modal, Notice, Pending } from "./ui.js";
 import { html, render, useEffect, useErrorBoundary, useRef, useState } from "./vendor/core.js";
 
 // [address, title, icon, component, what the viewer must be]
 const PAGES = [
   ["databases", "Databases", "Database", Databases],
+  ["top", "Top", "Gauge", Top, "manages"],
   ["migrations", "Migrations", "Layers", Migrations, "manages"],
   ["keys", "API keys", "KeyRound", Keys, "manages"],
   ["nodes", "Nodes", "Server", Nodes, "operator"],
@@ -22,6 +24,7 @@ const OF_DATABASE = [
   ["tables", "Tables", "Table2", Tables],
   ["sql", "SQL editor", "SquareTerminal", Editor],
   ["history", "History", "History", History, "admin"],
+  ["statements", "Statements", "Gauge", Top, "manages"],
   ["connect", "Connect", "Plug", Connect],
   ["details", "Details", "Activity", Details, "manages"],
 ];

@@ -27,6 +27,7 @@ from runtime.monitoring import backups, health, state_files, status
 from runtime.monitoring.health import Consumption
 from runtime.monitoring.pace import Pace
 from runtime.monitoring.peer_query import PeerQuery
+from runtime.monitoring.top import Top
 from runtime.monitoring.usage import HOURS, STEP, STEPS, Usage, Use
 from runtime.node_names import NAME, Names, with_names
 from runtime.rqlited import raft_log
@@ -98,6 +99,7 @@ class Monitor:
         given = state_files.read(directory / NAMES, dict[str, str]) | {me: name}
         self.names = Names(lambda: state.known, given)
         self.usage = Usage(engine, state_files.read(directory / USAGE, dict[str, Use]), time.time)
+        self.top = Top(state, self.usage, network, self.live, self.names.shown)
         self._name = PeerQuery(network, me, "name", str, lambda _: name)
         self._report = PeerQuery(network, me, "report", Report, self._own_report)
         self._count = PeerQuery(network, me, "counts", Counts, self._own_counts)

@@ -2,11 +2,12 @@
 
 Totals begin with the process, as Prometheus expects. The counts of each database outlive it. They
 belong to an incarnation, so a name that does not exist takes no memory, and a name that is created
-again begins at zero.
+again begins at zero. The same holds for the statistics of statements, which are not saved.
 """
 
 from __future__ import annotations
 
+import time
 from collections import Counter
 from collections.abc import Callable
 from typing import Any, Final
@@ -19,6 +20,7 @@ from protocol.effects import Decision
 from protocol.node import Node
 from runtime.gateway.frames import Served
 from runtime.histogram import Histogram
+from runtime.statistics.store import Store
 
 HOUR: Final = 3600
 HOURS: Final = 24
@@ -51,6 +53,9 @@ class Usage:
         self._engine = engine
         self._wall = wall
         self.databases = databases
+        self.statements = Store()
+        self._erased: dict[tuple[str, str], float] = {}
+        """Application and name → when it was erased, by the machine's monotonic clock."""
         self._most_wakes = Counter[int]()
         """Hours since 1970 → the most wakes that one database had in that hour."""
         for use in databases.values():
@@ -86,6 +91,16 @@ class Usage:
                 use = self.databases.setdefault(incarnation, Use())
                 use.queries += count
                 use.last_used = int(self._wall())
+        for tallies in report.statements:
+            # A worker reports by name, and a new database may have that of an erased one already.
+            erased = self._erased.get((tallies.app, tallies.name), 0.0) > report.since
+            if not erased and (incarnation := self._engine.incarnation(tallies.app, tallies.name)):
+                self.statements.add(tallies, incarnation)
+
+    def erase(self, app: str, name: str) -> None:
+        """Forget the statements of this name, also those that a worker has not reported yet."""
+        self.statements.remove(app, name)
+        self._erased[app, name] = time.monotonic()
 
     def decided(self, decision: Decision) -> None:
         """Count a decision of the engine."""
@@ -119,6 +134,10 @@ class Usage:
         state, oldest = self._engine.state, self.step - STEPS
         for incarnation in self.databases.keys() - state.records.keys():
             del self.databases[incarnation]
+        self.statements.keep(state.records)
+        self._erased = {
+            name: at for name, at in self._erased.items() if at > time.monotonic() - HOUR
+        }
         for internal in [one for one in self._falling if one not in state.by_name]:
             del self._falling[internal]
         self.recent = Counter({at: count for at, count in self.recent.items() if at >= oldest})

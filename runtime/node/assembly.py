@@ -430,6 +430,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
         means.directories,
         histories,
         dropped,
+        monitor.usage,
         network,
         monitor.live,
         monitor.names.shown,

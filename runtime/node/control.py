@@ -161,6 +161,7 @@ class Control:
             "names": lambda _: self._names(),
             "figures": self._figures,
             "overview": lambda _: monitor.overview(),
+            "top": lambda request: monitor.top.read(request.given),
             "problems": self._problems,
             "replicas": lambda request: monitor.replicas(self._record(request.given)),
             "gateway": lambda _: gateway.local_access(),

@@ -24,6 +24,7 @@ from runtime.machine import uploads
 from runtime.machine.directories import Directories
 from runtime.monitoring import state_files
 from runtime.monitoring.peer_query import PeerQuery
+from runtime.monitoring.usage import Usage
 from runtime.node.dropped import STAGED_FOR, Dropped, latest, origins_of
 from runtime.node.origins import internal_of
 from runtime.operations import Rejected
@@ -56,12 +57,13 @@ class Erasures:
         directories: Directories,
         histories: Histories,
         dropped: Dropped,
+        usage: Usage,
         network: Network,
         live: Callable[[], set[str]],
         shown: Callable[[], dict[str, str]],
     ) -> None:
         self._state, self._directories, self._histories = state, directories, histories
-        self._dropped, self._live, self._shown = dropped, live, shown
+        self._dropped, self._usage, self._live, self._shown = dropped, usage, live, shown
         self.elsewhere: list[Callable[[str], Awaitable[str]]] = []
         """Each erases an incarnation in another place, and returns why it is not done, or ""."""
         self._file = state_files.Durable(directories.data_dir / FILE)
@@ -162,6 +164,7 @@ class Erasures:
             one in state.records or one in state.replicas for one in order.incarnations
         ):
             return "has not dropped it yet"
+        self._usage.erase(*order.database.split("/"))
         aside = await trio.to_thread.run_sync(directories.aside)
         since: dict[str, float] = {
             one.files.incarnation: one.since for one in aside if one.files.name == order.internal

@@ -2,7 +2,8 @@
 
 - ``normalization``: removes the values from a statement.
 - ``tally``: the counts, which a gateway worker collects and reports to its node.
-- ``store``: what a node keeps of them, within a bound.
+- ``store``: what a node keeps of them, within a bound. :mod:`runtime.monitoring.top` sums up the
+  stores of all nodes.
 
 A worker imports the first two, so they load nothing that is slow to import.
 """

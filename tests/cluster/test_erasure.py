@@ -7,6 +7,7 @@ import secrets
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from functools import partial
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -21,7 +22,7 @@ from tests import waits
 from tests.bucket.backups import opened, settings
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import die
-from tests.launcher import APP, Node, blocking, cluster, merged
+from tests.launcher import APP, Node, blocking, cluster, event, merged
 from tests.sql import hrana
 from tests.sql.database import Database
 from tests.waits import until_down
@@ -108,21 +109,53 @@ def provoke_errors(nodes: list[Node], canary: str) -> None:
             assert [failure.database for failure in failures] == ["t-1", "t-2"]
 
 
+def statistics_after_values(nodes: list[Node], canary: str) -> str:
+    """All statistics, after every interface has sent the canary as a value, and in texts that
+    SQLite rejects."""
+    texts = f"""SELECT '{canary}', "{canary}" -- {canary}""", f"SELECT 'O'x{canary} x{canary}'"
+    with closing(Database(nodes, "t-1")) as db, Admin([nodes[0].gateway], nodes[0].key) as admin:
+        for node, sql in product(nodes, texts):
+            rqlite = blocking(node_rpc, node, "status")["rqlite"]
+            db.post("database/query", sql=sql)
+            db.post("database/transaction", queries=["SELECT 1", sql])
+            db.post("database/session", queries=["SELECT 1", sql], close=True)
+            batch = {"type": "batch", "batch": {"steps": [{"stmt": hrana.stmt(sql)}] * 2}}
+            hrana.Stream(db, key=node.key).send(hrana.execute(sql), batch)
+            for path in ("query", "request"):
+                db.http.post(f"{rqlite}/db/{path}", json=[sql], auth=(db.name, node.key))
+        db.run(*["SELECT 1 AS last"] * len(nodes))
+        waits.until(
+            lambda: (
+                ("SELECT ? AS last", len(nodes))
+                in [(row.statement, row.requests) for row in admin.top(limit=100).statements]
+            )
+        )
+        return str(admin.top(limit=100))
+
+
 async def test_no_error_keeps_a_value_of_an_erased_database(tmp_path: Path) -> None:
     canary, bucket = secrets.token_hex(8), tmp_path / "bucket"
     bucket.mkdir()
     history, gateway = settings(tmp_path, str(bucket)), {"rqlite_listen": "127.0.0.1:0"}
-    async with cluster(tmp_path, history=history, gateway=gateway) as nodes:
+    logging = {"slow_query": "1ms"}
+    async with cluster(tmp_path, history=history, gateway=gateway, logging=logging) as nodes:
         await nodes[0].execute(
             "t-1", "CREATE TABLE t AS SELECT ?1 AS a UNION ALL SELECT ?1", [canary]
         )
         await trio.to_thread.run_sync(provoke_errors, nodes, canary)
+        assert canary not in await trio.to_thread.run_sync(statistics_after_values, nodes, canary)
+        await nodes[0].execute("t-1", f"DELETE FROM t AS x{canary} WHERE false")  # as a name
+        with trio.fail_after(60):
+            while canary not in str(await node_rpc(nodes[2], "top", limit=100)):  # noqa: ASYNC110
+                await trio.sleep(0.1)
         prefix = opened(tmp_path, str(bucket))
         await until(lambda: holders(nodes, canary) == nodes and in_bucket(prefix, canary))
         for name in ("t-1", "t-2"):
             assert (await node_rpc(nodes[1], "erase", app=APP, name=name, drop=True))["done"]
         assert canary not in str(await node_rpc(nodes[2], "audit"))
+        assert canary not in str(await node_rpc(nodes[2], "top", limit=100))
         assert (holders(nodes, canary), in_bucket(prefix, canary)) == ([], False)
+    assert nodes[0].count(event("slow query", statement="DELETE FROM _ AS _ WHERE ?"))
     assert not any(canary in node.log.read_text() for node in nodes)
 
 

@@ -314,6 +314,7 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: 
         assert len((await call("inspect", **a))[0].members) == 3
         assert len((await call("replicas", **a)).members) == 3
         assert (await call("node_usage")).machines
+        assert (await call("top", **a)).missing == []
         assert "is awake" in await call("wake", **a)
         await call("sleep", **a)
         await call("sleep_all")

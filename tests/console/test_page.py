@@ -187,9 +187,11 @@ def test_R67_every_page_fits_a_phone_in_the_dark_and_wakes_nothing(
             ("Tables", ".grid td"),
             ("History", "table[aria-label=Writes]"),
             ("Connect", ".code"),
+            ("Statements", "table[aria-label=Statements]"),
             ("Details", "table[aria-label=Replicas]"),
             ("API keys", "table[aria-label=Keys]"),
             ("Nodes", ".chart"),
+            ("Top", "table[aria-label=Statements]"),
             ("Databases", "table[aria-label=Databases]"),
         ):
             press(page, "Menu")
@@ -390,7 +392,12 @@ def test_F201_a_viewer_can_do_what_their_key_can_and_no_more(browser: Browser, s
     with console(browser, site.url, site.key("admin")) as owner:
         expect(owner.get_by_role("link", name="shop", exact=True)).to_be_visible()
         expect(owner.locator("main")).not_to_contain_text("secret")
-        expect(owner.locator(".side > a")).to_have_text(["Databases", "Migrations", "API keys"])
+        pages = ["Databases", "Top", "Migrations", "API keys"]
+        expect(owner.locator(".side > a")).to_have_text(pages)
+        visit(owner, "/top")
+        press(owner, "Requests")
+        expect(owner.get_by_role("table", name="Statements")).to_contain_text(f"{APP}/shop")
+        expect(owner.locator("main")).not_to_contain_text("secret")
         visit(owner, f"/db/{ELSE}/secret/tables")
         expect(owner.get_by_role("alert")).to_contain_text(f"key is of the application {APP}")
 

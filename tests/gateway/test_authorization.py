@@ -133,7 +133,7 @@ CASES = [
     Case(ADMINS, f"POST {PLATFORM}databases/{{name}}/auth/rotate"),
     Case(ADMIN_KEYS, f"POST {PLATFORM}databases/{{name}}/auth/tokens"),
     # An application.
-    *cases(OWNERS, "GET /v1/admin/", "database/list database/dropped migration/list"),
+    *cases(OWNERS, "GET /v1/admin/", "database/list database/dropped migration/list top"),
     *cases(OWNERS, "GET /v1/admin/", "key/list app/list"),
     *cases(OWNERS, "POST /v1/admin/", "key/create key/revoke"),
     *cases(OWNERS, "POST /v1/admin/migration/", "check push baseline pause resume undo forget"),

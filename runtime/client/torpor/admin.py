@@ -15,6 +15,7 @@ from torpor.managed import (
     DatabaseInfo,
     DroppedInfo,
     Erased,
+    Figure,
     Folder,
     Force,
     Identity,
@@ -32,6 +33,7 @@ from torpor.managed import (
     Rotation,
     Scope,
     Status,
+    Top,
 )
 
 COPY_S: Final = 3605.0
@@ -103,6 +105,26 @@ class Admin:
             managed.page(
                 "database/list", DatabaseInfo, app=app, prefix=prefix, cursor=cursor, limit=limit
             )
+        )
+
+    def top(
+        self,
+        name: str | None = None,
+        *,
+        app: str | None = None,
+        sort: Figure = "seconds",
+        limit: int = 10,
+    ) -> Top:
+        """List the databases and the normalized statements that take the most time.
+
+        Args:
+            name: Only the database of this name.
+            app: Only this application's. An application's key sees only its own.
+            sort: The figure whose highest values come first.
+            limit: The maximum number of databases, and of statements. At most 100.
+        """
+        return self._client.request(
+            managed.get("top", Top, app=app, name=name, sort=sort, limit=limit)
         )
 
     def inspect(self, name: str, *, app: str) -> tuple[Inspected, ...]:
@@ -648,6 +670,26 @@ class AsyncAdmin:
             managed.page(
                 "database/list", DatabaseInfo, app=app, prefix=prefix, cursor=cursor, limit=limit
             )
+        )
+
+    async def top(
+        self,
+        name: str | None = None,
+        *,
+        app: str | None = None,
+        sort: Figure = "seconds",
+        limit: int = 10,
+    ) -> Top:
+        """List the databases and the normalized statements that take the most time.
+
+        Args:
+            name: Only the database of this name.
+            app: Only this application's. An application's key sees only its own.
+            sort: The figure whose highest values come first.
+            limit: The maximum number of databases, and of statements. At most 100.
+        """
+        return await self._client.request(
+            managed.get("top", Top, app=app, name=name, sort=sort, limit=limit)
         )
 
     async def inspect(self, name: str, *, app: str) -> tuple[Inspected, ...]:

@@ -20,6 +20,7 @@ Scope: TypeAlias = Literal["read", "write", "admin", "operator"]
 Idle: TypeAlias = "float | Literal['never', 'default']"
 Limit: TypeAlias = "int | Literal['none', 'default'] | None"
 Folder: TypeAlias = "str | os.PathLike[str]"
+Figure: TypeAlias = Literal["requests", "errors", "seconds", "mean_seconds", "max_seconds"]
 Force: TypeAlias = Literal["running", "lose-writes"]
 
 
@@ -192,6 +193,36 @@ class AuditPage:
     entries: tuple[AuditEntry, ...] = field(converter=_each(AuditEntry))
     missing: list[str]
     next_cursor: str | None
+
+
+@frozen
+class DatabaseLoad:
+    """The SQL requests to a database. ``seconds`` is their total time, waiting included."""
+
+    app: str
+    name: str
+    requests: int
+    errors: int
+    seconds: float
+    mean_seconds: float
+    max_seconds: float
+
+
+@frozen
+class StatementLoad(DatabaseLoad):
+    """The requests with one normalized ``statement``. ``id`` is also in the slow-query log."""
+
+    id: str
+    statement: str
+
+
+@frozen
+class Top:
+    """Sums over all nodes, highest first. ``missing`` names the nodes that did not respond."""
+
+    databases: tuple[DatabaseLoad, ...] = field(converter=_each(DatabaseLoad))
+    statements: tuple[StatementLoad, ...] = field(converter=_each(StatementLoad))
+    missing: list[str]
 
 
 @frozen
