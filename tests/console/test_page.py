@@ -395,7 +395,7 @@ def test_F201_a_viewer_can_do_what_their_key_can_and_no_more(browser: Browser, s
         pages = ["Databases", "Top", "Migrations", "API keys"]
         expect(owner.locator(".side > a")).to_have_text(pages)
         visit(owner, "/top")
-        press(owner, "Requests")
+        owner.get_by_role("button", name="Requests").first.click()
         expect(owner.get_by_role("table", name="Statements")).to_contain_text(f"{APP}/shop")
         expect(owner.locator("main")).not_to_contain_text("secret")
         visit(owner, f"/db/{ELSE}/secret/tables")
