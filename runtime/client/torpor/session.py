@@ -501,8 +501,7 @@ class TransactionSession(Session):
         self._check()
         if not batch:
             return ()
-        # A transaction that counts as having written is not resumed.
-        self._transaction = self._transaction or _Transaction(self._opening, wrote=True)
+        self._transaction = self._transaction or _Transaction(self._opening)
         return (yield from self._run(batch, None)).results[-len(batch) :]
 
     def commit(self) -> Exchange[None]:
@@ -531,7 +530,7 @@ class TransactionSession(Session):
 
 def _within_transaction(statement: Statement) -> Bound:
     """Raises :class:`SQLRefused` if its text would begin or end a transaction. It counts as a
-    write, because a text may have several statements."""
+    write even if it only reads, because a transaction that has written is never resumed."""
     text, args = (statement, None) if isinstance(statement, str) else statement
     for sql in split(text):
         if sql.kind in (Kind.BEGIN, Kind.COMMIT, Kind.ROLLBACK):
