@@ -76,7 +76,7 @@ def configure(settings: LoggingSettings, node_id: str = "") -> None:
             old.close()
     root.addHandler(handler)
     root.setLevel(_LEVELS[settings.level])
-    for noisy in ("httpx", "httpcore", "multiaddr", "uvicorn", "asyncio"):
+    for noisy in ("httpx", "httpcore", "multiaddr", "asyncio"):
         logging.getLogger(noisy).setLevel(max(logging.WARNING, _LEVELS[settings.level]))
     capture_libp2p()
     structlog.configure(

@@ -1,20 +1,16 @@
-"""A client's request as a value, which can be forwarded to another gateway or worker.
+"""What the gateway knows of a client's request besides its work: its caller, limits and fate.
 
-- A call is forwarded as the bytes that its client sent, with the application that the first gateway
-  authenticated. The member validates it again, and accepts nothing that the client itself could not
-  have sent (F93).
-- If any attempt may have written, the call's error says so, even if a later attempt certainly did
-  nothing (F86).
+If any attempt may have written, the call's error says so, even if a later attempt certainly did
+nothing (F86).
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from fnmatch import fnmatchcase
 from functools import lru_cache
 from typing import Any, Final
-from urllib.parse import quote, unquote
 
 import msgspec
 from attrs import define, evolve
@@ -24,42 +20,20 @@ from protocol.wire.records import SCOPES
 from runtime.gateway.problems import ApiError
 
 APPLICATION: Final = b"x-torpor-application"
-"""Between gateways it names the application. From a client it only says which one is meant."""
-MILLISECONDS: Final = b"x-torpor-milliseconds-left"
-FORWARDED: Final = b"x-torpor-call"
-"""Between gateways: the scope, the id of the key, and those of these flags that are set."""
-_FLAGS: Final = ("awake", "relay", "stand_in", "settling")
-INCARNATION: Final = b"x-torpor-incarnation"
-"""Between gateways: :attr:`Caller.incarnation`."""
-CREDENTIAL: Final = b"x-torpor-credential"
-"""Between gateways: :attr:`Caller.credential`."""
+"""The application that a client means."""
 SCHEMA: Final = b"x-torpor-schema"
-"""From a client: the number of the migration that its database must have, or ``any``. Between
-gateways: the number, and perhaps its digest."""
-_SCHEMA: Final = re.compile(rb"([0-9]{1,9})(?: ([0-9a-f]{64}))?")
-REQUEST_ID: Final = b"x-request-id"
+"""The number of the migration that the client's database must have, or ``any``."""
+_SCHEMA: Final = re.compile(rb"[0-9]{1,9}")
 IDEMPOTENCY_KEY: Final = b"idempotency-key"
 JSON: Final = "application/json"
 NO_APP: Final = "(operator)"
 """No application can have this name."""
 
 ByName = Mapping[bytes, bytes]
-
-
-def by_name(headers: Sequence[tuple[bytes, bytes]]) -> ByName:
-    """The headers of a request. The values of several with one name are joined by commas (RFC 9110,
-    5.3), so no part of the gateway uses the first one and another part the last one."""
-    found = dict(headers)
-    if len(found) < len(headers):
-        found.clear()
-        for name, value in headers:
-            found[name] = b"%b, %b" % (found[name], value) if name in found else value
-    return found
+"""The headers of a request. Their names are in lower case."""
 
 
 CLIENTS: Final = "/v1/database/"
-MEMBERS: Final = "/v1/member/"
-"""The paths of the endpoints: for clients, and for the gateways of other nodes."""
 
 
 def public_path(path: str) -> str:
@@ -75,7 +49,7 @@ class Caller(msgspec.Struct, frozen=True):
     """What the key allows: one of :data:`protocol.wire.records.SCOPES`."""
     key_id: str = ""
     forwarded: bool = False
-    """Another gateway has already checked the key."""
+    """Another gateway or worker has already checked the key."""
     databases: str = "*"
     """The pattern of the names that the key opens (R24)."""
     charge: Callable[[str], None] | None = None
@@ -110,13 +84,6 @@ class Caller(msgspec.Struct, frozen=True):
         return SCOPES.index(self.scope) >= SCOPES.index(scope)
 
 
-def forwarded_with(headers: ByName) -> tuple[str, str, list[str]]:
-    """The scope, key id and flags in the :data:`FORWARDED` header."""
-    scope, _, rest = headers.get(FORWARDED, b"").decode("latin-1").partition(" ")
-    key_id, *flags = rest.split(" ")
-    return scope if scope in SCOPES else "admin", unquote(key_id), flags
-
-
 @define
 class Doubt:
     """Whether a write of one call may have happened."""
@@ -131,8 +98,7 @@ class Call(msgspec.Struct, frozen=True):
     caller: Caller
     request_id: str
     endpoint: str
-    """Its path below :data:`CLIENTS`. For an import it includes the query string, which names the
-    ``database``."""
+    """Its path below :data:`CLIENTS`, if it has one."""
     body: bytes
     timeout_s: float
     """How long it may take, for the text of a failure."""
@@ -141,8 +107,6 @@ class Call(msgspec.Struct, frozen=True):
     writes: bool = False
     """It may have written something even when it fails."""
     idempotency_key: str = ""
-    content_type: str = JSON
-    database: str = ""
     doubt: Doubt = msgspec.field(default_factory=Doubt)
     named: set[str] = msgspec.field(default_factory=set)  # pyright: ignore[reportUnknownVariableType]
     """The database that it is about, as soon as its name is checked."""
@@ -160,8 +124,6 @@ class Call(msgspec.Struct, frozen=True):
     """A follower may serve it, because nobody has answered as the leader."""
     settling: bool = False
     """Its session is unreachable, so it only resolves the outcome of its step."""
-    first_key_id: str = ""
-    """If it was forwarded: the id of the key that the first gateway has checked."""
     schema: int = 0
     """Its statements run only if the database has the migration with this number."""
     schema_digest: str = ""
@@ -199,57 +161,26 @@ class Call(msgspec.Struct, frozen=True):
         return self.relay or not self.caller.forwarded
 
     @property
-    def key_id(self) -> str:
-        return self.first_key_id or self.caller.key_id
-
-    @property
     def too_late(self) -> str:
         return f"the request did not end within {self.timeout_s:g} s"
 
     def with_headers(self, headers: ByName) -> Call:
-        """This call with the schema that it names, and with the key id and flags of the first
-        gateway if it was forwarded. Raises :class:`ApiError`."""
-        call = self
-        if (schema := headers.get(SCHEMA)) == b"any":
-            call = msgspec.structs.replace(call, migrates=False)
-        elif schema is not None:
-            if (found := _SCHEMA.fullmatch(schema)) is None:
-                detail = "X-Torpor-Schema must be the number of a migration, such as 7, or any"
-                raise ApiError("bad-request", detail)
-            digest = (found[2] or b"").decode()
-            call = msgspec.structs.replace(call, schema=int(found[1]), schema_digest=digest)
-        if not call.caller.forwarded:
-            return call
-        _, key_id, flags = forwarded_with(headers)
-        return msgspec.structs.replace(
-            call, first_key_id=key_id, **{flag: flag in flags for flag in _FLAGS}
-        )
-
-    def hop_headers(self, seconds_left: float) -> str:
-        """The headers for a member's gateway, each with its line end."""
-        flags = " ".join(flag for flag in _FLAGS if getattr(self, flag))
-        headers = (
-            f"{APPLICATION.decode()}: {self.app}\r\n{REQUEST_ID.decode()}: {self.request_id}\r\n"
-            f"{MILLISECONDS.decode()}: {max(1, int(seconds_left * 1000))}\r\n"
-            f"{FORWARDED.decode()}: {self.caller.scope} {quote(self.key_id) or '-'} {flags}\r\n"
-            f"{CREDENTIAL.decode()}: {self.caller.credential}\r\n"
-        )
-        if self.caller.incarnation:
-            headers += f"{INCARNATION.decode()}: {self.caller.incarnation}\r\n"
-        if self.schema:
-            headers += f"{SCHEMA.decode()}: {self.schema} {self.schema_digest}".rstrip() + "\r\n"
-        return headers + (
-            f"{IDEMPOTENCY_KEY.decode()}: {self.idempotency_key}\r\n"
-            if self.idempotency_key
-            else ""
-        )
+        """This call with the schema that its client names. Raises :class:`ApiError`."""
+        if (schema := headers.get(SCHEMA)) is None:
+            return self
+        if schema == b"any":
+            return msgspec.structs.replace(self, migrates=False)
+        if not _SCHEMA.fullmatch(schema):
+            detail = "X-Torpor-Schema must be the number of a migration, such as 7, or any"
+            raise ApiError("bad-request", detail)
+        return msgspec.structs.replace(self, schema=int(schema))
 
 
 def checked(call: Call, name: str) -> str:
     """Return the database name if it is valid (R3, F82) and the caller's key opens it (R24), and
     charge the request to its rate, once. This precedes any other use of the name, so an error does
     not reveal whether the database exists. Raises :class:`ApiError`."""
-    if not call.caller.opens(_valid(call.app, name)):
+    if not call.caller.opens(_valid(call.caller.app, name)):
         raise ApiError("forbidden", f"this key opens {call.caller.databases!r}, and not {name!r}")
     if call.caller.charge is not None and name not in call.named:
         call.caller.charge(name)

@@ -17,30 +17,29 @@ import signal
 import socket
 import ssl
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final, cast
 
 import uvloop
 from attrs import frozen
-from uvicorn.config import Config
-from uvicorn.server import ServerState
 
 from runtime.gateway import tls
 from runtime.gateway.api.app import Gateway
-from runtime.gateway.api.endpoint import Application
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.metrics import RequestMetrics
 from runtime.gateway.api.past import Past
-from runtime.gateway.api.sessions import SessionEndpoints
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.callers.authentication import Callers
 from runtime.gateway.callers.rate_limits import RateLimits
 from runtime.gateway.callers.scheduler import Scheduler, Slots
 from runtime.gateway.calls import Call
+from runtime.gateway.edge.asgi import with_cors
 from runtime.gateway.edge.connection import Connection
+from runtime.gateway.edge.exchange import Handler
 from runtime.gateway.edge.listener import Listener
 from runtime.gateway.edge.member_port import MemberConnection, MemberPort
-from runtime.gateway.edge.server import Server, configured, with_cors
+from runtime.gateway.edge.server import Server
 from runtime.gateway.edge.websocket import Owner
 from runtime.gateway.frames import (
     SNAPSHOT_WAIT_S,
@@ -78,11 +77,14 @@ from runtime.gateway.frames import (
 )
 from runtime.gateway.log import Log
 from runtime.gateway.routing.divergence import DivergenceCheck
+from runtime.gateway.routing.executor import Executor
 from runtime.gateway.routing.forwarding import Forwarding
 from runtime.gateway.routing.gates import REPORT_S, Gates
-from runtime.gateway.routing.hops import Hops, Routes
+from runtime.gateway.routing.link import Sink
+from runtime.gateway.routing.messages import Work
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Router
+from runtime.gateway.routing.routes import Routes
 from runtime.gateway.routing.sandboxes import Sandboxes
 from runtime.gateway.routing.schema_gate import KnownSets, SchemaGate
 from runtime.gateway.routing.sealed import SealedReader
@@ -110,7 +112,7 @@ class Components:
     upstream: Upstream
     router: Router
     stalls: StallDetector
-    hops: Hops
+    forwarding: Forwarding
     callers: Callers
     sessions: Sessions
     siblings: Siblings
@@ -133,46 +135,37 @@ def assemble(
     sealed_reader = SealedReader(config, gates, routes, send)
     upstream = Upstream(config.connections, stalled=gates.stalled)
     context = tls.client(config.identity, config.authority) if config.identity else None
-    hops = Hops(context, config.connections, time.monotonic)
-    forwarding = Forwarding(config, hops)
+    forwarding = Forwarding(context, time.monotonic)
     callers = Callers(config, time.time, queues.describe)
     scheduler = Scheduler(config.of_one_application, CpuSaturation(time.monotonic).saturated)
     sandboxes = Sandboxes(config.of_sessions)
 
-    async def answer(call: Call) -> bytes:
-        return await gateway.sibling(call)
+    def answer(call: Call, work: Work, sink: Sink) -> Awaitable[object]:
+        return gateway.forwarded(call, work, sink)
 
     siblings = Siblings(answer)
     peers = DivergenceCheck(config.worker, queues, forwarding, send, log)
     services = Services(gates, sandboxes, storage, peers, round(config.idempotency_ttl_s))
     router = Router(config, services, queues, upstream, routes, forwarding, siblings, send)
     past = Past(queues, storage, Slots(config.transfers * 4))
-    exports = Exports(config, gates, queues, router, forwarding, sealed_reader, past)
+    exports = Exports(
+        Slots(config.transfers), gates, queues, router, forwarding, sealed_reader, past
+    )
     rate_limits = RateLimits(
         config.requests_per_second,
         config.concurrent_requests,
         time.monotonic,
         lambda app: storage.limits.rates.get(app, 0),
     )
-    gate = SchemaGate(sets, router, queues, sandboxes, config.migration_timeout_s)
-    metrics = RequestMetrics(config, send, log)
-    sql = Handlers(
-        config,
-        queues,
-        router,
-        sandboxes,
-        sealed_reader,
-        storage,
-        exports,
-        scheduler,
-        past,
-        gate,
-        metrics,
-    )
+    gate = SchemaGate(sets, router, queues, config.migration_timeout_s)
     sessions = Sessions(config, services, router, siblings)
-    of_sessions = SessionEndpoints(config, sql, sessions)
-    gateway = Gateway(config, gates, sql, of_sessions, callers, rate_limits, log, metrics, send)
-    member_port = MemberPort(gateway.internal, config.client_timeout_s)
+    metrics = RequestMetrics(config, send, log)
+    executor = Executor(
+        config, queues, router, sandboxes, sealed_reader, sessions, gate, metrics.record
+    )
+    sql = Handlers(config, executor, queues, storage, exports, scheduler, past)
+    gateway = Gateway(config, gates, sql, callers, rate_limits, log, metrics, send)
+    member_port = MemberPort(gateway.forwarded)
     return Components(
         gates,
         queues,
@@ -182,7 +175,7 @@ def assemble(
         upstream,
         router,
         StallDetector(gates, queues, upstream),
-        hops,
+        forwarding,
         callers,
         sessions,
         siblings,
@@ -196,7 +189,7 @@ _UNPIN_TRIES: Final = 200
 _ORPHANED_S = 0.3
 """How long requests in flight may take after the node has died. The next node needs the port."""
 _LEAVE_S = 0.5
-"""How long uvicorn has to finish after the drain. Then the process ends, whatever still runs."""
+"""How long the server has to finish after the drain. Then the process ends, whatever still runs."""
 _GRACE_S: Final = 0.2
 """How long an idle connection is kept after SIGTERM, so that a client that has just connected gets
 a response."""
@@ -275,67 +268,47 @@ class Worker:
             parts.callers.rotated(self._token_keys.keys)
         if config.certificate and self._public is None:
             self._public = tls_pair.context(tls_pair.Pair(config.certificate, config.key))
-        serving = asyncio.Event()
-        app = with_cors(parts.gateway, config.origins)
-        http = configured(app)
-        self._server = server = Server(
-            http, lambda state: self._listen(http, state, parts, app, config), serving
-        )
+        self._server = server = Server(self._listeners(parts, config))
         loop.add_signal_handler(signal.SIGTERM, self._stop, config.drain_s)
         loop.add_signal_handler(signal.SIGINT, lambda: None)  # Ctrl-C is the node's
         parts.sandboxes.prepare()
         async with asyncio.TaskGroup() as tasks:
             helpers = [
                 tasks.create_task(parts.sessions.run()),
-                tasks.create_task(self._joined(serving, config.worker)),
+                tasks.create_task(self._joined(config.worker)),
                 tasks.create_task(self._monitor(parts, config.lease_s)),
             ]
-            await server.serve()
+            await server.stopped()
             await parts.siblings.end()
             parts.metrics.report()
             for helper in helpers:
                 helper.cancel()
             await parts.sandboxes.end()
 
-    def _listen(
-        self,
-        http: Config,
-        state: ServerState,
-        parts: Components,
-        app: Application,
-        config: WorkerConfig,
-    ) -> list[Listener]:
+    def _listeners(self, parts: Components, config: WorkerConfig) -> list[Listener]:
         """The sockets for clients, for clients of rqlite and for other gateways, as far as they
         exist."""
         client_timeout, limit = config.client_timeout_s, config.client_connections
 
-        def clients(socket: socket.socket, app: Application) -> Listener:
+        def clients(socket: socket.socket, handler: Handler) -> Listener:
             def make(owner: Owner) -> Connection:
-                connection = Connection(http, state, app, client_timeout, owner)
+                connection = Connection(handler, client_timeout, owner)
                 if socket is self._listener:
                     connection.websockets = parts.gateway.sockets.handler
                 return connection
 
             return Listener(socket, make, lambda: self._public, limit, self._log)
 
-        listening = [clients(self._listener, app)]
+        listening = [clients(self._listener, with_cors(parts.gateway.client, config.origins))]
         if self._rqlite is not None:
             listening.append(clients(self._rqlite, parts.gateway.rqlite))
         if self._internal is not None:
             context = tls.server(config.identity, config.authority)
-            listening.append(
-                Listener(
-                    self._internal,
-                    lambda owner: MemberConnection(parts.member_port, http, state, owner),
-                    lambda: context,
-                    limit,
-                    self._log,
-                )
-            )
+            make = partial(MemberConnection, parts.member_port)
+            listening.append(Listener(self._internal, make, lambda: context, limit, self._log))
         return listening
 
-    async def _joined(self, serving: asyncio.Event, worker: int) -> None:
-        await serving.wait()
+    async def _joined(self, worker: int) -> None:
         self._channel.send(WorkerJoined(worker))
         # Load in a thread what the first log line needs, so that requests do not wait for it.
         await asyncio.get_running_loop().run_in_executor(None, _import_the_rest)
@@ -418,7 +391,7 @@ class Worker:
             case ExtendWake():
                 parts.queues.progressed(frame.app, frame.name, frame.full)
             case Trusted():
-                parts.hops.keep(frame.fingerprints)
+                parts.forwarding.keep(frame.fingerprints)
                 parts.member_port.trust(frame.fingerprints)
             case Keys():
                 parts.callers.learn(frame)

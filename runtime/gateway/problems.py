@@ -14,6 +14,7 @@ from attrs import frozen
 
 _SHORTENED: Final = 200
 PREFIX: Final = "urn:torpor:problem:"
+PROBLEM: Final = "application/problem+json"
 
 _TABLE: Final[dict[str, tuple[int, str]]] = {
     # The request.

@@ -10,6 +10,7 @@ import asyncio
 import os
 import socket
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -18,11 +19,11 @@ from starlette.applications import Starlette
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
-from uvicorn.server import ServerState
 
-from runtime.gateway.edge.connection import Connection, Owner
+from runtime.gateway.edge import asgi
+from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.listener import Listener
-from runtime.gateway.edge.server import Server, configured
+from runtime.gateway.edge.server import Server
 from runtime.gateway.log import Log
 from runtime.metrics import exposition
 from runtime.metrics.cache import Shared
@@ -53,16 +54,8 @@ def application(data_dir: Path) -> Starlette:
 async def serve(listener: socket.socket, data_dir: Path) -> None:
     asyncio.get_running_loop().add_reader(sys.stdin.fileno(), os._exit, 0)
     listener.setblocking(False)
-    app = application(data_dir)
-    http = configured(app)
-
-    def listen(state: ServerState) -> list[Listener]:
-        def make(owner: Owner) -> Connection:
-            return Connection(http, state, app, HEAD_TIMEOUT_S, owner)
-
-        return [Listener(listener, make, lambda: None, CONNECTIONS, Log("warning", 0))]
-
-    await Server(http, listen, asyncio.Event()).serve()
+    make = partial(Connection, asgi.mount(application(data_dir)), HEAD_TIMEOUT_S)
+    await Server([Listener(listener, make, lambda: None, CONNECTIONS, Log("warning", 0))]).stopped()
 
 
 if __name__ == "__main__":

@@ -25,7 +25,8 @@ from protocol.state.node import NodeState
 from protocol.wire.records import Record
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.problems import ApiError
-from runtime.gateway.routing.schema_gate import ENDPOINT, Migrate, Migrated
+from runtime.gateway.routing.messages import Migrate, Migrated
+from runtime.gateway.routing.schema_gate import ENDPOINT
 from runtime.gateway.sql.plans import Task
 from runtime.gateway.sql.sets import MigrationSet
 from runtime.history.service import Histories

@@ -343,6 +343,6 @@ def test_the_client_brings_no_node_with_it() -> None:
     done = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, check=True
     )
-    assert not {"trio", "libp2p", "uvicorn", "uvloop", "starlette", "structlog", "protocol"} & set(
+    assert not {"trio", "libp2p", "uvloop", "starlette", "structlog", "protocol"} & set(
         done.stdout.split()
     )

@@ -93,9 +93,8 @@ async def forwards(machine: Node, to: Node) -> bool:
     own = certificates.provide(machine.data / DIRECTORY, who.secret, who.peer)
     (peer,) = [one for one in await node_rpc(to, "nodes") if one["me"]]
     host, _, port = peer["gateway"].rpartition(":")
-    hello = b"GET /v1/member/hello HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
     context = tls.client(str(own.file), own.authority)
-    return await trio.to_thread.run_sync(exchange, host, int(port), hello, context) != b""
+    return await trio.to_thread.run_sync(exchange, host, int(port), b"", context) != b""
 
 
 async def new_token(node: Node) -> str:

@@ -35,10 +35,7 @@ LOCAL: Final = (
 )
 """The structs of these modules stay within the processes of one node, or belong to other programs."""
 SHARED: Final = (
-    "runtime.gateway.api.bodies",
-    "runtime.gateway.api.hrana.runs",
-    "runtime.gateway.routing.divergence",
-    "runtime.gateway.routing.schema_gate",
+    "runtime.gateway.routing.messages",
     "runtime.gateway.sql.sets",
 )
 """Exceptions: these travel between gateways, or are stored."""

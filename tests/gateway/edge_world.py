@@ -11,12 +11,14 @@ import termios
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
 import uvloop
 from attrs import define
-from uvicorn.config import Config
 
+from runtime.gateway.calls import Caller
+from runtime.gateway.edge import asgi
 from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.listener import Listener
 from runtime.gateway.edge.server import Server
@@ -44,6 +46,7 @@ class Served:
     address: tuple[str, int]
     loop: Loop
     server: Server
+    listener: Listener
 
     def call(self, what: Callable[..., Any], *given: Any) -> None:
         self.loop.call_soon_threadsafe(what, *given)
@@ -61,7 +64,7 @@ class Served:
             await self._until_read()
             assert self.loop.stopped_at is not None
             self.loop.stopped_at += seconds
-            for connection in list(self.server.server_state.connections):
+            for connection in list(self.listener.connections):
                 connection.check_timeouts(self.loop.time())
 
         asyncio.run_coroutine_threadsafe(advance(), self.loop).result(20)
@@ -72,7 +75,7 @@ class Served:
         self.call(self.loop.start_clock)
 
     async def _until_read(self) -> None:
-        connections = self.server.server_state.connections
+        connections = self.listener.connections
         while not connections or any(map(_has_input, connections)):  # noqa: ASYNC110 (no event)
             await asyncio.sleep(0.001)
 
@@ -102,23 +105,11 @@ def serve(
     loop.stopped_at = loop.time() if stopped_clock else None
 
     async def run() -> None:
-        config = Config(
-            app, loop="none", http="httptools", ws="none", lifespan="off", log_config=None
-        )
-        serving = asyncio.Event()
-
-        def listen(state: Any) -> list[Listener]:
-            def make(owner: Any) -> Connection:
-                return Connection(config, state, app, client_timeout, owner)
-
-            return [Listener(listener, make, lambda: tls, limit, Log("error", 0))]
-
-        server = Server(config, listen, serving)
-        made.append(Served(listener.getsockname(), loop, server))
-        running = asyncio.create_task(server.serve())
-        await serving.wait()
+        make = partial(Connection, asgi.mount(app), client_timeout)
+        accepting = Listener(listener, make, lambda: tls, limit, Log("error", 0))
+        made.append(Served(listener.getsockname(), loop, Server([accepting]), accepting))
         ready.set()
-        await running
+        await made[0].server.stopped()
 
     thread = threading.Thread(target=lambda: uvloop.run(run(), loop_factory=lambda: loop))
     thread.start()
@@ -131,6 +122,11 @@ def serve(
         thread.join(20)
         listener.close()
         assert not thread.is_alive()
+
+
+def authenticate(scope: Any, app: str) -> None:
+    """Make a request one with a key of this application."""
+    scope[asgi.EXCHANGE].caller = Caller(app)
 
 
 def rest(connection: socket.socket) -> bytes:

@@ -29,7 +29,6 @@ from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.openapi import KEYED
 from runtime.gateway.api.past import Past
 from runtime.gateway.api.routes import endpoints_of, history_endpoints
-from runtime.gateway.api.sessions import SessionEndpoints
 from runtime.gateway.api.tokens import TokenEndpoints
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.calls import public_path
@@ -75,6 +74,8 @@ SLOW = (
 )
 """A read whose time grows with its rows; some millions take about a second."""
 ENDLESS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT count(*) FROM c"
+ONE_STEP = "SELECT instr(hex(zeroblob(1500000)), hex(zeroblob(750000)) || '1')"
+"""A single instruction of SQLite, which takes minutes and cannot be interrupted."""
 
 
 HISTORY: dict[str, tuple[str, dict[str, Any]]] = {
@@ -315,6 +316,10 @@ class FakeEngine:
                 await self._changed.wait()
             return what
 
+    async def in_flight(self, count: int) -> None:
+        """Wait until a worker's latest report has so many permits in use."""
+        await self.until(lambda: self.of(Used) and self.of(Used)[-1].in_flight == count)
+
     async def acknowledged(self, generation: int) -> GateAck:
         """The first acknowledgement of this generation. Its worker has read all earlier frames."""
         return await self.until(
@@ -497,10 +502,9 @@ def kind_of(answer: httpx.Response) -> str:
 def _described() -> dict[tuple[str, str], tuple[str, ...]]:
     """Method and path → what the OpenAPI document says that it can come to, beside what any
     endpoint can."""
-    nothing: Any = SimpleNamespace(run=None)
+    nothing: Any = SimpleNamespace(run=None, slots=None)
     config = WorkerConfig({})
-    sql = Handlers(config, *[nothing] * 7, Past(nothing, nothing, nothing), nothing)
+    sql = Handlers(config, *[nothing] * 5, Past(nothing, nothing, nothing))
     table = endpoints_of(sql) + history_endpoints(sql)
-    table += SessionEndpoints(config, nothing, nothing).table()
     table += TokenEndpoints(config, nothing, nothing).table()
     return {(m, public_path(e.path)): (*e.problems, *KEYED) for e in table for m in e.methods}

@@ -10,8 +10,11 @@ from pathlib import Path
 
 from attrs import frozen
 
+from runtime.gateway.calls import Call, Caller
 from runtime.gateway.frames import Hop, Trusted
 from runtime.gateway.node_side.certificates import Certificate, provide
+from runtime.gateway.routing import link, messages
+from runtime.gateway.sql.messages import Request, Statement
 from tests.gateway.gateway_world import World, gateway
 from tests.ports import free_port
 
@@ -19,6 +22,15 @@ SECRET = bytes(range(32))
 
 
 USERS = ("one", "users")
+GREETING = link.HEADER.pack(0, link.Kind.HELLO, 0)
+"""What a gateway sends first to another one that it trusts."""
+
+
+def call_frame() -> bytes:
+    """The bytes with which a gateway reads from the database ``users`` of another one."""
+    request = Request([Statement("SELECT 1", "select")], database="users")
+    message = messages.pack(Call(Caller("one"), "0" * 16, "", b"", 30, 30), request, 0)
+    return link.HEADER.pack(len(message), link.Kind.CALL, 1) + message
 
 
 def certificate(directory: Path, name: str, secret: bytes = SECRET) -> Certificate:
@@ -60,15 +72,12 @@ def nobody(certificates: list[Certificate]) -> Hop:
 
 
 def exchange(host: str, port: int, request: bytes, context: ssl.SSLContext | None) -> bytes:
-    """What a server says to a request; nothing, when it ends the connection instead."""
-    got = b""
+    """The first bytes that a server sends; none, if it ends the connection instead."""
     with socket.create_connection((host, port), timeout=20) as connection:
         try:
             stream = context.wrap_socket(connection) if context else connection
             with stream:
                 stream.sendall(request)
-                while data := stream.recv(4096):
-                    got += data
+                return stream.recv(4096)
         except (ssl.SSLError, ConnectionError):
-            pass
-    return got
+            return b""

@@ -11,12 +11,13 @@ import time
 from pathlib import Path
 
 import pytest
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.types import Receive, Scope, Send
 
-from runtime.gateway.api.endpoint import CALLER, Receive, Scope, Send, body_of_request, respond
-from runtime.gateway.calls import Caller
 from runtime.gateway.edge import listener
 from runtime.gateway.edge.connection import HEADERS, PIECE_BYTES, PIECES
-from tests.gateway.edge_world import Served, answer, rest, serve
+from tests.gateway.edge_world import Served, answer, authenticate, rest, serve
 from tests.gateway.pair_world import certificate
 
 pytestmark = pytest.mark.slow
@@ -24,12 +25,12 @@ pytestmark = pytest.mark.slow
 
 async def app(scope: Scope, receive: Receive, send: Send) -> None:
     """The path is the size of the response."""
-    await body_of_request(receive, 1 << 30)
-    await respond(send, 200, "text/plain", bytes(int(scope["path"][1:])), [])
+    await Request(scope, receive).body()
+    await Response(bytes(int(scope["path"][1:])))(scope, receive, send)
 
 
 async def keyed(scope: Scope, receive: Receive, send: Send) -> None:
-    scope[CALLER] = Caller("one")
+    authenticate(scope, "one")
     await app(scope, receive, send)
 
 
@@ -40,7 +41,7 @@ def never_reading(served: Served, size: int) -> socket.socket:
     client.connect(served.address)
     client.sendall(b"GET /0 HTTP/1.1\r\n\r\n")
     answer(client)
-    (ours,) = served.server.server_state.connections
+    (ours,) = served.listener.connections
     ours.transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1024)
     client.sendall(b"GET /%d HTTP/1.1\r\nConnection: close\r\n\r\n" % size)
     return client
@@ -60,7 +61,7 @@ def test_F282_who_does_not_take_his_answer_makes_room(size: int) -> None:
 @pytest.mark.timeout(60)
 def test_F282_a_closed_connection_ends_although_its_last_bytes_are_never_taken() -> None:
     with serve(app, client_timeout=1) as served, never_reading(served, 50_000):
-        while served.server.server_state.connections:
+        while served.listener.connections:
             time.sleep(0.1)
 
 
@@ -92,7 +93,7 @@ def test_F287_an_ordinary_request_passes_a_crowd_of_costly_ones() -> None:
 
     async def noting(scope: Scope, receive: Receive, send: Send) -> None:
         if scope["path"] == "/1":
-            crowd = served.server.server_state.connections
+            crowd = served.listener.connections
             parsed.append(sum(connection._received for connection in crowd))
         await app(scope, receive, send)
 
@@ -115,7 +116,7 @@ def test_F287_an_ordinary_request_passes_a_crowd_of_costly_ones() -> None:
 @pytest.mark.parametrize("application", ["", "one"])
 def test_F290_who_always_has_a_request_under_way_makes_room(application: str) -> None:
     async def slow(scope: Scope, receive: Receive, send: Send) -> None:
-        scope[CALLER] = Caller(application)
+        authenticate(scope, application)
         await asyncio.sleep(0.1)
         await app(scope, receive, send)
 
@@ -141,8 +142,8 @@ def test_F290_who_has_no_key_makes_room_in_the_middle_of_a_request() -> None:
 
 
 def test_F283_a_refused_body_in_chunks_is_discarded_in_large_steps() -> None:
-    async def refuse(_scope: Scope, _receive: Receive, send: Send) -> None:
-        await respond(send, 401, "text/plain", b"", [])
+    async def refuse(scope: Scope, receive: Receive, send: Send) -> None:
+        await Response(status_code=401)(scope, receive, send)
 
     with serve(refuse) as served, served.client() as client:
         client.sendall(b"POST / HTTP/1.1\r\n" + chunked(4 * PIECE_BYTES))
@@ -165,7 +166,7 @@ def test_F293_a_slow_client_is_counted_and_gets_all_of_its_last_answer(
     ):
         client.sendall(b"GET /%d HTTP/1.1\r\nConnection: close\r\n\r\n" % size)
         got = len(client.recv(1))
-        (connection,) = served.server.server_state.connections
+        (connection,) = served.listener.connections
         while connection.unread_bytes < size / 2:
             time.sleep(0.01)
         while got < size:
@@ -179,8 +180,8 @@ def test_F290_nobody_makes_room_while_nobody_waits() -> None:
     with serve(app, limit=2) as served, served.client() as first:
         first.sendall(b"GET /0 HTTP/1.1\r\n\r\n")
         answer(first)
-        (connection,) = served.server.server_state.connections
-        while served.server._listening[0]._opening:  # until then it is counted twice
+        (connection,) = served.listener.connections
+        while served.listener._opening:  # until then it is counted twice
             time.sleep(0.01)
         connection.created_at -= 2 * listener.GRACE_S
         with served.client() as second:

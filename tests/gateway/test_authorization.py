@@ -157,10 +157,11 @@ async def routes() -> set[str]:
     gateway = assemble(WorkerConfig({}), lambda _frame: None, log, Storage(), KnownSets()).gateway
     found = {f"{method} {path}" for method, path in gateway._at}
     found |= {re.sub("^(GET /(docs|console)/).*", r"\1*", f"GET {path}") for path in gateway._open}
-    for listener, router in (("", gateway._platform._router), ("rqlite:", gateway._rqlite)):
-        for route in router.routes:
-            assert isinstance(route, Route)
-            found |= {f"{method} {listener}{route.path}" for method in route.methods or ()}
+    for route in gateway._platform._router.routes:
+        assert isinstance(route, Route)
+        found |= {f"{method} {route.path}" for method in route.methods or ()}
+    for path, (methods, _) in gateway._rqlite.handlers.items():
+        found |= {f"{method} rqlite:{path}" for method in methods}
     socket = hrana_http.SOCKET
     found |= {f"{'SOCKET' if path == socket else 'POST'} {path}" for path in hrana_http.PATHS}
     found |= {f"GET {socket}{probe}" for probe in hrana_http._PROBES}

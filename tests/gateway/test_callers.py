@@ -26,7 +26,7 @@ from runtime.gateway.callers.authentication import Callers, check_application, p
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.callers.rate_limits import RateLimits
 from runtime.gateway.callers.tokens import BadKey, Tokens, verification_key
-from runtime.gateway.calls import Call, Caller, by_name, checked
+from runtime.gateway.calls import Call, Caller, checked
 from runtime.gateway.frames import Described, Key, Keys
 from runtime.gateway.node_side import settings as issuers
 from runtime.gateway.node_side.bind import GatewayFailed
@@ -291,9 +291,9 @@ def test_R36_F87_each_bad_key_has_one_clear_error() -> None:
 
 
 def test_R36_a_request_presents_exactly_one_key() -> None:
-    assert presented(by_name([(b"authorization", b"bearer  k ")])) == "k"
-    assert presented(by_name([(b"x-api-key", b"k")])) == "k"
-    assert presented(by_name([(b"authorization", b"Bearer k"), (b"x-api-key", b"k")])) == "k"
+    assert presented({b"authorization": b"bearer  k "}) == "k"
+    assert presented({b"x-api-key": b"k"}) == "k"
+    assert presented({b"authorization": b"Bearer k", b"x-api-key": b"k"}) == "k"
     for headers, why in (
         ([], "send Authorization: Bearer <key or token>, or X-API-Key: <key>"),
         (
@@ -306,16 +306,16 @@ def test_R36_a_request_presents_exactly_one_key() -> None:
             "the request presents more than one key or token",
         ),
         (
-            [(b"authorization", b"Bearer a"), (b"authorization", b"Bearer b")],
+            [(b"authorization", b"Bearer a, Bearer b")],
             "the request presents more than one key or token",
         ),
     ):
-        assert problem(lambda headers=headers: presented(by_name(headers))) == why
+        assert problem(lambda headers=headers: presented(dict(headers))) == why
 
 
 def test_F142_a_request_that_names_two_applications_is_refused() -> None:
     for names in ((b"shop", b"other"), (b"other", b"shop")):
-        headers = by_name([(b"x-torpor-application", name) for name in names])
+        headers = {b"x-torpor-application": b", ".join(names)}
         with pytest.raises(ApiError, match="forbidden"):
             check_application(headers, Caller("shop"))
 

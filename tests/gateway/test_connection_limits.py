@@ -14,12 +14,10 @@ from typing import Any
 
 import pytest
 
-from runtime.gateway.api.endpoint import CALLER
-from runtime.gateway.calls import Caller
 from runtime.gateway.edge import connection as connection_module
 from runtime.gateway.edge import listener as listening_module
 from runtime.gateway.edge.parse_budget import SLICE
-from tests.gateway.edge_world import answer, rest, serve
+from tests.gateway.edge_world import answer, authenticate, rest, serve
 
 GET = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"
 
@@ -195,7 +193,7 @@ def test_F148_answers_that_nobody_takes_do_not_fill_the_memory(
     monkeypatch.setattr(listening_module, "UNREAD_BYTES", 3 * size)
 
     async def much(scope: Any, _receive: Any, send: Any) -> None:
-        scope[CALLER] = Caller(scope["path"])
+        authenticate(scope, scope["path"])
         headers = [(b"content-length", str(size).encode())]
         await send({"type": "http.response.start", "status": 200, "headers": headers})
         await send({"type": "http.response.body", "body": bytes(size)})
@@ -217,7 +215,7 @@ def test_F85_beyond_the_most_connections_the_idle_make_room_and_the_busy_do_not(
     began, go = threading.Event(), threading.Event()
 
     async def until_go(scope: Any, receive: Any, send: Any) -> None:
-        scope[CALLER] = Caller("one")
+        authenticate(scope, "one")
         if scope["path"] == "/wait":
             began.set()
             await asyncio.get_running_loop().run_in_executor(None, go.wait, 20)
@@ -275,7 +273,7 @@ def test_F85_without_descriptors_a_worker_waits_and_goes_on(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     with serve(ok) as served:
-        listening = served.server._listening[0]
+        listening = served.listener
         really, left = listening._listener, [3]
 
         class Out:
@@ -430,8 +428,8 @@ def test_F250_of_requests_that_are_sent_ahead_only_a_few_are_kept() -> None:
     waiting: list[int] = []
 
     async def counting(scope: Any, receive: Any, send: Any) -> None:
-        (connection,) = served.server.server_state.connections
-        waiting.append(len(connection.pipeline))
+        (connection,) = served.listener.connections
+        waiting.append(len(connection._exchanges) - 1)
         await ok(scope, receive, send)
 
     with serve(counting) as served, served.client() as client:

@@ -14,9 +14,10 @@ from typing import Any
 import httpx
 import pytest
 import trio
-from uvicorn.config import Config
-from uvicorn.server import ServerState
+from starlette.requests import Request
+from starlette.responses import Response
 
+from runtime.gateway.edge import asgi
 from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.exchange import HEADERS
 from runtime.gateway.edge.parse_budget import ParseBudget
@@ -113,11 +114,25 @@ def test_what_an_answer_says_itself_stays() -> None:
         head = answered(client).partition(b"\r\n\r\n")[0]
         lines = (line.partition(b": ") for line in head.split(b"\r\n")[1:])
         headers = [(name, value) for name, _, value in lines]
-        assert len(headers) == len(HEADERS) + 1 == len(dict(headers))
+        assert len(headers) == len(HEADERS) + 2 == len(dict(headers))
         assert dict(headers) == dict(HEADERS) | {
             b"content-security-policy": b"default-src 'self'",
             b"content-length": b"4",
+            b"x-request-id": dict(headers)[b"x-request-id"],
         }
+
+
+def test_repeated_headers_are_joined_and_trailers_are_ignored() -> None:
+    """Otherwise a proxy and the gateway could take a request for those of two applications."""
+
+    async def echo(scope: Any, receive: Any, send: Any) -> None:
+        await Request(scope, receive).body()
+        await Response(scope[asgi.EXCHANGE].headers[b"x-name"])(scope, receive, send)
+
+    with serve(echo) as served, served.client() as client:
+        head = b"POST / HTTP/1.1\r\nX-Name: a\r\nx-name: b\r\nTransfer-Encoding: chunked\r\n\r\n"
+        client.sendall(head + b"0\r\nX-Name: trailer\r\n\r\n")
+        assert answered(client).endswith(b"\r\n\r\na, b")
 
 
 class Nobody:
@@ -125,6 +140,7 @@ class Nobody:
 
     def __init__(self) -> None:
         self.budget = ParseBudget()
+        self.tasks: set[asyncio.Task[None]] = set()
 
     def began(self, connection: Connection) -> None: ...
 
@@ -150,15 +166,14 @@ def test_an_answer_is_one_write_with_a_length_or_chunked(
     headers: list[tuple[bytes, bytes]],
 ) -> None:
     async def ask() -> list[bytes]:
-        app = saying(*headers)
-        config = Config(
-            app, loop="none", http="httptools", ws="none", lifespan="off", log_config=None
-        )
-        connection, transport = Connection(config, ServerState(), app, 20.0, Nobody()), Writes()
+        owner, transport = Nobody(), Writes()
+        connection = Connection(asgi.mount(saying(*headers)), 20.0, owner)
         connection.connection_made(transport)
         connection.data_received(GET)
-        await asyncio.gather(*connection.tasks)
-        assert not connection.tasks, "what has ended is not waited for"
+        await asyncio.sleep(0)
+        connection.connection_lost(None)
+        await asyncio.gather(*owner.tasks)
+        assert not owner.tasks, "the connection's task ends with it"
         return transport.writes
 
     (whole,) = asyncio.run(ask())

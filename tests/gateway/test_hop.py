@@ -14,14 +14,14 @@ import psutil
 import pytest
 import trio
 from attrs import evolve
-from uvicorn.config import Config
-from uvicorn.server import ServerState
 
 from runtime.gateway import tls
+from runtime.gateway.calls import Call
 from runtime.gateway.edge.member_port import MemberConnection, MemberPort
-from runtime.gateway.edge.parse_budget import ParseBudget
 from runtime.gateway.frames import DatabaseRequest, Trusted, Used, WorkerLeft
 from runtime.gateway.node_side.certificates import Certificate
+from runtime.gateway.routing.link import Sink
+from runtime.gateway.routing.messages import Work
 from runtime.transport import identity
 from tests.gateway.gateway_world import (
     SLOW,
@@ -34,7 +34,15 @@ from tests.gateway.gateway_world import (
     post,
     rqliteds,
 )
-from tests.gateway.pair_world import USERS, certificate, exchange, nobody, pair
+from tests.gateway.pair_world import (
+    GREETING,
+    USERS,
+    call_frame,
+    certificate,
+    exchange,
+    nobody,
+    pair,
+)
 from tests.gateway.proxy import proxied
 from tests.launcher import single_node
 from tests.ports import free_port
@@ -145,16 +153,13 @@ async def test_F93_another_cluster_s_gateway_gets_no_further_than_the_handshake(
         assert two.node_requests()[1] == 0
 
 
-async def test_F93_neither_plain_HTTP_nor_TLS_without_a_certificate_is_answered(
+async def test_F93_neither_plain_TCP_nor_TLS_without_a_certificate_is_answered(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two:
         host, _, port = two.member.internal.rpartition(":")
-        request = (
-            b"POST /v1/member/query HTTP/1.1\r\nHost: x\r\nx-torpor-application: "
-            b"one\r\nContent-Length: 2\r\n\r\n{}"
-        )
-        assert b"HTTP" not in await trio.to_thread.run_sync(
+        request = call_frame()
+        assert GREETING not in await trio.to_thread.run_sync(
             exchange, host, int(port), request, None
         )
         outsider = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -166,14 +171,14 @@ async def test_F93_neither_plain_HTTP_nor_TLS_without_a_certificate_is_answered(
 
 async def test_F93_bytes_that_came_with_an_untrusted_handshake_are_not_read() -> None:
     """They may be there before the connection's end is."""
-    served: list[str] = []
+    served: list[Work] = []
 
-    async def app(scope: Any, _receive: Any, _send: Any) -> None:
-        served.append(scope["path"])
+    async def answer(_call: Call, work: Work, _sink: Sink) -> None:
+        served.append(work)
 
     class Uncounted:
         def __init__(self) -> None:
-            self.budget = ParseBudget()
+            self.tasks: set[asyncio.Task[None]] = set()
 
         def began(self, connection: Any) -> None:
             pass
@@ -194,16 +199,14 @@ async def test_F93_bytes_that_came_with_an_untrusted_handshake_are_not_read() ->
             return False
 
     async def both() -> None:
-        port = MemberPort(app, client_timeout=20)
+        port = MemberPort(answer)
         for trusted in ([], [b""]):  # a transport without TLS shows no certificate
             port.trust(trusted)
-            connection = MemberConnection(
-                port, Config(app, log_config=None), ServerState(), Uncounted()
-            )
+            connection = MemberConnection(port, Uncounted())
             connection.connection_made(Transport())
-            connection.data_received(b"GET /hello HTTP/1.1\r\nHost: x\r\n\r\n")
+            connection.data_received(call_frame())
             await asyncio.sleep(0)
-            assert served == ["/hello"] * len(trusted)
+            assert len(served) == len(trusted)
 
     await trio.to_thread.run_sync(asyncio.run, both())
 
@@ -219,7 +222,7 @@ async def test_F93_a_real_node_takes_queries_of_no_gateway_that_nobody_has_signe
         await node.execute("orders", "CREATE TABLE t (n)")
         secret = identity.load(node.data).secret
         unsigned = certificate(tmp_path, "unsigned", secret)
-        hello = b"GET /v1/member/hello HTTP/1.1\r\nHost: x\r\n\r\n"
+        hello = call_frame()
         context = tls.client(str(unsigned.file), unsigned.authority)
         for each in (context, None):
             assert await trio.to_thread.run_sync(exchange, "127.0.0.1", port, hello, each) == b""

@@ -112,9 +112,11 @@ async def test_R21_an_error_that_would_not_come_again_is_a_conflict(served: Worl
 async def test_F196_repeated_steps_and_commits_have_one_effect(served: World) -> None:
     async with served.client() as client:
         tx = Transaction(client)
+        await tx.do("SELECT 1")
         await tx.do("INSERT INTO log VALUES ('a')")
         again = await tx.send("INSERT INTO log VALUES ('a')", again=True)
         assert again.json()["results"][-1]["rows_affected"] == 1
+        assert failure_of(await tx.send("DELETE FROM log", again=True)) == "bad-request"
         await tx.commit()
         await tx.commit(again=True)
         assert await rows(client, "SELECT what FROM log") == [["a"]]
@@ -137,7 +139,7 @@ async def test_F196_no_outcome_is_forgotten_while_its_transaction_can_commit(ser
     async with served.client() as client:
         tx = Transaction(client)
         await tx.do("SELECT 1")
-        old = Token.read(tx.token or "")
+        old = Token.of("users", tx.token or "")
         tx.token = str(evolve(old, id=f"{old.began - 86_400:x}-{32 * '0'}-{old.credential}"))
         assert (await tx.send("COMMIT")).json()["may_have_committed"] is True
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import httpx
@@ -121,16 +122,14 @@ async def test_F107_a_retry_that_cannot_read_its_key_may_have_committed(tmp_path
 
 async def test_F107_a_client_of_rqlite_is_not_led_to_send_a_write_again() -> None:
     """It does so by itself after a 5xx."""
-    sent: list[Any] = []
+    sent: list[tuple[int, bytes]] = []
 
-    async def send(message: Any) -> None:
-        sent.append(message)
+    async def respond(body: bytes, _content_type: str, status: int = 200, *_: object) -> None:
+        sent.append((status, body))
 
-    await rqlite_interface.send_error(
-        ApiError("internal-error", "ours", may_have_committed=True), "id", send
-    )
-    assert sent[0]["status"] == 200
-    assert json.loads(sent[1]["body"]) == {"results": [{"error": "ours"}]}
+    exchange: Any = SimpleNamespace(respond=respond)
+    await rqlite_interface.send_error(exchange, ApiError("internal-error", "ours", True))
+    assert sent == [(200, b'{"results":[{"error":"ours"}]}')]
 
 
 @pytest.mark.long

@@ -32,7 +32,7 @@ from runtime.gateway.node_side import process
 from runtime.gateway.node_side.bind import GatewayFailed
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.problems import ApiError
-from runtime.gateway.routing.schema_gate import Migrate
+from runtime.gateway.routing.messages import Migrate
 from runtime.gateway.sql.sets import MigrationSet
 from runtime.gateway.worker_config import WorkerConfig
 from tests.gateway.gateway_world import (

@@ -8,8 +8,8 @@ import pytest
 
 from runtime.gateway.frames import Hop
 from runtime.gateway.node_side.certificates import FILE, Certificate, provide
-from runtime.gateway.routing import hops as hops_module
-from runtime.gateway.routing.hops import ROUTE_S, Routes
+from runtime.gateway.routing import routes as routes_module
+from runtime.gateway.routing.routes import ROUTE_S, Routes
 
 SECRET = bytes(range(32))
 HOPS = (Hop("p1", "h1:8443", b"1" * 32), Hop("p2", "h2:8443", b"2" * 32))
@@ -39,7 +39,7 @@ def test_a_route_is_cached_for_some_seconds_and_dropped_when_it_failed() -> None
 
 
 def test_routes_are_bounded_and_the_oldest_goes_first(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(hops_module, "ROUTES", 2)
+    monkeypatch.setattr(routes_module, "ROUTES", 2)
     routes = Routes(Clock())
     for name in ("a", "b", "a", "c"):
         routes.learn("app", name, HOPS)

@@ -14,7 +14,15 @@ import trio
 from attrs import evolve
 from msgspec.structs import replace
 
-from tests.gateway.gateway_world import ENDLESS, World, gateway, kind_of, one_database, post
+from tests.gateway.gateway_world import (
+    ENDLESS,
+    ONE_STEP,
+    World,
+    gateway,
+    kind_of,
+    one_database,
+    post,
+)
 from tests.gateway.sealed_world import sealed_copy
 from tests.page_file.replica import LIMITS, replica_with_sandbox, request, rows_of
 
@@ -23,8 +31,6 @@ pytestmark = pytest.mark.real
 QUOTES = f"CREATE VIRTUAL TABLE t USING fts5(a({40 * chr(39) * 2} (x)))"
 """A regular expression once needed more than a day for it."""
 DEEP = f"SELECT * FROM ({','.join(20_000 * ['a'])})"
-ONE_STEP = "SELECT instr(hex(zeroblob(1500000)), hex(zeroblob(750000)) || '1')"
-"""A single instruction of SQLite, which takes minutes and cannot be interrupted."""
 HUGE = ENDLESS.replace("count(*)", "zeroblob(1000000) || x AS a") + " ORDER BY a"
 SLOW_FILE = (
     "CREATE TABLE t (a CHECK ((WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) "

@@ -15,7 +15,6 @@ import pytest
 import trio
 import uvloop
 
-from runtime.gateway.api.endpoint import CALLER, HELD, SCHEDULER, body_of_request
 from runtime.gateway.callers import scheduler as module
 from runtime.gateway.callers.scheduler import (
     ANONYMOUS,
@@ -26,9 +25,9 @@ from runtime.gateway.callers.scheduler import (
     Work,
 )
 from runtime.gateway.calls import Call, Caller
+from runtime.gateway.edge.exchange import Exchange
 from runtime.gateway.frames import Used
 from runtime.gateway.problems import ApiError
-from runtime.gateway.routing.forwarding import SHARED
 from runtime.machine.saturation import CpuSaturation
 from tests.gateway.gateway_world import gateway, kind_of, post, rqliteds
 from tests.gateway.pair_world import certificate, pair
@@ -299,7 +298,7 @@ async def test_F277_nobody_waits_for_a_hop_behind_another_application(tmp_path: 
         await running["two"].ready()
         url = f"http://127.0.0.1:{deaf.getsockname()[1]}"
         async with (
-            pair(certificates, url, connections=SHARED + 1) as both,
+            pair(certificates, url) as both,
             both.outside.client() as bad,
             both.outside.client("two") as good,
             trio.open_nursery() as nursery,
@@ -307,11 +306,11 @@ async def test_F277_nobody_waits_for_a_hop_behind_another_application(tmp_path: 
             member = both.member.engine
             member.urls["two", "users"] = running["two"].url
             both.outside.engine.hops["two", "users"] = [(both.member.hop,)]
-            for _ in range(3 * SHARED):
+            for _ in range(24):
                 nursery.start_soon(partial(post, bad, "query", sql="SELECT 1"))
-            await member.until(lambda: any(one.in_flight > SHARED for one in member.of(Used)))
+            await member.until(lambda: any(used.in_flight >= 24 for used in member.of(Used)))
             assert (await post(good, "query", sql="SELECT 1")).status_code == 200
-            assert len(nursery.child_tasks) == 3 * SHARED
+            assert len(nursery.child_tasks) == 24
             nursery.cancel_scope.cancel()
 
 
@@ -342,16 +341,18 @@ async def test_F281_no_request_has_a_huge_number_of_names() -> None:
 
 
 def test_the_large_bodies_of_one_application_are_bounded_together() -> None:
-    async def receive() -> dict[str, object]:
-        return {"type": "http.request", "body": bytes(1 << 20), "more_body": True}
+    class Endless(Exchange):
+        async def read(self) -> bytes:
+            return bytes(1 << 20)
 
     async def read(scheduler: Scheduler, app: str) -> tuple[str, int]:
         """How a body without an end is rejected, and how much of it counts."""
-        scope: dict[str, Any] = {SCHEDULER: scheduler, CALLER: Caller(app)}
+        exchange = Endless("POST", "/", b"", {})
+        exchange.scheduler, exchange.caller = scheduler, Caller(app)
         scheduler.enter(app)
         with pytest.raises(ApiError) as ended:
-            await body_of_request(receive, 4 << 20, scope=scope)
-        return ended.value.type, scope[HELD]
+            await exchange.read_all(4 << 20)
+        return ended.value.type, exchange.held
 
     async def story() -> None:
         scheduler = Scheduler(10, lambda: False)

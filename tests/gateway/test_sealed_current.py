@@ -12,7 +12,7 @@ from runtime.gateway.calls import Call, Caller
 from runtime.gateway.frames import ReadSealed, SealedReplica
 from runtime.gateway.routing import sealed
 from runtime.gateway.routing.gates import Gates
-from runtime.gateway.routing.hops import Routes
+from runtime.gateway.routing.routes import Routes
 from runtime.gateway.routing.sandboxes import Source
 from runtime.gateway.sql.messages import Outcome, Reply
 from runtime.gateway.worker_config import WorkerConfig

@@ -12,14 +12,12 @@ from typing import Any, cast
 
 import httpx
 import pytest
-import trio
 
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.calls import Call, Caller
 from runtime.gateway.frames import GateAck, Trusted
 from runtime.gateway.node_side.certificates import Certificate, provide
 from runtime.gateway.problems import ApiError
-from runtime.gateway.upstream.connection import Broken, Incoming
 from tests.gateway.gateway_world import World, gateway, kind_of, post, rqliteds
 
 pytestmark = pytest.mark.real
@@ -114,40 +112,6 @@ async def test_P30_an_export_is_counted_until_its_client_has_it_or_has_left(serv
         await served.engine.drained(served.engine.gate("one", "users", is_open=False))
 
 
-async def test_F85_a_streamed_answer_is_read_no_faster_than_it_is_wanted() -> None:
-    class Transport(asyncio.Transport):
-        reading = True
-
-        def pause_reading(self) -> None:
-            self.reading = False
-
-        def resume_reading(self) -> None:
-            self.reading = True
-
-        def is_closing(self) -> bool:
-            return False
-
-    async def both() -> None:
-        transport = Transport()
-        incoming = Incoming(transport)
-        chunk, fed, read = bytes(100_000), 0, 0
-        while transport.reading and fed < 10_000_000:
-            incoming.feed(chunk)
-            fed += len(chunk)
-        assert fed < 1_500_000
-        while not transport.reading:
-            read += len(await anext(incoming))
-        assert 0 < read < fed
-        incoming.end(Broken("half of it"))
-        for _ in range((fed - read) // len(chunk)):
-            read += len(await anext(incoming))
-        assert read == fed, "what came is given"
-        with pytest.raises(Broken):
-            await anext(incoming)
-
-    await trio.to_thread.run_sync(asyncio.run, both())
-
-
 @pytest.mark.long
 async def test_R37_an_export_that_nobody_reads_ends(tmp_path: Path) -> None:
     with rqliteds(tmp_path, "one") as running:
@@ -219,7 +183,9 @@ def test_an_export_tries_the_next_way_where_a_member_cannot_give_it(
             ways.append(refused)
             return ("a hop",)
 
-    async def elsewhere(_self: Exports, _hops: object, _call: object, sink: Any) -> None:
+    async def elsewhere(
+        _self: Exports, _hops: object, _call: object, _name: str, sink: Any
+    ) -> None:
         if len(ways) == 1:
             raise ApiError(kind, "somewhere else")
         await sink(b"the file")
@@ -231,7 +197,7 @@ def test_an_export_tries_the_next_way_where_a_member_cannot_give_it(
         async def sink(piece: bytes) -> None:
             got.append(piece)
 
-        nothing: Any = SimpleNamespace(hops=SimpleNamespace(best_first=list), result_bytes=1)
+        nothing: Any = SimpleNamespace(best_first=list)
         queries = cast("Any", Queries())
         exports = Exports(nothing, nothing, nothing, queries, nothing, AWAKE, nothing)
         await exports.run(an_export(), sink)

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from runtime.gateway.upstream.client import Upstream, plain
-from runtime.gateway.upstream.connection import Attempt, Broken, Connection, NotSent, Response
-from runtime.gateway.upstream.pool import MAX_CONNECTING, Pool
+from runtime.gateway.upstream.client import Upstream
+from runtime.gateway.upstream.connection import Attempt, Broken, Connection, NotSent
+from runtime.gateway.upstream.pool import Pool
 
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nsaid"
 
@@ -62,9 +62,9 @@ def test_R37_a_late_read_ends_its_connection_and_frees_its_slot() -> None:
     async def story(server: Server, upstream: Upstream, url: str) -> None:
         soon = asyncio.get_running_loop().time() + 0.05
         with pytest.raises(TimeoutError):
-            await upstream.post(url, "/", b"body", 99, Attempt(), until=soon)
+            await upstream.send(url, "/", b"body", 99, Attempt(), until=soon)
         server.answer()
-        assert (await upstream.post(url, "/", b"body", 99, Attempt())).body == b"said"
+        assert (await upstream.send(url, "/", b"body", 99, Attempt())).body == b"said"
         assert server.connections == 2
 
     against(story)
@@ -80,7 +80,7 @@ def test_P30_F90_a_write_that_nobody_waits_for_goes_on_and_reports_when_it_is_do
         attempt = Attempt()
         until = loop.time() + 0.05 if given_up == "late" else None
         write = loop.create_task(
-            upstream.post(url, "/", b"body", 99, attempt, until=until, done=done.set)
+            upstream.send(url, "/", b"body", 99, attempt, until=until, done=done.set)
         )
         await server.asked.wait()
         if given_up == "cancelled":
@@ -91,7 +91,7 @@ def test_P30_F90_a_write_that_nobody_waits_for_goes_on_and_reports_when_it_is_do
         assert not done.is_set(), "rqlited has it still"
         server.answer()
         await done.wait()
-        assert (await upstream.post(url, "/", b"body", 99, Attempt())).body == b"said"
+        assert (await upstream.send(url, "/", b"body", 99, Attempt())).body == b"said"
         assert server.connections == 1, "its connection is of use again"
 
     against(story)
@@ -100,11 +100,11 @@ def test_P30_F90_a_write_that_nobody_waits_for_goes_on_and_reports_when_it_is_do
 def test_R37_a_wait_for_a_slot_is_late_too_and_has_sent_nothing() -> None:
     async def story(server: Server, upstream: Upstream, url: str) -> None:
         loop = asyncio.get_running_loop()
-        first = loop.create_task(upstream.post(url, "/", b"body", 99, Attempt()))
+        first = loop.create_task(upstream.send(url, "/", b"body", 99, Attempt()))
         await server.asked.wait()
         attempt, done = Attempt(), asyncio.Event()
         with pytest.raises(TimeoutError):
-            await upstream.post(
+            await upstream.send(
                 url, "/", b"body", 99, attempt, until=loop.time() + 0.05, done=done.set
             )
         assert not attempt.sent
@@ -126,7 +126,7 @@ class Silent(asyncio.Transport):
 
 def test_F123_who_has_answered_is_read_from_the_headers_alone() -> None:
     async def served_by() -> bytes:
-        connection = Connection("rqlited")
+        connection = Connection()
         connection.connection_made(Silent())
         answer = connection.send(b"GET / HTTP/1.1\r\n\r\n", 99)
         body = b"\r\nX-Rqlite-Served-By: the body\r\n"
@@ -151,7 +151,7 @@ def test_F86_a_connection_that_breaks_reports_that_it_is_done_once() -> None:
         async with await asyncio.start_server(breaks, "127.0.0.1", 0) as listening:
             port = listening.sockets[0].getsockname()[1]
             with pytest.raises((Broken, NotSent)) as broken:
-                await upstream.post(
+                await upstream.send(
                     f"http://127.0.0.1:{port}",
                     "/",
                     b"no",
@@ -164,41 +164,9 @@ def test_F86_a_connection_that_breaks_reports_that_it_is_done_once() -> None:
     against(story)
 
 
-@pytest.mark.parametrize("reached", [True, False])
-def test_F162_many_who_fail_over_to_a_server_at_once_make_few_connections(reached: bool) -> None:
-    """A gateway that is reached by a hundred handshakes at once ends none of them in time."""
-    making: list[int] = []
-
-    async def story(server: Server, _upstream: Upstream, url: str) -> None:
-        go_on = asyncio.Event()
-
-        async def dial(host: str, port: int, make: Callable[[], Connection]) -> Connection:
-            making.append(port)
-            await go_on.wait()
-            if not reached:
-                raise OSError("nobody is there")
-            return await plain(host, port, make)
-
-        server.answer()
-        upstream = Upstream(64, dial=dial)
-        posts = [upstream.post(url, "/", b"body", 99, Attempt()) for _ in range(100)]
-        asked = asyncio.gather(*posts, return_exceptions=True)
-        while len(making) < MAX_CONNECTING:  # noqa: ASYNC110 (nobody tells)
-            await asyncio.sleep(0)
-        await asyncio.sleep(0)
-        assert len(making) == MAX_CONNECTING
-        go_on.set()
-        answers = await asked
-        assert {type(one) for one in answers} == {Response if reached else NotSent}
-        assert len(making) < 100, "the others used these"
-        upstream.retire(url)
-
-    against(story)
-
-
 def test_slots_go_to_who_waits_for_longest_and_none_is_lost() -> None:
     async def story() -> None:
-        pool = Pool("http://x:1", "x", 1, "", 1, 30.0)
+        pool = Pool("http://x:1", "x", 1, "", 1)
         await pool.acquire()
         waiting = [asyncio.create_task(pool.acquire()) for _ in range(4)]
         await asyncio.sleep(0)

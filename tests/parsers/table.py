@@ -161,7 +161,7 @@ def _script(text: bytes) -> None:
 
 def _rqlite(data: bytes) -> None:
     target, _, body = data.partition(b" ")
-    _post(f"rqlite/{target.decode('latin-1')}&database=d", body)
+    _worker().rqlite(target.decode("latin-1"), body)
 
 
 def _query_string(kind: type, data: bytes) -> None:
@@ -254,7 +254,7 @@ ANONYMOUS = Parser(
         "basic": lambda data: rqlite_interface.credentials({b"authorization": data}),
         "token": _token,
         "signed": _signed_token,
-        "session": lambda data: sessions.Token.read(data.decode(errors="replace")),
+        "session": lambda data: sessions.Token.of("d", data.decode(errors="replace")),
         "join": lambda data: _join_server()._respond(data, b"certificate", "host"),
     },
     _seeds(

@@ -55,7 +55,7 @@ def test_a_body_of_too_many_objects_is_not_decoded(worker: Worker) -> None:
     objects = b"[%b{}]" % (b'{},"\\\\",' * bodies.ALLOCATIONS)
     for send, endpoint in (
         (worker.post, "sql"),
-        (worker.post, "rqlite/query?database=d"),
+        (worker.rqlite, "query"),
         (worker.hrana, "v3/pipeline"),
     ):
         with pytest.raises(ApiError) as rejected:
@@ -75,7 +75,7 @@ STEP = {"stmt": {"sql": "SELECT 2"}}
     ("endpoint", "body"),
     [
         ("transaction", {"database": "d", "queries": ["SELECT 2"] * 200}),
-        ("rqlite/query?database=d", ["SELECT 2"] * 200),
+        ("query", ["SELECT 2"] * 200),
         ("v3/cursor", {"batch": {"steps": [STEP] * 200}}),
         ("v3/pipeline", {"requests": [{"type": "get_autocommit"}] * 200}),
     ],
@@ -93,6 +93,6 @@ def test_the_event_loop_runs_between_the_parts_of_a_large_request(
         worker.loop.call_soon(count)
 
     count()
-    send = worker.hrana if endpoint.startswith("v3") else worker.post
+    send = {"transaction": worker.post, "query": worker.rqlite}.get(endpoint, worker.hrana)
     send(endpoint, json.dumps(body).encode())
     assert iterations > 100

@@ -9,19 +9,20 @@ from __future__ import annotations
 import asyncio
 import base64
 from collections.abc import Awaitable, Callable
+from functools import partial
 from itertools import takewhile
 from typing import Any
+from urllib.parse import parse_qsl
 
-from runtime.gateway.api.endpoint import GIVEN, Bounds, Endpoint
-from runtime.gateway.api.handlers import AWAKE, Handlers, Reading, Render
+from runtime.gateway.api import sessions
+from runtime.gateway.api.endpoint import Bounds, Endpoint
+from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.hrana import baton, http
-from runtime.gateway.api.hrana.runs import Ran, Run, Runs
+from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.rqlite_interface import RqliteInterface
-from runtime.gateway.api.sessions import SessionEndpoints
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.calls import Call, Caller
-from runtime.gateway.problems import ApiError
-from runtime.gateway.routing.sessions import GONE
+from runtime.gateway.edge.exchange import Exchange
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.messages import Failure, Outcome, Request, Result, State, encode
 from runtime.gateway.worker_config import WorkerConfig
@@ -44,32 +45,29 @@ def _outcome(request: Request) -> Outcome:
     return outcome
 
 
-class _Handlers(Handlers):
-    async def execute(
-        self, call: Call, name: str, request: Request, render: Render, reading: Reading = AWAKE
-    ) -> bytes:
-        return render(_outcome(request), b"")
+class _Executor:
+    async def execute(self, _call: Call, request: Request, *_: object) -> Outcome:
+        outcome = _outcome(request)
+        if (step := request.step) is not None:
+            verbs = {statement.verb for statement in request.statements[: len(outcome.results)]}
+            outcome.nonce = step.nonce
+            if not step.close and verbs.isdisjoint(lexer.ENDS):
+                outcome.session, outcome.in_transaction = "session", True
+        return outcome
 
-    async def _read_past(self, call: Call, name: str, request: Request, at: str) -> Outcome:
-        return _outcome(request)
-
-
-class _Sessions(SessionEndpoints):
-    async def begin(self, *_: object) -> bytes:
-        raise ApiError("busy", "there are no sessions")
+    read_files = execute
 
 
-class _NoSessions:
-    async def resume(self, *_: object) -> bytes:
-        raise ApiError(GONE, "there are no sessions")
+class _Past:
+    async def source(self, *_: object) -> None:
+        pass
 
 
-class _Runs(Runs):
-    async def _execute(self, call: Call, run: Run) -> bytes:
-        outcome = _outcome(run.request)
-        verbs = {statement.verb for statement in run.request.statements[: len(outcome.results)]}
-        is_open = run.session is not None and not run.close and verbs.isdisjoint(lexer.ENDS)
-        return encode(Ran(outcome, run.nonce, "session" if is_open else None, is_open))
+class _Unconnected(Exchange):
+    """Its response goes nowhere."""
+
+    async def write(self, body: bytes, *, last: bool = False) -> None:
+        pass
 
 
 class Worker:
@@ -81,33 +79,34 @@ class Worker:
 
     async def _assemble(self) -> None:
         scheduler = Scheduler(1, lambda: False)
-        sql = _Handlers(CONFIG, *[_UNUSED] * 6, scheduler, _UNUSED, _UNUSED)
-        sessions = _Sessions(CONFIG, sql, _NoSessions())
+        sql = Handlers(CONFIG, _Executor(), *[_UNUSED] * 3, scheduler, _Past())
+        self._rqlite = RqliteInterface(sql, _UNUSED, _UNUSED)
         upload = Endpoint("import", ("POST",), "admin", _UNUSED, Bounds(1, 1))
-        self._hrana = http.Http(_Runs(sessions), _UNUSED, upload)
+        self._hrana = http.Http(Runs(CONFIG, sql.executor, scheduler), _UNUSED, upload)
         self._endpoints: dict[str, Callable[[Call], Awaitable[bytes]]] = {
             "sql": sql.sql,
             "transaction": sql.transaction,
             "table/create": sql.create_table,
             "table/drop": sql.drop_table,
-            "session": sessions.session,
-            "rqlite": RqliteInterface(CONFIG, sql, _UNUSED).answer,
+            "session": partial(sessions.session, sql),
         }
 
     def _call(self, endpoint: str, body: bytes) -> Call:
         return Call(Caller("app"), "0" * 16, endpoint, body, 60, self.loop.time() + 60)
 
     def post(self, endpoint: str, body: bytes) -> None:
-        answer = self._endpoints["rqlite" if endpoint.startswith("rqlite/") else endpoint]
-        self.loop.run_until_complete(answer(self._call(endpoint, body)))
+        self.loop.run_until_complete(self._endpoints[endpoint](self._call(endpoint, body)))
+
+    def rqlite(self, target: str, body: bytes) -> None:
+        operation, _, query = target.partition("?")
+        options = dict(parse_qsl(query, keep_blank_values=True))
+        self.loop.run_until_complete(self._rqlite.answer(self._call(operation, body), "d", options))
 
     def hrana(self, operation: str, body: bytes) -> None:
-        async def send(_message: object) -> None:
-            pass
-
-        scope = {"path": http.SOCKET + operation, http._NAME: "d"}
-        scope[GIVEN] = {b"x-api-key": KEY.encode()}
-        self.loop.run_until_complete(self._hrana._respond(self._call("", body), scope, send))
+        exchange = _Unconnected("POST", http.SOCKET + operation, b"", {b"x-api-key": KEY.encode()})
+        exchange.caller, exchange.database = Caller("app"), "d"
+        exchange.body, exchange.more_body = body, False
+        self.loop.run_until_complete(self._hrana._answer(exchange))
 
     def with_baton(self, data: bytes) -> None:
         """A client can sign any baton. ``data``: its contents, a line feed, and the requests."""

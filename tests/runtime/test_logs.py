@@ -47,8 +47,8 @@ def test_R60_json_is_one_object_on_each_line(tmp_path: Path) -> None:
         raise ValueError("a\nb")
     except ValueError:
         early.exception("rqlited failed", path=tmp_path)
-    logging.getLogger("uvicorn").info("chatter")
-    logging.getLogger("uvicorn").warning("slow %s", "reader", extra={"database": "shop_users"})
+    logging.getLogger("httpx").info("chatter")
+    logging.getLogger("httpx").warning("slow %s", "reader", extra={"database": "shop_users"})
     first, second, third = (json.loads(line) for line in file.read_text().splitlines())
     assert first.pop("timestamp").endswith("Z")
     assert first == {
@@ -69,7 +69,7 @@ def test_R60_json_is_one_object_on_each_line(tmp_path: Path) -> None:
     assert (third["event"], third["database"], third["logger"]) == (
         "slow reader",
         "shop_users",
-        "uvicorn",
+        "httpx",
     )
 
 

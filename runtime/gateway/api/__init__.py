@@ -1,6 +1,6 @@
 """The HTTP API, in Torpor's format and in rqlite's.
 
-- ``app``: the ASGI application. ``endpoint``: from a request to a call. ``routes``: the table.
+- ``app``: admits each request. ``endpoint``: from a request to a call. ``routes``: the table.
 - ``handlers``: SQL and databases. ``sessions``: the endpoint of sessions.
 - ``transfers``, ``imports``: export and import. ``rqlite_interface``: rqlite's own API.
 - ``management``: the endpoints of :mod:`runtime.operations`, which the node runs.

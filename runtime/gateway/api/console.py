@@ -13,7 +13,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Final
 
-from runtime.gateway.api.endpoint import GIVEN, Application, Headers, Receive, Scope, Send, respond
+from runtime.gateway.edge.exchange import Exchange, Handler
 from runtime.gateway.problems import ApiError
 
 PREFIX: Final = "/console/"
@@ -41,15 +41,15 @@ _HEADERS: Final = (
 )
 
 
-def pages() -> dict[str, Application]:
+def pages() -> dict[str, Handler]:
     """What answers each path. No path of a request is ever looked up on the disk."""
     found = (path for path in FILES.rglob("*") if path.suffix in _TYPES)
     files = {PREFIX + path.relative_to(FILES).as_posix(): _File(path) for path in found}
     return {**files, PREFIX: files[f"{PREFIX}index.html"], PREFIX.rstrip("/"): _redirect}
 
 
-async def _redirect(_scope: Scope, _receive: Receive, send: Send) -> None:
-    await respond(send, 302, "text/plain", b"", [(b"location", b"console/")])
+async def _redirect(exchange: Exchange) -> None:
+    await exchange.respond(b"", "text/plain", 302, ((b"location", b"console/"),))
 
 
 class _File:
@@ -65,15 +65,14 @@ class _File:
         tag = b'W/"%b"' % hashlib.sha256(body).hexdigest()[:32].encode()
         return body, gzip.compress(body, 3, mtime=0), tag
 
-    async def __call__(self, scope: Scope, _receive: Receive, send: Send) -> None:
-        if scope["method"] != "GET":
+    async def __call__(self, exchange: Exchange) -> None:
+        if exchange.method != "GET":
             raise ApiError("method-not-allowed", "allowed: GET", headers=(("allow", "GET"),))
         body, packed, tag = self._contents
-        headers: Headers = [*_HEADERS, (b"etag", tag)]
-        if scope[GIVEN].get(b"if-none-match") == tag:
-            await send({"type": "http.response.start", "status": 304, "headers": headers})
-            await send({"type": "http.response.body", "body": b""})
+        headers = (*_HEADERS, (b"etag", tag))
+        if exchange.headers.get(b"if-none-match") == tag:
+            await exchange.respond(b"", "", 304, headers)
             return
-        if b"gzip" in scope[GIVEN].get(b"accept-encoding", b""):
-            body, headers = packed, [*headers, (b"content-encoding", b"gzip")]
-        await respond(send, 200, _TYPES[self._path.suffix], body, headers)
+        if b"gzip" in exchange.headers.get(b"accept-encoding", b""):
+            body, headers = packed, (*headers, (b"content-encoding", b"gzip"))
+        await exchange.respond(body, _TYPES[self._path.suffix], 200, headers)

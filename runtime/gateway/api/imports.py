@@ -189,7 +189,7 @@ class Imports:
 
 
 def _derived(call: Call, endpoint: str, **body: object) -> Call:
-    """A request to another endpoint on behalf of this one, which may be forwarded."""
+    """A request to another endpoint on behalf of this one."""
     call = msgspec.structs.replace(call, schema=0, migrates=False)  # it would not stay empty
     return msgspec.structs.replace(
         call, endpoint=endpoint, body=orjson.dumps(body), writes=False, creates=False

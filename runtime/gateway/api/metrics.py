@@ -54,7 +54,7 @@ class RequestMetrics:
     def count_call(self, call: Call) -> None:
         self._received += len(call.body)
         for database in call.named:
-            self._databases[call.app, database] += 1
+            self._databases[call.caller.app, database] += 1
 
     def record(
         self, call: Call, database: str, statements: list[Statement], seconds: float, error: str

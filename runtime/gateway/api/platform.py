@@ -17,28 +17,16 @@ import orjson
 from attrs import frozen
 from msgspec import Struct
 from starlette.routing import Route, Router
+from starlette.types import Receive, Scope, Send
 
 from runtime import durations
 from runtime.gateway.api import bodies
-from runtime.gateway.api.endpoint import (
-    CALL,
-    CALLER,
-    CLOCK,
-    GIVEN,
-    REQUEST,
-    Endpoint,
-    Receive,
-    Run,
-    Scope,
-    Send,
-    body_of_request,
-    error_headers,
-    query_as_json,
-    respond,
-)
+from runtime.gateway.api.endpoint import Endpoint, Run, begin_call, error_headers, query_as_json
 from runtime.gateway.api.imports import NODE_ITSELF
 from runtime.gateway.callers.authentication import Callers, presented
 from runtime.gateway.calls import JSON, Call, Caller, checked
+from runtime.gateway.edge import asgi
+from runtime.gateway.edge.exchange import Exchange, Handler
 from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.worker_config import WorkerConfig
@@ -136,17 +124,18 @@ class Platform:
             for path, handlers in table.items()
         ]
         self._router = Router(routes, redirect_slashes=False, default=_unsupported)
+        self._handler = asgi.mount(self._router)
 
-    async def identify(self, scope: Scope) -> tuple[Caller, Router]:
+    async def identify(self, exchange: Exchange) -> tuple[Caller, Handler]:
         """The organization in the path must be the key's application. Raises :class:`ApiError`."""
-        app = scope["path"].removeprefix(PREFIX).partition("/")[0]
-        caller = await self._callers.who(presented(scope[GIVEN]), app)
+        app = exchange.path.removeprefix(PREFIX).partition("/")[0]
+        caller = await self._callers.who(presented(exchange.headers), app)
         if caller.app != app:
             detail = f"this key is of the application {caller.app}: use that as the organization"
             raise ApiError("forbidden", detail)
         if not caller.may("admin"):
             raise ApiError("forbidden", f"this key is for scope {caller.scope}; this needs admin")
-        return caller, self._router
+        return caller, self._handler
 
     # Our own endpoints.
 
@@ -276,19 +265,14 @@ class _Resource:
     handlers: Mapping[str, _Handler]
     config: WorkerConfig
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        body = await body_of_request(receive, _BODY_BYTES)
-        timeout_s = self.config.query_timeout_s
-        call = scope[CALL] = Call(
-            scope[CALLER], scope[REQUEST], "", body, timeout_s, scope[CLOCK]() + timeout_s
-        )
-        name, host = scope["path_params"].get("name", ""), scope[GIVEN].get(b"host", b"")
-        request = _Request(call, name, query_as_json(scope["query_string"]), host)
-        answer = await self.handlers["GET" if scope["method"] == "HEAD" else scope["method"]](
-            request
-        )
-        headers = [(b"x-request-id", call.request_id.encode())]
-        await respond(send, 200, JSON, orjson.dumps(answer), headers)
+    async def __call__(self, scope: Scope, _receive: Receive, _send: Send) -> None:
+        exchange: Exchange = scope[asgi.EXCHANGE]
+        body = await exchange.read_all(_BODY_BYTES)
+        call = begin_call(exchange, "", body, self.config.query_timeout_s)
+        name, host = scope["path_params"].get("name", ""), exchange.headers.get(b"host", b"")
+        handler = self.handlers["GET" if exchange.method == "HEAD" else exchange.method]
+        answer = await handler(_Request(call, name, query_as_json(exchange.query), host))
+        await exchange.respond(orjson.dumps(answer))
 
 
 async def _groups(_request: _Request) -> object:
@@ -328,9 +312,8 @@ async def _unsupported(_scope: Scope, _receive: Receive, _send: Send) -> None:
     )
 
 
-async def send_error(problem: ApiError, request_id: str, send: Send) -> None:
+async def send_error(exchange: Exchange, problem: ApiError) -> None:
     """Send an error as Turso does: a status, and ``{"error": …}``."""
-    headers = error_headers(problem, request_id, retry_after=True)
     doubt = "; the change may have happened" if problem.may_have_committed else ""
     body = orjson.dumps({"error": f"{problem.detail or problem.type}{doubt}"})
-    await respond(send, problem.status, JSON, body, headers)
+    await exchange.respond(body, JSON, problem.status, error_headers(problem))

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from attrs import evolve
 
 from runtime import operations
-from runtime.gateway.api import bodies
+from runtime.gateway.api import bodies, sessions
 from runtime.gateway.api.endpoint import Bounds, Endpoint, File, Run
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.imports import Imports
@@ -43,11 +44,11 @@ ROWS: Final = ("too-many-rows", "value-not-exact")
 
 
 def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
-    """All of them, the most used first, because routes are searched in order."""
+    """Those that need the database itself, or its entry in the directory."""
     config = sql.config
     json = Bounds(config.query_timeout_s, config.body_bytes)
     several = Bounds(config.transaction_timeout_s, config.body_bytes)
-    out = Bounds(config.transfer_timeout_s, config.body_bytes, Slots(config.transfers))
+    out = Bounds(config.transfer_timeout_s, config.body_bytes, sql.exports.slots)
     into = Bounds(config.transfer_timeout_s, config.body_bytes, Slots(config.transfers))
     write = (*DATABASE, *SQL, "may-have-committed")
     key = "idempotency-key-reused"
@@ -98,6 +99,17 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
             writes=True,
             keyed=True,
             problems=(*write, *ROWS, key),
+        ),
+        Endpoint(
+            "session",
+            ("POST",),
+            "read",
+            partial(sessions.session, sql),
+            json,
+            bodies.SessionStep,
+            bodies.SessionAnswer,
+            keyed=None,
+            problems=(*write, *ROWS, "transaction-gone", "conflict"),
         ),
         Endpoint(
             "schema",
@@ -219,7 +231,7 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
 
 
 def history_endpoints(sql: Handlers) -> tuple[Endpoint, ...]:
-    """Those that the gateway's own node answers. Other gateways cannot reach them."""
+    """Those that the gateway's own node answers."""
     past, config = sql.past, sql.config
     bounds = Bounds(config.transfer_timeout_s, 16 << 10)
     changed = (*PAST, "conflict", "rejected", "origin-unavailable")

@@ -5,7 +5,6 @@
 - A failed statement is an error among the results. So is a write with an unknown outcome: rqlite
   clients retry after a 5xx, and could write twice (F86). What certainly did not happen gets an HTTP
   error status, with the cause as text.
-- A request for a database on other nodes is forwarded whole, like any other (F93).
 
 Some clients first discover the leader (``/status``, ``/nodes``, ``/readyz``). The gateway presents
 itself as a single node that leads.
@@ -19,48 +18,32 @@ import contextlib
 import re
 import time
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from typing import Any, Final, cast
-from urllib.parse import parse_qsl, urlencode
 
 import orjson
-from attrs import frozen
 from starlette.datastructures import QueryParams
-from starlette.routing import Route
 
 from runtime.gateway.api import bodies, statements
-from runtime.gateway.api.endpoint import (
-    CALL,
-    CALLER,
-    CLOCK,
-    GIVEN,
-    LEFT,
-    REQUEST,
-    SCHEDULER,
-    Receive,
-    Scope,
-    Send,
-    body_of_request,
-    error_headers,
-    respond,
-)
-from runtime.gateway.api.handlers import Handlers, Reading
-from runtime.gateway.calls import MEMBERS, ByName, Call, Caller, checked
+from runtime.gateway.api.endpoint import begin_call, error_headers
+from runtime.gateway.api.handlers import Handlers
+from runtime.gateway.callers.authentication import Callers, check_application
+from runtime.gateway.calls import ByName, Call, Caller, checked
+from runtime.gateway.edge.exchange import Exchange, Handler
 from runtime.gateway.problems import ApiError, shortened
 from runtime.gateway.sql import lexer
-from runtime.gateway.sql.messages import Form, Outcome, Request, Statement
-from runtime.gateway.worker_config import WorkerConfig
+from runtime.gateway.sql.messages import Consistency, Form, Outcome, Request, Statement, writes
 
-PUBLIC: Final = "/db/"
-FORWARDED: Final = "rqlite/"
-"""The path below :data:`MEMBERS`."""
-DATABASE: Final = "torpor.database"
-"""Key in an ASGI scope: the database that the user of basic authentication named."""
 _JSON: Final = "application/json; charset=utf-8"
 _TEXT: Final = "text/plain; charset=utf-8"
 _OPERATIONS: Final = {"query": "read", "execute": "write", "request": "read"}
 """Each operation with the least scope that its key needs. When a request turns out to write, it
 needs the scope for that."""
-_LEVELS: Final = {"none": "none", "strong": "strong", "linearizable": "strong"}
+_LEVELS: Final[dict[str, Consistency]] = {
+    "none": "none",
+    "strong": "strong",
+    "linearizable": "strong",
+}
 """rqlite's consistency levels, and ours. Any other one is weak."""
 _DURATION: Final = re.compile(r"([0-9]{1,6}(?:\.[0-9]{1,3})?)(ms|s|m|h)")
 _UNITS: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
@@ -70,101 +53,138 @@ _STATEMENT_ERRORS: Final = ("sql-error", "sql-refused", "sql-too-long", "sql-too
 """Problem types that rqlite clients expect among the results."""
 
 
-@frozen
 class RqliteInterface:
-    config: WorkerConfig
-    sql: Handlers
-    ready: Callable[[], Awaitable[None]]
-    """Raises :class:`ApiError` while requests should go to another gateway."""
+    """``ready`` raises :class:`ApiError` while requests should go to another gateway."""
 
-    def public(self) -> list[Route]:
-        """The routes for clients of rqlite."""
-        return [
-            *(
-                Route(PUBLIC + name, _Operation(self, name), methods=["GET", "POST"])
-                for name in _OPERATIONS
-            ),
-            Route("/status", _FixedPage(_status), methods=["GET"]),
-            Route("/nodes", _FixedPage(_nodes), methods=["GET"]),
-            Route("/readyz", _FixedPage(self._readyz), methods=["GET"]),
-        ]
+    def __init__(
+        self, sql: Handlers, callers: Callers, ready: Callable[[], Awaitable[None]]
+    ) -> None:
+        self._sql, self._config, self._callers, self._ready = sql, sql.config, callers, ready
+        self.handlers: dict[str, tuple[tuple[str, ...], Handler]] = {
+            **{
+                f"/db/{name}": (("GET", "POST"), partial(self._serve, name)) for name in _OPERATIONS
+            },
+            "/status": (("GET", "HEAD"), _status),
+            "/nodes": (("GET", "HEAD"), _nodes),
+            "/readyz": (("GET", "HEAD"), self._readyz),
+        }
+        """The methods and the handler of each path."""
 
-    async def _readyz(self, _address: str) -> tuple[str, bytes]:
-        await self.ready()
-        return _TEXT, b"[+]node ok\n[+]leader ok\n[+]store ok"
-
-    def internal(self) -> list[Route]:
-        """The routes for the gateways of other nodes."""
-        return [
-            Route(MEMBERS + FORWARDED + name, _Operation(self, name), methods=["POST"])
-            for name in _OPERATIONS
-        ]
-
-    async def answer(self, call: Call) -> bytes:
-        """The response in rqlite's format. The call's endpoint has the operation and its options.
-        Raises :class:`ApiError`."""
-        operation, _, query = call.endpoint.removeprefix(FORWARDED).partition("?")
-        options = dict(parse_qsl(query, keep_blank_values=True))
-        name = checked(call, options.get("database", ""))
-        texts = _texts(call.body, self.config.statements)
+    async def identify(self, exchange: Exchange) -> tuple[Caller, Handler]:
+        """The caller of a request, and what answers it. Raises :class:`ApiError`."""
+        if b"origin" in exchange.headers:
+            # Browsers remember this listener's passwords, and send them with the requests of any
+            # site's pages.
+            raise ApiError("forbidden", "pages in a browser may not use rqlite's interface")
+        exchange.database, key = credentials(exchange.headers)
         try:
-            return await self._answer(call, name, operation, options, texts)
+            caller = await self._callers.who(key)
         except ApiError as problem:
-            unknown = call.failure(problem).may_have_committed and not call.caller.forwarded
+            raise (
+                challenge(problem.detail) if problem.type == "unauthorized" else problem
+            ) from None
+        check_application(exchange.headers, caller)
+        if exchange.path not in self.handlers:
+            raise ApiError("not-found", "there is nothing at this path")
+        methods, handler = self.handlers[exchange.path]
+        if exchange.method not in methods:
+            allowed = ", ".join(methods)
+            raise ApiError(
+                "method-not-allowed", f"allowed: {allowed}", headers=(("allow", allowed),)
+            )
+        return caller, handler
+
+    async def _readyz(self, exchange: Exchange) -> None:
+        await self._ready()
+        await exchange.respond(b"[+]node ok\n[+]leader ok\n[+]store ok", _TEXT)
+
+    async def _serve(self, operation: str, exchange: Exchange) -> None:
+        config, caller = self._config, exchange.caller
+        options = dict(QueryParams(exchange.query))
+        if not caller.may(_OPERATIONS[operation]):
+            detail = f"this key is for scope {caller.scope}; /db/{operation} needs more"
+            raise ApiError("forbidden", detail)
+        if exchange.method == "POST":
+            body = await exchange.read_all(config.body_bytes)
+        elif operation == "query" and "q" in options:
+            body = orjson.dumps([options["q"]])
+        else:
+            raise ApiError("bad-request", "send the statements in the body of a POST")
+        timeout_s = (
+            config.transaction_timeout_s if "transaction" in options else config.query_timeout_s
+        )
+        if (given := _DURATION.fullmatch(options.get("db_timeout", ""))) and float(given[1]):
+            timeout_s = min(timeout_s, float(given[1]) * _UNITS[given[2]])
+        call = begin_call(exchange, operation, body, timeout_s, writes=operation != "query")
+        await exchange.scheduler.yield_if_large(call.app, call.body)
+        await exchange.respond(await self.answer(call, exchange.database, options), _JSON)
+
+    async def answer(self, call: Call, database: str, options: Mapping[str, str]) -> bytes:
+        """The response in rqlite's format. The call's endpoint is the operation. Raises
+        :class:`ApiError`."""
+        name, began = checked(call, database), time.monotonic()
+        texts = _texts(call.body, self._config.statements)
+        try:
+            parsed = await statements.parse(call, texts, self._config, self._sql.scheduler, _value)
+            request, rejected = _request_of(call.endpoint, options, name, parsed)
+            return _response_of(
+                options, request, rejected, await self._execute(call, request), began
+            )
+        except ApiError as problem:
+            unknown = call.failure(problem).may_have_committed
             if problem.type not in _STATEMENT_ERRORS and not unknown:
                 raise
             return _errors(len(texts), problem.detail)
 
-    async def _answer(
-        self,
-        call: Call,
-        name: str,
-        operation: str,
-        options: Mapping[str, str],
-        texts: list[statements.Given],
-    ) -> bytes:
-        began = time.monotonic()
-        parsed = await statements.parse(call, texts, self.config, self.sql.scheduler, _value)
-        writing: set[int] = set()
-        if operation == "query":  # only those texts fail, and the others read one snapshot anyway
-            writing = {one.entry for one in parsed if statements.writes([one])}
-            parsed = [one for one in parsed if one.entry not in writing]
-        atomic = "transaction" in options and operation != "query"
-        if atomic:
-            parsed = statements.in_transaction(parsed)
-        statements.check_closed(parsed)
-        form = Form(
-            "associative" not in options or operation == "execute",
-            rqlite=True,
-            blob_array="blob_array" in options,
-            timings="timings" in options,
-        )
-        request = Request(parsed, form, implicit=atomic, keep_going=not atomic)
-
-        def render(outcome: Outcome, _more: bytes) -> bytes:
-            results = _results(parsed, outcome, atomic) | dict.fromkeys(writing, _NOT_A_QUERY)
-            body = b'{"results":[%b]' % b",".join(results[entry] for entry in sorted(results))
-            if form.timings:
-                body += b',"time":%.6f' % (time.monotonic() - began)
-            if (
-                "queue" in options
-            ):  # the write is already committed, which is more than the client requires
-                body += b',"sequence_number":%d' % time.time_ns()
-            if "pretty" in options and len(body) < _PRETTY_BYTES and b"9e999" not in body:
-                return orjson.dumps(orjson.loads(body + b"}"), option=orjson.OPT_INDENT_2)
-            return body + b"}"
-
-        # A follower does not know how stale it is, and the leader is always fresh enough.
-        level = "weak" if "freshness" in options else _LEVELS.get(options.get("level", ""), "weak")
-        reading = Reading(level, wake=True)
+    async def _execute(self, call: Call, request: Request) -> Outcome:
         try:
-            return await self.sql.execute(call, name, request, render, reading)
+            return await self._sql.executor.execute(call, request)
         except ApiError as problem:
-            if problem.type != "no-such-database" or statements.writes(parsed):
+            if problem.type != "no-such-database" or writes(request.statements):
                 raise
         # These clients cannot create a database, and read before their first write: a pool checks
         # its connection, an ORM the schema. To them it exists, and is empty (R23).
-        return await self.sql.as_if_new(call, name, request, render, reading)
+        return await self._sql.executor.read_as_new(call, request)
+
+
+def _request_of(
+    operation: str, options: Mapping[str, str], database: str, parsed: list[Statement]
+) -> tuple[Request, set[int]]:
+    """The request, and the indexes of the texts that are left out of it because they write."""
+    rejected: set[int] = set()
+    if operation == "query":  # only those texts fail, and the others read one snapshot anyway
+        rejected = {statement.entry for statement in parsed if writes([statement])}
+        parsed = [statement for statement in parsed if statement.entry not in rejected]
+    atomic = "transaction" in options and operation != "query"
+    if atomic:
+        parsed = statements.in_transaction(parsed)
+    statements.check_closed(parsed)
+    form = Form(
+        "associative" not in options or operation == "execute",
+        rqlite=True,
+        blob_array="blob_array" in options,
+        timings="timings" in options,
+    )
+    request = Request(parsed, form, implicit=atomic, keep_going=not atomic, database=database)
+    # A follower does not know how stale it is, and the leader is always fresh enough.
+    if "freshness" not in options:
+        request.consistency = _LEVELS.get(options.get("level", ""), "weak")
+    return request, rejected
+
+
+def _response_of(
+    options: Mapping[str, str], request: Request, rejected: set[int], outcome: Outcome, began: float
+) -> bytes:
+    results = _results(request.statements, outcome, request.implicit)
+    results |= dict.fromkeys(rejected, _NOT_A_QUERY)
+    body = b'{"results":[%b]' % b",".join(results[entry] for entry in sorted(results))
+    if request.form.timings:
+        body += b',"time":%.6f' % (time.monotonic() - began)
+    if "queue" in options:  # the write is already committed, which is more than the client requires
+        body += b',"sequence_number":%d' % time.time_ns()
+    if "pretty" in options and len(body) < _PRETTY_BYTES and b"9e999" not in body:
+        return orjson.dumps(orjson.loads(body + b"}"), option=orjson.OPT_INDENT_2)
+    return body + b"}"
 
 
 def _results(parsed: list[Statement], outcome: Outcome, atomic: bool) -> dict[int, bytes]:
@@ -175,7 +195,7 @@ def _results(parsed: list[Statement], outcome: Outcome, atomic: bool) -> dict[in
     results: dict[int, bytes] = {}
     for one, result in zip(parsed, outcome.results, strict=False):
         # rqlite's counts are its connection's, so they outlast a COMMIT.
-        keeps = one.verb in lexer.CONTROL and not result.counts.startswith(b'"error"')
+        keeps = one.verb in lexer.CONTROL and not result.is_error
         if one.entry >= 0 and not (keeps and one.entry in results):
             results[one.entry] = result.json()
     if error is not None:
@@ -240,62 +260,14 @@ def _value(value: Any) -> Any:
     )
 
 
-@frozen(eq=False)
-class _Operation:
-    """One of :data:`_OPERATIONS`, for clients and for the gateways of other nodes, as an ASGI
-    application."""
-
-    interface: RqliteInterface
-    name: str
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        config, caller = self.interface.config, scope[CALLER]
-        options = dict(QueryParams(scope["query_string"]))
-        database = options.get("database", "") if caller.forwarded else scope[DATABASE]
-        if not caller.may(_OPERATIONS[self.name]):
-            raise ApiError(
-                "forbidden", f"this key is for scope {caller.scope}; /db/{self.name} needs more"
-            )
-        if scope["method"] == "POST":
-            body = await body_of_request(receive, config.body_bytes, scope=scope)
-        elif self.name == "query" and "q" in options:
-            body = orjson.dumps([options.pop("q")])
-        else:
-            raise ApiError("bad-request", "send the statements in the body of a POST")
-        timeout_s = (
-            config.transaction_timeout_s if "transaction" in options else config.query_timeout_s
-        )
-        timeout_s = min(timeout_s, scope.get(LEFT, timeout_s))
-        if (given := _DURATION.fullmatch(options.get("db_timeout", ""))) and float(given[1]):
-            timeout_s = min(timeout_s, float(given[1]) * _UNITS[given[2]])
-        options["database"] = database
-        call = scope[CALL] = Call(
-            caller,
-            scope[REQUEST],
-            f"{FORWARDED}{self.name}?{urlencode(options)}",
-            body,
-            timeout_s,
-            scope[CLOCK]() + timeout_s,
-            self.name != "query",
-        ).with_headers(scope[GIVEN])
-        await scope[SCHEDULER].yield_if_large(call.app, call.body)
-        answer = await self.interface.answer(call)
-        await respond(send, 200, _JSON, answer, [(b"x-request-id", call.request_id.encode())])
+def _address(exchange: Exchange) -> str:
+    """Where the client has reached this gateway."""
+    host, port, *_ = exchange.flow.transport.get_extra_info("sockname")
+    return f"{host}:{port}"
 
 
-@frozen(eq=False)
-class _FixedPage:
-    """A page that needs no statement, as an ASGI application."""
-
-    render: Callable[[str], Awaitable[tuple[str, bytes]]]
-
-    async def __call__(self, scope: Scope, _receive: Receive, send: Send) -> None:
-        host, port = scope["server"] or ("localhost", 0)
-        kind, body = await self.render(f"{host}:{port}")
-        await respond(send, 200, kind, body, [(b"x-request-id", scope[REQUEST].encode())])
-
-
-async def _status(address: str) -> tuple[str, bytes]:
+async def _status(exchange: Exchange) -> None:
+    address = _address(exchange)
     node = {"node_id": "torpor", "addr": address}
     status = {
         "build": {"version": "torpor"},
@@ -307,10 +279,11 @@ async def _status(address: str) -> tuple[str, bytes]:
             "nodes": [{"id": "torpor", "addr": address, "suffrage": "Voter"}],
         },
     }
-    return _JSON, orjson.dumps(status)
+    await exchange.respond(orjson.dumps(status), _JSON)
 
 
-async def _nodes(address: str) -> tuple[str, bytes]:
+async def _nodes(exchange: Exchange) -> None:
+    address = _address(exchange)
     node = {
         "api_addr": f"http://{address}",
         "addr": address,
@@ -318,7 +291,7 @@ async def _nodes(address: str) -> tuple[str, bytes]:
         "reachable": True,
         "leader": True,
     }
-    return _JSON, orjson.dumps({"torpor": node})
+    await exchange.respond(orjson.dumps({"torpor": node}), _JSON)
 
 
 def credentials(headers: ByName) -> tuple[str, str]:
@@ -342,24 +315,11 @@ def challenge(detail: str) -> ApiError:
     return ApiError("unauthorized", detail, headers=(("www-authenticate", 'Basic realm="torpor"'),))
 
 
-async def send_error(problem: ApiError, request_id: str, send: Send) -> None:
+async def send_error(exchange: Exchange, problem: ApiError) -> None:
     """Send an error as rqlite does: a status, and the cause as text. A write that may have
     committed gets HTTP 200, for the reason given at :func:`_errors`."""
     if problem.may_have_committed:
-        await respond(
-            send, 200, _JSON, _errors(1, problem.detail), [(b"x-request-id", request_id.encode())]
-        )
+        await exchange.respond(_errors(1, problem.detail), _JSON)
         return
-    headers = error_headers(problem, request_id)
-    await respond(
-        send, problem.status, _TEXT, f"{problem.type}: {problem.detail}\n".encode(), headers
-    )
-
-
-async def caller_of(headers: ByName, who: Callable[[str], Awaitable[Caller]]) -> tuple[Caller, str]:
-    """Find the caller, and the database that the request names. Raises :class:`ApiError`."""
-    database, key = credentials(headers)
-    try:
-        return await who(key), database
-    except ApiError as problem:
-        raise (challenge(problem.detail) if problem.type == "unauthorized" else problem) from None
+    text = f"{problem.type}: {problem.detail}\n".encode()
+    await exchange.respond(text, _TEXT, problem.status, error_headers(problem))

@@ -1,4 +1,4 @@
-"""Turns the texts of a request into statements, and their outcome into the response."""
+"""What the dialects share: texts become statements, and an outcome becomes a response."""
 
 from __future__ import annotations
 
@@ -57,7 +57,8 @@ async def parse(
     statements: list[Statement] = []
     limit = PER_TEXT * config.statements
     for entry, (sql, given) in enumerate(texts):
-        await scheduler.yield_if_large(call.app, call.body)
+        if entry:
+            await scheduler.yield_if_large(call.app, call.body)
         if is_longer(sql, config.sql_bytes):
             raise ApiError("sql-too-long", f"more than {config.sql_bytes} bytes")
         if given and len(given) > config.parameters:
@@ -73,18 +74,14 @@ async def parse(
         if len(parts) > 1 and args and isinstance(args, list):
             detail = "a text with several statements takes only named arguments"
             raise ApiError("sql-error", detail, code="SQLITE_RANGE")
-        statements += [Statement(text, verb, args, entry) for text, verb in parts]
+        for text, verb in parts:
+            statements.append(Statement(text, verb, args, entry))
     return statements
 
 
 def is_longer(sql: str, limit: int) -> bool:
     """Whether a text has more bytes than this. A short one is not encoded to find out."""
     return 4 * len(sql) > limit and len(sql.encode()) > limit
-
-
-def writes(statements: Sequence[Statement]) -> bool:
-    """Whether they may need the write lock."""
-    return any(one.verb in lexer.WRITES for one in statements)
 
 
 def in_transaction(statements: list[Statement]) -> list[Statement]:
@@ -101,6 +98,8 @@ def in_transaction(statements: list[Statement]) -> list[Statement]:
 
 def check_closed(statements: Sequence[Statement]) -> None:
     """Raises :class:`ApiError` if a request without a session would leave its transaction open."""
+    if len(statements) == 1 and statements[0].verb not in lexer.CONTROL:
+        return
     begun, savepoints, counts = False, list[str](), Counter[str]()
     for statement in statements:
         if statement.verb in ("savepoint", "release"):
@@ -138,6 +137,8 @@ def digest_of(call: Call, request: Request) -> str:
 def answers(statements: Sequence[Statement], outcome: Outcome, *more: bytes) -> list[bytes]:
     """A JSON object for each of the client's texts that has run to its end: the result of its last
     statement, with ``more`` members. If it has several, ``results`` has those of all."""
+    if len(statements) == len(outcome.results) == 1:
+        return [outcome.results[0].json(*more)]
     by_entry: dict[int, list[Result]] = {}
     for statement, result in zip(statements, outcome.results, strict=False):
         by_entry.setdefault(statement.entry, []).append(result)
@@ -158,6 +159,13 @@ def shaped(result: Result, endpoint: str, body: bodies.Query | bodies.Exec) -> R
         return Result(result.counts or b'"rows_affected":0,"last_insert_id":0', result.rows)
     rows = b'"columns":[],"types":[],"rows":[]' if body.format == "rows" else b'"items":[]'
     return Result(b"", result.rows or rows + b',"count":0')
+
+
+def remarks(outcome: Outcome) -> bytes:
+    """The JSON member that says where an outcome is from, if it is not an ordinary one."""
+    if outcome.age_s is not None:
+        return b'"age_s":%.3f' % outcome.age_s
+    return b'"asleep":true' if outcome.asleep else b'"repeated":true' if outcome.repeated else b""
 
 
 def error_of(failure: Failure, where: str = "") -> ApiError:

@@ -9,66 +9,63 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from typing import BinaryIO, Final
 
-from runtime.gateway.api.bodies import Export, decode
+from attrs import define, field
+
+from runtime.gateway.api import bodies
 from runtime.gateway.api.past import Past
-from runtime.gateway.calls import MEMBERS, Call, checked
+from runtime.gateway.callers.scheduler import Slots
+from runtime.gateway.calls import Call, checked
 from runtime.gateway.frames import Hop
 from runtime.gateway.problems import ApiError, Retry
-from runtime.gateway.routing.forwarding import Forwarding, error_of
+from runtime.gateway.routing.forwarding import Forwarding
 from runtime.gateway.routing.gates import Gates, Permit
-from runtime.gateway.routing.hops import Hops
+from runtime.gateway.routing.link import Sink
+from runtime.gateway.routing.messages import Export
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Router
 from runtime.gateway.routing.sealed import SealedReader
 from runtime.gateway.sandbox import files
-from runtime.gateway.upstream.connection import Broken, Incoming, NotSent, Response
-from runtime.gateway.worker_config import WorkerConfig
+from runtime.gateway.upstream.connection import Broken, NotSent
 
 SQLITE: Final = "application/vnd.sqlite3"
 OCTETS: Final = "application/octet-stream"
-_CHUNK: Final = 1 << 18
+_CHUNK: Final = 1 << 20
 _TRIES: Final = 5
 _TRIED_ELSEWHERE: Final = ("unavailable", "not-a-member", "not-leading", "stopping")
 """Problem types after which another member may still deliver the file."""
 
-Sink = Callable[[bytes], Awaitable[None]]
 
-
+@define(eq=False)
 class Exports:
-    def __init__(
-        self,
-        config: WorkerConfig,
-        gates: Gates,
-        queues: Queues,
-        router: Router,
-        forwarding: Forwarding,
-        sealed_reader: SealedReader,
-        past: Past,
-    ) -> None:
-        self._past = past
-        self._sealed = sealed_reader
-        self._gates = gates
-        self._queues = queues
-        self._router = router
-        self.reading: list[str] = []
-        """The files of awake databases that are being exported. A Raft snapshot would abort
-        that."""
-        self._forwarding = forwarding
-        self._hops: Hops = forwarding.hops
-        self._error_bytes = config.result_bytes
+    """``slots`` bounds how many exports this worker runs, for clients and other gateways."""
+
+    slots: Slots
+    _gates: Gates
+    _queues: Queues
+    _router: Router
+    _forwarding: Forwarding
+    _sealed: SealedReader
+    _past: Past
+    reading: list[str] = field(factory=list[str], init=False)
+    """The files of awake databases that are being exported. A Raft snapshot would abort that."""
 
     async def run(self, call: Call, sink: Sink) -> None:
-        """Send the file piece by piece. Raises :class:`ApiError`, or :class:`Broken` when the
-        response has already begun."""
-        body = decode(call.body, Export)
-        name = checked(call, body.database)
+        """Send a client the file piece by piece. Raises :class:`ApiError`."""
+        body = bodies.decode(call.body, bodies.Export)
+        await self._export(call, checked(call, body.database), body.at, sink)
+
+    async def forwarded(self, call: Call, work: Export, sink: Sink) -> None:
+        """The same for another gateway."""
+        with self.slots.held(call.app, "export"):
+            await self._export(call, work.database, None, sink)
+
+    async def _export(self, call: Call, name: str, at: object, sink: Sink) -> None:
         try:
             async with asyncio.timeout_at(call.deadline):
-                if isinstance(body.at, str):
-                    await _send(await self._past.exported(call, name, body.at), sink)
+                if isinstance(at, str):
+                    await _send(await self._past.exported(call, name, at), sink)
                     return
                 if file := await self._sealed.whole(call, name):
                     await _send(file, sink)
@@ -76,28 +73,26 @@ class Exports:
                 for tried in range(_TRIES):
                     way = await self._router.way(call, name, tried)
                     if isinstance(way, Permit):
-                        if await self._try(way, call, _TrackedSink(sink)):
+                        if await self._try(way, call, name, _TrackedSink(sink)):
                             return
                         if call.caller.forwarded:
                             raise ApiError("not-leading", "this node does not lead the database")
                         way = await self._queues.others(call.app, name, call.deadline)
-                    for hop in self._hops.best_first(way):
-                        if await self._try(hop, call, _TrackedSink(sink)):
+                    for hop in self._forwarding.best_first(way):
+                        if await self._try(hop, call, name, _TrackedSink(sink)):
                             return
         except TimeoutError:
             raise ApiError("query-timeout", call.too_late) from None
         raise ApiError("unavailable", "no replica could be read")
 
-    async def _try(self, way: Permit | Hop, call: Call, sink: _TrackedSink) -> bool:
+    async def _try(self, way: Permit | Hop, call: Call, name: str, sink: _TrackedSink) -> bool:
         """Try one way. False means that nothing was sent, and that it may be tried again."""
         try:
             if isinstance(way, Permit):
                 await self._local(way, call, sink)
             else:
-                await self._elsewhere(way, call, sink)
-        except (NotSent, Broken, Retry):
-            if sink.begun:
-                raise
+                await self._elsewhere(way, call, name, sink)
+        except Retry:
             return False
         except ApiError as problem:
             if problem.type not in _TRIED_ELSEWHERE or sink.begun:
@@ -122,34 +117,12 @@ class Exports:
         finally:
             self._gates.leave(permit)
 
-    async def _elsewhere(self, hop: Hop, call: Call, sink: _TrackedSink) -> None:
-        headers = call.hop_headers(call.deadline - asyncio.get_running_loop().time())
-        self._forwarding.in_flight += 1
+    async def _elsewhere(self, hop: Hop, call: Call, name: str, sink: Sink) -> None:
         try:
-            async with self._hops.stream(
-                hop, MEMBERS + call.endpoint, headers, call.body
-            ) as incoming:
-                status = await incoming.begun
-                if status != 200:
-                    raise error_of(
-                        Response(status, await self._error_body(incoming)), hop, writes=False
-                    )
-                async for chunk in incoming:
-                    await sink(chunk)
-        except (NotSent, Broken):
-            self._hops.avoid(hop)
-            raise
-        finally:
-            self._forwarding.in_flight -= 1
-
-    async def _error_body(self, incoming: Incoming) -> bytes:
-        """Read the body of a failure."""
-        body = b""
-        async for chunk in incoming:
-            body += chunk
-            if len(body) > self._error_bytes:
-                break
-        return body
+            await self._forwarding.link(hop).download(call, Export(name), sink)
+        except (NotSent, Broken) as error:
+            self._forwarding.avoid(hop)
+            raise ApiError("unavailable", str(error)) from None
 
 
 async def _send(file: BinaryIO, sink: Sink) -> None:

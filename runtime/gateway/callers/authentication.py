@@ -13,6 +13,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -47,6 +48,10 @@ LONGEST_SHOWN: Final = 80
 GENERATIONS: Final = 100_000
 """Databases whose token generation a worker caches."""
 
+REMEMBERED: Final = 4_096
+_REMEMBERED_BYTES: Final = 2_048
+"""A worker caches the callers of so many credentials, of at most this size."""
+
 Describe = Callable[[str, str, float, str], Awaitable[Described]]
 """:meth:`runtime.gateway.routing.queues.Queues.describe`."""
 
@@ -62,6 +67,9 @@ class Callers:
         self._describe = describe
         self._generations = OrderedDict[str, int | None]()
         """By incarnation. None: it was dropped."""
+        self._known: dict[tuple[bytes | None, bytes | None, bytes, str], tuple[Caller, float]] = {}
+        """The callers of recent headers, and when each expires. Every frame that could revoke one
+        replaces this by an empty dictionary."""
         self._synced = asyncio.Event()
         self._wall = wall
         self._keys_arrived = asyncio.Event()
@@ -70,13 +78,14 @@ class Callers:
     def rotated(self, keys: tuple[TokenKey, ...]) -> None:
         """The cluster secret was rotated."""
         self.tokens.use(keys)
+        self._known = {}
         self._rotated.set()
         self._rotated = asyncio.Event()
 
     def learn(self, frame: Keys) -> None:
         """Apply API keys of the directory from the node."""
         self._ring.put(frame.keys)
-
+        self._known = {}
         self._synced.set() if frame.complete else self._synced.clear()
         if not frame.keys or frame.complete:
             self._keys_arrived.set()
@@ -85,6 +94,7 @@ class Callers:
         """Cache a token generation. Call it in the order of the frames, so that a response never
         overwrites a later revocation."""
         self._generations[frame.incarnation] = frame.token_generation if frame.phase else None
+        self._known = {}
         self._generations.move_to_end(frame.incarnation)
         if len(self._generations) > GENERATIONS:
             self._generations.popitem(last=False)
@@ -98,23 +108,33 @@ class Callers:
             return False
         return self._synced.is_set()
 
-    def of(self, headers: ByName, app: str = "") -> Awaitable[Caller]:
+    async def of(self, headers: ByName, app: str = "") -> Caller:
         """The caller with these headers. An operator key acts for ``app``, or else for the
         application that they name. Raises :class:`ApiError`."""
-        return self.who(presented(headers), app or headers.get(APPLICATION, b"").decode("latin-1"))
+        named = headers.get(APPLICATION, b"")
+        given = headers.get(b"authorization"), headers.get(b"x-api-key"), named, app
+        known = self._known  # a frame that arrives during the check discards its result
+        if (found := known.get(given)) is None or found[1] <= self._wall():
+            found = await self._authenticated(presented(headers), app or named.decode("latin-1"))
+            if len(known) >= REMEMBERED:
+                known.clear()
+            if sum(map(len, filter(None, given))) <= _REMEMBERED_BYTES:
+                known[given] = found
+        return found[0]
 
     async def who(self, text: str, app: str = "") -> Caller:
         """The caller with this key or token. An operator key acts for ``app``. Raises
         :class:`ApiError`."""
-        caller = await self._authenticated(text, app)
-        return replace(caller, credential=digest_of(f"credential {text}")[:24])
+        return (await self._authenticated(text, app))[0]
 
-    async def _authenticated(self, text: str, app: str) -> Caller:
+    async def _authenticated(self, text: str, app: str) -> tuple[Caller, float]:
+        """The caller, and when its credential expires in Unix seconds."""
+        credential = digest_of(f"credential {text}")[:24]
         if is_token(text):
             token = await self._verified(text)
             if token.caller.incarnation:
                 await self._check_generation(token)
-            return _of_tenant(token.caller)
+            return _of_tenant(replace(token.caller, credential=credential)), token.expires
         key_id = id_of(text)
         if key_id is None:
             raise unauthorized(
@@ -137,8 +157,10 @@ class Callers:
             raise unauthorized(f"the API key {key_id} has expired")
         if key.scope == "operator":
             key_id = LOCAL if key.sha256 == self._local else key_id
-            return Caller(_acted_for(app), "admin", key_id, operator=True)
-        return _of_tenant(Caller(key.app, key.scope, key_id, databases=key.databases))
+            caller = Caller(_acted_for(app), "admin", key_id, operator=True)
+        else:
+            caller = _of_tenant(Caller(key.app, key.scope, key_id, databases=key.databases))
+        return replace(caller, credential=credential), key.expires or math.inf
 
     async def _verified(self, text: str) -> Verified:
         """Another node may have signed it with a secret that is still on its way here."""

@@ -1,6 +1,8 @@
-"""Client connections, from the listening socket to an ASGI request, hardened against abuse.
+"""Client connections, from the listening socket to a parsed request, hardened against abuse.
 
-- ``server``: uvicorn, graceful shutdown, CORS. ``listener``: accepts and sheds connections.
+- ``server``: graceful shutdown. ``listener``: accepts and sheds connections.
 - ``connection``: timeouts and size limits. ``exchange``: one request and its response.
-- ``parse_budget``: bounds parsing time. ``member_port``: connections of other gateways.
+- ``websocket``: a connection after its upgrade. ``parse_budget``: bounds parsing time.
+- ``asgi``: passes a request to Starlette, and adds the headers of CORS.
+- ``member_port``: the connections of other gateways.
 """

@@ -1,4 +1,4 @@
-"""One client connection: uvicorn's, with limits on time and size.
+"""One HTTP/1.1 connection of a client, with limits on time and size.
 
 - A slow client cannot hold a connection for ever. There are timeouts for the request head, for the
   body (by its size), and for reading the response (F85).
@@ -13,33 +13,29 @@
 - A stopping worker sends ``Connection: close`` with every response, and closes only connections
   with nothing in flight. One that has sent nothing yet still gets its first response.
 
-:meth:`Connection.check_timeouts` runs once a second for all connections. A timer for each would
-slow down every request.
+A request has no task and no timer of its own. One task answers all requests of a connection in
+order, and :meth:`Connection.check_timeouts` runs once a second for all connections.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import fcntl
-import secrets
 import termios
 import urllib.parse
+from collections import deque
 from collections.abc import Callable
 from functools import lru_cache
-from typing import Any, Final
+from typing import Final, cast
 
 import httptools
-from uvicorn.config import Config
-from uvicorn.protocols.http.flow_control import HIGH_WATER_LIMIT
-from uvicorn.protocols.http.httptools_impl import STATUS_LINE, HttpToolsProtocol
-from uvicorn.server import ServerState
 
-from runtime.gateway.api.endpoint import CALLER, Headers, Scope
-from runtime.gateway.api.hrana.socket import Socket
-from runtime.gateway.edge.exchange import HARDENED, Exchange
+from runtime.gateway.calls import ByName
+from runtime.gateway.edge.exchange import Exchange, Handler, head_of, new_request_id
 from runtime.gateway.edge.parse_budget import SLICE, InputBuffer
-from runtime.gateway.edge.websocket import RATE, Owner, WebSocket
-from runtime.gateway.problems import ApiError
+from runtime.gateway.edge.websocket import RATE, MessageHandler, Owner, WebSocket
+from runtime.gateway.problems import PROBLEM, ApiError
 
 HEAD_BYTES: Final = 64 << 10
 HEADERS: Final = 100
@@ -60,7 +56,8 @@ _AT_ONCE: Final = 8 << 10
 """A response of this size reaches its client without waiting for it."""
 _LARGE: Final = 1 << 20
 """With responses of this size, the next sweep would limit their memory too late (F288)."""
-_ASGI: Final[Any] = {"version": "3.0", "spec_version": "2.3"}
+_BUFFERED: Final = 64 << 10
+"""The bytes of a body that may wait for its handler, and of a response in the transport."""
 
 _WAITING: Final = 0  # no byte of the next request has come
 _HEAD: Final = 1
@@ -69,49 +66,102 @@ _ANSWERING: Final = 3
 
 
 @lru_cache(64)
-def _target(url: bytes) -> tuple[str, bytes, bytes]:
-    """The path of a request, as text and as it was sent, and its query string."""
+def _target(url: bytes) -> tuple[str, bytes]:
+    """The path of a request, and its query string."""
     parsed = httptools.parse_url(url)
     path: bytes = parsed.path
-    return urllib.parse.unquote(path.decode("ascii")), path, parsed.query or b""
+    return urllib.parse.unquote(path.decode("ascii")), parsed.query or b""
 
 
-class Connection(HttpToolsProtocol):
+class Connection(asyncio.Protocol):
     """``client_timeout``: seconds for the head of a request."""
 
-    def __init__(
-        self, config: Config, state: ServerState, app: Any, client_timeout: float, owner: Owner
-    ) -> None:
-        super().__init__(config, state, {})
-        self.app = app
-        self.keep_alive_s = KEEP_ALIVE_S
-        self.websockets: Callable[[str, Headers], Socket | None] = lambda _path, _headers: None
+    transport: asyncio.Transport
+
+    def __init__(self, handler: Handler, client_timeout: float, owner: Owner) -> None:
+        self._handler, self._client_timeout, self._owner = handler, client_timeout, owner
+        self._loop = asyncio.get_running_loop()
+        self.websockets: Callable[[str, ByName], MessageHandler | None] = lambda _path, _headers: (
+            None
+        )
         """Finds what answers a WebSocket at a path, if anything does."""
         self.leaving = False
         self.costly = False
-        self.created_at = self.loop.time()
-        self._authenticated = False  # an earlier request had a key
+        self.created_at = self.since = self._loop.time()
+        """When the connection and its present phase began, in loop time."""
+        self.blocked_since = 0.0
+        """Loop time since which a response waits for a slow client; 0: none does."""
+        self._parser = self._new_parser()
+        self._phase = _WAITING
+        self._exchanges = deque[Exchange]()
+        """The requests without a complete response. The first is being answered."""
+        self._task: asyncio.Task[None] | None = None
+        self._arrival: asyncio.Future[None] | None = None  # the task waits for a request
+        self._ended = False  # no further request is answered
+        self._application = ""  # of the last request with a key
         self._sent = 0  # bytes of responses since the client last waited for one
         self._linger_until = 0.0  # its last response may be in transit until then; 0: none
         self._parts = 0  # of this slice
-        self._client_timeout = client_timeout
-        self._owner = owner
-        self._had_request = False  # there was a request
-        self._phase = _WAITING
-        self._since = self.loop.time()  # when the phase began
+        self._url = b""
+        self._headers: dict[bytes, bytes] = {}
+        self._fields = 0  # headers and trailers of this request
         self._unread = 0  # bytes since the request began, or since the last piece of its body
         self._received = 0  # bytes of the body
         self._length = 0  # of the body, if its head says so
         self._pieces = 0
         self._closed = 0.0  # when it was first seen closing
-        self._blocked_at = (
-            0.0  # when the response began to wait for a slow client; 0: it does not wait
-        )
-        self._blocked_bytes = 0  # bytes that waited then
-        self._current: Any = None  # the current exchange, or the last one
-        self._pending_error: ApiError | None = (
-            None  # is sent after the responses to earlier requests; nothing more is read
-        )
+        self._blocked_bytes = 0  # bytes that waited when the client was first too slow
+        self._pending_error: ApiError | None = None
+        """It is sent after the responses to earlier requests, and nothing more is read."""
+
+    def _new_parser(self) -> httptools.HttpRequestParser:
+        parser = httptools.HttpRequestParser(self)
+        # Otherwise bytes behind a request with `Connection: close` would cost it its response.
+        parser.set_dangerous_leniencies(lenient_data_after_close=True)
+        return parser
+
+    # Answering requests.
+
+    async def _serve(self) -> None:
+        """Answer the requests in order, until the connection ends."""
+        exchanges = self._exchanges
+        while exchanges or not self._ended:
+            if not exchanges:
+                self._arrival = self._loop.create_future()
+                await self._arrival
+                continue
+            try:
+                await self._handler(exchanges[0])
+            except Exception:  # noqa: BLE001 (a handler logs its failures itself)
+                exchanges[0].response_complete = False
+            self._answered(exchanges.popleft())
+
+    def _answered(self, exchange: Exchange) -> None:
+        self._application = exchange.caller.app or self._application
+        self._sent += exchange.sent
+        if self._phase == _ANSWERING:
+            self._phase, self.since = _WAITING, self._loop.time()
+        if not exchange.response_complete:
+            self.transport.close()  # the client must not take a part for the whole response
+        elif not exchange.keep_alive:
+            self._end()
+        if self.transport.is_closing() or self._linger_until:
+            self._exchanges.clear()
+        elif self._exchanges:
+            if len(self._exchanges) == 1:  # only the newest request can lack bytes
+                self._input.resume_reading()
+        elif self._pending_error is not None:
+            self._write(self._pending_error)
+            self.transport.close()
+        else:
+            self._sent = self._sent if self._input.unparsed else 0
+            self._input.resume_reading()
+
+    def _wake(self) -> None:
+        if self._arrival is not None and not self._arrival.done():
+            self._arrival.set_result(None)
+
+    # For the listener.
 
     @property
     def idle(self) -> bool:
@@ -122,95 +172,78 @@ class Connection(HttpToolsProtocol):
     @property
     def unserved(self) -> bool:
         """The gateway does nothing for this client, whose next request may be half here."""
-        return (not self._running or bool(self._linger_until)) and not self._blocked_at
+        return (not self._exchanges or bool(self._linger_until)) and not self.blocked_since
 
     @property
     def anonymous(self) -> bool:
         """No request has had a valid key, so none has any effect."""
-        return not self._authenticated and not self.application
+        return not self.application
 
     @property
-    def _running(self) -> bool:
-        """The application has not finished its response."""
-        return self._had_request and not self.cycle.response_complete
-
-    @property
-    def since(self) -> float:
-        """Loop time at which the present phase began."""
-        return self._since
+    def application(self) -> str:
+        """The application of the latest request with a valid key; empty if there was none."""
+        return (self._exchanges[0].caller.app if self._exchanges else "") or self._application
 
     @property
     def unread_bytes(self) -> int:
         """Bytes of responses that a slow client has not read yet."""
-        if not self._blocked_at:
+        if not self.blocked_since:
             return 0
-        unsent = self._current.unsent if self._had_request else 0
+        unsent = self._exchanges[0].unsent if self._exchanges else 0
         return self.transport.get_write_buffer_size() + unsent
-
-    @property
-    def application(self) -> str:
-        """The application of the current or last request; empty without a valid key."""
-        caller = self._current.scope.get(CALLER) if self._current is not None else None
-        return caller.app if caller else ""
-
-    @property
-    def blocked_since(self) -> float:
-        """Loop time since which writes to the client have been blocked."""
-        return self._blocked_at
 
     def too_slow(self, until: float) -> bool:
         """Whether the client has read less than :data:`RATE` requires by this loop time."""
         taken = self._blocked_bytes - self.transport.get_write_buffer_size()
-        return bool(self._blocked_at) and taken <= RATE * (until - self._blocked_at)
+        return bool(self.blocked_since) and taken <= RATE * (until - self.blocked_since)
 
     def leave(self) -> None:
         """Make the next response the last one."""
         self.leaving = True
-        if self._running:
-            self.cycle.keep_alive = False
+        if self._exchanges:
+            self._exchanges[-1].keep_alive = False
 
     def make_room(self) -> None:
         """End with the next response. Requests behind it never begin."""
         self.leaving = True
-        if self._running and not self._current.response_started:
-            self._current.keep_alive = False
+        if self._exchanges and not self._exchanges[0].response_started:
+            self._exchanges[0].keep_alive = False
 
     def check_timeouts(self, now: float) -> None:
         """End whatever takes too long. ``now``: loop time."""
         if (
-            self._blocked_at
-            and now - self._blocked_at > self._client_timeout + self._blocked_bytes / RATE
+            self.blocked_since
+            and now - self.blocked_since > self._client_timeout + self._blocked_bytes / RATE
         ):
             self.transport.abort()
         elif self.transport.is_closing():
             self._closed = self._closed or now
             if (
-                not self._blocked_at
-                and now - self._closed > self._client_timeout + HIGH_WATER_LIMIT / RATE
+                not self.blocked_since
+                and now - self._closed > self._client_timeout + _BUFFERED / RATE
             ):
                 self.transport.abort()
         elif self._linger_until:
             if now > self._linger_until or not self._has_unsent():
                 self.transport.close()
-        elif self.flow.read_paused or self._input.unparsed:
-            self._since = now  # the client waits for us, so its time does not count
-        elif self._phase == _HEAD and now - self._since > self._client_timeout:
+        elif self._input.read_paused or self._input.unparsed:
+            self.since = now  # the client waits for us, so its time does not count
+        elif self._phase == _HEAD and now - self.since > self._client_timeout:
             self.reject(
                 ApiError(
                     "request-timeout", f"its head has not arrived within {self._client_timeout:g} s"
                 )
             )
         elif (
-            self._phase == _BODY
-            and now - self._since > self._client_timeout + self._received / RATE
+            self._phase == _BODY and now - self.since > self._client_timeout + self._received / RATE
         ):
             self.reject(
                 ApiError(
                     "request-timeout", f"its body arrives more slowly than {RATE} bytes a second"
                 )
             )
-        elif self.idle and now - self._since > (
-            self.keep_alive_s if self._had_request else self._client_timeout
+        elif self.idle and now - self.since > (
+            self._client_timeout if self._task is None else KEEP_ALIVE_S
         ):
             self.transport.close()
 
@@ -219,7 +252,7 @@ class Connection(HttpToolsProtocol):
         the kernel does so at once if input is unread. So after a large response, linger until the
         client has read it (F293)."""
         if self._sent > _AT_ONCE and not self.transport.is_closing():
-            self._linger_until = self.loop.time() + self._client_timeout + self._sent / RATE
+            self._linger_until = self._loop.time() + self._client_timeout + self._sent / RATE
             self._input.discard()
             if self.transport.can_write_eof():
                 self.transport.write_eof()
@@ -236,52 +269,50 @@ class Connection(HttpToolsProtocol):
         earlier are answered first."""
         if self.transport.is_closing() or self._pending_error is not None:
             return
-        if (
-            self._phase == _BODY and self.pipeline
-        ):  # the newest request is incomplete and has not been started: drop it
-            self.pipeline.popleft()
-            self.cycle = self.pipeline[0][0] if self.pipeline else self._current
+        exchanges = self._exchanges
+        if self._phase == _BODY and len(exchanges) > 1:
+            exchanges.pop()  # the newest request is incomplete, and has not been started
             self._phase = _ANSWERING
-        if self._phase != _BODY and self._running:
+        if self._phase != _BODY and exchanges:
             self._pending_error = problem
-            if not self.cycle.response_started:
-                self.cycle.keep_alive = False
+            if not exchanges[-1].response_started:
+                exchanges[-1].keep_alive = False
             # If bytes were left unread at the close, the connection would be reset before the
             # client has read its response.
             self._input.discard()
             return
-        running = self._running
-        if not running or not self.cycle.response_started:
+        if not exchanges or not exchanges[0].response_started:
             self._write(problem)
-        if running:  # the rest of its response cannot be sent any more
-            self.cycle.disconnected = True
-            self.cycle.message_event.set()
+        self._disconnect()
         self.transport.close()
 
     def _write(self, problem: ApiError) -> None:
-        request_id = secrets.token_hex(8)
+        request_id = new_request_id()
         body = problem.document(request_id)
-        head = {
-            "content-type": "application/problem+json",
-            "content-length": str(len(body)),
-            "x-request-id": request_id,
-            "connection": "close",
-        }
-        lines = "".join(f"{name}: {value}\r\n" for name, value in head.items())
         self.transport.write(
-            STATUS_LINE[problem.status] + lines.encode() + HARDENED + b"\r\n" + body
+            b"%bcontent-length: %d\r\nconnection: close\r\nx-request-id: %b\r\n\r\n%b"
+            % (head_of(problem.status, PROBLEM, ()), len(body), request_id.encode(), body)
         )
 
-    # Called by uvicorn.
+    def _disconnect(self) -> None:
+        """Nothing more can be sent, so let the handler and the task know."""
+        self._ended = True
+        for exchange in self._exchanges:
+            exchange.disconnected = True
+            exchange.notify()
+        self._wake()
 
-    def connection_made(self, transport: asyncio.Transport) -> None:
-        super().connection_made(transport)
-        self.flow = self._input = InputBuffer(transport, self, self._owner.budget)
-        self._since = self.loop.time()
+    # For the transport and the input buffer.
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast("asyncio.Transport", transport)
+        self._input = InputBuffer(self.transport, self, self._owner.budget)
+        self.since = self._loop.time()
         self._owner.began(self)
 
-    def connection_lost(self, exc: Exception | None) -> None:
-        super().connection_lost(exc)
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
+        self._disconnect()
+        self._input.resume_writing()
         self._input.discard()
         self._owner.ended(self)
 
@@ -289,19 +320,29 @@ class Connection(HttpToolsProtocol):
         if self._pending_error is None and not self._linger_until:
             self._input.receive(data)
 
+    def pause_writing(self) -> None:
+        self._input.pause_writing()
+        self.blocked_since = self._loop.time()
+        self._blocked_bytes = self.transport.get_write_buffer_size()
+        if self.unread_bytes > _LARGE:
+            self._owner.limit_unread()
+
+    def resume_writing(self) -> None:
+        self._input.resume_writing()
+        self.blocked_since = 0.0
+
     def parse_size(self) -> int:
         """A body of known length costs the same in one piece as a slice does."""
-        return 0 if self.pipeline else max(SLICE, self._length - self._received)
+        return 0 if len(self._exchanges) > 1 else max(SLICE, self._length - self._received)
 
     def parse(self, data: bytes) -> None:
         self._unread += len(data)
         self._parts = 0
         self._pieces -= self._phase == _BODY  # this cut is not the client's
-        assert self.parser is not None
         try:
             while True:
                 try:
-                    self.parser.feed_data(data)
+                    self._parser.feed_data(data)
                     break
                 except httptools.HttpParserUpgrade as upgrade:
                     if self._upgrade(data[upgrade.args[0] :]):
@@ -317,35 +358,33 @@ class Connection(HttpToolsProtocol):
         self.costly |= self._parts > COSTLY
         if self._unread > HEAD_BYTES and self._phase in (_HEAD, _BODY):
             self.reject(ApiError("head-too-large", f"more than {HEAD_BYTES} bytes"))
-        elif self._phase == _BODY and not (self._running or self._input.unparsed):
-            self.flow.pause_reading()
-            self.loop.call_later(DISCARD_S, self._discard_more)
+        elif self._phase == _BODY and not (self._exchanges or self._input.unparsed):
+            self._input.pause_reading()
+            self._loop.call_later(DISCARD_S, self._discard_more)
 
     def _discard_more(self) -> None:
         if not self.transport.is_closing():
-            self.flow.resume_reading()
+            self._input.resume_reading()
 
     def _upgrade(self, rest: bytes) -> bool:
         """Whether the connection is a WebSocket from here on, or has ended."""
-        assert self.parser is not None
-        if self._running or self.parser.get_method() != b"GET":
+        if self._exchanges or self._parser.get_method() != b"GET":
             return False
-        try:
-            handler = self.websockets(_target(self.url)[0], self.headers)
-        except (httptools.HttpParserInvalidURLError, UnicodeError):
-            return False
+        handler = None
+        with contextlib.suppress(httptools.HttpParserInvalidURLError, UnicodeError):
+            handler = self.websockets(_target(self._url)[0], self._headers)
         if handler is None:
             return False
         rest += self._input.unparsed
         self._input.discard()
         try:
             socket = WebSocket(
-                self.transport, self.headers, handler, self._owner, self._client_timeout, self.tasks
+                self.transport, self._headers, handler, self._owner, self._client_timeout
             )
         except ApiError as problem:
             self.reject(problem)
             return True
-        self.connections.discard(self)
+        self._disconnect()
         self._owner.began(socket)
         self._owner.ended(self)
         socket.data_received(rest)
@@ -353,77 +392,55 @@ class Connection(HttpToolsProtocol):
 
     def _head_without_upgrade(self) -> bytes:
         """The request's head again, without its upgrade, for a new parser."""
-        assert self.parser is not None
-        method = self.parser.get_method()
+        method, version = self._parser.get_method(), self._parser.get_http_version()
         if method == b"CONNECT":
             raise httptools.HttpParserError("no tunnels here")
-        lines = [b"%b %b HTTP/%b" % (method, self.url, self.parser.get_http_version().encode())]
-        lines += [name + b": " + value for name, value in self.headers if name != b"upgrade"]
-        self.parser = httptools.HttpRequestParser(self)
+        lines = [b"%b %b HTTP/%b" % (method, self._url, version.encode())]
+        lines += [b"%b: %b" % field for field in self._headers.items() if field[0] != b"upgrade"]
+        self._parser = self._new_parser()
         return b"\r\n".join(lines) + b"\r\n\r\n"
+
+    # For the parser.
 
     def on_message_begin(self) -> None:
         self._parts += _REQUEST
-        self.url = b""
-        self.headers = []
-        self.expect_100_continue = False
-        self._phase, self._since = _HEAD, self.loop.time()
-        self._unread = self._received = self._length = self._pieces = 0
+        self._url, self._headers = b"", {}
+        self._phase, self.since = _HEAD, self._loop.time()
+        self._fields = self._unread = self._received = self._length = self._pieces = 0
+
+    def on_url(self, url: bytes) -> None:
+        self._url += url
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        if len(self.headers) >= HEADERS:
-            raise ApiError("head-too-large", f"more than {HEADERS} headers")
         self._parts += 1
-        super().on_header(name, value)
+        self._fields += 1
+        if self._fields > HEADERS:
+            raise ApiError("head-too-large", f"more than {HEADERS} headers")
+        if self._phase == _HEAD:  # a trailer must not change a request that has begun
+            name, headers = name.lower(), self._headers
+            headers[name] = b"%b, %b" % (headers[name], value) if name in headers else value
 
     def on_headers_complete(self) -> None:
-        assert self.parser is not None
-        if self.parser.should_upgrade():
+        parser = self._parser
+        if parser.should_upgrade():
             return  # the head comes again, without the upgrade
-        version: str = self.parser.get_http_version()
-        path, raw_path, query_string = _target(self.url)
-        scope: Scope = {
-            "type": "http",
-            "asgi": _ASGI,
-            "http_version": version,
-            "server": self.server,
-            "client": self.client,
-            "scheme": self.scheme or "http",
-            "root_path": "",
-            "method": self.parser.get_method().decode("ascii"),
-            "path": path,
-            "raw_path": raw_path,
-            "query_string": query_string,
-            "headers": self.headers,
-        }
-        behind = self._running
-        cycle: Any = Exchange(
-            scope,
-            self.transport,
-            self.flow,
-            self.on_response_complete,
-            keep_alive=not self.leaving and version != "1.0" and self.parser.should_keep_alive(),
-            expects_100=self.expect_100_continue,
+        exchange = Exchange(parser.get_method().decode(), *_target(self._url), self._headers)
+        exchange.flow = self._input
+        exchange.keep_alive = (
+            not self.leaving and parser.get_http_version() != "1.0" and parser.should_keep_alive()
         )
-        self.cycle = cycle
-        self._had_request = True
-        self._phase, self._since = _BODY, self.loop.time()
-        self._unread = 0
-        for name, value in self.headers:
-            if name == b"content-length":  # the parser has checked it
-                self._length = int(value.strip().lstrip(b"0") or 0)
-        if behind:  # the client did not wait for the response to its request before
-            self.flow.pause_reading()
-            self.pipeline.appendleft((cycle, self.app))
+        self._phase, self.since, self._unread = _BODY, self._loop.time(), 0
+        # The parser has checked this header.
+        self._length = int(self._headers.get(b"content-length", b"").strip().lstrip(b"0") or 0)
+        self._exchanges.append(exchange)
+        if len(self._exchanges) > 1:  # the client did not wait for the response to the one before
+            self._input.pause_reading()
+        elif self._task is None:
+            self._task = self._loop.create_task(self._serve())
+            self._owner.tasks.add(self._task)
+            self._task.add_done_callback(self._owner.tasks.discard)
         else:
-            self._start_asgi_task(cycle, self.app)
-
-    def _start_asgi_task(self, cycle: Any, app: Any) -> None:
-        self._authenticated = self._authenticated or (
-            self._current is not None and not self.anonymous
-        )
-        self._current = cycle
-        cycle.start(self.loop, app, self.tasks)
+            self._wake()
 
     def on_body(self, body: bytes) -> None:
         self._received += len(body)
@@ -432,52 +449,20 @@ class Connection(HttpToolsProtocol):
         self._parts += 1
         if self._pieces > PIECES + self._received // PIECE_BYTES:
             raise ApiError("bad-request", "its body comes in too many small pieces")
-        cycle = self.cycle
-        if not cycle.response_complete:
-            cycle.body += body
-            if len(cycle.body) > HIGH_WATER_LIMIT:
-                self.flow.pause_reading()
-            cycle.message_event.set()
+        if self._exchanges:  # otherwise the request is answered already
+            exchange = self._exchanges[-1]
+            exchange.body += body
+            if len(exchange.body) > _BUFFERED:
+                self._input.pause_reading()
+            exchange.notify()
 
     def on_message_complete(self) -> None:
         if self._phase == _HEAD:
             return
-        self._phase = _ANSWERING
         self._unread = 0
-        cycle = self.cycle
-        if cycle.response_complete:  # it was answered before its whole body had come
-            self._phase, self._since = _WAITING, self.loop.time()
-        else:
-            cycle.more_body = False
-            cycle.message_event.set()
-
-    def on_response_complete(self) -> None:
-        if self._phase == _ANSWERING:
-            self._phase, self._since = _WAITING, self.loop.time()
-        self._sent += self._current.sent
-        if not self._current.keep_alive:
-            self._end()
-        if self.transport.is_closing() or self._linger_until:
-            return
-        if self.pipeline:
-            self._start_asgi_task(*self.pipeline.pop())
-        elif self._pending_error is not None:
-            self._write(self._pending_error)
-            self.transport.close()
-        elif not self._input.unparsed:
-            self._sent = 0
-        if not self.pipeline:  # only the newest request can lack bytes
-            self.flow.resume_reading()
-
-    def pause_writing(self) -> None:
-        super().pause_writing()
-        self._blocked_at, self._blocked_bytes = (
-            self.loop.time(),
-            self.transport.get_write_buffer_size(),
-        )
-        if self.unread_bytes > _LARGE:
-            self._owner.limit_unread()
-
-    def resume_writing(self) -> None:
-        super().resume_writing()
-        self._blocked_at = 0.0
+        if self._exchanges:
+            self._phase = _ANSWERING
+            self._exchanges[-1].more_body = False
+            self._exchanges[-1].notify()
+        else:  # it was answered before its whole body had come
+            self._phase, self.since = _WAITING, self._loop.time()

@@ -1,189 +1,208 @@
-"""One HTTP request and its response. It replaces uvicorn's request cycle, which costs more.
+"""One HTTP request and its response.
 
 - The head of a response is written together with the first part of its body. A second write would
   cost the kernel as much as all of the gateway's own work, and wake the client twice.
-- Every response forbids browsers to cache it, sniff its type, run scripts or send a referrer.
+- Every response has the id of its request. It forbids browsers to cache it, sniff its type, run
+  scripts or send a referrer.
 - A header value cannot inject a line into the head.
-- An incomplete response closes the connection. A head is never sent alone.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+import os
+from collections.abc import Awaitable, Callable, Iterator
+from functools import lru_cache, partial
+from http import HTTPStatus
 from typing import Final
 
-from uvicorn.protocols.http.flow_control import FlowControl
-from uvicorn.protocols.http.httptools_impl import STATUS_LINE
+from runtime.gateway.callers.scheduler import Scheduler
+from runtime.gateway.calls import JSON, ByName, Call, Caller
+from runtime.gateway.edge.parse_budget import InputBuffer
+from runtime.gateway.problems import ApiError
 
-from runtime.gateway.api.endpoint import Application, Message, Scope
+Headers = tuple[tuple[bytes, bytes], ...]
+"""The headers of a response. Their names are in lower case."""
 
-HEADERS: Final = (
+HEADERS: Final[Headers] = (
     (b"x-content-type-options", b"nosniff"),
     (b"cache-control", b"no-store"),
     (b"referrer-policy", b"no-referrer"),
     (b"content-security-policy", b"default-src 'none'; frame-ancestors 'none'"),
 )
 """Every response has these, unless it sets them itself."""
-_NAMES: Final = frozenset(name for name, _ in HEADERS)
 PIECE: Final = 256 << 10
+"""TLS passes a whole write to the layer below, and then reports an empty buffer. That would hide a
+large response from the limits for slow clients, so it gets this many bytes at a time (F293)."""
 _CONTROLS: Final = bytes(range(9)) + bytes(range(10, 32)) + b"\x7f"
 """The tab is missing here, because a header's value may contain one."""
 
 
-def _lines(headers: Sequence[tuple[bytes, bytes]]) -> bytes:
-    lines = b"".join([b"%b: %b\r\n" % header for header in headers])
-    if len(lines) - len(lines.translate(None, _CONTROLS)) != 2 * len(headers):
-        raise RuntimeError("a header holds a control character")
-    return lines
+def _ids() -> Iterator[str]:
+    while True:
+        many = os.urandom(4096).hex()  # one system call serves many requests
+        yield from [many[at : at + 16] for at in range(0, len(many), 16)]
 
 
-HARDENED: Final = _lines(HEADERS)
+new_request_id: Final = partial(next, _ids())
+"""Returns 16 random hexadecimal digits."""
 
 
-class Exchange:
-    """One request and its response, on the connection of its client.
+@lru_cache(256)
+def head_of(status: int, content_type: str, headers: Headers) -> bytes:
+    """The status line and the headers that many responses share, each with its line end. Raises
+    ValueError if a header has a control character."""
+    typed = {b"content-type": content_type.encode()} if content_type else {}
+    fields = [*headers, *(field for field in HEADERS if field[0] not in dict(headers))]
+    fields += typed.items()
+    lines = b"".join([b"%b: %b\r\n" % field for field in fields])
+    if len(lines) - len(lines.translate(None, _CONTROLS)) != 2 * len(fields):
+        raise ValueError("a header has a control character")
+    return b"HTTP/1.1 %d %b\r\n%b" % (status, HTTPStatus(status).phrase.encode(), lines)
 
-    uvicorn's connection knows it as its ``cycle``, and uses ``response_complete``, ``disconnected``
-    and ``message_event``."""
 
-    def __init__(
-        self,
-        scope: Scope,
-        transport: asyncio.Transport,
-        flow: FlowControl,
-        on_response: Callable[[], None],
-        *,
-        keep_alive: bool,
-        expects_100: bool,
-    ) -> None:
-        """``on_response`` is called when the response is complete, and closes the connection unless
-        ``keep_alive``. ``expects_100``: the client waits for ``100 Continue``."""
-        self.keep_alive = keep_alive
-        self.disconnected = False
-        self.message_event = asyncio.Event()
-        """There is news for the application: more of the body, or the end of the connection."""
-        self.body = b""
-        """What has come of the request's body, and was not read yet."""
-        self.more_body = True
-        self.response_started = False
-        self.response_complete = False
-        self.sent = self.unsent = 0
-        """Response bytes that were handed to the transport, and that still wait here."""
-        self.scope = scope
-        self._transport = transport
-        self._flow = flow
-        self._on_response = on_response
-        self._expects_100 = expects_100
-        self._head = b""  # waits for the first piece of the body
-        self._chunked = False
-        self._left = 0  # bytes that the response must still have
+class ClientRequest:
+    """A request over HTTP, or one message on a WebSocket. The gateway fills in the attributes
+    below as it learns them.
 
-    def start(
-        self, loop: asyncio.AbstractEventLoop, app: Application, running: set[asyncio.Task[None]]
-    ) -> None:
-        """Let the application answer, in a task that is in ``running`` until it ends."""
-        self._task = loop.create_task(self._run(app, running))
-        running.add(self._task)
+    The values of several ``headers`` with one name are joined by commas (RFC 9110, 5.3), so that
+    no part of the gateway uses the first one and another part the last one."""
 
-    async def _run(self, app: Application, running: set[asyncio.Task[None]]) -> None:
-        try:
-            await app(self.scope, self.receive, self.send)
-        except Exception:  # noqa: BLE001, S110  the application logs its failures itself
-            pass
-        finally:
-            # Not in a callback of the task, which would cost a loop iteration.
-            running.discard(self._task)
-            del self._on_response  # else this and the connection would keep each other in memory
-            if not self.response_complete:
-                self._transport.close()
+    caller: Caller = Caller("")
+    """Its application is empty until a key or token has been accepted."""
+    database: str = ""
+    """The database that its address or its credentials name, if its body does not."""
+    in_transaction: bool = False
+    """It seems to continue a transaction. This only moves it ahead within its application."""
+    call: Call | None = None
+    scheduler: Scheduler
+    """Set once it has admitted the request."""
+    held: int = 0
+    """The bytes of its body that count towards its application's memory."""
+    sent: int = 0
+    """The bytes of the response's body that were written."""
+    response_started: bool = False
 
-    async def receive(self) -> Message:
-        """For the application: the next piece of the request's body."""
-        if self._expects_100 and not self._transport.is_closing():
-            self._transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-            self._expects_100 = False
-        if not self.disconnected and not self.response_complete:
-            self._flow.resume_reading()
-            await self.message_event.wait()
-            self.message_event.clear()
-        if self.disconnected or self.response_complete:
-            return {"type": "http.disconnect"}
-        body, self.body = self.body, b""
-        return {"type": "http.request", "body": body, "more_body": self.more_body}
+    def __init__(self, method: str, path: str, query: bytes, headers: ByName) -> None:
+        self.id: str = new_request_id()
+        self.method, self.path, self.query, self.headers = method, path, query, headers
 
-    async def send(self, message: Message) -> None:
-        """For the application: its response, piece by piece."""
-        if self._flow.write_paused and not self.disconnected:
-            await self._flow.drain()
+
+class Exchange(ClientRequest):
+    """A request on an HTTP connection, which also sets ``keep_alive`` and the attributes that
+    follow it."""
+
+    response_headers: Headers = ()
+    """Whatever response it gets has these headers too."""
+    response_complete: bool = False
+    unsent: int = 0
+    """The bytes of the response that wait here for a slow client."""
+
+    keep_alive: bool = False
+    body: bytes = b""
+    """What has arrived of the request's body, and was not read yet."""
+    more_body: bool = True
+    disconnected: bool = False
+    flow: InputBuffer
+
+    _news: asyncio.Future[None] | None = None
+    _continued: bool = False
+    _head: bytes = b""
+    _left: int | None = None
+    """The bytes that the response must still have. None: it is chunked."""
+
+    def notify(self) -> None:
+        """More of the body has arrived, or the connection has ended."""
+        if self._news is not None and not self._news.done():
+            self._news.set_result(None)
+
+    async def _wait(self) -> None:
+        self.flow.resume_reading()
+        self._news = asyncio.get_running_loop().create_future()
+        await self._news
+
+    async def read(self) -> bytes:
+        """Return the next part of the request's body. It is the last one if :attr:`more_body` is
+        false afterwards. Raises :class:`ApiError` if the client has left."""
+        while self.more_body and not self.body and not self.disconnected:
+            if not self._continued and self.headers.get(b"expect", b"").lower() == b"100-continue":
+                self._continued = True
+                self.flow.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+            await self._wait()
         if self.disconnected:
-            return
-        if not self.response_started:
-            self._begin(message)
-        elif self.response_complete:
-            raise RuntimeError(f"{message['type']} after the end of the response")
-        elif len(message.get("body", b"")) > PIECE and self.scope["scheme"] == "https":
-            await self._in_pieces(message)
+            raise ApiError("bad-request", "the client left before its request was complete")
+        body, self.body = self.body, b""
+        return body
+
+    async def read_all(self, limit: int) -> bytes:
+        """Return the whole body, of at most ``limit`` bytes. A large one counts towards its
+        application's memory until the response is sent. Raises :class:`ApiError`."""
+        parts = [await self.read()]
+        size = len(parts[0])
+        while self.more_body and size <= limit:
+            parts.append(await self.read())
+            size += len(parts[-1])
+            self.scheduler.hold(self.caller.app, len(parts[-1]))
+            self.held += len(parts[-1])
+        if size > limit:
+            raise ApiError("body-too-large", f"more than {limit} bytes")
+        return b"".join(parts)
+
+    async def until_disconnected(self) -> None:
+        """Wait until the client has left, and discard what it still sends."""
+        while not self.disconnected:
+            self.body = b""
+            await self._wait()
+
+    def respond(
+        self, body: bytes, content_type: str = JSON, status: int = 200, headers: Headers = ()
+    ) -> Awaitable[None]:
+        """Send a whole response."""
+        self.begin(status, content_type, headers, len(body))
+        return self.write(body, last=True)
+
+    def begin(
+        self, status: int, content_type: str, headers: Headers = (), length: int | None = None
+    ) -> None:
+        """Begin a response, whose body follows in :meth:`write`. Without a ``length`` it is
+        chunked."""
+        head = head_of(status, content_type, headers + self.response_headers)
+        self.response_started, self._left = True, length
+        if status == 304:  # Not Modified never has a body
+            framing, self._left = b"", 0
+        elif length is None:
+            framing = b"transfer-encoding: chunked\r\n"
         else:
-            self._send_body(message)
+            framing = b"content-length: %d\r\n" % length
+        closing = b"" if self.keep_alive else b"connection: close\r\n"
+        self._head = b"%b%b%bx-request-id: %b\r\n\r\n" % (head, framing, closing, self.id.encode())
 
-    async def _in_pieces(self, message: Message) -> None:
-        """TLS passes a whole write to the layer below, and then reports an empty buffer. That would
-        hide it from the limits for slow clients (F293)."""
-        body, more = message["body"], message.get("more_body", False)
-        for at in range(0, len(body), PIECE):
-            if self._transport.is_closing():
-                return
-            self.unsent = max(0, len(body) - at - PIECE)
-            piece = {"body": body[at : at + PIECE], "more_body": more or self.unsent > 0}
-            await self.send({**message, **piece})
-
-    def _begin(self, message: Message) -> None:
-        if message["type"] != "http.response.start":
-            raise RuntimeError(f"a response begins with {message['type']}")
-        self.response_started = True
-        self._expects_100 = False
-        status: int = message["status"]
-        headers = [(name.lower(), value) for name, value in message.get("headers", ())]
-        own = dict(headers)
-        if b"content-length" in own:
-            self._left = int(own[b"content-length"])
-        elif self.scope["method"] != "HEAD" and status not in (204, 304):
-            self._chunked = True
-            headers.append((b"transfer-encoding", b"chunked"))
-        if own.get(b"connection", b"").lower() == b"close":
-            self.keep_alive = False
-        elif not self.keep_alive:
-            headers.append((b"connection", b"close"))
-        hardened = (
-            HARDENED
-            if _NAMES.isdisjoint(own)
-            else _lines([header for header in HEADERS if header[0] not in own])
-        )
-        self._head = STATUS_LINE[status] + _lines(headers) + hardened + b"\r\n"
-
-    def _send_body(self, message: Message) -> None:
-        if message["type"] != "http.response.body":
-            raise RuntimeError(f"a response continues with {message['type']}")
-        body: bytes = message.get("body", b"")
-        more: bool = message.get("more_body", False)
-        head, self._head = self._head, b""
-        if self.scope["method"] == "HEAD":
-            self._left = 0
-            body = b""
-        elif self._chunked:
-            body = b"%x\r\n%b\r\n" % (len(body), body) if body else b""
-            body += b"" if more else b"0\r\n\r\n"
-        else:
+    async def write(self, body: bytes, *, last: bool = False) -> None:
+        """Send a part of the response's body, and wait while the client does not read. Does nothing
+        if the client has left. Raises ValueError if the body has another length than its head
+        says."""
+        flow = self.flow
+        if self._left is not None:
             self._left -= len(body)
-            if self._left < 0:
-                raise RuntimeError("a response is longer than its Content-Length")
-        if not more and self._left:
-            raise RuntimeError("a response is shorter than its Content-Length")
-        if head or body:
-            self.sent += len(body)
-            self._transport.write(head + body)
-        if not more:
-            self.response_complete = True
-            self.message_event.set()
-            self._on_response()
+            if self._left < 0 or (last and self._left):
+                raise ValueError("a response differs from its Content-Length")
+        if self.method == "HEAD":
+            body = b""
+        elif self._left is None:
+            body = b"%x\r\n%b\r\n" % (len(body), body) if body else b""
+            body += b"0\r\n\r\n" if last else b""
+        size = PIECE if flow.encrypted else len(body) + 1
+        for at in range(0, len(body) or 1, size):
+            if flow.write_paused:
+                await flow.drain()
+            if self.disconnected or flow.transport.is_closing():
+                return
+            piece, head, self._head = body[at : at + size], self._head, b""
+            self.sent += len(piece)
+            self.unsent = len(body) - at - len(piece)
+            flow.transport.write(head + piece)
+        self.response_complete = last
+
+
+Handler = Callable[[Exchange], Awaitable[None]]
+"""Answers a request. If it ends without a complete response, the connection is closed."""

@@ -27,6 +27,7 @@ from itertools import islice
 from typing import Final
 
 from runtime.gateway.edge.connection import Connection
+from runtime.gateway.edge.member_port import MemberConnection
 from runtime.gateway.edge.parse_budget import ParseBudget
 from runtime.gateway.edge.websocket import Owner, WebSocket
 from runtime.gateway.log import Log
@@ -50,6 +51,8 @@ _SHED_PAUSE_S: Final = 0.5
 """The pause after marking all connections for closing, which takes some milliseconds."""
 _FULL: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
 
+Accepted = Connection | WebSocket | MemberConnection
+
 
 class Listener:
     """One listening socket.
@@ -63,12 +66,13 @@ class Listener:
     def __init__(
         self,
         listener: socket.socket,
-        make: Callable[[Owner], Connection],
+        make: Callable[[Owner], Connection | MemberConnection],
         context: Callable[[], ssl.SSLContext | None],
         limit: int,
         log: Log,
     ) -> None:
         self.budget = ParseBudget()
+        self.tasks: set[asyncio.Task[None]] = set()
         self._listener = listener
         self._make = make
         self._context = context
@@ -77,7 +81,7 @@ class Listener:
         self._loop = asyncio.get_running_loop()
         self._opening: dict[asyncio.Task[None], float] = {}
         """Handshake → when it began."""
-        self._open: set[Connection | WebSocket] = set()
+        self.connections: set[Accepted] = set()
         self._accepting = self._leaving = False
         self._shed_at = -math.inf
         self._tick: asyncio.TimerHandle | None = None
@@ -88,28 +92,28 @@ class Listener:
 
     @property
     def busy(self) -> bool:
-        """There are connections, or some are being made."""
-        return bool(self._opening or self._open)
+        """There are connections, some are being made, or a request outlives its connection."""
+        return bool(self._opening or self.connections or self.tasks)
 
     def leave(self) -> None:
         """Accept no more connections. Those that exist get their last responses."""
         self._leaving = True
         self._pause()
-        for connection in self._open:
+        for connection in self.connections:
             connection.leave()
 
     def close_idle(self) -> None:
         """After :meth:`leave`: close the connections on which nothing is in flight."""
-        for connection in [one for one in self._open if one.idle]:
+        for connection in [one for one in self.connections if one.idle]:
             connection.transport.close()
 
     def abort(self) -> None:
         """End whatever is left."""
         if self._tick is not None:
             self._tick.cancel()
-        for task in self._opening:
+        for task in (*self._opening, *self.tasks):
             task.cancel()
-        for connection in list(self._open):
+        for connection in list(self.connections):
             connection.transport.abort()
 
     def _resume(self) -> None:
@@ -143,7 +147,9 @@ class Listener:
                     return
                 if error.errno not in _FULL:
                     raise
-                self._log.info("accept failed", because=error.strerror, connections=len(self._open))
+                self._log.info(
+                    "accept failed", because=error.strerror, connections=len(self.connections)
+                )
                 self._pause()  # until the next sweep
                 return
             task = self._loop.create_task(self._serve(accepted))
@@ -155,7 +161,7 @@ class Listener:
         self._resume()
 
     def _is_full(self) -> bool:
-        return len(self._open) + len(self._opening) >= self._limit
+        return len(self.connections) + len(self._opening) >= self._limit
 
     def _make_room(self) -> None:
         before = self._loop.time() - GRACE_S
@@ -166,26 +172,28 @@ class Listener:
             task.cancel()
         if stuck:
             return
-        waiting = [one for one in self._open if one.anonymous and one.created_at <= before]
-        waiting = waiting or [one for one in self._open if one.unserved and one.since <= before]
-        waiting = waiting or [one for one in self._open if one.too_slow(before)]
+        waiting = [one for one in self.connections if one.anonymous and one.created_at <= before]
+        waiting = waiting or [
+            one for one in self.connections if one.unserved and one.since <= before
+        ]
+        waiting = waiting or [one for one in self.connections if one.too_slow(before)]
         several = max(1, min(_AT_ONCE, self._limit // 100))
         for connection in heapq.nsmallest(several, waiting, key=lambda one: one.since):
             connection.transport.abort()
         if not waiting:
             self._shed_at = self._loop.time()
-            for connection in self._open:
+            for connection in self.connections:
                 connection.make_room()
 
     async def _serve(self, accepted: socket.socket) -> None:
         context = self._context()
         try:
             if context is None:
-                await self._loop.connect_accepted_socket(self._one, accepted)
+                await self._loop.connect_accepted_socket(self._protocol, accepted)
             else:
                 await self._first_byte(accepted)
                 await self._loop.connect_accepted_socket(
-                    self._one,
+                    self._protocol,
                     accepted,
                     ssl=context,
                     ssl_handshake_timeout=HANDSHAKE_S,
@@ -209,22 +217,22 @@ class Listener:
             accepted.close()
             raise
 
-    def _one(self) -> Connection:
+    def _protocol(self) -> asyncio.Protocol:
         return self._make(self)
 
-    def began(self, connection: Connection | WebSocket) -> None:
-        self._open.add(connection)
+    def began(self, connection: Accepted) -> None:
+        self.connections.add(connection)
         if self._leaving:
             connection.leave()
 
-    def ended(self, connection: Connection | WebSocket) -> None:
-        self._open.discard(connection)
+    def ended(self, connection: Accepted) -> None:
+        self.connections.discard(connection)
         if not self._leaving:
             self._resume()
 
     def _sweep(self) -> None:
         now = self._loop.time()
-        for connection in list(self._open):
+        for connection in list(self.connections):
             connection.check_timeouts(now)
         self.limit_unread()
         self._resume()
@@ -233,7 +241,7 @@ class Listener:
     def limit_unread(self) -> None:
         """Close connections until the responses that wait for slow clients fit into their limit."""
         slow = sorted(
-            (one for one in self._open if one.unread_bytes), key=lambda one: one.blocked_since
+            (one for one in self.connections if one.unread_bytes), key=lambda one: one.blocked_since
         )
         sizes = Counter[str]()
         for one in slow:

@@ -1,60 +1,75 @@
-"""Accepts queries that the gateways of other nodes forward.
+"""Accepts the links of other nodes' gateways.
 
-They come to a listening socket of their own, from nodes that do not have the client's database. It
-accepts only TLS, and only gateways whose certificates were signed by known nodes; it reads nothing
-from others. A query that arrives here is forwarded again only if it asks for a relay (F93).
+They come to a listening socket of their own. It accepts only TLS, and only gateways whose
+certificates were signed by known nodes; it reads nothing from others. A call that arrives here is
+forwarded again only if it asks for a relay (F93).
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, cast
 
-from uvicorn.config import Config
-from uvicorn.server import ServerState
-
-from runtime.gateway.api.endpoint import Application
-from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.websocket import Owner
+from runtime.gateway.routing.link import IDLE_S, Answer, IncomingLink
 from runtime.gateway.tls import fingerprint_of
 
-KEEP_ALIVE_S: Final = 120
-"""Much longer than the other side keeps an idle connection (``hops.IDLE_S``)."""
+KEEP_ALIVE_S: Final = 4 * IDLE_S
+"""The other side closes an idle link long before this, unless its machine is down."""
 
 
 class MemberPort:
-    """The connections of other gateways. ``client_timeout``: seconds for the head of a request."""
+    """The links of other gateways. ``answer`` runs their calls."""
 
-    def __init__(self, app: Application, client_timeout: float) -> None:
-        self.app = app
-        self.client_timeout = client_timeout
+    def __init__(self, answer: Answer) -> None:
+        self.answer = answer
         self.trusted: frozenset[bytes] = frozenset()
         self.connections: set[MemberConnection] = set()
 
     def trust(self, fingerprints: Iterable[bytes]) -> None:
-        """Accept queries only from these gateways from now on."""
+        """Accept calls only from these gateways from now on."""
         self.trusted = frozenset(fingerprints)
-        for connection in [one for one in self.connections if one.fingerprint not in self.trusted]:
-            connection.transport.abort()
+        for connection in [*self.connections]:
+            if connection.fingerprint not in self.trusted:
+                connection.transport.abort()
 
 
-class MemberConnection(Connection):
-    """One connection, after its handshake."""
+class MemberConnection(IncomingLink):
+    """One link after its handshake, with the attributes by which a listener picks a connection to
+    close. It is never picked: only the other side knows that no call is on its way."""
 
-    def __init__(self, port: MemberPort, config: Config, state: ServerState, owner: Owner) -> None:
-        super().__init__(config, state, port.app, port.client_timeout, owner)
-        self.keep_alive_s = KEEP_ALIVE_S
+    idle = unserved = anonymous = False
+    application = ""
+    unread_bytes = 0
+    created_at = since = blocked_since = 0.0
+
+    def __init__(self, port: MemberPort, owner: Owner) -> None:
+        super().__init__(port.answer, owner.tasks)
         self.fingerprint = b""
-        self._port = port
+        self._port, self._owner = port, owner
 
-    def connection_made(self, transport: asyncio.Transport) -> None:
-        super().connection_made(transport)
+    def too_slow(self, _until: float) -> bool:
+        return False
+
+    def make_room(self) -> None:
+        pass
+
+    def check_timeouts(self, now: float) -> None:
+        if self.has_received or not self.since:
+            self.has_received, self.since = False, now
+        elif now - self.since > KEEP_ALIVE_S:
+            self.transport.abort()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast("asyncio.Transport", transport)
         self.fingerprint = fingerprint_of(transport.get_extra_info("ssl_object"))
         if self.fingerprint in self._port.trusted:
+            super().connection_made(transport)
             self._port.connections.add(self)
+            self._owner.began(self)
         else:
-            transport.abort()
+            self.transport.abort()
 
     def data_received(self, data: bytes) -> None:
         # An unknown gateway may have sent data with its handshake. It can arrive here before the
@@ -64,4 +79,5 @@ class MemberConnection(Connection):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._port.connections.discard(self)
+        self._owner.ended(self)
         super().connection_lost(exc)

@@ -13,8 +13,6 @@ import time
 from collections import deque
 from typing import Final, Protocol
 
-from uvicorn.protocols.http.flow_control import FlowControl
-
 BUDGET_S: Final = 0.002
 SLICE: Final = 1_024
 """Bytes that are parsed at once. The worst input takes half a millisecond."""
@@ -71,11 +69,15 @@ class ParseBudget:
                 self.left()
 
 
-class InputBuffer(FlowControl):
-    """The bytes of one connection that are not parsed yet."""
+class InputBuffer:
+    """The bytes of one connection that are not parsed yet, and its flow control in both
+    directions."""
 
     def __init__(self, transport: asyncio.Transport, reader: Reader, budget: ParseBudget) -> None:
-        super().__init__(transport)
+        self.transport = transport
+        self.encrypted = transport.get_extra_info("ssl_object") is not None
+        self.read_paused = self.write_paused = False
+        self._writable = asyncio.Event()
         self.unparsed = _NOTHING
         self._reader, self._budget = reader, budget
         self._reading = True
@@ -108,12 +110,12 @@ class InputBuffer(FlowControl):
             self._queued = True
             self._budget.wait(self, self._reader)
         reading = not (self.unparsed or self.read_paused)
-        if reading != self._reading and not self._transport.is_closing():
+        if reading != self._reading and not self.transport.is_closing():
             self._reading = reading
-            (self._transport.resume_reading if reading else self._transport.pause_reading)()
+            (self.transport.resume_reading if reading else self.transport.pause_reading)()
 
     def _wanted(self) -> int:
-        if not self.unparsed or self.read_paused or self._transport.is_closing():
+        if not self.unparsed or self.read_paused or self.transport.is_closing():
             return 0
         return self._reader.parse_size()
 
@@ -130,3 +132,15 @@ class InputBuffer(FlowControl):
         if self.read_paused or self.unparsed:
             self.read_paused = False
             self._update()
+
+    def pause_writing(self) -> None:
+        self.write_paused = True
+        self._writable.clear()
+
+    def resume_writing(self) -> None:
+        self.write_paused = False
+        self._writable.set()
+
+    async def drain(self) -> None:
+        """After :meth:`pause_writing`, wait until the client has read, or has left."""
+        await self._writable.wait()

@@ -1,4 +1,4 @@
-"""Runs uvicorn on our own listeners, and shuts it down without losing a request.
+"""Serves a worker's listeners, and shuts them down without losing a request.
 
 - A stopping worker accepts no connections. It serves requests in flight and those that still
   arrive, and marks the last response on each connection with ``Connection: close``.
@@ -10,17 +10,9 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import logging
 import math
-import socket
-from collections.abc import Callable, Generator, Sequence
-from typing import Any, Final
-
-from starlette.middleware.cors import CORSMiddleware
-from uvicorn.config import Config
-from uvicorn.server import Server as UvicornServer
-from uvicorn.server import ServerState
+from collections.abc import Sequence
+from typing import Final
 
 from runtime.gateway.edge.listener import Listener
 
@@ -28,38 +20,15 @@ _POLL_S: Final = 0.02
 """Between two checks while the server stops."""
 
 
-class Server(UvicornServer):
-    """``listen``: makes the listening sockets' objects when the server starts. ``serving``: is set
-    once it serves."""
+class Server:
+    """Accepts connections from its creation until :meth:`leave`."""
 
-    def __init__(
-        self,
-        config: Config,
-        listen: Callable[[ServerState], Sequence[Listener]],
-        serving: asyncio.Event,
-    ) -> None:
-        super().__init__(config)
-        self._listen = listen
-        self._serving = serving
-        self._listening: Sequence[Listener] = ()
+    def __init__(self, listeners: Sequence[Listener]) -> None:
+        self._listeners = listeners
+        self._leaving = asyncio.Event()
         self._idle_until = self._until = math.inf
-        # Our own log reports on requests, so uvicorn's plain text is not needed.
-        logging.getLogger("uvicorn").setLevel(logging.CRITICAL)
-
-    @contextlib.contextmanager
-    def capture_signals(self) -> Generator[None]:
-        """Do nothing: the worker itself handles signals."""
-        yield
-
-    async def startup(self, sockets: list[socket.socket] | None = None) -> None:  # noqa: ARG002
-        """Start accepting connections, unless shutdown has already begun."""
-        await super().startup([])
-        if self.should_exit:
-            return
-        self._listening = self._listen(self.server_state)
-        for each in self._listening:
-            each.start()
-        self._serving.set()
+        for listener in listeners:
+            listener.start()
 
     def leave(self, drain_s: float, idle_s: float) -> None:
         """Stop in three steps: accept nothing more from now on, close idle connections after
@@ -67,67 +36,18 @@ class Server(UvicornServer):
         now = asyncio.get_running_loop().time()
         self._idle_until = min(self._idle_until, now + idle_s)
         self._until = min(self._until, now + drain_s)
-        self.should_exit = True
-        for each in self._listening:
-            each.leave()
+        self._leaving.set()
+        for listener in self._listeners:
+            listener.leave()
 
-    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:  # noqa: ARG002
-        """Wait for the end of what runs. Comes after :meth:`leave`."""
-        loop = asyncio.get_running_loop()
-        while (
-            self.server_state.tasks or any(each.busy for each in self._listening)
-        ) and loop.time() < self._until:
-            if loop.time() >= self._idle_until:
-                for each in self._listening:
-                    each.close_idle()
+    async def stopped(self) -> None:
+        """Wait for :meth:`leave`, and then for the end of all connections and requests."""
+        await self._leaving.wait()
+        clock = asyncio.get_running_loop().time
+        while any(listener.busy for listener in self._listeners) and clock() < self._until:
+            if clock() >= self._idle_until:
+                for listener in self._listeners:
+                    listener.close_idle()
             await asyncio.sleep(_POLL_S)
-        for each in self._listening:
-            each.abort()
-        for task in self.server_state.tasks:
-            task.cancel()
-
-
-def configured(app: Any) -> Config:
-    """The settings of uvicorn for an application."""
-    return Config(
-        app,
-        loop="none",  # we run in ours
-        http="httptools",
-        ws="none",
-        lifespan="off",
-        interface="asgi3",
-        log_config=None,
-        access_log=False,
-        server_header=False,
-        date_header=False,
-        proxy_headers=False,
-    )
-
-
-_TAKES: Final = (
-    "Authorization",
-    "X-API-Key",
-    "X-Torpor-Application",
-    "X-Torpor-Schema",
-    "Content-Type",
-    "Idempotency-Key",
-    "X-Namespace",
-)
-_SHOWS: Final = ("X-Request-Id", "Retry-After", "WWW-Authenticate", "Allow")
-_PREFLIGHT_S: Final = 600
-"""How long a browser may remember what is allowed."""
-
-
-def with_cors(app: Any, origins: tuple[str, ...]) -> Any:
-    """Wrap the application so that pages of these ``origins`` (``*``: any) may read its responses.
-    Keys are sent in headers, never in cookies, so no page can use a visitor's key."""
-    if not origins:
-        return app
-    return CORSMiddleware(
-        app,
-        allow_origins=origins,
-        allow_methods=("GET", "POST"),
-        allow_headers=_TAKES,
-        expose_headers=_SHOWS,
-        max_age=_PREFLIGHT_S,
-    )
+        for listener in self._listeners:
+            listener.abort()

@@ -2,7 +2,7 @@
 
 It stays one of its listener's connections, with the same limits: it is parsed within the listener's
 time budget, a message has to arrive and a response to be read at :data:`RATE`, and nothing is read
-while the client does not read. What the messages mean is up to a :class:`Socket`.
+while the client does not read. What the messages mean is up to a :class:`MessageHandler`.
 """
 
 from __future__ import annotations
@@ -19,8 +19,7 @@ from wsproto.connection import ConnectionState
 from wsproto.frame_protocol import CloseReason
 from wsproto.utilities import ProtocolError
 
-from runtime.gateway.api.endpoint import Headers
-from runtime.gateway.api.hrana.socket import Socket
+from runtime.gateway.calls import ByName
 from runtime.gateway.edge.exchange import PIECE
 from runtime.gateway.edge.parse_budget import SLICE, InputBuffer, ParseBudget
 from runtime.gateway.problems import ApiError
@@ -48,6 +47,8 @@ class Owner(Protocol):
     """The listener that counts a connection."""
 
     budget: ParseBudget
+    tasks: set[asyncio.Task[None]]
+    """The tasks that answer requests. A stopping server waits for them."""
 
     def began(self, connection: Any) -> None: ...
 
@@ -56,31 +57,51 @@ class Owner(Protocol):
     def limit_unread(self) -> None: ...
 
 
+class MessageHandler(Protocol):
+    """See :class:`runtime.gateway.api.hrana.socket.Socket`."""
+
+    subprotocol: str
+    application: str
+
+    @property
+    def working(self) -> bool: ...
+
+    @property
+    def holding(self) -> bool: ...
+
+    def opened(self, socket: WebSocket) -> None: ...
+
+    def receiving(self, size: int) -> None: ...
+
+    def received(self, message: bytes) -> None: ...
+
+    def closed(self) -> None: ...
+
+
 class WebSocket(asyncio.Protocol):
     """Takes over a transport whose request, with these ``headers``, asks for the upgrade.
 
-    ``timeout``: seconds for the client to authenticate, and to send a short message. ``tasks``:
-    what a stopping server waits for. Raises :class:`ApiError` if the handshake is not valid."""
+    ``timeout``: seconds for the client to authenticate, and to send a short message.
+    Raises :class:`ApiError` if the handshake is not valid."""
 
     def __init__(
         self,
         transport: asyncio.Transport,
-        headers: Headers,
-        handler: Socket,
+        headers: ByName,
+        handler: MessageHandler,
         owner: Owner,
         timeout: float,
-        tasks: set[asyncio.Task[None]],
     ) -> None:
         handshake = wsproto.WSConnection(wsproto.ConnectionType.SERVER)
         try:
-            handshake.initiate_upgrade_connection(headers, "/")
+            handshake.initiate_upgrade_connection([*headers.items()], "/")
             next(handshake.events())
             response = handshake.send(events.AcceptConnection(handler.subprotocol))
         except (ProtocolError, UnicodeError) as error:
             raise ApiError("bad-request", f"this is no WebSocket handshake: {error}") from None
         assert handshake.connection is not None
         self._frames = handshake.connection
-        self.transport, self.tasks = transport, tasks
+        self.transport, self.tasks = transport, owner.tasks
         self._handler, self._owner, self._timeout = handler, owner, timeout
         self._clock = asyncio.get_running_loop().time
         self.created_at = self.since = self._clock()

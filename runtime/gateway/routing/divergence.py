@@ -8,46 +8,22 @@ the writes that it acknowledges (:meth:`Replica.compare`).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Callable
 from typing import Final
 
-import msgspec
-import orjson
 from attrs import Factory, frozen
 
 from runtime.gateway.calls import Call, Caller
 from runtime.gateway.frames import Gate, Hop, ReplicaDamaged
 from runtime.gateway.log import Log
 from runtime.gateway.problems import ApiError, Retry
-from runtime.gateway.routing.forwarding import Forwarding, NotEntered
+from runtime.gateway.routing.forwarding import Forwarding
+from runtime.gateway.routing.messages import PositionRequest
 from runtime.gateway.routing.queues import Queues
 
-ENDPOINT: Final = "position"
 WAIT_S: Final = 2.0
 """How long a leader waits for another member's gateway."""
 _POLL_S: Final = 0.003
-
-
-class PositionRequest(msgspec.Struct, frozen=True):
-    """Requests a member's position right after the takeover with this number; 0: now."""
-
-    database: str
-    writer: int
-
-
-async def answer(
-    position: Callable[[], Awaitable[list[int]]], request: PositionRequest, deadline: float
-) -> bytes:
-    """The epoch that this takeover has begun here, and the batches before it, as a JSON array.
-    ``position`` reads this replica's row of ``state``. Raises :class:`Retry`."""
-    while asyncio.get_running_loop().time() < deadline:
-        epoch, batches, began, writer = await position()
-        if not request.writer:
-            return orjson.dumps([epoch, batches])
-        if writer == request.writer:
-            return orjson.dumps([epoch, began])
-        await asyncio.sleep(_POLL_S)
-    raise Retry(ApiError("unavailable", "this replica has not applied that takeover"))
 
 
 @frozen
@@ -70,16 +46,16 @@ class DivergenceCheck:
     async def positions(
         self, gate: Gate, hops: tuple[Hop, ...], of: Call, writer: int
     ) -> AsyncIterator[tuple[int, int]]:
-        """What :func:`answer` gives on each other member that responds within :data:`WAIT_S`.
+        """The position of each other member that responds within :data:`WAIT_S`.
         ``hops``: those that are known so far."""
         clock = asyncio.get_running_loop().time
-        body = msgspec.json.encode(PositionRequest(gate.name, writer))
-        call = Call(Caller(gate.app), of.request_id, ENDPOINT, body, WAIT_S, clock() + WAIT_S)
+        request = PositionRequest(gate.name, writer)
+        call = Call(Caller(gate.app), of.request_id, "", b"", WAIT_S, clock() + WAIT_S)
         while not hops and clock() < call.deadline:
             await asyncio.sleep(_POLL_S)  # the database has just woken
             hops = await self.others(gate, call.deadline)
         # Tasks, so that the slower responses arrive too, and their connections stay open.
-        fetching = [asyncio.create_task(self._fetch(hop, call)) for hop in hops]
+        fetching = [asyncio.create_task(self._fetch(hop, call, request)) for hop in hops]
         self._fetching.update(fetching)
         for task in fetching:
             task.add_done_callback(self._fetching.discard)
@@ -95,9 +71,10 @@ class DivergenceCheck:
         except ApiError:
             return ()
 
-    async def _fetch(self, hop: Hop, call: Call) -> tuple[int, int] | None:
+    async def _fetch(
+        self, hop: Hop, call: Call, request: PositionRequest
+    ) -> tuple[int, int] | None:
         try:
-            _, body = await self.forwarding.send((hop,), call)
-            return msgspec.json.decode(body, type=tuple[int, int])
-        except (ApiError, NotEntered, msgspec.MsgspecError):
+            return (await self.forwarding.send((hop,), call, request))[1]
+        except (ApiError, Retry):
             return None

@@ -1,142 +1,156 @@
-"""Forwards a call to a member's gateway, when this node cannot serve it.
+"""Forwards a call that this node cannot serve to a member's gateway, which is called a *hop*.
 
-- A call arrives on a separate port, so it is not forwarded again, except once by a relay (F93).
+- A call goes only to a gateway whose certificate its node has signed. It arrives on a separate
+  port, so it is not forwarded again, except once by a relay (F93).
 - A write is never sent twice without an idempotency key, because it may have committed when the
-  connection broke (F86). A read is retried once.
-- The member receives the time that the call has left (R37).
+  connection broke. It moves on to the next gateway only if it certainly had no effect (F86).
+- A gateway that has failed is tried last for some seconds. Otherwise every call would wait for a
+  dead machine, or for the one member that cannot start its replica.
 
-The client gets the member's response or error unchanged. Both nodes log the same request id.
+The caller gets the member's result or error unchanged. Both nodes log the same request id.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
+import socket
+import ssl
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Any, Final
 
-import msgspec
-import orjson
-from attrs import define, field, frozen
+from msgspec.structs import replace
 
-from runtime.gateway.calls import MEMBERS, Call
+from runtime.gateway.calls import Call
 from runtime.gateway.frames import Hop
-from runtime.gateway.problems import PREFIX, ApiError
-from runtime.gateway.routing.hops import Hops, Unreached
-from runtime.gateway.upstream.connection import Attempt, Broken, Response, TooLarge
-from runtime.gateway.worker_config import WorkerConfig
+from runtime.gateway.problems import ApiError, Retry
+from runtime.gateway.routing.link import Abandoned, Link, interrupted
+from runtime.gateway.routing.messages import Work
+from runtime.gateway.tls import fingerprint_of
+from runtime.gateway.upstream.connection import Broken, NotSent
 
+AVOID_S: Final = 15.0
+"""How long a failed gateway is tried last. By then the node has missed a dead machine's heartbeat,
+and lists it last."""
+CONNECT_S: Final = 2.0
+"""From the start of a connection to its greeting. Normally some milliseconds."""
+UNREACHED_S: Final = 1.3
+"""A machine that sends no TCP acknowledgement for this long is down. Its kernel responds however
+busy its gateway is, and ours keeps the time however busy this worker is. The kernel checks only
+when it retransmits: after 0.2, 0.6, 1.4 and 3 s, or later on a slow network."""
 _NOT_ENTERED: Final = ("not-a-member", "not-leading", "stopping")
 """A member's gateway fails with these types only when the call may be sent to another one."""
-_MEMBER_IS_HEALTHY: Final = ("may-have-committed", "not-leading", "query-timeout")
-_WIDER: Final = 4
-"""A response may be this many times larger than its results: a script repeats its last one."""
-SHARED: Final = 8
-"""This many calls of an application use the shared connections. Further ones get their own, so that
-they block no other application (F277)."""
-_GRACE_S: Final = 1.0
-"""After the query's time, the member has this long to report that it ended the query."""
+_MEMBER_IS_HEALTHY: Final = ("may-have-committed", "not-leading", "query-timeout", "busy")
 
 
-@frozen
-class NotEntered(Exception):
-    """The call has passed no gate, or it is safe to repeat: it may be sent to another node."""
-
-    problem: ApiError
-    """What the client gets when there is no other node."""
-
-
-@define
 class Forwarding:
-    """The calls that one worker sends to other gateways."""
+    """The links of one worker to other gateways.
 
-    config: WorkerConfig
-    hops: Hops
-    in_flight: int = field(default=0, init=False)
-    """How many calls are in flight now."""
-    _sharing: Counter[str] = field(factory=Counter[str], init=False)
+    Args:
+        context: For TLS, as the client. None: this node has no certificate.
+        clock: Monotonic seconds.
+    """
 
-    async def send(self, hops: tuple[Hop, ...], call: Call) -> tuple[Hop, bytes]:
-        """Send a call to the first of ``hops`` that serves it. Returns that hop and the JSON body.
-        Raises :class:`ApiError`, or :class:`NotEntered` if the call may be sent elsewhere."""
-        left = list(hops)
-        follower: ApiError | None = None  # the most useful error: it shows that the database is up
-        while True:
+    def __init__(self, context: ssl.SSLContext | None, clock: Callable[[], float]) -> None:
+        self.in_flight = 0
+        """How many calls wait for another gateway."""
+        self._context, self._clock = context, clock
+        self._links: dict[Hop, Link] = {}
+        self._avoided: dict[Hop, float] = {}
+
+    async def send(
+        self, hops: Sequence[Hop], call: Call, work: Work, incarnation: str = ""
+    ) -> tuple[Hop, Any]:
+        """Send a call to the first of ``hops`` that serves it. Returns that hop and the result.
+        With ``incarnation``, :meth:`abandon` ends the wait.
+
+        Raises :class:`ApiError`, or :class:`Retry` if the call may be sent elsewhere."""
+        errors: list[ApiError] = []
+        unreached: list[str] = []
+        for hop in self.best_first(hops):
+            link = self.link(hop)
+            self.in_flight += 1
             try:
-                hop, response = await self._post(left, call)
-            except NotEntered as error:
-                raise NotEntered(follower or error.problem) from None
-            if response.status == 200:
-                return hop, response.body
-            problem = error_of(response, hop, writes=call.writes)
-            entered = problem.type not in _NOT_ENTERED
-            # A write is usually in doubt because the leader has died, not this member.
-            if problem.status >= 500 and problem.type not in _MEMBER_IS_HEALTHY:
-                self.hops.avoid(hop)
-            if entered:
-                raise problem
-            call.doubt.exists = call.doubt.exists or problem.may_have_committed
-            left.remove(hop)
-            if problem.type == "not-leading":
-                self.hops.stop_avoiding(hop)  # An avoided member is never asked to relay.
-                follower, call = problem, msgspec.structs.replace(call, awake=True)
-            if not left:
-                raise NotEntered(follower or problem)
-
-    async def _post(self, hops: list[Hop], call: Call) -> tuple[Hop, Response]:
-        """POST to the first of ``hops`` that can be reached, and return its response."""
-        clock = asyncio.get_running_loop().time
-        attempt = Attempt()
-
-        def headers() -> str:
-            return call.hop_headers(call.deadline - clock())
-
-        target = MEMBERS + call.endpoint
-        self.in_flight += 1
-        shared = self._sharing[call.app] < SHARED
-        self._sharing[call.app] += shared
-        try:
-            return await self.hops.post(
-                hops,
-                target,
-                headers,
-                call.body,
-                _WIDER * self.config.result_bytes,
-                attempt,
-                call.content_type,
-                call.deadline + _GRACE_S,
-                "" if shared else call.app,
+                return hop, await link.submit(call, work, incarnation)
+            except NotSent as error:
+                self.avoid(hop)
+                unreached.append(f"{hop.peer} at {hop.gateway}: {error}")
+            except Abandoned as error:
+                call.doubt.exists = call.writes
+                raise Retry(ApiError("not-leading", str(error))) from None
+            except (Broken, TimeoutError) as error:
+                self.avoid(hop)
+                errors.append(interrupted(call, link, error))
+                break
+            except ApiError as problem:
+                # A write is usually in doubt because the leader has died, not this member.
+                if problem.status >= 500 and problem.type not in _MEMBER_IS_HEALTHY:
+                    self.avoid(hop)
+                if problem.type not in _NOT_ENTERED:
+                    raise
+                call.doubt.exists = call.doubt.exists or problem.may_have_committed
+                errors.append(problem)
+                if problem.type == "not-leading":
+                    self._avoided.pop(hop, None)  # An avoided member is never asked to relay.
+                    call = replace(call, awake=True)
+            finally:
+                self.in_flight -= 1
+        if unreached:
+            errors.append(
+                ApiError("unavailable", f"no member can be reached: {'; '.join(unreached)}")
             )
-        except Unreached as error:
-            raise NotEntered(
-                ApiError("unavailable", f"no member can be reached: {error.causes}")
-            ) from None
-        except Broken as error:
-            if not call.repeatable:
-                raise ApiError(
-                    "may-have-committed",
-                    f"{error}; it may still happen: repeat it only with its key",
-                    True,
-                ) from None
-            call.doubt.exists = call.writes
-            raise NotEntered(ApiError("unavailable", str(error))) from None
-        except TooLarge:
-            raise ApiError(
-                "result-too-large", "the response is too large: use LIMIT", call.writes
-            ) from None
-        except TimeoutError:
-            raise ApiError("query-timeout", call.too_late, call.writes and attempt.sent) from None
-        finally:
-            self.in_flight -= 1
-            self._sharing[call.app] -= shared
+        raise Retry(most_useful(errors))
+
+    def abandon(self, incarnation: str) -> None:
+        """This database has a new leader, and the old one may never respond."""
+        for link in self._links.values():
+            link.abandon(incarnation)
+
+    def link(self, hop: Hop) -> Link:
+        """The link to this gateway. It may still be connecting."""
+        link = self._links.get(hop)
+        if link is None or not link.usable:
+            connect = partial(self._connect, hop)
+            link = self._links[hop] = Link("the member's gateway", connect, CONNECT_S, pings=True)
+        return link
+
+    async def _connect(self, hop: Hop, link: Link) -> None:
+        if self._context is None:
+            raise NotSent("this node has no certificate")
+        host, _, port = hop.gateway.rpartition(":")
+        host = host.strip("[]")
+        transport, _ = await asyncio.get_running_loop().create_connection(
+            lambda: link, host, int(port), ssl=self._context, server_hostname=host
+        )
+        if fingerprint_of(transport.get_extra_info("ssl_object")) != hop.fingerprint:
+            raise NotSent("its certificate is not the one that its node has signed")
+        transport.get_extra_info("socket").setsockopt(
+            socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(UNREACHED_S * 1000)
+        )
+
+    def best_first(self, hops: Sequence[Hop]) -> Sequence[Hop]:
+        """The gateways in the order in which they are tried. If all have failed, the one that
+        failed last comes last."""
+        if len(hops) == 1:
+            return hops
+        return sorted(hops, key=lambda hop: self._avoided[hop] if self.avoids(hop) else 0.0)
+
+    def avoid(self, hop: Hop) -> None:
+        """Try this gateway last for some seconds."""
+        self._avoided[hop] = self._clock() + AVOID_S
+
+    def avoids(self, hop: Hop) -> bool:
+        return self._avoided.get(hop, 0.0) > self._clock()
+
+    def keep(self, fingerprints: Iterable[bytes]) -> None:
+        """Trust only these certificates from now on. Links to other gateways close after their last
+        result."""
+        trusted = set(fingerprints)
+        for hop in [hop for hop in self._links if hop.fingerprint not in trusted]:
+            self._links.pop(hop).retire()
+            self._avoided.pop(hop, None)
 
 
-def error_of(response: Response, hop: Hop, *, writes: bool) -> ApiError:
-    """The failure from the member's problem document, unchanged."""
-    try:
-        document: Any = orjson.loads(response.body)
-        kind, detail = str(document["type"]), str(document["detail"])
-        doubt, code = document.get("may_have_committed") is True, str(document.get("code", ""))
-        return ApiError(kind.removeprefix(PREFIX), detail, doubt, code=code)
-    except (ValueError, LookupError, TypeError, AttributeError):
-        detail = f"the gateway of {hop.peer} answered with status {response.status} and no reason"
-        return ApiError("may-have-committed" if writes else "unavailable", detail, writes)
+def most_useful(errors: Sequence[ApiError]) -> ApiError:
+    """A follower's error, which shows that the database is up, or else the last one."""
+    return next((error for error in errors if error.type == "not-leading"), errors[-1])

@@ -35,7 +35,7 @@ from runtime.gateway.frames import (
 )
 from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.gates import Gates, Permit
-from runtime.gateway.routing.hops import Routes
+from runtime.gateway.routing.routes import Routes
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.operations import Operation
 

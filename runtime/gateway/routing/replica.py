@@ -6,6 +6,8 @@ Sessions read the replica's files directly, so these must have every acknowledge
   a *barrier*: a read that goes through the log (F147).
 - rqlited confirms that it still leads, as for a weak read, and that holds for :data:`LEASE_S`.
   After a slow confirmation a barrier follows: the process may have been frozen during an election.
+- A strong read needs a barrier that was sent after it arrived. All reads that wait share one, as
+  with ReadIndex (Ongaro 2014, section 6.4). This assumes nothing about clocks.
 - A follower does not notice that a batch has failed on it alone. So one that is elected compares
   itself with another member before its first read (F464).
 - A *stand-in* is a follower that serves because the leader's gateway cannot. It fetches the
@@ -28,9 +30,10 @@ from runtime.gateway.frames import Gate
 from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing.divergence import DivergenceCheck
 from runtime.gateway.routing.gates import Gates, Permit
-from runtime.gateway.routing.sandboxes import Source
+from runtime.gateway.routing.reads import Reads
+from runtime.gateway.routing.sandboxes import Sandboxes, Source
 from runtime.gateway.sql import batch
-from runtime.gateway.sql.messages import Reply
+from runtime.gateway.sql.messages import Outcome, Reply, Request
 from runtime.gateway.sql.responses import results_of
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.upstream.connection import Attempt, Broken, NotSent, Response, TooLarge
@@ -59,18 +62,38 @@ class Replica:
     """``gate``: the newest that the node has sent."""
 
     def __init__(
-        self, gate: Gate, gates: Gates, upstream: Upstream, peers: DivergenceCheck
+        self,
+        gate: Gate,
+        gates: Gates,
+        upstream: Upstream,
+        peers: DivergenceCheck,
+        sandboxes: Sandboxes,
     ) -> None:
         self.gate, self._gates, self._upstream, self._peers = gate, gates, upstream, peers
         self._suspicions = self._cleared = 0
         """While the first is greater, it has to be compared before it serves as the leader."""
         self._comparing = asyncio.Lock()
+        self._sandboxes = sandboxes
         self.source = Source.running(gate.file, gate.run)
+        self._reads = Reads(sandboxes, gate.app, gate.name, self.source)
         self.trusted = False
         """It has led, with its log applied, and nothing has suggested a change since."""
         self._doubts = 0
         self._leads_until = 0.0
-        self._check: asyncio.Task[Retry | None] | None = None
+        self._barrier_at = 0.0
+        """When the last barrier was sent that it has passed as the leader."""
+        self._checks: dict[bool, asyncio.Task[Retry | None]] = {}
+        """The checks that reads wait for, by whether those are strong."""
+
+    def reopened(self, gate: Gate) -> None:
+        """Its gate has opened again, perhaps to an rqlited that has restarted."""
+        if gate.run != self.gate.run:
+            # Files that were moved away look like those of a database that nobody writes to.
+            self._sandboxes.forget(self.source)
+            self.source = Source.running(gate.file, gate.run)
+            self._reads = Reads(self._sandboxes, gate.app, gate.name, self.source)
+        self.gate = gate
+        self.doubt()
 
     def doubt(self) -> None:
         """There may be another leader, or this rqlited has restarted."""
@@ -85,11 +108,11 @@ class Replica:
         self, permit: Permit, target: str, body: bytes, deadline: float, attempt: Attempt
     ) -> Response:
         """One request to rqlited. It keeps the database awake until rqlited is done with it, even
-        if nobody waits any more (P30). Raises what :meth:`Upstream.post` raises."""
+        if nobody waits any more (P30). Raises what :meth:`Upstream.send` raises."""
         own = self._gates.again(permit)
         leave = functools.partial(self._gates.leave, own)
         try:
-            response = await self._upstream.post(
+            response = await self._upstream.send(
                 own.url, target, body, _ANSWER_BYTES, attempt, until=deadline, done=leave
             )
         except BaseException:
@@ -134,6 +157,8 @@ class Replica:
         """Like :meth:`request`, for one that becomes a Raft entry, and so is a barrier too."""
         doubts, began = self._doubts, time.monotonic()
         results, leads = await self.request(permit, target, body, deadline)
+        if leads:
+            self._barrier_at = max(self._barrier_at, began)
         if leads and doubts == self._doubts:
             self.trusted, self._leads_until = True, max(self._leads_until, began + LEASE_S)
         return results, leads
@@ -146,6 +171,12 @@ class Replica:
             raise Retry(ApiError("unavailable", f"rqlited: {result.get('error')}"))
         return result["values"][0]
 
+    async def read(self, call: Call, permit: Permit, request: Request, consistency: str) -> Outcome:
+        """Run a request that needs no write lock. Raises :class:`Retry` and :class:`ApiError`."""
+        batches = await self.confirm(call, permit, consistency)
+        run = functools.partial(self._reads.run, call, request, batches)
+        return (await self.caught_up(permit, call.deadline, run)).outcomes[0]
+
     async def confirm(self, call: Call, permit: Permit, consistency: str = "weak") -> int:
         """Make sure that a read of the files from now on has this consistency. Returns how many
         batches they must show for that. Raises :class:`Retry`."""
@@ -154,15 +185,11 @@ class Replica:
             return 0
         if call.stand_in:
             return (await self.position(permit, "strong", call.deadline))[1]
-        if consistency == "strong":
-            if not self.trusted:
-                await self.check_role(permit, call.deadline)
-            if not await self.barrier(permit, call.deadline):
-                raise not_leading()
-        while consistency != "strong" and arrived >= self._leads_until:
-            if self._check is None:  # all reads that wait share one check
-                self._check = asyncio.create_task(self._checked(self._gates.again(permit)))
-            check = self._check
+        strong = consistency == "strong"
+        while arrived >= (self._barrier_at if strong else self._leads_until):
+            if (check := self._checks.get(strong)) is None:
+                check = asyncio.create_task(self._check(self._gates.again(permit), strong=strong))
+                self._checks[strong] = check
             await asyncio.wait((check,), timeout=call.deadline - asyncio.get_running_loop().time())
             if not check.done():
                 raise ApiError("query-timeout", call.too_late)
@@ -232,24 +259,23 @@ class Replica:
 
     async def _report(self, permit: Permit, target: str, deadline: float) -> Any:
         """One of rqlited's JSON documents about itself. Raises one of :data:`_NO_REPORT`."""
-        async with (
-            asyncio.timeout_at(deadline),
-            self._upstream.stream(permit.url, target, None) as response,
-        ):
-            return orjson.loads(b"".join([chunk async for chunk in response]))
+        get = self._upstream.send(permit.url, target, None, _ANSWER_BYTES, Attempt(), deadline)
+        return orjson.loads((await get).body)
 
-    async def _checked(self, permit: Permit) -> Retry | None:
+    async def _check(self, permit: Permit, *, strong: bool) -> Retry | None:
+        """Renew the lease, with a barrier if that is needed or ``strong``."""
         began, deadline = time.monotonic(), asyncio.get_running_loop().time() + _CHECK_S
         try:
-            await self.check_role(permit, deadline)
-            if self.trusted and time.monotonic() < began + SLOW_S:
+            if not (strong and self.trusted):
+                await self.check_role(permit, deadline)
+            if not strong and self.trusted and time.monotonic() < began + SLOW_S:
                 self._leads_until = began + LEASE_S
             elif not await self.barrier(permit, deadline):
                 return not_leading()
         except Retry as retry:
             return retry
         finally:
-            self._check = None
+            del self._checks[strong]
             self._gates.leave(permit)
         return None
 

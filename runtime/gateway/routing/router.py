@@ -1,7 +1,7 @@
 """Routes a call to the node whose replica leads its database, and there to the right worker.
 
-- A call is forwarded whole. A member that does not lead rejects it, and the first gateway tries the
-  next. The member that served it is cached.
+- A call is forwarded with its work. A member that does not lead rejects it, and the first gateway
+  tries the next. The member that served it is cached.
 - A call is retried only if it certainly had no effect, or is repeatable (F86). So clients do not
   notice a change of leader (F50).
 - If no leader responds for :data:`DETOUR_AFTER_S`, the link to it may be broken, so the other
@@ -22,7 +22,7 @@ import hashlib
 import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final, Literal
+from typing import Any, Final, Literal, TypeVar
 
 import msgspec
 from attrs import evolve, frozen
@@ -31,14 +31,15 @@ from runtime.gateway.callers.tokens import DROPPED, unauthorized
 from runtime.gateway.calls import Call
 from runtime.gateway.frames import Gate, Hop, LeaderSuspected
 from runtime.gateway.problems import NODE, ApiError, Retry
-from runtime.gateway.routing.forwarding import Forwarding, NotEntered
+from runtime.gateway.routing.forwarding import Forwarding, most_useful
 from runtime.gateway.routing.gates import Permit
-from runtime.gateway.routing.hops import ROUTES, Routes
+from runtime.gateway.routing.messages import Work
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.replica import Replica
-from runtime.gateway.routing.sandboxes import Source
+from runtime.gateway.routing.routes import ROUTES, Routes
 from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.write_lock import FINAL, Services, Writer
+from runtime.gateway.sql.messages import Outcome
 from runtime.gateway.upstream.client import Upstream
 from runtime.gateway.worker_config import WorkerConfig
 
@@ -72,8 +73,20 @@ class Local:
     """The name under which the worker with its writer listens."""
 
 
-Work = Callable[[Call, Local, Permit], Awaitable[bytes]]
-"""Answers a call on this node. Raises :class:`Retry` and :class:`ApiError`."""
+W = TypeVar("W", bound=Work)
+T = TypeVar("T")
+Here = Callable[[Call, W, Local, Permit], Awaitable[T]]
+"""Runs work on this node. Raises :class:`Retry` and :class:`ApiError`."""
+
+
+class _Try(msgspec.Struct):
+    """What does not change while one round tries the members."""
+
+    work: Work
+    place: Place
+    here: Here[Any, Any]
+    permit: Permit | None
+    """None: this node has no replica that is awake."""
 
 
 @frozen
@@ -93,6 +106,16 @@ def _addressed(call: Call, role: Role) -> Call:
     if (call.relay, call.stand_in) == (relay, stand_in):
         return call
     return msgspec.structs.replace(call, relay=relay, stand_in=stand_in)
+
+
+def _certain(call: Call, result: T) -> T:
+    """The result of a call of which an earlier try may have written. If it shows that its key is
+    stored, no such try can happen any more. Any other error is raised as in doubt."""
+    error = result.error if isinstance(result, Outcome) and not result.repeated else None
+    if error is not None and error.type not in FINAL:
+        raise ApiError(error.type, error.detail, True, code=error.code)
+    call.doubt.exists = False
+    return result
 
 
 class Router:
@@ -119,11 +142,12 @@ class Router:
         """The incarnations that have had an election since their wake."""
         self._servers: dict[tuple[str, str], _Server] = {}
         self._leaving = False
-        self._forwarded: dict[asyncio.Timeout, str] = {}
-        """Repeatable calls that wait for another node → their incarnation."""
         self._send = send
         self._suspected: dict[str, float] = {}
         """Incarnation → when its leader was last reported."""
+        self._watched: dict[Permit, float] = {}
+        """The calls in flight, oldest first, each with the loop time at which it counts as slow."""
+        self._watching = False
         self._loop = asyncio.get_running_loop()
         self._clock = self._loop.time
 
@@ -132,13 +156,7 @@ class Router:
     def opened(self, gate: Gate) -> None:
         """A gate has opened, perhaps to an rqlited that has restarted."""
         if (local := self._locals.get(gate.incarnation)) and local.replica.gate != gate:
-            replica = local.replica
-            if gate.run != replica.gate.run:
-                # Files that were moved away look like those of a database that nobody writes to.
-                self._services.sandboxes.forget(replica.source)
-                replica.source = Source.running(gate.file, gate.run)
-            replica.gate = gate
-            replica.doubt()
+            local.replica.reopened(gate)
             if local.claim != self._claim(gate):
                 # It has a new password. Workers that differ in the claim would each be the writer.
                 self.forget(gate.incarnation)
@@ -149,16 +167,14 @@ class Router:
             self._elected.add(incarnation)
         if local := self._locals.get(incarnation):
             local.replica.suspect()
-            for waiting, of in self._forwarded.items():
-                if of == incarnation and not waiting.expired():
-                    waiting.reschedule(self._clock())
+            self._forwarding.abandon(incarnation)
             local.replica.doubt()
             gate = local.replica.gate
             server = self._servers.pop((gate.app, gate.name), None)
             # The old leader's machine may be down. A relay's is not: this rqlited may only now have
             # noticed the broken link that the relay bridges.
             if server is not None and server.hop is not None and server.role == "leader":
-                self._forwarding.hops.avoid(server.hop)
+                self._forwarding.avoid(server.hop)
 
     def forget(self, incarnation: str) -> None:
         """The database hibernates, or was dropped."""
@@ -183,7 +199,9 @@ class Router:
             gate = self._gates.of(permit)
             if gate is None:
                 raise Retry(ApiError("unavailable", "the database is not awake here any more"))
-            replica = Replica(gate, self._gates, self._upstream, self._services.peers)
+            replica = Replica(
+                gate, self._gates, self._upstream, self._services.peers, self._services.sandboxes
+            )
             if permit.incarnation in self._elected:
                 replica.suspect()
             local = Local(replica, Writer(replica, self._services), self._claim(gate))
@@ -195,47 +213,59 @@ class Router:
         secret = f"{gate.url.rpartition('@')[0]} {gate.file} {self._config.peer}"
         return hashlib.sha256(secret.encode()).hexdigest()[:32]
 
-    async def run(self, call: Call, name: str, place: Place, work: Work) -> bytes:
-        """Run ``work`` where ``place`` requires, with retries. If that is on another node or
-        worker, the call is forwarded there instead. Returns the JSON body. Raises
-        :class:`ApiError`."""
+    async def run(self, call: Call, work: W, place: Place, here: Here[W, T]) -> T:
+        """Call ``here`` where ``place`` requires, with retries, and return its result. If that is
+        on another node or worker, ``work`` is sent there instead. Raises :class:`ApiError`."""
         detours_from = math.inf if call.relay else self._clock() + DETOUR_AFTER_S
-        until = call.deadline - _MIN_RETRY_S
+        until, name = call.deadline - _MIN_RETRY_S, work.database
         tries = 0
         while True:
             way = await self.way(call, name, tries)
-            slow = None
-            if isinstance(way, Permit):
-                slow = self._loop.call_later(SUSPECT_AFTER_S, self._suspect, way.incarnation)
+            permit, hops = (way, ()) if isinstance(way, Permit) else (None, way)
+            if permit is not None:
+                self._watch(permit)
             try:
-                return await self._round(call, name, way, place, work, detours_from, tries)
+                attempt = _Try(work, place, here, permit)
+                result = await self._round(call, attempt, hops, detours_from, tries)
+                return _certain(call, result) if call.doubt.exists else result
             except Retry as retry:
                 problem = retry.problem
-                if isinstance(way, Permit):
-                    self._suspect(way.incarnation)
-            except ApiError as error:
-                if error.type in FINAL and call.repeatable:
-                    call.doubt.exists = False  # its key is stored, so no earlier try can happen
-                raise
+                if permit is not None:
+                    self._suspect(permit.incarnation)
             finally:
-                if slow is not None:
-                    slow.cancel()
-                if isinstance(way, Permit):
-                    self._gates.leave(way)
+                if permit is not None:
+                    self._watched.pop(permit, None)
+                    self._gates.leave(permit)
             if self._clock() >= call.deadline:
                 raise ApiError("query-timeout", call.too_late)
             if call.caller.forwarded:
                 raise ApiError("not-leading", problem.detail)
             # Counted from the first failure: that try may have waited long for a disk (F163).
             until = min(until, self._clock() + self._config.wait_timeout_s)
-            self._routes.drop(call.app, name)
+            self._routes.drop(call.caller.app, name)
             # While no member responds at all, request a new route only once (F14).
-            hopeless = tries and not isinstance(way, Permit) and problem.type != "not-leading"
+            hopeless = tries and permit is None and problem.type != "not-leading"
             if hopeless or self._clock() >= until:
                 if problem.type == "not-leading":
                     raise ApiError("unavailable", f"no member leads the database: {problem.detail}")
                 raise problem
             tries += 1
+
+    def _watch(self, permit: Permit) -> None:
+        """Suspect the leader if this call is slow. All calls share one timer."""
+        self._watched[permit] = self._clock() + SUSPECT_AFTER_S
+        if not self._watching:
+            self._watching = True
+            self._loop.call_later(SUSPECT_AFTER_S, self._suspect_slow)
+
+    def _suspect_slow(self) -> None:
+        for permit, slow_at in [*self._watched.items()]:
+            if slow_at > self._clock():
+                self._loop.call_later(max(slow_at - self._clock(), _POLL_S), self._suspect_slow)
+                return
+            del self._watched[permit]
+            self._suspect(permit.incarnation)
+        self._watching = False
 
     def _suspect(self, incarnation: str) -> None:
         now = self._clock()
@@ -244,78 +274,76 @@ class Router:
             self._send(LeaderSuspected(self._config.worker, incarnation))
 
     async def _round(
-        self,
-        call: Call,
-        name: str,
-        way: Permit | tuple[Hop, ...],
-        place: Place,
-        work: Work,
-        detours_from: float,
-        tries: int,
-    ) -> bytes:
+        self, call: Call, attempt: _Try, hops: tuple[Hop, ...], detours_from: float, tries: int
+    ) -> Any:
         """Try each member once as the leader; after the loop time ``detours_from`` also as a relay,
         and then one as a stand-in. ``tries``: the rounds before. Raises :class:`Retry`."""
-        permit, hops = (way, ()) if isinstance(way, Permit) else (None, way)
-        key = (call.app, name)
-        if permit is not None and (not call.may_be_forwarded or place == "any replica"):
-            return await self._here(call, permit, place, work)
+        permit, name = attempt.permit, attempt.work.database
+        if permit is not None and (not call.may_be_forwarded or attempt.place == "any replica"):
+            return await self._here(call, attempt)
         if permit is not None:
             self.local(permit)  # so that it is notified of a new leader
             call = msgspec.structs.replace(call, awake=True)
-
-        async def send_to(
-            members: tuple[Hop, ...] | None, role: Role = "leader", *, remember: bool = True
-        ) -> bytes:
-            sent = _addressed(call, role)
-            if members is None:
-                if permit is None:
-                    raise Retry(ApiError("unavailable", "this node has no replica"))
-                hop, body = None, await self._here(sent, permit, place, work)
-            elif permit is not None and call.repeatable:
-                hop, body = await self._forward_to_leader(sent, members, permit.incarnation)
-            else:
-                hop, body = await self._forward(sent, members)
-            if not remember or (hop is None and role == "leader"):
-                return body
-            if len(self._servers) >= ROUTES:
-                self._servers.clear()
-            self._servers[key] = _Server(hop, role, self._clock() + _CACHED_S[role])
-            return body
-
+        key = (call.caller.app, name)
         failures: list[ApiError] = []
         if (server := self._cached(call, key)) is not None:
             try:
-                return await send_to(server.hop and (server.hop,), server.role, remember=False)
+                members = server.hop and (server.hop,)
+                return await self._send_to(call, attempt, members, server.role, remember=False)
             except Retry as retry:
                 failures.append(retry.problem)
             except ApiError as problem:
-                if problem.status >= 500:
+                if problem.status >= 500 and problem.type != "busy":
                     self._servers.pop(key, None)
                 raise
             self._servers.pop(key, None)
         if permit is not None:
             try:
-                return await send_to(None)
+                return await self._here(_addressed(call, "leader"), attempt)
             except Retry as retry:
                 failures.append(retry.problem)
-            hops = await self._queues.others(call.app, name, call.deadline)
+            hops = await self._queues.others(call.caller.app, name, call.deadline)
         untried = hops
         if server is not None and server.role == "leader":
             untried = tuple(hop for hop in hops if hop != server.hop) or hops
         try:
             if untried:
-                return await send_to(untried)
+                return await self._send_to(call, attempt, untried, "leader")
         except Retry as retry:
             failures.append(retry.problem)
         if self._clock() > detours_from:
             if relays := self._reachable(hops):
                 with suppress(Retry):
-                    return await send_to(relays, "relay")
+                    return await self._send_to(call, attempt, relays, "relay")
             members = {hop.peer: (hop,) for hop in self._reachable(hops)}
             own = {self._config.peer: None} if permit is not None else {}
             if (tries or relays) and (candidates := members | own):
-                return await send_to(candidates[min(candidates)], "stand-in")
-        raise Retry(next((one for one in failures if one.type == "not-leading"), failures[-1]))
+                return await self._send_to(call, attempt, candidates[min(candidates)], "stand-in")
+        raise Retry(most_useful(failures))
+
+    async def _send_to(
+        self,
+        call: Call,
+        attempt: _Try,
+        members: tuple[Hop, ...] | None,
+        role: Role,
+        *,
+        remember: bool = True,
+    ) -> Any:
+        """Have one of ``members`` serve the call in this role. None stands for this node."""
+        call, permit = _addressed(call, role), attempt.permit
+        if members is None:
+            hop, result = None, await self._here(call, attempt)
+        else:
+            # A call that may be repeated stops waiting when a new leader is elected.
+            incarnation = permit.incarnation if permit is not None and call.repeatable else ""
+            hop, result = await self._forwarding.send(members, call, attempt.work, incarnation)
+        if remember:
+            if len(self._servers) >= ROUTES:
+                self._servers.clear()
+            server = _Server(hop, role, self._clock() + _CACHED_S[role])
+            self._servers[call.caller.app, attempt.work.database] = server
+        return result
 
     def _cached(self, call: Call, key: tuple[str, str]) -> _Server | None:
         """The member that last served the database, unless this call has to search the leader."""
@@ -331,80 +359,60 @@ class Router:
         return None
 
     def _reachable(self, hops: tuple[Hop, ...]) -> tuple[Hop, ...]:
-        return tuple(hop for hop in hops if not self._forwarding.hops.avoids(hop))
+        return tuple(hop for hop in hops if not self._forwarding.avoids(hop))
 
-    async def _here(self, call: Call, permit: Permit, place: Place, work: Work) -> bytes:
-        local = self.local(permit)
+    async def _here(self, call: Call, attempt: _Try) -> Any:
+        if attempt.permit is None:
+            raise Retry(ApiError("unavailable", "this node has no replica"))
+        local = self.local(attempt.permit)
         try:
-            if place == "writer" and self._leaving:
-                try:
-                    return await self._siblings.call(local.claim, call)
-                except Retry:
-                    pass  # nobody has taken its place yet
-            elif place == "writer" and not self._siblings.claim(local.claim):
-                return await self._siblings.call(local.claim, call)
-            return await work(call, local, permit)
+            if attempt.place == "writer" and self._leaving:
+                with suppress(Retry):  # perhaps nobody has taken its place yet
+                    return await self._siblings.call(local.claim, call, attempt.work)
+            elif attempt.place == "writer" and not self._siblings.claim(local.claim):
+                return await self._siblings.call(local.claim, call, attempt.work)
+            return await attempt.here(call, attempt.work, local, attempt.permit)
         except ApiError as problem:
             if problem.type != "may-have-committed" or not call.repeatable:
                 raise
             call.doubt.exists = True
             raise Retry(problem) from None
 
-    async def _forward(self, call: Call, hops: tuple[Hop, ...]) -> tuple[Hop, bytes]:
-        try:
-            return await self._forwarding.send(hops, call)
-        except NotEntered as error:
-            raise Retry(error.problem) from None
-
-    async def _forward_to_leader(
-        self, call: Call, hops: tuple[Hop, ...], incarnation: str
-    ) -> tuple[Hop, bytes]:
-        """Stops waiting when a new leader is elected, since the old one may never respond."""
-        try:
-            async with asyncio.timeout(None) as waiting:
-                self._forwarded[waiting] = incarnation
-                try:
-                    return await self._forward(call, hops)
-                finally:
-                    del self._forwarded[waiting]
-        except TimeoutError:
-            call.doubt.exists = call.writes
-            raise Retry(ApiError("not-leading", "another leader was elected meanwhile")) from None
-
-    async def to(self, call: Call, name: str, peer: str) -> bytes:
+    async def to(self, call: Call, work: Work, peer: str) -> Any:
         """Forward the call to this peer. Raises :class:`Retry` if it is unreachable or not a
         member. Waits a little, because right after a wake this node may not know yet that the peer
         serves."""
-        server, call = self._servers.get((call.app, name)), _addressed(call, "leader")
+        name, send = work.database, self._forwarding.send
+        server, call = self._servers.get((call.caller.app, name)), _addressed(call, "leader")
         if server is not None and server.hop is not None:
             if server.hop.peer == peer:
-                return (await self._forward(call, (server.hop,)))[1]
+                return (await send((server.hop,), call, work))[1]
             if server.role == "relay" and not call.caller.forwarded:
                 with suppress(Retry):
-                    return (await self._forward(_addressed(call, "relay"), (server.hop,)))[1]
+                    return (await send((server.hop,), _addressed(call, "relay"), work))[1]
         until = min(call.deadline, self._clock() + _PEER_S)
         while self._clock() < until:
-            for hop in await self._queues.others(call.app, name, call.deadline):
+            for hop in await self._queues.others(call.caller.app, name, call.deadline):
                 if hop.peer == peer:
-                    return (await self._forward(call, (hop,)))[1]
+                    return (await send((hop,), call, work))[1]
             await asyncio.sleep(_POLL_S)
         raise Retry(ApiError("unavailable", "that node cannot be reached"))
 
     async def way(self, call: Call, name: str, tries: int) -> Permit | tuple[Hop, ...]:
         """Where the call can go: a permit to the local replica, or the gateways of the nodes that
         serve the database. ``tries``: how many have led nowhere. Raises :class:`ApiError`."""
-        if not self._room(call.app):
+        if not self._room(call.caller.app):
             raise ApiError("busy", f"{self._in_flight} queries are in flight: retry shortly")
         storage = self._storage
-        if not tries and (permit := self._gates.enter(call.app, name)) is not None:
+        if not tries and (permit := self._gates.enter(call.caller.app, name)) is not None:
             return self._if_reached(call, permit)
         by_write = self._config.writes_create
         wanted = call.writes and by_write if call.creates is None else call.creates
         wanted = wanted and not call.caller.incarnation
-        room = not storage.is_full(call.app)
+        room = not storage.is_full(call.caller.app)
         try:
             way = await self._queues.way(
-                call.app,
+                call.caller.app,
                 name,
                 min(call.deadline, self._clock() + _OPENS_S) if call.awake else call.deadline,
                 forwarded=call.caller.forwarded,

@@ -1,8 +1,9 @@
 """The pool of sandboxes: the processes in which a worker runs SQL.
 
 A sandbox serves one :class:`Source` in its life, so a tenant who takes it over never sees another
-database. It runs one request or session at a time, so a statement that crashes it or never ends
-harms nothing else. :class:`Slots` bounds the number of busy sandboxes, and shares them fairly.
+database. It runs one group of requests or one session at a time. A statement that crashes it or
+never ends is found by running the requests of its group alone. :class:`Slots` bounds the number of
+busy sandboxes, and shares them fairly.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections import Counter, deque
+from collections import deque
 from contextlib import ExitStack
 from typing import Final
 
@@ -83,17 +84,17 @@ class Slots:
 
     def __init__(self, total: int) -> None:
         self._free = total
-        self._apps = Counter[str]()
-        self._databases = Counter[_Tenant]()
+        self._held: dict[str | _Tenant, int] = {}
+        """The slots of each application, and of each database."""
         self._waiting: dict[_Tenant, deque[asyncio.Future[None]]] = {}
 
     def try_take(self, tenant: _Tenant) -> bool:
         """Take a slot for an application and a database, if it may have one now."""
-        if self._databases[tenant] >= self._free - self._apps[tenant[0]]:
+        of_database, of_app = self._held.get(tenant, 0), self._held.get(tenant[0], 0)
+        if of_database >= self._free - of_app:
             return False
         self._free -= 1
-        self._apps[tenant[0]] += 1
-        self._databases[tenant] += 1
+        self._held[tenant], self._held[tenant[0]] = of_database + 1, of_app + 1
         return True
 
     async def take(self, tenant: _Tenant, deadline: float) -> None:
@@ -115,13 +116,11 @@ class Slots:
 
     def release(self, tenant: _Tenant) -> None:
         self._free += 1
-        self._apps[tenant[0]] -= 1
-        self._databases[tenant] -= 1
-        if not self._databases[tenant]:
-            del self._databases[tenant]
-        if not self._apps[tenant[0]]:
-            del self._apps[tenant[0]]
-        self._grant()
+        for holder in (tenant, tenant[0]):
+            if count := self._held.pop(holder) - 1:
+                self._held[holder] = count
+        if self._waiting:
+            self._grant()
 
     def _grant(self) -> None:
         for tenant, waiters in [*self._waiting.items()]:
@@ -167,6 +166,8 @@ class Sandbox:
                     async with asyncio.timeout_at(deadline):
                         await loop.run_in_executor(None, self._give)
                 elif reply.status != "stage":
+                    if not 0 < len(reply.outcomes) <= len(run.requests):
+                        raise Ended
                     self.reusable = not reply.grown
                     return reply
                 elif stages is not None:
@@ -199,7 +200,7 @@ def restrict(request: Request, call: Call) -> None:
 
 def seconds_until(deadline: float) -> float:
     """How long a statement may take in a call with this deadline, in loop time."""
-    return deadline - asyncio.get_running_loop().time() - _MARGIN_S
+    return deadline - time.monotonic() - _MARGIN_S
 
 
 class Sandboxes:
@@ -234,12 +235,22 @@ class Sandboxes:
             try:
                 return await sandbox.run(run, deadline, stages)
             except Crashed as crashed:  # something else may have killed it
-                if last or crashed.late or len(run.requests) > 1:
+                if last or crashed.late or run.quick or len(run.requests) > 1:
                     raise
             finally:
                 del self._running[sandbox]
                 self.release(sandbox)
         raise AssertionError
+
+    async def read(self, call: Call, request: Request, source: Source, batches: int = 0) -> Reply:
+        """Run one read alone in a process. For ``batches``, see :class:`Run`. Raises :class:`Retry`
+        and :class:`ApiError`."""
+        restrict(request, call)
+        run = Run(source.name, [request], None, batches)
+        try:
+            return await self.run((call.app, request.database), source, run, call.deadline)
+        except Crashed as crashed:
+            raise crashed.problem(call) from None
 
     def reads_long(self, file: str) -> bool:
         """Whether a request without a session has been running for a while on this database."""
@@ -270,7 +281,7 @@ class Sandboxes:
     def release(self, sandbox: Sandbox) -> None:
         """Its request or its session is over."""
         process, source = sandbox.process, sandbox.source
-        if not sandbox.reusable or process.has_ended:
+        if not sandbox.reusable or process.channel.has_ended:
             process.kill()
         else:
             if sandbox.slots is self._sessions:

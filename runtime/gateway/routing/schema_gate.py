@@ -21,19 +21,21 @@ import msgspec
 from attrs import evolve
 from msgspec.structs import replace
 
-from runtime.gateway.calls import Call, Caller, checked
+from runtime.gateway.calls import Call, Caller
 from runtime.gateway.frames import MigrationSets
 from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.gates import Permit
+from runtime.gateway.routing.messages import Migrate, Migrated
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Local, Router
-from runtime.gateway.routing.sandboxes import Crashed, Sandboxes, restrict, seconds_until
+from runtime.gateway.routing.sandboxes import seconds_until
 from runtime.gateway.sql import sets
-from runtime.gateway.sql.messages import BEHIND, Request, Run, Statement
+from runtime.gateway.sql.messages import BEHIND, Outcome, Request, Statement
 from runtime.gateway.sql.sets import MigrationSet
 from runtime.operations import LOCAL, OPERATIONS, Fault, MigrationFailed
 
 ENDPOINT: Final = "migrate"
+"""Where the node submits a :class:`Migrate`."""
 LOADING_S: Final = 5.0
 """How long the calls of a new worker wait for the sets. Then they run without them."""
 RETRY_S: Final = 10.0
@@ -49,20 +51,6 @@ _ITS_FAULT: Final = frozenset(
 )
 """The errors of a migration or of its database's data. Any other may pass, such as a full disk."""
 _NODE: Final = Caller("", key_id=LOCAL, operator=True)
-
-
-class Migrate(msgspec.Struct, frozen=True):
-    """Apply the migrations through ``number``, as far as the writer's copy of the set allows."""
-
-    database: str
-    number: int
-
-
-class Migrated(msgspec.Struct, frozen=True):
-    """The database has at least schema ``number``. ``fault``: why it lacks a later one."""
-
-    number: int
-    fault: Fault | None = None
 
 
 class KnownSets:
@@ -101,11 +89,10 @@ class SchemaGate:
         known: KnownSets,
         router: Router,
         queues: Queues,
-        sandboxes: Sandboxes,
         timeout_s: float,
     ) -> None:
         self._timeout_s = timeout_s
-        self._known, self._router, self._queues, self._sandboxes = known, router, queues, sandboxes
+        self._known, self._router, self._queues = known, router, queues
         self._running: dict[tuple[str, str, int, str], asyncio.Task[Migrated]] = {}
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
         """By incarnation."""
@@ -116,7 +103,7 @@ class SchemaGate:
         """Whether a call has to go through :meth:`run`. This is all that other applications pay."""
         known = self._known
         in_question = call.app in known.of_app or not known.loaded.is_set()
-        return in_question and call.migrates and not call.caller.forwarded
+        return in_question and call.migrates
 
     def has_schema(self, call: Call, name: str) -> bool:
         """Whether a database of this name would begin with tables."""
@@ -124,33 +111,34 @@ class SchemaGate:
         return call.migrates and found is not None and found.target > 0
 
     async def run(
-        self, call: Call, name: str, attempt: Callable[[Call], Awaitable[bytes]]
-    ) -> bytes:
+        self, call: Call, request: Request, attempt: Callable[[Call, Request], Awaitable[Outcome]]
+    ) -> Outcome:
         """The result of ``attempt``, on at least the schema of the database's set. Raises
         :class:`ApiError`."""
         await self._known.wait()
-        found = self._known.of(call.app, name)
-        if found is None:
-            return await attempt(call)
+        name = request.database
+        if (found := self._known.of(call.app, name)) is None:
+            return await attempt(call, request)
 
         def needing(number: int) -> Call:
             number = max(number, call.schema)
             return replace(call, schema=number, schema_digest=found.plan.digest(number))
 
         if not found.target or (call.app, name) in self._known.failed:
-            return await attempt(needing(0))
+            return await attempt(needing(0), request)
         try:
-            return await attempt(needing(found.target))
+            return await attempt(needing(found.target), request)
         except ApiError as problem:
             if problem.type != BEHIND:
                 raise
-        return await attempt(needing((await self._shared(call, name, found.target)).number))
+        migrated = await self._shared(call, name, found.target)
+        return await attempt(needing(migrated.number), request)
 
     async def _shared(self, call: Call, name: str, number: int) -> Migrated:
         """All calls wait for one migration, which may outlast them."""
         key = (call.app, name, number, call.caller.incarnation)
         if (task := self._running.get(key)) is None:
-            task = self._running[key] = asyncio.create_task(self._migrate(call, name, number))
+            task = self._running[key] = asyncio.create_task(self._on_demand(call, name, number))
             task.add_done_callback(lambda _: self._running.pop(key).exception())
         await asyncio.wait((task,), timeout=seconds_until(call.deadline))
         if not task.done():
@@ -159,13 +147,12 @@ class SchemaGate:
             raise evolve(problem, may_have_committed=False)  # the client's statement has not run
         return task.result()
 
-    async def _migrate(self, call: Call, name: str, number: int) -> Migrated:
+    async def _on_demand(self, call: Call, name: str, number: int) -> Migrated:
         """It needs no more rights of its client than a read: the set's owner has ordered it."""
         loop = asyncio.get_running_loop()
         caller = Caller(call.app, incarnation=call.caller.incarnation)
-        body, deadline = msgspec.json.encode(Migrate(name, number)), loop.time() + self._timeout_s
-        own = Call(caller, call.request_id, ENDPOINT, body, self._timeout_s, deadline)
-        result = msgspec.json.decode(await self.endpoint(own), type=Migrated)
+        own = Call(caller, call.request_id, "", b"", self._timeout_s, loop.time() + self._timeout_s)
+        result = await self.migrate(own, Migrate(name, number))
         if result.fault is not None:
             failure = msgspec.json.encode(
                 MigrationFailed(app=call.app, name=name, fault=result.fault)
@@ -179,20 +166,19 @@ class SchemaGate:
 
     # The writer.
 
-    async def endpoint(self, call: Call) -> bytes:
-        """Takes a :class:`Migrate`, and gives a :class:`Migrated`. Clients cannot reach it. Raises
-        :class:`ApiError` only for causes that may pass."""
-        wanted = msgspec.json.decode(call.body, type=Migrate)
-        name = checked(call, wanted.database)
-
-        async def work(call: Call, local: Local, permit: Permit) -> bytes:
-            await self._known.wait()
-            # A repeat would change nothing, but an undo would take it for the migration itself.
-            async with self._locks.setdefault(permit.incarnation, asyncio.Lock()):
-                return msgspec.json.encode(await self._apply(call, local, permit, wanted))
-
+    async def migrate(self, call: Call, wanted: Migrate) -> Migrated:
+        """Have the database's writer migrate it. Raises :class:`ApiError` only for causes that may
+        pass."""
         call = replace(call, writes=True, once=True, creates=False)
-        return await self._router.run(call, name, "writer", work)
+        return await self._router.run(call, wanted, "writer", self._one_at_a_time)
+
+    async def _one_at_a_time(
+        self, call: Call, wanted: Migrate, local: Local, permit: Permit
+    ) -> Migrated:
+        await self._known.wait()
+        # A repeat would change nothing, but an undo would take it for the migration itself.
+        async with self._locks.setdefault(permit.incarnation, asyncio.Lock()):
+            return await self._apply(call, local, permit, wanted)
 
     async def _apply(self, call: Call, local: Local, permit: Permit, wanted: Migrate) -> Migrated:
         """The set is looked up for each migration, so that a pause or an undo stops the rest."""
@@ -207,7 +193,7 @@ class SchemaGate:
             if not await self._has(call, local, permit, (number, plan.digest(number))):
                 request = Request([plan.statement(number, f"{call.app}/{wanted.database}")])
                 try:
-                    error = (await local.writer.submit(call, permit, request, "", alone=True)).error
+                    error = (await local.writer.submit(call, permit, request, alone=True)).error
                 except ApiError as problem:
                     if problem.type not in _ITS_FAULT or problem.may_have_committed:
                         raise
@@ -221,20 +207,9 @@ class SchemaGate:
 
     async def _has(self, call: Call, local: Local, permit: Permit, schema: tuple[int, str]) -> bool:
         """Whether the database has the schema with this number and digest."""
-        replica = local.replica
-        batches = await replica.confirm(call, permit)
-        request = Request([Statement("SELECT 1", "select")], schema=schema)
-        restrict(request, call)
-        run, tenant = Run(replica.source.name, [request], None, batches), (call.app, ENDPOINT)
-        try:
-            reply = await replica.caught_up(
-                permit,
-                call.deadline,
-                lambda: self._sandboxes.run(tenant, replica.source, run, call.deadline),
-            )
-        except Crashed as crashed:
-            raise crashed.problem(call) from None
-        (outcome,) = reply.outcomes
+        name = local.replica.gate.name
+        request = Request([Statement("SELECT 1", "select")], schema=schema, database=name)
+        outcome = await local.replica.read(call, permit, request, "weak")
         if outcome.error is not None and not outcome.behind:
             raise ApiError(outcome.error.type, outcome.error.detail)
         return not outcome.behind

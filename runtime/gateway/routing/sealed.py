@@ -32,7 +32,7 @@ from runtime.gateway.file_stat import is_sealed
 from runtime.gateway.frames import ReadSealed, SealedAck, SealedReadServed, SealedReplica
 from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing.gates import Gates
-from runtime.gateway.routing.hops import Routes
+from runtime.gateway.routing.routes import Routes
 from runtime.gateway.routing.sandboxes import Source
 from runtime.gateway.sandbox import files
 from runtime.gateway.sql.messages import Reply

@@ -19,7 +19,7 @@ import secrets
 import time
 import zlib
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from typing import Final
 
 import msgspec
@@ -33,7 +33,17 @@ from runtime.gateway.routing.sandboxes import Crashed, Sandbox, restrict
 from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.write_lock import Services, origin
 from runtime.gateway.sql import lexer
-from runtime.gateway.sql.messages import Failure, Outcome, Position, Reply, Request, Run
+from runtime.gateway.sql.messages import (
+    Failure,
+    Outcome,
+    Position,
+    Reply,
+    Request,
+    Run,
+    Step,
+    encode,
+    writes,
+)
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.quota import NOTHING
 
@@ -76,17 +86,11 @@ class Token:
         return f"{self.peer}.{self.worker}.{self.id}.{self.database}"
 
     @classmethod
-    def read(cls, text: str) -> Token:
-        """Raises :class:`ApiError`."""
-        found = _TOKEN.fullmatch(text)
-        if found is None:
-            raise ApiError("bad-request", "the token must be what an earlier step has answered")
-        return cls(*found.groups())
-
-    @classmethod
     def of(cls, database: str, text: str) -> Token:
-        """As :meth:`read`, for a session that has to be one of this database."""
-        token = cls.read(text)
+        """Read the token of a session of this database. Raises :class:`ApiError`."""
+        if (found := _TOKEN.fullmatch(text)) is None:
+            raise ApiError("bad-request", "the token must be what an earlier step has answered")
+        token = cls(*found.groups())
         if token.database != database:
             raise ApiError("bad-request", "this session is of another database")
         return token
@@ -127,8 +131,10 @@ class Session:
     steps: asyncio.Lock = field(factory=asyncio.Lock)
     number: int = 0
     """That of the last step."""
-    answer: bytes | ApiError | None = None
-    """The response to the last step."""
+    texts: int = 0
+    """A hash of its statements. Its outcome would be no answer to other ones."""
+    answer: Outcome | ApiError | None = None
+    """The answer to the last step."""
     because: str = "it has ended"
     committed: bool | None = False
     """Whether its last step has committed; None: that is not known."""
@@ -144,8 +150,8 @@ class Session:
         return held and self.sandbox is not None
 
 
-Step = Callable[[Call, Session], Awaitable[bytes]]
-"""Runs a step in its session, and returns the body of its response. Raises :class:`ApiError`."""
+def _is_large(outcome: Outcome) -> bool:
+    return len(encode(outcome)) > _ENDED_BYTES
 
 
 class Sessions:
@@ -161,8 +167,18 @@ class Sessions:
         self._ended = OrderedDict[Token, Session]()
         self._clock = asyncio.get_running_loop().time
 
-    async def begin(self, call: Call, name: str, local: Local, permit: Permit) -> Session:
-        """A new session on this node. Raises :class:`ApiError`."""
+    async def execute(self, call: Call, request: Request) -> Outcome:
+        """Run a request that is a step, wherever its session is or has to begin. Raises
+        :class:`ApiError`."""
+        assert request.step is not None
+        if request.step.session:
+            return await self._resume(call, request, request.step)
+        return await self._router.run(call, request, "writer", self._begin)
+
+    async def _begin(self, call: Call, request: Request, local: Local, permit: Permit) -> Outcome:
+        """Run the first step, in a new session on this node. If it raises, there is none."""
+        assert request.step is not None
+        name = request.database
         sandbox = await self._services.sandboxes.for_session(call.app, name, local.replica.source)
         unique = f"{_short(permit.incarnation)}{secrets.token_hex(12)}"
         id_ = f"{int(time.time()):x}-{unique}-{call.caller.credential}"
@@ -171,7 +187,15 @@ class Sessions:
         now = self._clock()
         session = Session(token, call.app, local, own, sandbox, call.stand_in, now)
         self._open[token] = session
-        return session
+        try:
+            async with session.steps:
+                session.number, session.texts = request.step.number, request.texts()
+                outcome = await self._step(call, session, request, request.step)
+                self._answered(session, outcome)
+                return outcome
+        except BaseException:
+            self.end(session)
+            raise
 
     def end(self, session: Session, because: str = "it has ended") -> None:
         """Roll back what is open, and give back all that the session holds."""
@@ -183,14 +207,14 @@ class Sessions:
         self._services.sandboxes.release(sandbox)
         self._services.gates.leave(session.permit)
         self._ended[session.token] = self._open.pop(session.token)
-        self.answered(session, session.answer)
+        self._answered(session, session.answer)
         if len(self._ended) > _ENDED:
             self._ended.popitem(last=False)
 
-    def answered(self, session: Session, answer: bytes | ApiError | None) -> None:
-        """Keep the response to its last step, in case that is repeated."""
-        large = isinstance(answer, bytes) and len(answer) > _ENDED_BYTES
-        session.answer = None if large and session.sandbox is None else answer
+    def _answered(self, session: Session, answer: Outcome | ApiError | None) -> None:
+        """Keep the answer to its last step, in case that is repeated."""
+        large = session.sandbox is None and isinstance(answer, Outcome) and _is_large(answer)
+        session.answer = None if large else answer
         session.used = self._clock()
 
     def _unlock(self, session: Session) -> None:
@@ -200,9 +224,7 @@ class Sessions:
 
     # Steps.
 
-    async def step(
-        self, call: Call, session: Session, request: Request, consistency: str = "weak"
-    ) -> Outcome:
+    async def _step(self, call: Call, session: Session, request: Request, step: Step) -> Outcome:
         """Run statements, and replicate what they commit. ``request.key`` is stored with that.
 
         An error that the session survives is in the outcome. Otherwise the session ends, and this
@@ -211,7 +233,7 @@ class Sessions:
         outcome = Outcome([], state=request.state)
         session.committed = False
         try:
-            await self._statements(call, session, request, consistency, outcome)
+            await self._statements(call, session, request, outcome)
         except BaseException as error:
             problem = error.problem if isinstance(error, Retry) else error
             if isinstance(error, Crashed):
@@ -219,26 +241,30 @@ class Sessions:
             self.end(session, problem.detail if isinstance(problem, ApiError) else "it has failed")
             if not isinstance(problem, ApiError) or problem.may_have_committed:
                 session.committed = None
-            elif session.committed or isinstance(error, Crashed) or problem.type == "conflict":
-                outcome.error = Failure(problem.type, problem.detail, problem.code)
-                return outcome
-            raise
+                raise
+            if not (session.committed or isinstance(error, Crashed) or problem.type == "conflict"):
+                raise
+            outcome.error = Failure(problem.type, problem.detail, problem.code)
+        if step.close or not session.holds_something:
+            self.end(session)
+        else:
+            outcome.session, outcome.in_transaction = str(session.token), session.in_transaction
+        outcome.nonce = step.nonce
         return outcome
 
     async def _statements(
-        self, call: Call, session: Session, request: Request, consistency: str, outcome: Outcome
+        self, call: Call, session: Session, request: Request, outcome: Outcome
     ) -> None:
         writer, gate = session.local.writer, session.local.replica.gate
         rest, key, window = request.statements, request.key, len(request.statements)
-        writes = call.caller.may("write") and any(one.verb in lexer.WRITES for one in rest)
-        if writes:
+        may_write = call.caller.may("write") and writes(rest)
+        if may_write:
             await writer.yield_to_healthy(call.deadline)
             outcome.error = self._services.storage.failure(gate.app, gate.incarnation, NOTHING)
         while outcome.error is None:
             fetch = request.fetch if len(rest) <= window else 0
             part = msgspec.structs.replace(request, statements=rest[:window], key=key, fetch=fetch)
-            part.schema = call.schema, call.schema_digest
-            reply = await self._run(call, session, part, consistency)
+            reply = await self._run(call, session, part)
             (ran,) = reply.outcomes
             if ran.stored is not None:
                 raise ApiError(GONE, "its outcome was requested before it was sent")
@@ -250,7 +276,7 @@ class Sessions:
             outcome.results += ran.results
             outcome.error, outcome.state = ran.error, ran.state or outcome.state
             if reply.status == "lock":
-                expected = writes and rest and rest[0].verb in lexer.WRITES
+                expected = may_write and rest and rest[0].verb in lexer.WRITES
                 if not expected or session.locked_at is not None:
                     raise ApiError("sql-refused", "this statement cannot write")
                 await writer.acquire(call.deadline)
@@ -273,7 +299,7 @@ class Sessions:
             if not rest:
                 return
 
-    async def _run(self, call: Call, session: Session, request: Request, consistency: str) -> Reply:
+    async def _run(self, call: Call, session: Session, request: Request) -> Reply:
         replica, permit, sandbox = session.local.replica, session.permit, session.sandbox
         assert sandbox is not None
         mode = "open" if session.last is None else "resume"
@@ -293,30 +319,18 @@ class Sessions:
             reply = replica.unless_damaged(await run(None))
         else:
             # A session may write later, so it has to be on the leader.
-            least = "weak" if consistency == "none" else consistency
+            least = "weak" if request.consistency == "none" else request.consistency
             batches = await replica.confirm(call, permit, least)
             reply = await replica.caught_up(permit, call.deadline, lambda: run(None, batches))
-        if len(reply.outcomes) != 1:
-            raise Crashed(late=False)
         session.last = msgspec.structs.replace(reply, outcomes=[], changes=None)
         return reply
 
-    async def resume(
-        self,
-        call: Call,
-        token: Token,
-        number: int,
-        step: Step,
-        key: str,
-        resolved: Callable[[Outcome], bytes],
-    ) -> bytes:
-        """Run a later step, wherever its session is. ``number``: that of the step, or 0.
-
-        If the session is lost, ``resolved`` gets the outcome stored under ``key``, which is final.
-        Raises :class:`ApiError`.
-        """
+    async def _resume(self, call: Call, request: Request, step: Step) -> Outcome:
+        """Run a later step. If its session is lost, the outcome is the stored one, and is final."""
+        token = Token.of(request.database, step.session)
         if token.credential != call.caller.credential:
             raise ApiError("forbidden", "another key or token has opened this session: use that")
+        request.key = f"session {token.id} {step.number} {step.nonce}"
         call = msgspec.structs.replace(call, once=True, creates=False)
         because = "the node or the worker that had it cannot be reached"
         try:
@@ -324,18 +338,16 @@ class Sessions:
                 pass
             elif token.peer != self._config.peer:
                 if call.may_be_forwarded:
-                    return await self._router.to(call, token.database, token.peer)
+                    return await self._router.to(call, request, token.peer)
             elif token.worker != self._worker_id:
-                return await self._siblings.call(token.worker, call)
+                return await self._siblings.call(token.worker, call, request)
             elif (session := self._find(call, token)) is not None:
-                if (answer := await self._in_order(call, session, number, step)) is not None:
-                    return answer
+                if (outcome := await self._in_order(call, session, request, step)) is not None:
+                    return outcome
                 # It is reported only once the outcome is certain.
                 because = session.because.partition("; it may still happen")[0]
                 if session.committed is False:
-                    return resolved(Outcome(error=Failure(GONE, because)))
-                if session.committed and not number:
-                    return resolved(Outcome())
+                    return Outcome(error=Failure(GONE, because), nonce=step.nonce)
         except Retry:
             pass
         except ApiError as problem:
@@ -343,9 +355,13 @@ class Sessions:
                 call.doubt.exists = True
             elif problem.type != "no-such-database":  # every node answers that in the same way
                 raise
-        if not call.caller.may("write"):
-            return resolved(Outcome(error=Failure(GONE, because)))
-        return await self.resolve(call, token, key, resolved, because)
+        outcome = Outcome(error=Failure(GONE, because))
+        if call.caller.may("write"):
+            lost = Request([], key=request.key, rejected=request.rejected or outcome.error)
+            lost.database, lost.step = request.database, step
+            outcome = await self._resolve(call, token, lost)
+        outcome.nonce = step.nonce
+        return outcome
 
     def _find(self, call: Call, token: Token) -> Session | None:
         session = self._open.get(token) or self._ended.get(token)
@@ -353,65 +369,51 @@ class Sessions:
         return session if session is not None and session.app == call.app else None
 
     async def _in_order(
-        self,
-        call: Call,
-        session: Session,
-        number: int,
-        step: Step,
-    ) -> bytes | None:
-        """The response to a step, after all earlier ones. None: the session has ended."""
+        self, call: Call, session: Session, request: Request, step: Step
+    ) -> Outcome | None:
+        """The outcome of a step, after all earlier ones. None: the session has ended."""
+        number = step.number
         try:
             async with asyncio.timeout_at(call.deadline):
                 await session.steps.acquire()
         except TimeoutError:
             raise ApiError("query-timeout", call.too_late, call.writes) from None
         try:
-            if number and number < session.number:
+            if number < session.number:
                 if session.sandbox is None:
                     return None
                 raise ApiError(
                     "bad-request", f"step {session.number} has come before step {number}"
                 )
-            if not number or number != session.number:
+            if number > session.number:
                 if session.sandbox is None:
                     return None
-                session.number, session.answer = number or session.number, None
+                session.number, session.texts, session.answer = number, request.texts(), None
                 try:
-                    session.answer = await step(call, session)
+                    session.answer = await self._step(call, session, request, step)
                 except Retry:
                     return None
                 except ApiError as problem:
                     if session.committed is None:
                         return None
                     session.answer = problem
+            elif session.texts != request.texts():
+                raise ApiError("bad-request", f"step {number} was sent before, with other queries")
             if isinstance(session.answer, ApiError):
                 raise session.answer
             return session.answer
         finally:
-            self.answered(session, session.answer)
+            self._answered(session, session.answer)
             session.steps.release()
 
-    async def resolve(
-        self, call: Call, token: Token, key: str, resolved: Callable[[Outcome], bytes], because: str
-    ) -> bytes:
-        """Pass ``resolved`` the outcome stored under this key. If there is none, the step has not
-        happened, and now never can. Raises :class:`ApiError`."""
+    async def _resolve(self, call: Call, token: Token, lost: Request) -> Outcome:
+        """The outcome that is stored under the key of a step whose session is lost. If there is
+        none, the step has not happened, and its failure is stored so that it never can."""
         if time.time() - token.began > self._config.idempotency_ttl_s / 2:
             raise ApiError(GONE, "its outcome is no longer stored: check the data", call.writes)
-
-        async def work(call: Call, local: Local, permit: Permit) -> bytes:
-            if not token.is_of(permit.incarnation):
-                raise ApiError("no-such-database", "another database has its name now")
-            if (session := self._find(call, token)) is not None and not session.steps.locked():
-                self.end(session, "a request for its outcome has rolled it back")
-            request = Request([], key=key, rejected=Failure(GONE, because))
-            outcome = await local.writer.submit(call, permit, request, "")
-            call.doubt.exists = False
-            return resolved(outcome)
-
         resolving = msgspec.structs.replace(call, once=True, creates=False, settling=True)
         try:
-            return await self._router.run(resolving, token.database, "writer", work)
+            return await self._router.run(resolving, lost, "writer", self._fence)
         except ApiError as problem:
             if problem.type == "no-such-database":
                 # It may have committed before, and `undrop` would bring its rows back.
@@ -420,6 +422,15 @@ class Sessions:
             # A client that sends a commit may have sent one before.
             doubt = call.writes and (problem.may_have_committed or problem.status >= 500)
             raise evolve(problem, may_have_committed=doubt) from None
+
+    async def _fence(self, call: Call, lost: Request, local: Local, permit: Permit) -> Outcome:
+        assert lost.step is not None
+        token = Token.of(lost.database, lost.step.session)
+        if not token.is_of(permit.incarnation):
+            raise ApiError("no-such-database", "another database has its name now")
+        if (session := self._find(call, token)) is not None and not session.steps.locked():
+            self.end(session, "a request for its outcome has rolled it back")
+        return await local.writer.submit(call, permit, lost)
 
     # Ending those that nobody uses.
 

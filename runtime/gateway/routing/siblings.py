@@ -12,147 +12,130 @@ import asyncio
 import os
 import socket
 import struct
-from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
 from typing import Any, Final
-
-import msgspec
 
 from runtime.gateway.calls import Call
 from runtime.gateway.problems import ApiError, Retry
-from runtime.gateway.sandbox.framing import LENGTH, framed
+from runtime.gateway.routing.link import Answer, IncomingLink, Link, interrupted
+from runtime.gateway.routing.messages import Work
+from runtime.gateway.upstream.connection import Broken, NotSent
 
 _CREDENTIALS: Final = struct.Struct("3i")
-_GREETING: Final = b"+"
-"""A worker sends it before it reads a call. So a call is never lost in a socket that closes."""
-_CALL: Final = msgspec.msgpack.Decoder(Call)
-_ANSWER: Final = msgspec.msgpack.Decoder(bytes | tuple[str, str, bool, str])
 _BACKLOG: Final = 4096
+_GREETING_S: Final = 10.0
+"""The node replaces a worker that is stalled for half this long."""
+_PEER: Final = "another worker of this gateway"
 
 
 def _address(name: str) -> str:
     return f"\0torpor-{name}"
 
 
-def _check(writer: asyncio.StreamWriter) -> None:
+def _check(connection: socket.socket) -> None:
     """Raises PermissionError."""
-    other: Any = writer.get_extra_info("socket")
-    found = other.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    found = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     if _CREDENTIALS.unpack(found)[1] != os.getuid():
         raise PermissionError("a process of another user")
 
 
-async def _connect(name: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def _connect(name: str, link: Link) -> None:
     """Raises OSError."""
     ours = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         ours.setblocking(False)
         ours.connect(_address(name))  # at once: nobody has to be waited for, or it fails
-        return await asyncio.open_unix_connection(sock=ours)
-    except BaseException:
+        _check(ours)
+    except OSError:
         ours.close()
         raise
-
-
-async def _receive(reader: asyncio.StreamReader) -> bytes:
-    (size,) = LENGTH.unpack(await reader.readexactly(LENGTH.size))
-    return await reader.readexactly(size)
+    await asyncio.get_running_loop().create_unix_connection(lambda: link, sock=ours)
 
 
 class Siblings:
-    """``answer``: answers a call that another worker has sent."""
+    """``answer``: runs a call that another worker has sent."""
 
-    def __init__(self, answer: Callable[[Call], Awaitable[bytes]]) -> None:
+    def __init__(self, answer: Answer) -> None:
         self._answer = answer
-        self._names: dict[str, socket.socket] = {}
-        self._serving: set[asyncio.Task[None]] = set()
+        self._loop = asyncio.get_running_loop()
+        self._listeners: dict[str, socket.socket] = {}
+        self._incoming: dict[IncomingLink, str] = {}
+        """Each with the name under which it was accepted."""
+        self._links: dict[str, Link] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
 
     def claim(self, name: str) -> bool:
         """Listen under this name from now on. False: another worker does."""
-        if name not in self._names:
-            listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-            try:
-                listener.bind(_address(name))
-            except OSError:
-                listener.close()
-                return False
-            listener.setblocking(False)
-            listener.listen(_BACKLOG)
-            self._names[name] = listener
-            asyncio.get_running_loop().add_reader(listener.fileno(), self._accept, listener)
+        if name in self._listeners:
+            return True
+        if (link := self._links.get(name)) is not None and link.usable:
+            return False
+        listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        try:
+            listener.bind(_address(name))
+        except OSError:
+            listener.close()
+            return False
+        listener.setblocking(False)
+        listener.listen(_BACKLOG)
+        self._listeners[name] = listener
+        self._loop.add_reader(listener.fileno(), self._accept, name)
         return True
 
     def release(self, name: str) -> None:
-        """Stop listening under this name. Calls that have begun are still answered."""
-        if (listener := self._names.pop(name, None)) is not None:
-            asyncio.get_running_loop().remove_reader(listener.fileno())
+        """Stop listening under this name. Calls that are on their way are still answered."""
+        if (listener := self._listeners.pop(name, None)) is not None:
+            self._loop.remove_reader(listener.fileno())
             listener.close()
+            for link, accepted_as in self._incoming.items():
+                if accepted_as == name:
+                    link.leave()
 
     async def end(self) -> None:
-        """The worker ends: wait until it has answered the calls that it has."""
-        for name in [*self._names]:
+        """The worker ends: wait until the others have their results and have closed their links."""
+        for name in [*self._listeners]:
             self.release(name)
-        if self._serving:
-            await asyncio.wait(self._serving)
+        if self._tasks:
+            await asyncio.wait(self._tasks)
 
-    def _accept(self, listener: socket.socket) -> None:
+    def _accept(self, name: str) -> None:
+        with suppress(OSError):
+            connection, _ = self._listeners[name].accept()
+            task = self._loop.create_task(self._serve(name, connection))
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+
+    async def _serve(self, name: str, connection: socket.socket) -> None:
+        link = IncomingLink(self._answer, self._tasks)
         try:
-            connection, _ = listener.accept()
+            _check(connection)
+            await self._loop.connect_accepted_socket(lambda: link, connection)
         except OSError:
+            connection.close()
             return
-        task = asyncio.create_task(self._serve(connection))
-        self._serving.add(task)
-        task.add_done_callback(self._serving.discard)
+        self._incoming[link] = name
+        if name not in self._listeners:
+            link.leave()
+        await link.closed
+        del self._incoming[link]
 
-    async def _serve(self, connection: socket.socket) -> None:
-        reader, writer = await asyncio.open_unix_connection(sock=connection)
+    async def call(self, name: str, call: Call, work: Work) -> Any:
+        """The result from the worker with this name. Raises :class:`Retry` if there is none, or its
+        node does not lead; and :class:`ApiError`."""
+        if (link := self._links.get(name)) is None or not link.usable:
+            self._links = {known: link for known, link in self._links.items() if link.usable}
+            link = self._links[name] = Link(
+                _PEER, partial(_connect, name), _GREETING_S, pings=False
+            )
         try:
-            _check(writer)
-            writer.write(_GREETING)
-            call = _CALL.decode(await _receive(reader))
-            try:
-                answer = await self._answer(call)
-            except ApiError as error:
-                problem = call.failure(error)
-                answer = (problem.type, problem.detail, problem.may_have_committed, problem.code)
-            writer.writelines(framed(msgspec.msgpack.encode(answer)))
-            await writer.drain()
-            writer.write_eof()
-            await reader.read()  # this process may end only when the response has left it
-        except (OSError, asyncio.IncompleteReadError, msgspec.MsgspecError):
-            pass  # the other one sees that the connection ends
-        finally:
-            writer.close()
-
-    async def call(self, name: str, call: Call) -> bytes:
-        """The response of the worker with this name, which does not forward the call. Raises
-        :class:`Retry` if there is none, or its node does not lead; and :class:`ApiError`."""
-        # Processes of one machine share the monotonic clock, so the deadline stays as it is.
-        caller = msgspec.structs.replace(call.caller, forwarded=True, charge=None)
-        request = msgspec.msgpack.encode(msgspec.structs.replace(call, caller=caller))
-        writer, sent = None, False
-        try:
-            async with asyncio.timeout_at(call.deadline + 1):
-                reader, writer = await _connect(name)
-                _check(writer)
-                await reader.readexactly(len(_GREETING))
-                sent = True
-                writer.writelines(framed(request))
-                answer = _ANSWER.decode(await _receive(reader))
-        except TimeoutError:
-            raise ApiError("query-timeout", call.too_late, call.writes and sent) from None
-        except (OSError, asyncio.IncompleteReadError, msgspec.MsgspecError):
-            detail = "a worker of this gateway has ended"
-            if sent and not call.repeatable:
-                raise ApiError("may-have-committed", detail, True) from None
-            call.doubt.exists = call.doubt.exists or (sent and call.writes)
-            raise Retry(ApiError("unavailable", detail)) from None
-        finally:
-            if writer is not None:
-                writer.close()
-        if isinstance(answer, bytes):
-            return answer
-        problem = ApiError(*answer[:3], code=answer[3])
-        if problem.type != "not-leading":
-            raise problem
-        call.doubt.exists = call.doubt.exists or problem.may_have_committed
-        raise Retry(problem)
+            return await link.submit(call, work)
+        except NotSent as error:
+            raise Retry(ApiError("unavailable", str(error))) from None
+        except (Broken, TimeoutError) as error:
+            raise Retry(interrupted(call, link, error)) from None
+        except ApiError as problem:
+            if problem.type != "not-leading":
+                raise
+            call.doubt.exists = call.doubt.exists or problem.may_have_committed
+            raise Retry(problem) from None

@@ -20,7 +20,7 @@ from runtime.gateway.frames import Gate
 from runtime.gateway.routing.gates import Gates
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.upstream.client import Upstream
-from runtime.gateway.upstream.connection import Broken, NotSent
+from runtime.gateway.upstream.connection import Attempt, Broken, NotSent
 
 SLOW_S: Final = 0.25
 """A query that has waited this long triggers a probe. Also the interval between probes."""
@@ -32,6 +32,7 @@ AGAIN_S: Final = 1.0
 """The interval between requests to the node for other members."""
 PROBE: Final = "/readyz?noleader"
 """rqlited answers this as soon as it reads it, without its database or its leader."""
+_PROBE_BYTES: Final = 1 << 16
 
 
 class StallDetector:
@@ -93,8 +94,7 @@ class StallDetector:
 
     async def _probe(self, url: str) -> bool:
         try:
-            async with self._probes.stream(url, PROBE, None) as incoming:
-                await incoming.begun
+            await self._probes.send(url, PROBE, None, _PROBE_BYTES, Attempt())
         except (NotSent, Broken):
             return False
         return True

@@ -117,7 +117,6 @@ class Services:
 class _Write:
     call: Call
     request: Request
-    digest: str
     answer: asyncio.Future[Outcome]
     alone: bool = False
     """It shares no batch: it may be what has failed one."""
@@ -127,7 +126,11 @@ class _Write:
 def origin(call: Call, statements: Sequence[Statement]) -> dict[str, object]:
     """What the Raft log records of a request: no arguments, and only the beginning of each text."""
     texts = dict.fromkeys(one.sql[:_ORIGIN_CHARACTERS] for one in statements if one.entry >= 0)
-    return {"request": call.request_id, "key": call.key_id, "sql": [*texts][:_ORIGIN_STATEMENTS]}
+    return {
+        "request": call.request_id,
+        "key": call.caller.key_id,
+        "sql": [*texts][:_ORIGIN_STATEMENTS],
+    }
 
 
 def stored(found: tuple[str, bytes], digest: str) -> Outcome:
@@ -223,17 +226,16 @@ class Writer:
     # Requests without a session.
 
     async def submit(
-        self, call: Call, permit: Permit, request: Request, digest: str, *, alone: bool = False
+        self, call: Call, permit: Permit, request: Request, *, alone: bool = False
     ) -> Outcome:
         """Queue a request for the write lock, run it, and commit it with its group, or ``alone``.
 
-        ``digest`` identifies the request, to detect a reused idempotency key. Returns its outcome,
-        which may be an SQL error. Raises :class:`Retry` if nothing has happened, and
-        :class:`ApiError`.
+        Returns its outcome, which may be an SQL error. Raises :class:`Retry` if nothing has
+        happened, and :class:`ApiError`.
         """
         if self._diverts:
             raise not_leading()
-        write = _Write(call, request, digest, asyncio.get_running_loop().create_future(), alone)
+        write = _Write(call, request, asyncio.get_running_loop().create_future(), alone)
         self._queue.append(write)
         if self._draining is None:
             self._draining = asyncio.create_task(self._drain(self._services.gates.again(permit)))
@@ -315,10 +317,7 @@ class Writer:
         run = Run(source.name, [write.request for write in group], position)
         # It counts as a database of its own, so that slow reads cannot keep it waiting.
         tenant = (gate.app, f"{gate.name} writer")
-        reply = await self._services.sandboxes.run(tenant, source, run, deadline, self.stages)
-        if not 0 < len(reply.outcomes) <= len(group):
-            raise Crashed(late=False)
-        return reply
+        return await self._services.sandboxes.run(tenant, source, run, deadline, self.stages)
 
     async def _commit_group(self, group: list[_Write], permit: Permit, reply: Reply) -> None:
         ran = list(zip(group, reply.outcomes, strict=False))
@@ -336,7 +335,7 @@ class Writer:
             ):
                 origins.append(origin(write.call, request.statements))
                 if request.key and (used_up or partial):
-                    keys.append(self.key(request.key, write.digest, outcome))
+                    keys.append(self.key(request.key, write.request.digest, outcome))
                     keyed = keyed or bool(request.statements and not request.serial)
         if origins:  # otherwise all were stored already, or rejected before they ran
             self._check_quota(reply.changes, keyed=keyed)
@@ -351,7 +350,8 @@ class Writer:
             await self._send(permit, Batch(origins, reply.changes, keys), last.deadline)
         for write, outcome in ran:
             _answer(
-                write, outcome if outcome.stored is None else stored(outcome.stored, write.digest)
+                write,
+                outcome if outcome.stored is None else stored(outcome.stored, write.request.digest),
             )
 
     # Batches.
@@ -392,7 +392,7 @@ class Writer:
         await self.acquire(call.deadline)
         try:
             await self._ready(call, permit)
-            about = {"request": call.request_id, "key": call.key_id, "endpoint": call.endpoint}
+            about = {"request": call.request_id, "key": call.caller.key_id, "endpoint": "settings"}
             await self._send(permit, Batch([about], foreign_keys=enabled), call.deadline)
         finally:
             self.release()

@@ -11,7 +11,7 @@ import contextlib
 import signal
 import socket
 import sys
-from typing import Final
+from typing import Final, cast
 
 from attrs import define
 
@@ -67,37 +67,77 @@ def pair() -> tuple[socket.socket, socket.socket]:
     return ours, theirs
 
 
-@define(eq=False)
-class Channel:
+class Channel(asyncio.Protocol):
     """The socket to a process, with one request at a time."""
 
-    reader: asyncio.StreamReader
-    writer: asyncio.StreamWriter
+    _transport: asyncio.Transport
+
+    def __init__(self) -> None:
+        self.has_ended = False
+        self._loop = asyncio.get_running_loop()
+        self._input = bytearray()
+        self._arrival: asyncio.Future[None] | None = None
+        self._paused = False
 
     @classmethod
     async def over(cls, ours: socket.socket) -> Channel:
         """Use this socket, which belongs to the channel from now on."""
-        return cls(*await asyncio.open_connection(sock=ours, limit=_BUFFER))
+        return (await asyncio.get_running_loop().create_connection(cls, sock=ours))[1]
 
     def send(self, message: bytes) -> None:
         """Send a message, and wait for nothing."""
-        self.writer.writelines(framed(message))
+        if not self._transport.is_closing():
+            self._transport.writelines(framed(message))
 
     async def answer(self, limit: int, within: float | None) -> bytes:
         """The next message of the process: at most ``limit`` bytes, ``within`` seconds (None: no
         timeout). Raises :class:`Ended`, after which the process must not be used."""
+        timer = None if within is None else self._loop.call_later(within, self._transport.abort)
         try:
-            async with asyncio.timeout(within):
-                await self.writer.drain()
-                (size,) = LENGTH.unpack(await self.reader.readexactly(LENGTH.size))
-                if size > limit:
+            while (message := self._take(limit)) is None:
+                if self.has_ended:
                     raise Ended
-                return await self.reader.readexactly(size)
-        except (OSError, asyncio.IncompleteReadError) as error:  # a TimeoutError is an OSError
-            raise Ended from error
+                if self._paused and not self._transport.is_closing():
+                    self._paused = False
+                    self._transport.resume_reading()
+                self._arrival = self._loop.create_future()
+                await self._arrival
+            return message
+        finally:
+            self._arrival = None
+            if timer is not None:
+                timer.cancel()
+
+    def _take(self, limit: int) -> bytes | None:
+        if len(self._input) < LENGTH.size:
+            return None
+        (size,) = LENGTH.unpack_from(self._input)
+        if size > limit:
+            raise Ended
+        if len(self._input) < (end := LENGTH.size + size):
+            return None
+        message = bytes(memoryview(self._input)[LENGTH.size : end])
+        del self._input[:end]
+        return message
 
     def close(self) -> None:
-        self.writer.close()
+        self._transport.close()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
+
+    def data_received(self, data: bytes) -> None:
+        self._input += data
+        if self._arrival is not None and not self._arrival.done():
+            self._arrival.set_result(None)
+        elif len(self._input) > _BUFFER and not self._paused:  # nobody has asked for these bytes
+            self._paused = True
+            self._transport.pause_reading()
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
+        self.has_ended = True
+        if self._arrival is not None and not self._arrival.done():
+            self._arrival.set_result(None)
 
 
 @define(eq=False)

@@ -37,7 +37,7 @@ _UNNAMED_FILE: Final = os.O_TMPFILE | os.O_RDWR | os.O_EXCL | os.O_CLOEXEC
 """The flags of :meth:`runtime.pages.vfs.Scratch.open`."""
 
 WITHOUT_PATHS: Final = seccomp.COMPUTE | {
-    *("fstatfs", "getrusage", "pread64", "pwrite64"),
+    *("fstatfs", "getrusage", "pread64", "pwrite64", "setitimer"),
     Only("fcntl", 1, fcntl.F_GETFD),
     Only("openat", 2, _UNNAMED_FILE),
 }

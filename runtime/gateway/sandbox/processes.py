@@ -111,10 +111,6 @@ class Confined:
         with self._giving:
             socket.send_fds(self.files, [b"f"], files)
 
-    @property
-    def has_ended(self) -> bool:
-        return self.channel.reader.at_eof()
-
     def kill(self) -> None:
         """End it, whatever it is doing, without waiting."""
         self.server.kill(self.number)
@@ -153,7 +149,7 @@ class Processes:
             else:
                 process = self._spares.popleft()
                 self.prepare()
-            if not process.has_ended:
+            if not process.channel.has_ended:
                 return process
             process.kill()
         self.prepare()

@@ -94,10 +94,12 @@ class Connection:
         db.limit(apsw.SQLITE_LIMIT_WORKER_THREADS, 0)
         for counter in (self.last_insert_rowid, self.changes, self.total_changes):
             db.create_scalar_function(counter.__name__, counter, 0, flags=apsw.SQLITE_INNOCUOUS)
-        db.set_progress_handler(lambda: time.monotonic() > self.deadline, _PROGRESS)
+        db.set_progress_handler(self._is_late, _PROGRESS)
         self._changed = ChangedRows(db)
         self.deadline = math.inf
         """In monotonic seconds. After it, a statement is interrupted."""
+        self.cpu_deadline = math.inf
+        """The same in seconds of this thread's CPU time."""
         self.foreign_keys = True
         """The database's default."""
         self.implicit = False
@@ -126,6 +128,11 @@ class Connection:
         self._compiled = 0
         db.authorizer = self._authorize
 
+    def _is_late(self) -> bool:
+        if self.deadline == math.inf:  # a statement of ours, such as a rollback
+            return False
+        return time.monotonic() > self.deadline or time.thread_time() > self.cpu_deadline
+
     def close(self) -> None:
         self.deadline = math.inf
         self._db.close(True)
@@ -138,9 +145,12 @@ class Connection:
     def has_temporary(self) -> bool:
         """Whether it has temporary tables, views or triggers."""
         try:
-            return self._created and bool(self._query("SELECT 1 FROM temp.sqlite_schema LIMIT 1"))
+            found = self._created and bool(self._query("SELECT 1 FROM temp.sqlite_schema LIMIT 1"))
         except (SnapshotLost, Damaged):  # SQLite has tried to read the main schema again
             return True
+        if not (found or self._db.in_transaction):
+            self._created = False  # so later requests need not look again
+        return found
 
     @property
     def position(self) -> Position:
@@ -170,6 +180,19 @@ class Connection:
         except apsw.Error as error:
             raise failed(error) from None
         self._cookie, self._configured = cookie, True
+
+    @contextmanager
+    def read_lock(self) -> Generator[None]:
+        """Hold SQLite's read lock, which each statement would otherwise take and release by a dozen
+        calls of the file. Only SELECT may run meanwhile. Raises :class:`Failed`."""
+        try:
+            cursor = self._db.execute("PRAGMA main.schema_version")  # its row is never fetched
+        except apsw.Error as error:
+            raise failed(error) from None
+        try:
+            yield
+        finally:
+            cursor.close(True)
 
     def rollback(self) -> None:
         """End the transaction, if there is one."""

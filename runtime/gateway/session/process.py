@@ -1,4 +1,4 @@
-"""The main loop of a sandbox that runs SQL: on one database, and one request at a time.
+"""The main loop of a sandbox that runs SQL: on one database, and one message at a time.
 
 It cannot open a file, so it requests the database's files from the worker, which passes read-only
 descriptors. It keeps its connection for the next request.
@@ -7,8 +7,10 @@ descriptors. It keeps its connection for the next request.
 from __future__ import annotations
 
 import resource
+import signal
 import socket
 import sys
+import time
 from functools import partial
 from typing import Final
 
@@ -28,6 +30,9 @@ from runtime.pages.snapshot import FilesReplaced
 _FILES: Final = 3
 _GROWTH_KIB: Final = 16 << 10
 """A process that has grown by more is not kept, since it may never give that memory back."""
+_STUCK_S: Final = 0.05
+"""The kernel ends a process whose group of reads has taken this much CPU time. SQLite cannot be
+interrupted within one instruction, such as a regular expression."""
 _WARM_UP: Final = (
     Statement("CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT)", "create"),
     Statement("INSERT INTO t (v) VALUES (?)", "insert", ["text"]),
@@ -49,7 +54,13 @@ class _Sandbox:
                 if self._runner is not None:
                     self._runner.reset()
             elif (run := _decode(message)).requests:
+                began = time.thread_time()
+                if run.quick:
+                    signal.setitimer(signal.ITIMER_PROF, _STUCK_S)
                 reply = self._run(run)
+                if run.quick:
+                    signal.setitimer(signal.ITIMER_PROF, 0)
+                reply.cpu_s = time.thread_time() - began
                 reply.grown = _peak_kib() > self._largest_kib
                 send(self._channel, encode(reply))
             else:

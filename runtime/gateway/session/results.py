@@ -9,7 +9,8 @@ from __future__ import annotations
 import hashlib
 import math
 from binascii import b2a_base64
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
+from functools import lru_cache
 from itertools import islice
 from typing import Any, Final
 
@@ -19,11 +20,13 @@ from runtime.gateway.session.errors import Failed
 from runtime.gateway.session.rqlite_values import RqliteValues
 from runtime.gateway.sql.messages import Form
 
-Description = Sequence[tuple[str, str | None]]
+Description = tuple[tuple[str, str | None], ...]
 """The name and the declared type of each column."""
 
 PAGE_BYTES: Final = 4 << 20
 """A page of a cursor ends after the rows with which it has this many bytes."""
+_DESCRIPTIONS: Final = 32
+"""How many are cached. A process serves only one database."""
 _CHUNK_BYTES: Final = 1 << 18
 _CHUNK_ROWS: Final = 256
 _EXACT: Final = 2**53 - 1
@@ -40,9 +43,8 @@ class Cursor:
         self._cursor, self._form = cursor, form
         self._rows: Iterator[Any] = cursor
         self.description = description
-        self._columns = [name for name, _ in description]
-        self._types = [(declared or "").lower() for _, declared in description]
-        self._rqlite = RqliteValues(self._types, form.blob_array) if form.rqlite else None
+        self._columns, types, self._described = _columns_of(description)
+        self._rqlite = RqliteValues(types, form.blob_array) if form.rqlite else None
         self._names = None if form.rows else _distinct(self._columns)
         self._hash = hashlib.sha256()
         self.count = 0
@@ -73,8 +75,7 @@ class Cursor:
         more = b"" if self.done else b',"more":true'
         if self._names is not None:
             return b'"items":[%b],"count":%d%b' % (rows, count, more)
-        described = orjson.dumps(self._columns), orjson.dumps(self._types)
-        return b'"columns":%b,"types":%b,"rows":[%b],"count":%d%b' % (*described, rows, count, more)
+        return b'%b,"rows":[%b],"count":%d%b' % (self._described, rows, count, more)
 
     def repeats(self, earlier: Cursor) -> bool:
         """Whether this cursor gives the same rows as an earlier one, as far as that was read."""
@@ -122,6 +123,14 @@ class Cursor:
         return orjson.dumps(rows, default=_blob)
 
 
+@lru_cache(_DESCRIPTIONS)
+def _columns_of(description: Description) -> tuple[list[str], list[str], bytes]:
+    """The names and the types of the columns, and both as members of a result."""
+    names = [name for name, _ in description]
+    types = [(declared or "").lower() for _, declared in description]
+    return names, types, b'"columns":%b,"types":%b' % (orjson.dumps(names), orjson.dumps(types))
+
+
 def _blob(value: bytes) -> dict[str, str]:
     return {"base64": b2a_base64(value, newline=False).decode()}
 
@@ -139,6 +148,7 @@ def _typed(value: Any) -> dict[str, Any]:
     return {"type": "blob", "base64": _blob(value)["base64"].rstrip("=")}
 
 
+@lru_cache(_DESCRIPTIONS)
 def hrana_columns(description: Description) -> bytes:
     """The member ``cols`` of a result in Hrana."""
     columns = [{"name": name, "decltype": declared} for name, declared in description]

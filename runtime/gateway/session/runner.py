@@ -1,7 +1,8 @@
 """Runs a worker's requests on one connection.
 
 Requests without a session are independent: each begins with the default settings and leaves nothing
-behind. Under the write lock, several run in sequence and share one change set.
+behind. Under the write lock, several run in sequence and share one change set. Several reads share
+one snapshot.
 
 A session keeps its transaction between steps, and requests the write lock at its first write. If
 others have committed since its snapshot, it replays its statements on the newest state, and has a
@@ -22,7 +23,7 @@ from collections.abc import Callable
 from typing import Final
 
 import orjson
-from attrs import frozen
+from msgspec import Struct
 
 from runtime.gateway.session import parameters, pragmas
 from runtime.gateway.session.connection import Connection
@@ -31,6 +32,7 @@ from runtime.gateway.session.results import Cursor, hrana_columns
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.messages import (
     FORBIDDEN,
+    QUICK_S,
     Failure,
     Form,
     Limits,
@@ -42,6 +44,7 @@ from runtime.gateway.sql.messages import (
     Statement,
     Status,
     encode,
+    verb_of,
 )
 from runtime.pages.layout import Edits
 from runtime.pages.outer import Damaged
@@ -72,13 +75,17 @@ def _fatal(error: Exception) -> Failure:
     return Failure("internal-error", f"{type(error).__name__} in {place}; nothing was changed")
 
 
+def _only_selects(request: Request) -> bool:
+    has_pragmas = request.state is not None and request.state.pragmas
+    return not has_pragmas and {*map(verb_of, request.statements)} == {"select"}
+
+
 class _NotYet(Exception):
     def __init__(self, status: Status) -> None:
         self.status: Status = status
 
 
-@frozen
-class _Seen:
+class _Seen(Struct, frozen=True):
     """A statement of a transaction without the write lock, and the result that its client got."""
 
     statement: Statement
@@ -107,6 +114,7 @@ class Runner:
     def run(self, run: Run) -> Reply:
         """Raises :class:`FilesReplaced`, before anything has run."""
         began = time.monotonic()
+        self._connection.cpu_deadline = time.thread_time() + QUICK_S if run.quick else math.inf
         while True:
             outcomes = [Outcome([])]
             try:
@@ -187,20 +195,39 @@ class Runner:
     def _independent(self, run: Run, began: float, outcomes: list[Outcome]) -> Reply:
         connection = self._connection
         self._position(run)
-        result_bytes = 0
-        for n, request in enumerate(run.requests):
-            if n:
-                now = time.monotonic()
-                large = max(connection.file.written_bytes, result_bytes) > GROUP_BYTES
-                if now > began + GROUP_S or large or connection.has_temporary:
-                    break
-                connection.deadline = min(began + request.seconds, now + SLOW_S)
-                outcomes.append(Outcome([]))
-            self._request(request, outcomes[-1])
-            result_bytes += self._limits.result_bytes - self._bytes_left
+        if run.quick and len(run.requests) > 1 and all(map(_only_selects, run.requests)):
+            connection.adopt(None)  # some pragmas cannot be reset under the lock
+            with connection.read_lock():
+                self._requests(run, began, outcomes)
+        else:
+            self._requests(run, began, outcomes)
         changes = connection.change_set(self._send_stage)
         self.reset()
         return Reply("done", outcomes, changes)
+
+    def _requests(self, run: Run, began: float, outcomes: list[Outcome]) -> None:
+        connection, result_bytes = self._connection, 0
+        for n, request in enumerate(run.requests):
+            now = time.monotonic()
+            if n:
+                if result_bytes > GROUP_BYTES or self._is_full(now - began):
+                    break
+                outcomes.append(Outcome([]))
+            if n or run.quick:
+                connection.deadline = min(began + request.seconds, now + SLOW_S)
+            self._request(request, outcomes[-1])
+            result_bytes += self._limits.result_bytes - self._bytes_left
+
+    def _is_full(self, seconds: float) -> bool:
+        """Whether a group that has run for so long takes no further request."""
+        connection = self._connection
+        if seconds > GROUP_S or connection.file.written_bytes > GROUP_BYTES:
+            return True
+        # CPU time needs a system call, and never passes faster than the clock.
+        half = QUICK_S / 2
+        return connection.has_temporary or (
+            seconds > half and time.thread_time() > connection.cpu_deadline - half
+        )
 
     def _request(self, request: Request, outcome: Outcome) -> None:
         connection = self._connection

@@ -1,12 +1,15 @@
-"""The messages between a worker and its sandboxes, in MessagePack.
+"""The one type of all SQL requests, their outcomes, and the messages that carry them to a sandbox.
 
-The worker sends a :class:`Run` and gets a :class:`Reply`. It trusts nothing in a reply: answers go
-only to clients of the database that the sandbox serves, and :mod:`runtime.gateway.sql.batch` passes
-a change set to rqlited as arguments.
+The worker sends a :class:`Run` and gets a :class:`Reply`, in MessagePack. It trusts nothing in a
+reply: answers go only to clients of the database that the sandbox serves, and
+:mod:`runtime.gateway.sql.batch` passes a change set to rqlited as arguments.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from functools import cache
+from operator import attrgetter
 from typing import Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
@@ -14,6 +17,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import force_setattr, replace
 
 from runtime.gateway.problems import is_known
+from runtime.gateway.sql.lexer import WRITES
 from runtime.pages.layout import AppliedMigration, Edits
 
 BEHIND: Final = "schema-behind"
@@ -23,12 +27,15 @@ STAGE_BYTES: Final = 512 << 10
 which rqlited keeps the last hundreds in memory."""
 GROUP: Final = 128
 """The most requests in one :class:`Run`."""
+QUICK_S: Final = 0.01
+"""The CPU time for a group of reads."""
 DETAIL_CHARACTERS: Final = 2000
 """The longest message of an error."""
 PRAGMA_CHARACTERS: Final = 64
 """The longest value of a pragma that a session remembers."""
 
 T = TypeVar("T")
+Consistency = Literal["weak", "strong", "none"]
 _Short = Annotated[str, Meta(max_length=PRAGMA_CHARACTERS)]
 
 
@@ -71,6 +78,14 @@ class Statement(Struct, frozen=True, array_like=True):
     """Only in a packed request: the earlier statements that have its text and its arguments."""
 
 
+verb_of: Final = attrgetter("verb")
+
+
+def writes(statements: Iterable[Statement]) -> bool:
+    """Whether they may need the write lock."""
+    return not WRITES.isdisjoint(map(verb_of, statements))
+
+
 class Form(Struct, frozen=True, array_like=True):
     """How results are written as JSON."""
 
@@ -111,8 +126,21 @@ class Failure(Struct, frozen=True, omit_defaults=True):
             force_setattr(self, "type", "internal-error")
 
 
-class Request(Struct, array_like=True):
-    """The statements of one client, which run in order."""
+class Step(Struct, frozen=True, array_like=True):
+    """Makes a request a step of a session."""
+
+    session: str = ""
+    """The token of the session. Empty: the step begins one."""
+    number: int = 0
+    """A step that is repeated with its number has one effect."""
+    nonce: str = ""
+    """Tells the step from another one with this number. Its outcome has the same."""
+    close: bool = False
+    """The session ends afterwards."""
+
+
+class Request(Struct, array_like=True, tag=True):
+    """The statements of one client, which run in order. Each dialect translates to this."""
 
     statements: list[Statement]
     form: Form = Form()
@@ -143,6 +171,25 @@ class Request(Struct, array_like=True):
     each statement, so ``last_insert_rowid()`` would miss the insert that the program means."""
     read_only: bool = False
     """The caller has the scope ``read``. A statement that writes fails with :data:`FORBIDDEN`."""
+
+    # The rest decides where it runs. A sandbox ignores it.
+    database: str = ""
+    consistency: Consistency = "weak"
+    wake: bool | Literal["never"] | None = True
+    max_stale_s: float = 0.0
+    """These three are for a read, and are described in ``specs/reference/http.md``."""
+    digest: str = ""
+    """It is stored with ``key``, to detect a key that is used for another request."""
+    step: Step | None = None
+
+    @property
+    def resumes(self) -> bool:
+        """It is a step of a session that exists already."""
+        return self.step is not None and self.step.session != ""
+
+    def texts(self) -> int:
+        """A hash of its statements without their arguments, which holds within one process."""
+        return hash(tuple(statement.sql for statement in self.statements))
 
     def packed(self) -> Request:
         """The request for encoding, with each text and each set of arguments only once.
@@ -192,6 +239,8 @@ class Run(Struct, array_like=True):
     """Without the lock: the replica has to have at least this many batches."""
     session: Literal["", "open", "resume"] = ""
     """Empty: the requests are independent. Otherwise there is one, a step of a session."""
+    quick: bool = False
+    """They are reads, and get :data:`QUICK_S` together."""
 
 
 class Result(Struct, frozen=True, array_like=True, gc=False):
@@ -201,12 +250,17 @@ class Result(Struct, frozen=True, array_like=True, gc=False):
     counts: bytes
     rows: bytes
 
+    @property
+    def is_error(self) -> bool:
+        """Whether it stands for a statement that has failed; see :attr:`Request.keep_going`."""
+        return self.counts.startswith(b'"error"')
+
     def json(self, *more: bytes) -> bytes:
         """The JSON object, with ``more`` members."""
         return b"{%b}" % b",".join(filter(None, (self.counts, self.rows, *more)))
 
 
-class Outcome(Struct, array_like=True):
+class Outcome(Struct, array_like=True, omit_defaults=True):
     """What became of one request: a result for each statement before the one that failed."""
 
     results: list[Result] = []
@@ -219,6 +273,17 @@ class Outcome(Struct, array_like=True):
     left_no_transaction: bool = False
     """Without a session: no transaction was open after SQLite's error. If there was one before,
     SQLite itself has rolled it back, as after ``INSERT OR ROLLBACK``."""
+
+    # The worker adds the rest.
+    asleep: bool = False
+    """It has the newest rows of a hibernating database."""
+    age_s: float | None = None
+    """It is from a hibernating database, and may be this old."""
+    session: str | None = None
+    """After a step: the token of its session, if that still holds something."""
+    in_transaction: bool = False
+    nonce: str = ""
+    """That of its :class:`Step`."""
 
     @property
     def behind(self) -> bool:
@@ -248,7 +313,7 @@ Status = Literal["done", "files", "stage", "lock", "behind", "damaged", "fenced"
 set, after which another reply follows. ``lock``: the next statement needs the write lock.
 ``behind``: the replica has not reached the position yet. ``damaged``: it must not be read, and the
 only outcome has the error. ``fenced``: it shows a newer writer.
-``aborted``: nothing of this run counts, because of the request that the last outcome stands for;
+``aborted``: no write of this run counts, because of the request that the last outcome stands for;
 without an error, that request has only taken too long to share a batch."""
 
 
@@ -268,14 +333,17 @@ class Reply(Struct, array_like=True):
     """With the status ``stage``: :data:`Edits` in MessagePack."""
     grown: bool = False
     """The process has taken so much memory that it should not wait for more work."""
+    cpu_s: float = 0.0
+    """The CPU time of the run."""
 
 
 encode: Final = msgspec.msgpack.Encoder().encode
+_decoder: Final = cache(msgspec.msgpack.Decoder[Any])
 
 
 def decode(message: bytes, kind: type[T]) -> T:
     """What a sandbox has sent. Raises ``msgspec.DecodeError``, whatever the bytes are."""
     try:
-        return msgspec.msgpack.decode(message, type=kind)
+        return _decoder(kind).decode(message)
     except (UnicodeError, RecursionError) as error:
         raise msgspec.DecodeError(str(error)) from None

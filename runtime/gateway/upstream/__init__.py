@@ -1,4 +1,4 @@
-"""A worker's HTTP client, for rqlited and for the gateways of other nodes.
+"""A worker's HTTP client for rqlited.
 
 ``client`` sends requests, ``pool`` hands out connections, and ``connection`` is one of them.
 """

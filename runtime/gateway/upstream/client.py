@@ -1,4 +1,4 @@
-"""Sends HTTP/1.1 requests to the local rqlited, and to the gateways of other nodes.
+"""Sends HTTP/1.1 requests to the local rqlited.
 
 Connections are kept alive, and carry one request at a time. Every failure shows whether any byte
 may have reached the server, and nothing is sent twice (F86). A caller that is cancelled before its
@@ -12,18 +12,14 @@ checked in a periodic sweep, since a timer for each request would cost more than
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import functools
 import math
 from base64 import b64encode
-from collections.abc import AsyncGenerator, Awaitable, Callable, Container
+from collections.abc import Callable, Container
 from typing import Final
 
-from runtime.gateway.calls import JSON
 from runtime.gateway.upstream.connection import (
     Attempt,
     Connection,
-    Incoming,
     LeaderChanged,
     NotSent,
     Response,
@@ -41,55 +37,23 @@ OLD_LEADER_S: Final = 1.0
 notice, and then fails its writes itself."""
 
 
-Body = bytes | Callable[[], bytes]
-"""The body of a request; or a function that makes it as soon as there is a connection. After that
-call, the first byte leaves without any further wait."""
-
-
-def _request(pool: Pool, target: str, body: bytes | None, headers: str, content_type: str) -> bytes:
-    """A GET when there is no body, otherwise a POST."""
+def _request(pool: Pool, target: str, body: bytes | None) -> bytes:
     if body is None:
-        return f"GET {target} HTTP/1.1\r\n{pool.headers}{headers}\r\n".encode("ascii")
-    about = f"Content-Type: {content_type}\r\nContent-Length: {len(body)}\r\n"
-    return f"POST {target} HTTP/1.1\r\n{pool.headers}{headers}{about}\r\n".encode("ascii") + body
-
-
-Dial = Callable[[str, int, Callable[[], Connection]], Awaitable[Connection]]
-"""Connects to a host and port, with a connection that the given function makes. Raises OSError and
-:class:`NotSent`."""
-
-
-async def plain(host: str, port: int, make: Callable[[], Connection]) -> Connection:
-    _transport, connection = await asyncio.get_running_loop().create_connection(make, host, port)
-    return connection
+        return f"GET {target} HTTP/1.1\r\n{pool.headers}\r\n".encode("ascii")
+    about = f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"
+    return f"POST {target} HTTP/1.1\r\n{pool.headers}{about}\r\n".encode("ascii") + body
 
 
 class Upstream:
-    """Connection pools, one for each server.
+    """Connection pools, one for each rqlited.
 
     Args:
         connections: The most to one server.
-        peer_name: What errors call the servers.
-        connect_s: The timeout for connecting.
-        idle_s: A connection that was idle for longer is not reused.
         stalled: The URLs of servers that get no new requests.
     """
 
-    def __init__(
-        self,
-        connections: int,
-        *,
-        peer_name: str = "rqlited",
-        dial: Dial = plain,
-        connect_s: float = CONNECT_S,
-        idle_s: float = float("inf"),
-        stalled: Container[str] = (),
-    ) -> None:
+    def __init__(self, connections: int, *, stalled: Container[str] = ()) -> None:
         self._connections = connections
-        self._peer_name = peer_name
-        self._dial = dial
-        self._connect_s = connect_s
-        self._idle_s = idle_s
         self._stalled = stalled
         self._pools: dict[str, Pool] = {}
         self._loop = asyncio.get_running_loop()
@@ -97,24 +61,21 @@ class Upstream:
         """Connections with a request in flight."""
         self._sweep_timer: asyncio.TimerHandle | None = None
 
-    async def post(
+    async def send(
         self,
         url: str,
         target: str,
-        body: Body,
+        body: bytes | None,
         max_bytes: int,
         attempt: Attempt,
-        headers: str = "",
-        content_type: str = JSON,
         until: float | None = None,
         done: Callable[[], None] | None = None,
     ) -> Response:
-        """POST ``body`` to ``target``, and return a response of at most ``max_bytes``.
+        """POST JSON to ``target``, or GET it if ``body`` is None. Returns a response of at most
+        ``max_bytes``.
 
         Args:
-            url: ``http://[user:password@]host:port``. A fragment selects a separate pool.
-            body: If it is a function that raises, nothing was sent.
-            headers: Extra headers, each with its line end.
+            url: ``http://[user:password@]host:port``.
             until: The deadline, in loop time. A timeout or cancellation closes the connection.
             done: Keep the connection open instead, and call this when the server has finished.
 
@@ -126,22 +87,14 @@ class Upstream:
             raise NotSent(Stalled.why)
         pool = self._pools.get(url) or self._pool(url)
         # Make the request before taking a connection, so that a failure here leaves none taken.
-        request = (
-            _request(pool, target, body, headers, content_type) if isinstance(body, bytes) else b""
-        )
-        connection = pool.take_idle(self._loop.time())
+        request = _request(pool, target, body)
+        connection = pool.take_idle()
         if connection is None:
             async with asyncio.timeout_at(until):
                 connection = await self._taken(pool)
             if url in self._stalled:
                 self._give_back(pool, connection)
                 raise NotSent(Stalled.why)
-        if not isinstance(body, bytes):
-            try:
-                request = _request(pool, target, body(), headers, content_type)
-            except BaseException:
-                self._give_back(pool, connection)
-                raise
         connection.kept = done is not None
 
         def over() -> None:
@@ -164,43 +117,12 @@ class Upstream:
                 connection.abort()
             raise
 
-    @contextlib.asynccontextmanager
-    async def stream(
-        self, url: str, target: str, body: bytes | None, headers: str = ""
-    ) -> AsyncGenerator[Incoming]:
-        """Send a GET (``body`` None) or a POST of JSON, and give the response as soon as its status
-        is known. When the response is not read to its end, the connection is closed. Raises
-        :class:`NotSent` and :class:`Broken`."""
-        pool = self._pools.get(url) or self._pool(url)
-        request = _request(pool, target, body, headers, JSON)
-        connection = pool.take_idle(self._loop.time()) or await self._taken(pool)
-        connection.done = functools.partial(self._give_back, pool, connection)
-        incoming = connection.stream(request)
-        try:
-            await incoming.begun
-            yield incoming
-        finally:
-            if not incoming.complete:
-                connection.abort()
-
     def _sweep(self) -> None:
         """End the requests that are too late."""
         now = self._loop.time()
         for connection in [one for one in self._sent if one.until <= now]:
             connection.late()
         self._sweep_timer = self._loop.call_later(SWEEP_S, self._sweep) if self._sent else None
-
-    def pending(self) -> set[asyncio.Future[Response]]:
-        """The responses that callers wait for."""
-        return {one.answer for one in self._sent if one.answer is not None}
-
-    def give_up(self, because: str) -> None:
-        """Close all connections. Each request in flight raises :class:`Broken`."""
-        for pool in self._pools.values():
-            while pool.idle:
-                pool.idle.pop().abort()
-        for connection in tuple(self._sent):
-            connection.fail(because)
 
     def leader_changed(self, url: str) -> None:
         """The database at ``url`` has a new leader. Requests in flight may have gone to the old
@@ -229,7 +151,6 @@ class Upstream:
         """Return a connection: the other side has finished with the request on it."""
         pool.leave()
         if connection.reusable and self._pools.get(pool.url) is pool:
-            connection.idle_since = self._loop.time()
             pool.idle.append(connection)
         else:
             connection.abort()
@@ -241,51 +162,39 @@ class Upstream:
         for connection in pool.idle if pool else ():
             connection.abort()
 
-    def retire_all(self) -> None:
-        for url in tuple(self._pools):
-            self.retire(url)
-
     def _pool(self, url: str) -> Pool:
-        credentials, _, address = (
-            url.partition("://")[2].partition("#")[0].rstrip("/").rpartition("@")
-        )
+        credentials, _, address = url.partition("://")[2].rstrip("/").rpartition("@")
         host, _, port = address.rpartition(":")
         headers = f"Host: {address}\r\n"
         if credentials:
             headers += f"Authorization: Basic {b64encode(credentials.encode()).decode()}\r\n"
-        pool = Pool(url, host, int(port), headers, self._connections, self._idle_s)
+        pool = Pool(url, host, int(port), headers, self._connections)
         self._pools[url] = pool
         return pool
 
     async def _taken(self, pool: Pool) -> Connection:
         """Wait for a slot, and take a connection, which must be released."""
-        new = await pool.acquire()
+        await pool.acquire()
         try:
-            return pool.last_idle(self._loop.time()) or await self._made(pool)
+            return pool.last_idle() or await self._made(pool)
         except BaseException as error:
             if isinstance(error, NotSent):  # the others that wait would find the same
                 pool.fail_waiters(error)
             pool.leave()
             raise
-        finally:
-            if new:
-                pool.made()
 
     async def _made(self, pool: Pool) -> Connection:
         try:
-            async with asyncio.timeout(self._connect_s):
-                connection = await self._dial(
-                    pool.host.strip("[]"), pool.port, functools.partial(Connection, self._peer_name)
-                )
+            async with asyncio.timeout(CONNECT_S):
+                host = pool.host.strip("[]")
+                _, connection = await self._loop.create_connection(Connection, host, pool.port)
         except TimeoutError as error:
-            raise NotSent(
-                f"no connection to {self._peer_name} within {self._connect_s:g} s"
-            ) from error
+            raise NotSent(f"no connection to rqlited within {CONNECT_S:g} s") from error
         except OSError as error:
-            raise NotSent(f"no connection to {self._peer_name}: {error}") from error
+            raise NotSent(f"no connection to rqlited: {error}") from error
         connection.url = pool.url
         if not connection.reusable:  # it has already ended, and will not report that again
-            raise NotSent(f"{self._peer_name} closed the connection at once")
+            raise NotSent("rqlited closed the connection at once")
         return connection
 
 

@@ -1,4 +1,4 @@
-"""One HTTP/1.1 connection to the local rqlited, or to the gateway of another node.
+"""One HTTP/1.1 connection to the local rqlited.
 
 - After :class:`NotSent` a request can be sent again. After :class:`Broken` a write may have
   committed (F86).
@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 import math
 import re
-from collections import deque
 from collections.abc import Callable
 from typing import Final, cast
 
@@ -86,69 +85,12 @@ class Attempt:
         self.sent = True
 
 
-_AHEAD: Final = 1 << 20
-"""How many bytes of a streamed body may wait to be read."""
-
-
-class Incoming:
-    """A response whose body is read as it arrives. When the reader is slow, the sender has to wait.
-    Iterate only once. Raises :class:`Broken` where the response breaks off."""
-
-    def __init__(self, transport: asyncio.Transport) -> None:
-        self.begun: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        """The status."""
-        self.complete = False
-        self._transport = transport
-        self._chunks: deque[bytes] = deque()
-        self._size = 0
-        self._paused = False
-        self._error: Exception | None = None
-        self._news = asyncio.Event()
-
-    def feed(self, data: bytes) -> None:
-        self._chunks.append(data)
-        self._size += len(data)
-        self._news.set()
-        if self._size > _AHEAD and not self._paused:
-            self._paused = True
-            self._transport.pause_reading()
-
-    def end(self, error: Exception | None) -> None:
-        """Nothing more comes. ``error``: None when the response is complete."""
-        self.complete, self._error = error is None, error
-        self._news.set()
-        if error is not None and not self.begun.done():
-            self.begun.set_exception(error)
-
-    def __aiter__(self) -> Incoming:
-        return self
-
-    async def __anext__(self) -> bytes:
-        while not self._chunks:
-            if self._error is not None:
-                raise self._error
-            if self.complete:
-                raise StopAsyncIteration
-            self._news.clear()
-            await self._news.wait()
-        data = self._chunks.popleft()
-        self._size -= len(data)
-        if self._paused and self._size <= _AHEAD // 2:
-            self._paused = False
-            if not self._transport.is_closing():
-                self._transport.resume_reading()
-        return data
-
-
 class Connection(asyncio.Protocol):
-    """One connection to ``peer_name``. ``answer`` is the future of the current request, or None
-    between requests. ``incoming`` is the response when it is streamed."""
+    """``answer`` is the future of the current request, or None between requests."""
 
-    def __init__(self, peer_name: str) -> None:
-        self.peer_name = peer_name
+    def __init__(self) -> None:
         self.url = ""
         """The server's."""
-        self.idle_since = 0.0
         self.sent_at = 0.0
         """Loop time of the present request."""
         self.done: Callable[[], None] | None = None
@@ -162,7 +104,6 @@ class Connection(asyncio.Protocol):
         """No caller waits for the response any more."""
         self.transport: asyncio.Transport | None = None
         self.answer: asyncio.Future[Response] | None = None
-        self.incoming: Incoming | None = None
         self.max_bytes = 0
         self._loop = asyncio.get_running_loop()
         self._parser = httptools.HttpResponseParser(self)
@@ -174,10 +115,8 @@ class Connection(asyncio.Protocol):
 
     @property
     def reusable(self) -> bool:
-        free = self.answer is None and self.incoming is None
-        return (
-            self._keep and free and self.transport is not None and not self.transport.is_closing()
-        )
+        is_open = self.transport is not None and not self.transport.is_closing()
+        return self._keep and self.answer is None and is_open
 
     def send(self, request: bytes, max_bytes: int) -> asyncio.Future[Response]:
         assert self.transport is not None
@@ -208,18 +147,6 @@ class Connection(asyncio.Protocol):
         self.until, self.kept = math.inf, True
         caller.set_exception(why(self.answer))
 
-    def fail(self, because: str) -> None:
-        """Close the connection as if the other side had done so."""
-        self._fail(Broken(f"{self.peer_name} is down: {because}"))
-
-    def stream(self, request: bytes) -> Incoming:
-        """Send a request whose answer is read as it arrives."""
-        assert self.reusable
-        assert self.transport is not None
-        incoming = self.incoming = Incoming(self.transport)
-        self.transport.write(request)
-        return incoming
-
     def abort(self) -> None:
         """Close the connection, and discard whatever is still in flight."""
         self._keep = False
@@ -232,7 +159,7 @@ class Connection(asyncio.Protocol):
         )  # uvloop's class does not inherit from it
 
     def data_received(self, data: bytes) -> None:
-        if self.answer is None and self.incoming is None:  # data without a request is an error
+        if self.answer is None:  # data without a request is an error
             self.abort()
             return
         if not self._headed:
@@ -240,23 +167,18 @@ class Connection(asyncio.Protocol):
         try:
             self._parser.feed_data(data)
         except httptools.HttpParserError as error:
-            self._fail(Broken(f"the answer of {self.peer_name} is not HTTP: {error}"))
+            self._fail(Broken(f"the answer of rqlited is not HTTP: {error}"))
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._keep = False
-        self._fail(Broken(str(exc) if exc else f"{self.peer_name} closed the connection"))
+        self._fail(Broken(str(exc) if exc else "rqlited closed the connection"))
 
     # Called by the parser.
 
     def on_headers_complete(self) -> None:
         self._headed = True
-        if self.incoming is not None:
-            self.incoming.begun.set_result(self._parser.get_status_code())
 
     def on_body(self, data: bytes) -> None:
-        if self.incoming is not None:
-            self.incoming.feed(data)
-            return
         if self.answer is None:  # given up: discard the rest
             return
         self._size += len(data)
@@ -267,24 +189,18 @@ class Connection(asyncio.Protocol):
 
     def on_message_complete(self) -> None:
         answer, self.answer = self.answer, None
-        incoming, self.incoming = self.incoming, None
         self._keep = self._keep and self._parser.should_keep_alive()
         parts, self._parts = self._parts, []
         self._notify_done()
-        if incoming is not None:
-            incoming.end(None)
         if answer is not None and not answer.done():
             status, body = self._parser.get_status_code(), b"".join(parts)
             answer.set_result(Response(status, body, self._head))
 
     def _fail(self, error: Exception) -> None:
         answer, self.answer = self.answer, None
-        incoming, self.incoming = self.incoming, None
         self._parts = []
         self.abort()
         self._notify_done()
-        if incoming is not None:
-            incoming.end(error)
         if answer is not None and not answer.done():
             answer.set_exception(error)
 

@@ -67,33 +67,36 @@ def in_worker() -> None:
 
 
 def between_gateways() -> None:
-    from runtime.gateway.problems import ApiError
-    from runtime.gateway.routing.forwarding import Forwarding, NotEntered
+    from runtime.gateway.problems import ApiError, Retry
+    from runtime.gateway.routing.forwarding import Forwarding
+    from runtime.gateway.routing.messages import PositionRequest, pack
 
     send, lost, late = Forwarding.send, set(), set()
 
-    async def faulty_send(self, hops, call):
-        for hop in [hop for hop in hops if f"cannot reach {hop.peer}".encode() in call.body]:
-            self.hops.avoid(hop)
+    async def faulty_send(self, hops, call, work, *more):
+        message = pack(call, work, 0)
+        for hop in [hop for hop in hops if f"cannot reach {hop.peer}".encode() in message]:
+            self.avoid(hop)
             hops = tuple(other for other in hops if other != hop)
-        if not hops or (b'"unanswered' in call.body and call.endpoint == "position"):
-            raise NotEntered(ApiError("unavailable", "the test has cut the connection"))
-        loses, delays = (fault in call.body for fault in (b"lose the response", b"delay the run"))
+        unanswered = isinstance(work, PositionRequest) and work.database.startswith("unanswered")
+        if not hops or (unanswered and work.level == "none"):
+            raise Retry(ApiError("unavailable", "the test has cut the connection"))
+        loses, delays = (fault in message for fault in (b"lose the response", b"delay the run"))
         if not (loses or delays) or call.request_id in lost:
-            return await send(self, hops, call)
+            return await send(self, hops, call, work, *more)
 
         async def deliver():
             await asyncio.sleep(1)
-            await send(self, hops, call)
+            await send(self, hops, call, work, *more)
             print('{"event": "delayed run delivered"}', file=sys.stderr, flush=True)
 
         if loses:
-            await send(self, hops, call)
+            await send(self, hops, call, work, *more)
         else:
             late.add(asyncio.create_task(deliver()))
         lost.add(call.request_id)
         call.doubt.exists = True
-        raise NotEntered(ApiError("unavailable", "the test has cut the connection"))
+        raise Retry(ApiError("unavailable", "the test has cut the connection"))
 
     Forwarding.send = faulty_send
 

@@ -5,7 +5,7 @@ are in ``specs/reference/libsql.md``.
 
 - ``messages``: what clients send, and the errors that they get.
 - ``stream``: interprets the requests of one stream, on the gateway that its client has reached.
-- ``runs``: executes consecutive statements on the leader, by the same path as all other SQL.
+- ``runs``: executes consecutive statements by the same path as all other SQL.
 - ``http``, ``baton``: Hrana over HTTP, where the client carries the state of its stream.
 - ``socket``: Hrana over WebSocket, where the connection has it.
 """

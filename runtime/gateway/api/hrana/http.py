@@ -9,8 +9,6 @@ An error of a statement is part of a response with status 200. Any other status 
 from __future__ import annotations
 
 import re
-from collections.abc import Generator
-from contextlib import contextmanager
 from itertools import islice
 from typing import Final
 from urllib.parse import urlencode
@@ -20,28 +18,15 @@ import orjson
 from attrs import evolve
 from msgspec import Raw, Struct
 
-from runtime.gateway.api.endpoint import (
-    CALL,
-    CALLER,
-    CLOCK,
-    GIVEN,
-    REQUEST,
-    Application,
-    Endpoint,
-    Receive,
-    Scope,
-    Send,
-    body_of_request,
-    error_headers,
-    respond,
-)
+from runtime.gateway.api.endpoint import Endpoint, begin_call, error_headers
 from runtime.gateway.api.hrana import baton, messages
 from runtime.gateway.api.hrana.messages import Error, decode, violation
 from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.hrana.stream import Saved, Stream, Texts, cursor_entries
 from runtime.gateway.callers.authentication import Callers, check_application, presented
-from runtime.gateway.callers.scheduler import ANONYMOUS
+from runtime.gateway.callers.scheduler import ANONYMOUS, SMALL
 from runtime.gateway.calls import JSON, ByName, Call, Caller, checked
+from runtime.gateway.edge.exchange import ClientRequest, Exchange, Handler
 from runtime.gateway.problems import ApiError
 from runtime.gateway.worker_config import WorkerConfig
 
@@ -62,7 +47,9 @@ _NO_REPLICAS: Final = (
     "embedded replicas (syncUrl) are not supported by Torpor: use its URL as the url"
 )
 _NO_NAME: Final = "name a database in the URL, with the last slash: https://HOST/db/NAME/"
-_NAME: Final = "torpor.database"
+_HAS_BATON: Final = re.compile(rb'"baton": ?"').search
+_OF_TEXTS: Final = (messages.StoreSql, messages.CloseSql)
+_RUNNING: Final = (messages.Execute, messages.Batch, messages.Script)
 _ENTRIES: Final = 2_000
 """A cursor sends this many entries at a time."""
 
@@ -97,11 +84,12 @@ def serves(path: str) -> bool:
 
 def database_of(in_path: str | None, headers: ByName, domain: str) -> str:
     """The name of the database that a request is for. Raises :class:`ApiError`."""
-    names = {in_path, headers.get(b"x-namespace", b"").decode("latin-1")}
-    host = headers.get(b"host", b"").decode("latin-1").partition(":")[0].lower().rstrip(".")
-    if domain and host.partition(".")[2] == domain:
-        names.add(host.partition(".")[0])
-    found = {name for name in names if name}
+    found = {in_path or "", headers.get(b"x-namespace", b"").decode("latin-1")}
+    if domain:
+        host = headers.get(b"host", b"").decode("latin-1").partition(":")[0].lower().rstrip(".")
+        if host.partition(".")[2] == domain:
+            found.add(host.partition(".")[0])
+    found.discard("")
     if len(found) > 1:
         raise violation("the path, the host and x-namespace name different databases")
     if not found:
@@ -109,25 +97,11 @@ def database_of(in_path: str | None, headers: ByName, domain: str) -> str:
     return found.pop()
 
 
-def call_of(scope: Scope, message: bytes, config: WorkerConfig) -> Call:
-    """The call for one message of a client, whose caller is known."""
+def call_of(request: ClientRequest, message: bytes, config: WorkerConfig) -> Call:
+    """The call for one message of a client, whose caller is known. It counts as a write, because an
+    unexpected exception may come after one. Each of its runs knows better."""
     timeout_s = max(config.transaction_timeout_s, config.query_timeout_s)
-    deadline = scope[CLOCK]() + timeout_s
-    call = Call(scope[CALLER], scope[REQUEST], "", message, timeout_s, deadline)
-    scope[CALL] = call.with_headers(scope[GIVEN])
-    return scope[CALL]
-
-
-@contextmanager
-def doubt_after_a_bug(call: Call) -> Generator[None]:
-    """An unexpected exception may come after a write, and its client has to know that."""
-    try:
-        yield
-    except (Error, ApiError):
-        raise
-    except Exception:
-        call.doubt.exists = True
-        raise
+    return begin_call(request, "", message, timeout_s, writes=True)
 
 
 class Http:
@@ -137,13 +111,13 @@ class Http:
         self._upload = evolve(imports, scope="write")
         self._runs, self._config, self._callers = runs, runs.config, callers
 
-    async def identify(self, scope: Scope) -> tuple[Caller, Application]:
+    async def identify(self, exchange: Exchange) -> tuple[Caller, Handler]:
         """The caller of a request at a path that :func:`serves` accepts, and what answers it.
         Raises :class:`ApiError`."""
-        found = _PATH.fullmatch(scope["path"])
+        found = _PATH.fullmatch(exchange.path)
         assert found is not None
         operation = found["known"] or found["other"] or found["below"] or ""
-        headers = scope[GIVEN]
+        headers = exchange.headers
         if operation == "info":
             return Caller(ANONYMOUS), _replica_info
         if operation not in _OPERATIONS and re.fullmatch(_REPLICATION, operation):
@@ -155,28 +129,24 @@ class Http:
             raise ApiError("not-found", detail)
         caller = await self._callers.of(headers)
         check_application(headers, caller)
-        scope["path"] = SOCKET + operation
+        exchange.path = SOCKET + operation
         if found["unnamed"]:  # relative to /db/NAME, the client has replaced NAME
             raise ApiError("not-found", _NO_NAME)
-        scope[_NAME] = database_of(found["name"], headers, self._config.domain)
-        if scope["method"] != "POST":
+        exchange.database = database_of(found["name"], headers, self._config.domain)
+        if exchange.method != "POST":
             raise ApiError("method-not-allowed", "allowed: POST", headers=(("allow", "POST"),))
         if operation == _UPLOAD:
-            scope["query_string"] = urlencode({"database": scope[_NAME]}).encode()
-            return caller, self._upload
+            exchange.query = urlencode({"database": exchange.database}).encode()
+            return caller, self._upload.answer
+        exchange.in_transaction = _HAS_BATON(exchange.body) is not None
         return caller, self._answer
 
-    async def _answer(self, scope: Scope, receive: Receive, send: Send) -> None:
-        body = await body_of_request(receive, self._config.body_bytes, scope=scope)
-        call = call_of(scope, body, self._config)
-        with doubt_after_a_bug(call):
-            await self._respond(call, scope, send)
-
-    async def _respond(self, call: Call, scope: Scope, send: Send) -> None:
-        config, operation, body = self._config, scope["path"].removeprefix(SOCKET), call.body
-        name, credential = checked(call, scope[_NAME]), presented(scope[GIVEN])
-        await self._runs.scheduler.yield_if_large(call.app, body)
-        request_id = (b"x-request-id", call.request_id.encode())
+    async def _answer(self, exchange: Exchange) -> None:
+        config, operation = self._config, exchange.path.removeprefix(SOCKET)
+        body = await exchange.read_all(config.body_bytes)
+        call = call_of(exchange, body, config)
+        name, credential = checked(call, exchange.database), presented(exchange.headers)
+        await self._runs.scheduler.yield_if_large(call.caller.app, body)
 
         def opened(given: str | None) -> tuple[Stream, Texts]:
             saved, texts = baton.read(credential, name, given)
@@ -204,23 +174,19 @@ class Http:
                 texts.resolve(request, config.body_bytes)
                 # The baton comes first, and depends on the outcome. So the batch runs before it.
                 entries = await cursor_entries(stream, request)
-                headers = [(b"content-type", b"application/x-ndjson"), request_id]
-                await send({"type": "http.response.start", "status": 200, "headers": headers})
+                exchange.begin(200, "application/x-ndjson")
                 lines = [head(stream.saved, texts) + b"}", *islice(entries, _ENTRIES)]
                 while lines:
                     piece, lines = b"\n".join([*lines, b""]), [*islice(entries, _ENTRIES)]
-                    await send(
-                        {"type": "http.response.body", "body": piece, "more_body": bool(lines)}
-                    )
+                    await exchange.write(piece, last=not lines)
                     await self._runs.scheduler.yield_if_large(call.app, piece)
                 return
             else:
                 answer = await self._version_1(operation, body, opened(None)[0])
         except Error as error:
-            await respond(send, 400, JSON, error.json(), [request_id])
-
+            await exchange.respond(error.json(), JSON, 400)
         else:
-            await respond(send, 200, JSON, answer, [request_id])
+            await exchange.respond(answer)
 
     async def _pipeline(
         self, call: Call, pipeline: _Pipeline, stream: Stream, texts: Texts
@@ -229,30 +195,31 @@ class Http:
         # Everything is checked first, so that a broken pipeline has no effect.
         results: list[bytes] = []
         left, closed = self._config.body_bytes, False
-        for request in pipeline.requests:
-            await self._runs.scheduler.yield_if_large(call.app, call.body)
+        scheduler, large = self._runs.scheduler, len(call.body) > SMALL
+        last = 0  # the last request that runs statements
+        for n, request in enumerate(pipeline.requests):
+            if large:
+                await scheduler.yield_if_large(call.app, call.body)
             if closed:
                 raise violation("a request follows the close of its stream")
             closed = isinstance(request, messages.Close)
             results.append(b"")
-            if isinstance(request, messages.StoreSql | messages.CloseSql):
+            if isinstance(request, _OF_TEXTS):
                 try:
                     results[-1] = _ok(texts.apply(request))
                 except Error as error:
                     results[-1] = _failed(error)
             elif not isinstance(request, messages.Close):
                 left -= texts.resolve(request, left)
-        running = messages.Execute | messages.Batch | messages.Script
-        last = max(
-            (n for n, r in enumerate(pipeline.requests) if isinstance(r, running)), default=0
-        )
+                last = n if isinstance(request, _RUNNING) else last
         for n, request in enumerate(pipeline.requests):
-            await self._runs.scheduler.yield_if_large(call.app, call.body)
+            if large:
+                await scheduler.yield_if_large(call.app, call.body)
             stream.closing = closed and n == last
             if isinstance(request, messages.Close):
                 await stream.close()
                 results[n] = _ok(b'{"type":"close"}')
-            elif not isinstance(request, messages.StoreSql | messages.CloseSql):
+            elif not isinstance(request, _OF_TEXTS):
                 try:
                     results[n] = _ok(await stream.answer(request))
                 except Error as error:
@@ -283,26 +250,26 @@ def _failed(error: Error) -> bytes:
     return b'{"type":"error","error":%b}' % error.json()
 
 
-async def _supported(_scope: Scope, _receive: Receive, send: Send) -> None:
-    await respond(send, 200, "text/plain", b"Hrana over HTTP is supported\n", [])
+async def _supported(exchange: Exchange) -> None:
+    await exchange.respond(b"Hrana over HTTP is supported\n", "text/plain")
 
 
-async def _replica_info(_scope: Scope, _receive: Receive, send: Send) -> None:
+async def _replica_info(exchange: Exchange) -> None:
     """After an error here, an embedded replica tries gRPC, and reports any error of that as a
     timeout. After a success it requests ``export``, and shows the error that it gets there."""
-    await respond(send, 200, JSON, b'{"current_generation":1}', [])
+    await exchange.respond(b'{"current_generation":1}')
 
 
-async def _no_replicas(scope: Scope, _receive: Receive, send: Send) -> None:
-    kind = scope[GIVEN].get(b"content-type", b"")
+async def _no_replicas(exchange: Exchange) -> None:
+    kind = exchange.headers.get(b"content-type", b"")
     if not kind.startswith(b"application/grpc"):
         raise ApiError("not-found", _NO_REPLICAS)
-    unimplemented = [(b"grpc-status", b"12"), (b"grpc-message", _NO_REPLICAS.encode())]
-    await respond(send, 200, "application/grpc-web+proto", b"", unimplemented)
+    unimplemented = (b"grpc-status", b"12"), (b"grpc-message", _NO_REPLICAS.encode())
+    await exchange.respond(b"", "application/grpc-web+proto", 200, unimplemented)
 
 
-async def send_error(problem: ApiError, request_id: str, send: Send) -> None:
+async def send_error(exchange: Exchange, problem: ApiError) -> None:
     """Send an error that ends the stream. Some clients show ``message``, others ``error``."""
     error = messages.error_of(problem)
     body = orjson.dumps({"message": error.message, "code": error.code, "error": error.message})
-    await respond(send, problem.status, JSON, body, error_headers(problem, request_id))
+    await exchange.respond(body, JSON, problem.status, error_headers(problem))

@@ -242,7 +242,7 @@ def arguments(stmt: Stmt, limit: int) -> tuple[list[Any], dict[str, Any] | None]
     args, named = stmt.args or (), stmt.named_args or ()
     if max(len(args), len(named)) > limit:
         raise _arguments(f"a statement may have {limit} arguments (gateway.max_parameters)")
-    return [*map(_value, args)], {arg.name: _value(arg.value) for arg in named} or None
+    return [*map(_value, args)], {arg.name: _value(arg.value) for arg in named} if named else None
 
 
 def _arguments(detail: str) -> Error:

@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import nullcontext
 from functools import partial
 from itertools import islice
-from typing import Annotated, Any, Final, Protocol
+from typing import Annotated, Any, Final
 
 import msgspec
 from attrs import define, evolve, field, frozen
@@ -25,15 +25,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 from wsproto.frame_protocol import CloseReason
 
-from runtime.gateway.api.endpoint import (
-    Application,
-    Headers,
-    Identify,
-    Receive,
-    Scope,
-    Send,
-    SendError,
-)
+from runtime.gateway.api.endpoint import Identify, SendError
 from runtime.gateway.api.hrana import http, messages
 from runtime.gateway.api.hrana.messages import Error, Id, decode, violation
 from runtime.gateway.api.hrana.runs import Runs
@@ -45,7 +37,9 @@ from runtime.gateway.api.hrana.stream import (
     error_entry,
 )
 from runtime.gateway.callers.authentication import Callers, check_application
-from runtime.gateway.calls import APPLICATION, SCHEMA, Call, Caller, by_name, checked
+from runtime.gateway.calls import APPLICATION, SCHEMA, ByName, Call, Caller, checked
+from runtime.gateway.edge.exchange import ClientRequest
+from runtime.gateway.edge.websocket import WebSocket
 from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.sandboxes import Slots
 
@@ -57,7 +51,9 @@ _ANONYMOUS_BYTES: Final = 16 << 10
 _FETCHED: Final = 2_000
 """The most entries of a cursor in one response."""
 
-Serve = Callable[[Scope, Identify, SendError], Awaitable[None]]
+Serve = Callable[
+    [ClientRequest, Identify[ClientRequest], SendError[ClientRequest]], Awaitable[None]
+]
 """Answers a request as the gateway answers any."""
 
 
@@ -108,20 +104,6 @@ _Work = Callable[[], Awaitable[bytes]]
 """Returns the response to a request. Raises :class:`Error`."""
 
 
-class Connection(Protocol):
-    """See :class:`runtime.gateway.edge.websocket.WebSocket`."""
-
-    tasks: set[asyncio.Task[None]]
-
-    async def send(self, message: bytes) -> None: ...
-
-    def close(self, code: int, reason: str) -> None: ...
-
-    def pause(self, paused: bool) -> None: ...
-
-    def done(self) -> None: ...
-
-
 @define(eq=False)
 class _Open:
     """A stream of a socket."""
@@ -152,19 +134,18 @@ class Sockets:
     serve: Serve
     slots: Slots
 
-    def handler(self, path: str, headers: Headers) -> Socket | None:
+    def handler(self, path: str, headers: ByName) -> Socket | None:
         """For a request that asks for a WebSocket. None: it is not one for Hrana."""
-        given = by_name(headers)
-        offered = given.get(b"sec-websocket-protocol", b"").replace(b" ", b"").split(b",")
+        offered = headers.get(b"sec-websocket-protocol", b"").replace(b" ", b"").split(b",")
         version = next((_VERSIONS[name] for name in _VERSIONS if name in offered), 0)
         name = path.removeprefix("/db/").removesuffix("/") if path != "/" else ""
         if not version or "/" in name or not path.isprintable():
             return None
         try:
-            database = http.database_of(name, given, self.runs.config.domain)
+            database = http.database_of(name, headers, self.runs.config.domain)
         except ApiError as problem:
             database = problem
-        kept = [(name, value) for name, value in headers if name in (APPLICATION, SCHEMA)]
+        kept = {name: headers[name] for name in (APPLICATION, SCHEMA) if name in headers}
         return Socket(self, database, version, kept)
 
 
@@ -174,7 +155,7 @@ class Socket:
     that hold for each request."""
 
     def __init__(
-        self, shared: Sockets, database: str | ApiError, version: int, headers: Headers
+        self, shared: Sockets, database: str | ApiError, version: int, headers: ByName
     ) -> None:
         self._headers = headers
         self.subprotocol = f"hrana{version}"
@@ -206,7 +187,7 @@ class Socket:
             one.stream.saved.session is not None for one in self._streams.values()
         )
 
-    def opened(self, socket: Connection) -> None:
+    def opened(self, socket: WebSocket) -> None:
         self._socket = socket
 
     def receiving(self, size: int) -> None:
@@ -276,7 +257,7 @@ class Socket:
             if not token:
                 raise ApiError("unauthorized", "send a key or a token as the client's authToken")
             caller = await self._shared.callers.who(token)
-            check_application(by_name(self._headers), caller)
+            check_application(self._headers, caller)
             if isinstance(self._database, ApiError):
                 raise self._database
             tenant = caller.app, checked(Call(caller, "", "", b"", 0, 0), self._database)
@@ -386,34 +367,29 @@ class Socket:
         :class:`ApiError` if the socket has to end."""
         shared, answers = self._shared, list[bytes | Error | ApiError]()
 
-        async def identify(_scope: Scope) -> tuple[Caller, Application]:
+        async def identify(_request: ClientRequest) -> tuple[Caller, Any]:
             assert self._first is not None
             caller = await shared.callers.who(self._token)
             return replace(caller, credential=self._first.credential), run
 
-        async def run(scope: Scope, _receive: Receive, _send: Send) -> None:
-            call = http.call_of(scope, message, shared.runs.config)
+        async def run(request: ClientRequest) -> None:
+            call = http.call_of(request, message, shared.runs.config)
             checked(call, str(self._database))
             opened.stream.receive(call)
             try:
-                with http.doubt_after_a_bug(call):
-                    answers.append(await work())
+                answers.append(await work())
             except Error as error:
                 answers.append(error)
 
-        async def send_error(problem: ApiError, _request_id: str, _send: Send) -> None:
+        async def send_error(_request: ClientRequest, problem: ApiError) -> None:
             passing = problem.type in ("rate-limited", "busy")
             error = messages.error_of(problem)
             answers.append(error if passing else problem)
             opened.entries = iter([error_entry(error)])  # in case it was to open a cursor
 
-        scope = {
-            "path": http.SOCKET,
-            "method": "SOCKET",
-            "headers": self._headers,
-            "query_string": b"",
-        }
-        await shared.serve(scope, identify, send_error)
+        request = ClientRequest("SOCKET", http.SOCKET, b"", self._headers)
+        request.in_transaction = opened.stream.saved.session is not None
+        await shared.serve(request, identify, send_error)
         if isinstance(answers[0], Exception):
             raise answers[0]
         return answers[0]

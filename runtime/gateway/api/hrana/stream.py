@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
+import time
 from collections.abc import Iterator
 from typing import Final
 
@@ -24,14 +25,24 @@ from msgspec.structs import replace
 
 from runtime.gateway.api.hrana import messages
 from runtime.gateway.api.hrana.messages import Condition, Error, holds, violation
-from runtime.gateway.api.hrana.runs import NEW, Ran, Run, Runs
+from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.routes import ROWS, SQL
 from runtime.gateway.api.statements import PER_TEXT, error_of, is_longer
 from runtime.gateway.calls import Call
 from runtime.gateway.problems import ApiError, shortened
 from runtime.gateway.routing.sessions import GONE
 from runtime.gateway.sql import lexer
-from runtime.gateway.sql.messages import FORBIDDEN, Form, Request, Result, State, Statement
+from runtime.gateway.sql.messages import (
+    FORBIDDEN,
+    Form,
+    Outcome,
+    Request,
+    Result,
+    State,
+    Statement,
+    verb_of,
+)
+from runtime.gateway.sql.messages import Step as SessionStep
 
 TEXTS: Final = 150
 TEXT_CHARACTERS: Final = 5_000
@@ -179,6 +190,7 @@ class Stream:
         steps: list[Step] = []
         split: _Split = {}
         for n, given in enumerate(request.batch.steps):
+            await self._runs.scheduler.yield_if_large(self._call.app, self._call.body)
             steps.append(await self._step(given.stmt, split))
             steps[n].condition = given.condition
         return await self._steps(steps)
@@ -189,11 +201,11 @@ class Stream:
         if saved.session is not None:
             # With this scope, a session that is lost is not fenced. That would need a write.
             caller = replace(self._call.caller, scope="read", charge=None)
-            call = replace(self._call, caller=caller, deadline=_now() + _CLOSE_S)
-            request = Request([], _FORM, saved.state)
-            run = Run(self._database, request, False, saved.session, saved.number + 1, close=True)
+            call = replace(self._call, caller=caller, deadline=time.monotonic() + _CLOSE_S)
+            step = SessionStep(saved.session, saved.number + 1, close=True)
+            request = Request([], _FORM, saved.state, database=self._database, step=step)
             with contextlib.suppress(ApiError):
-                await self._runs.send(call, run)
+                await self._runs.execute(call, request, commits=False)
 
     # From requests to steps.
 
@@ -209,7 +221,7 @@ class Stream:
         """As :func:`lexer.split`, after other requests have had their time. Raises
         :class:`Error`."""
         longest = self._config.sql_bytes
-        await self._runs.scheduler.yield_if_large(self._call.app, text)
+        await self._runs.scheduler.yield_if_large(self._call.caller.app, text)
         if is_longer(text, longest):
             detail = f"a statement or script may have {longest} bytes (gateway.max_sql)"
             raise Error("SQL_TOO_LONG", detail)
@@ -217,7 +229,6 @@ class Stream:
 
     async def _step(self, stmt: messages.Stmt, split: _Split, *, describe: bool = False) -> Step:
         text = stmt.sql or ""
-        await self._runs.scheduler.yield_if_large(self._call.app, self._call.body)
         try:
             split[text] = split.get(text) or await self._statements_of(text, 1)
             (sql, verb), *more = split[text]
@@ -274,7 +285,8 @@ class Stream:
         """Steps from here on are sent one at a time. Otherwise each failure would send the rest of
         a batch again."""
         while (n := len(answers)) < len(steps):
-            await self._runs.scheduler.yield_if_large(self._call.app, self._call.body)
+            if n:
+                await self._runs.scheduler.yield_if_large(self._call.app, self._call.body)
             if not holds(steps[n].condition, answers, not self.saved.in_transaction):
                 answers.append(None)
             elif (answer := await self._without_database(steps[n])) is not None:
@@ -352,7 +364,7 @@ class Stream:
         saved = self.saved
         run, in_session = self._plan(steps, answers, until)
         statements = [one for n in run if isinstance(one := steps[n].statement, Statement)]
-        has_pragma = any(statement.verb == "pragma" for statement in statements)
+        has_pragma = "pragma" in map(verb_of, statements)
         ends_request = run[-1] == len(steps) - 1 and not in_session
         closes = has_pragma and ends_request and await self._is_closing()
         ran = await self._send(statements, in_session, closes)
@@ -367,8 +379,8 @@ class Stream:
                 was_open, saved.read_only, began = True, steps[n].read_only, n
             elif statement.verb in lexer.ENDS:
                 was_open, saved.read_only, began = False, False, None
-        if isinstance(ran, Ran):
-            saved.state = ran.outcome.state or saved.state
+        if isinstance(ran, Outcome):
+            saved.state = ran.state or saved.state
             saved.session, saved.in_transaction = ran.session, ran.in_transaction
         saved.read_only = saved.read_only and saved.in_transaction
         if error is None:
@@ -378,7 +390,7 @@ class Stream:
         failed = run[at]
         answers[failed:] = [*[None] * (failed - len(answers)), error]
         if not in_session and began is not None:
-            ended = isinstance(ran, Ran) and ran.outcome.left_no_transaction
+            ended = isinstance(ran, Outcome) and ran.left_no_transaction
             if not ended and self._rolls_back(steps, answers):
                 saved.in_transaction, saved.lost = True, error.message
             else:
@@ -403,7 +415,7 @@ class Stream:
         done, _ = await asyncio.wait([self.closing], timeout=_NEXT_MESSAGE_S)
         return bool(done) and self.closing.result()
 
-    async def _end_transaction(self, ran: Ran | ApiError) -> None:
+    async def _end_transaction(self, ran: Outcome | ApiError) -> None:
         if isinstance(ran, ApiError):
             await self.close()  # its session may still be there
         self.saved.in_transaction, self.saved.lost = False, ""
@@ -420,41 +432,52 @@ class Stream:
 
     async def _send(
         self, statements: list[Statement], in_session: bool, closes: bool
-    ) -> Ran | ApiError:
+    ) -> Outcome | ApiError:
         saved, call = self.saved, self._call
         request = Request(
-            statements, _FORM, saved.state, closes=closes, counters_known=saved.has_written
+            statements,
+            _FORM,
+            saved.state,
+            closes=closes,
+            counters_known=saved.has_written,
+            database=self._database,
+            wake=None,
         )
-        run = Run(self._database, request, _commits(statements, saved.in_transaction, in_session))
+        nonce = ""
         if in_session:
-            saved.number = 0 if saved.session is None else saved.number + 1
-            run.session, run.number = saved.session or NEW, saved.number
-            run.nonce = secrets.token_hex(4)
+            # A replayed baton would repeat this number, but not the nonce.
+            saved.number, nonce = (
+                0 if saved.session is None else saved.number + 1,
+                secrets.token_hex(4),
+            )
+            request.step = SessionStep(saved.session or "", saved.number, nonce)
         timeout_s = self._config.query_timeout_s
-        if len(statements) == 1 and _now() + timeout_s < call.deadline:
-            call = replace(call, timeout_s=timeout_s, deadline=_now() + timeout_s)
+        if len(statements) == 1 and time.monotonic() + timeout_s < call.deadline:
+            call = replace(call, timeout_s=timeout_s, deadline=time.monotonic() + timeout_s)
         if self.result_bytes > self._config.result_bytes:
             return ApiError("result-too-large", "the results of this message are too large")
-        if _now() >= call.deadline:
+        if time.monotonic() >= call.deadline:
             return ApiError("query-timeout", call.too_late)
         try:
-            ran = await self._runs.send(call, run)
-            if ran.nonce == run.nonce:
+            commits = _commits(statements, saved.in_transaction, in_session)
+            ran = await self._runs.execute(call, request, commits=commits)
+            if ran.nonce == nonce:
                 return ran
         except ApiError as problem:
             if problem.type != "bad-request":
                 return problem
         raise violation("this baton was used before: send that of the last response")
 
-    def _read(self, ran: Ran | ApiError) -> tuple[list[Result], Error | None, str]:
+    def _read(self, outcome: Outcome | ApiError) -> tuple[list[Result], Error | None, str]:
         """The results of a run, its error, and the problem type of that."""
-        if isinstance(ran, ApiError):
-            self._broken = messages.error_of(evolve(ran, detail=shortened(ran.detail)))
-            return [], self._broken, ran.type
-        outcome, failure = ran.outcome, ran.outcome.error
+        if isinstance(outcome, ApiError):
+            self._broken = messages.error_of(evolve(outcome, detail=shortened(outcome.detail)))
+            return [], self._broken, outcome.type
+        failure = outcome.error
         # Without a state, the run was discarded as a whole.
         results = [] if outcome.state is None else outcome.results
-        self.result_bytes += sum(len(result.counts) + len(result.rows) for result in results)
+        for result in results:
+            self.result_bytes += len(result.counts) + len(result.rows)
         self.result_bytes += len(failure.detail) if failure is not None else 0
         if outcome.repeated and not all(map(_is_whole, results)):
             self._broken = Error(
@@ -470,10 +493,6 @@ class Stream:
         if failure.type not in _OF_STATEMENT or outcome.state is None:
             self._broken = Error(error.code, shortened(error.message), error.extended)
         return results, error, failure.type
-
-
-def _now() -> float:
-    return asyncio.get_running_loop().time()
 
 
 def _commits(statements: list[Statement], is_open: bool, in_session: bool) -> bool:

@@ -1,0 +1,193 @@
+"""The path of every statement: from its :class:`Request` to its :class:`Outcome`.
+
+The dialects in ``api/`` call :meth:`Executor.execute`. If another node or worker has to run the
+request, it arrives there at :meth:`Executor.serve`, and takes the same steps:
+
+- A step of a session goes to that session.
+- A request that may write queues for the write lock, unless its caller may only read.
+- A read of a hibernating database is answered from a sealed replica.
+- Any other read joins a group on the leader's node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from attrs import frozen
+from msgspec.structs import replace
+
+from runtime.gateway.calls import Call
+from runtime.gateway.problems import ApiError, Retry
+from runtime.gateway.routing.gates import Permit
+from runtime.gateway.routing.messages import Migrate, PositionRequest, SetForeignKeys
+from runtime.gateway.routing.queues import Queues
+from runtime.gateway.routing.router import Local, Router
+from runtime.gateway.routing.sandboxes import Sandboxes, Source
+from runtime.gateway.routing.schema_gate import SchemaGate
+from runtime.gateway.routing.sealed import SealedReader
+from runtime.gateway.routing.sessions import Sessions
+from runtime.gateway.sql.messages import Outcome, Request, Statement, writes
+from runtime.gateway.worker_config import WorkerConfig
+
+_POLL_S: Final = 0.003
+_MARGIN_S: Final = 0.1
+"""A member stops waiting for a takeover this long before its caller stops waiting for it."""
+
+
+@frozen
+class Executor:
+    """Runs the requests of one worker. All its coroutines raise :class:`ApiError`."""
+
+    config: WorkerConfig
+    queues: Queues
+    router: Router
+    sandboxes: Sandboxes
+    sealed_reader: SealedReader
+    sessions: Sessions
+    schema_gate: SchemaGate
+    record: Callable[[Call, str, list[Statement], float, str], None]
+    """See :meth:`runtime.gateway.api.metrics.RequestMetrics.record`."""
+
+    async def execute(self, call: Call, request: Request) -> Outcome:
+        """Run a client's request, on whichever node has its database. The name of that must have
+        been checked. An error of a statement is in the outcome, and is not raised."""
+        began, error = time.monotonic(), "internal-error"
+        try:
+            if self.schema_gate.applies(call) and not request.resumes:
+                outcome = await self.schema_gate.run(call, request, self._dispatch)
+            else:
+                outcome = await self._dispatch(call, request)
+            error = _error_type(request, outcome)
+            return outcome
+        except ApiError as problem:
+            error = problem.type
+            raise
+        finally:
+            self.record(call, request.database, request.statements, time.monotonic() - began, error)
+
+    async def serve(
+        self, call: Call, work: Request | SetForeignKeys | PositionRequest | Migrate
+    ) -> object:
+        """Run work wherever it belongs, and return the result that its type describes."""
+        match work:
+            case Request():
+                return await self._dispatch(call, work)
+            case SetForeignKeys():
+                return await self.router.run(call, work, "writer", _set_foreign_keys)
+            case PositionRequest():
+                return await self.router.run(call, work, "any replica", _position)
+            case Migrate():
+                return await self.schema_gate.migrate(call, work)
+
+    async def _dispatch(self, call: Call, request: Request) -> Outcome:
+        request.schema = call.schema, call.schema_digest
+        if request.step is not None:
+            return await self.sessions.execute(call, request)
+        if writes(request.statements) and call.caller.may("write"):
+            return await self.router.run(call, request, "writer", _write)
+        if call.writes:
+            call = replace(call, writes=False)
+        if not self.sealed_reader.gates.is_open(call.caller.app, request.database):
+            if (outcome := await self._read_sealed(call, request)) is not None:
+                return outcome
+            if request.wake == "never":
+                await self._require_awake(call, request.database)
+        place = "any replica" if request.consistency == "none" else "leader"
+        return await self.router.run(call, request, place, _read)
+
+    async def _read_sealed(self, call: Call, request: Request) -> Outcome | None:
+        """The outcome from a sealed replica, or None if the database is awake or has to wake."""
+        reader, name = self.sealed_reader, request.database
+        run = partial(self.sandboxes.read, call, request)
+        if request.max_stale_s:
+            found = await reader.read(call, name, request.max_stale_s, run)
+            if found is not None and not (outcome := found[0].outcomes[0]).behind:
+                outcome.age_s = math.ceil(found[1] * 1e3) / 1e3
+                return outcome
+        if self.config.cold_reads and request.wake is not True:
+            found = await reader.read(call, name, None, run)
+            if found is not None and not (outcome := found[0].outcomes[0]).behind:
+                if request.wake is None and not request.max_stale_s:
+                    reader.visit(call.caller.app, name)
+                outcome.asleep = True
+                return outcome
+        return None
+
+    async def _require_awake(self, call: Call, name: str) -> None:
+        """Fail if routing the call would wake the database (F497). A call that goes on to a member
+        is checked there."""
+        reader = self.sealed_reader
+        if reader.gates.is_open(call.caller.app, name) or (
+            not call.caller.forwarded and reader.routes.get(call.caller.app, name)
+        ):
+            return
+        found = await self.queues.describe(call.caller.app, name, call.deadline)
+        if found.phase == "hibernating" and call.caller.reaches(found.incarnation):
+            detail = f"{name!r} hibernates, and has no sealed replica that can be read: wake it"
+            raise ApiError("hibernating", detail)
+
+    async def read_as_new(self, call: Call, request: Request) -> Outcome:
+        """Answer a read of a database that does not exist as a new one would: without tables. If it
+        would have those of a set, it is created, provided that a write of this caller may."""
+        if self.schema_gate.has_schema(call, request.database):
+            return await self.execute(replace(call, creates=self.config.writes_create), request)
+        return await self.read_files(call, request, Source.empty(call.caller.app, request.database))
+
+    async def read_files(self, call: Call, request: Request, source: Source) -> Outcome:
+        """Answer a read from files of this node that are no replica, such as a past state."""
+        try:
+            return _unless_behind((await self.sandboxes.read(call, request, source)).outcomes[0])
+        except Retry as retry:
+            raise retry.problem from None
+
+
+# What runs on the node and in the worker that the router has chosen.
+
+
+async def _write(call: Call, request: Request, local: Local, permit: Permit) -> Outcome:
+    return _unless_behind(await local.writer.submit(call, permit, request))
+
+
+async def _read(call: Call, request: Request, local: Local, permit: Permit) -> Outcome:
+    outcome = await local.replica.read(call, permit, request, request.consistency)
+    if request.consistency == "none" and outcome.behind:  # this replica may only lag its leader
+        outcome = await local.replica.read(replace(call, stand_in=True), permit, request, "weak")
+    return _unless_behind(outcome)
+
+
+async def _set_foreign_keys(call: Call, work: SetForeignKeys, local: Local, permit: Permit) -> None:
+    await local.writer.set_foreign_keys(call, permit, work.enabled)
+
+
+async def _position(
+    call: Call, work: PositionRequest, local: Local, permit: Permit
+) -> tuple[int, int]:
+    until = call.deadline - _MARGIN_S
+    while asyncio.get_running_loop().time() < until:
+        epoch, batches, began, writer = await local.replica.position(permit, work.level, until)
+        if not work.writer:
+            return epoch, batches
+        if writer == work.writer:
+            return epoch, began
+        await asyncio.sleep(_POLL_S)
+    raise Retry(ApiError("unavailable", "this replica has not applied that takeover"))
+
+
+def _error_type(request: Request, outcome: Outcome) -> str:
+    """Empty if all statements have succeeded."""
+    if outcome.error is not None:
+        return outcome.error.type
+    failed = request.keep_going and any(result.is_error for result in outcome.results)
+    return "sql-error" if failed else ""
+
+
+def _unless_behind(outcome: Outcome) -> Outcome:
+    """A missing migration fails the whole call, also where statements have errors of their own."""
+    if outcome.error is not None and outcome.behind:
+        raise ApiError(outcome.error.type, outcome.error.detail)
+    return outcome

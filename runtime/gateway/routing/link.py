@@ -1,0 +1,421 @@
+"""A *link*: one multiplexed connection from a worker to another worker or gateway.
+
+Its frames are numbered, so any number of calls may be in flight.
+
+- The receiver greets first, and no call is sent before that. So a call that fails with
+  :class:`NotSent` has certainly had no effect, even if the receiver was about to exit, or has
+  rejected a certificate after TLS 1.3 let the sender finish its handshake (F86).
+- The frames of one loop iteration leave in one write. A large message is cut into pieces, which
+  take turns with all other messages, so it delays nobody (F277).
+- A machine that lost power or is stalled closes no connection. So a link on which calls wait in
+  silence is pinged, and fails if that is not answered (F50).
+- Only the sender closes a link, because only it knows that no call is on its way. A receiver that
+  stops asks it to, as HTTP/2 does with GOAWAY.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from collections import deque
+from collections.abc import Awaitable, Callable
+from functools import partial
+from itertools import count
+from typing import Any, Final, cast
+
+import msgspec
+from attrs import define
+
+from runtime.gateway.calls import Call
+from runtime.gateway.problems import ApiError
+from runtime.gateway.routing import messages
+from runtime.gateway.routing.messages import Problem, Work
+from runtime.gateway.sql.messages import encode
+from runtime.gateway.upstream.connection import Broken, NotSent
+
+PIECE: Final = 64 << 10
+"""The most bytes of a message in one frame."""
+UNSENT_BYTES: Final = 256 << 20
+"""The most bytes of one application's results that may wait for a slow link."""
+SWEEP_S: Final = 0.1
+"""Time between two checks of a link with calls in flight."""
+PING_S: Final = 0.4
+"""A link is pinged after its calls have waited this long without any byte."""
+STALL_S: Final = 3.0
+"""A gateway that does not answer a ping for this long is stalled. A busy one must make it in time,
+because an abandoned write is in doubt."""
+IDLE_S: Final = 30.0
+"""A link is closed after this time without calls. Its other side may have vanished meanwhile, and
+the next write would be in doubt."""
+_GRACE_S: Final = 1.0
+"""After a call's deadline, the receiver has this long to report that it has ended the call."""
+HEADER: Final = struct.Struct(">IBQ")
+"""The length of a frame's contents, its kind, and the number of its call."""
+
+Sink = Callable[[bytes], Awaitable[None]]
+"""Takes the next chunk of a file, and returns when its client is ready for more."""
+Answer = Callable[[Call, Work, Sink], Awaitable[object]]
+"""Runs a call that has arrived on a link, and returns its result. Raises :class:`ApiError`."""
+
+
+class Kind:
+    """The kinds of frames. The members of an Enum would take ten times as long to look up."""
+
+    PIECE = 0
+    """A part of a large message. Its last part has the message's own kind."""
+    CALL = 1
+    RESULT = 2
+    PROBLEM = 3
+    CHUNK = 4
+    """A part of a file. The next one follows only after :attr:`CONTINUE`."""
+    CONTINUE = 5
+    CANCEL = 6
+    """Nobody wants the rest of the file."""
+    PING = 7
+    HELLO = 8
+    """The greeting, and the response to a ping."""
+    LEAVING = 9
+    """Send no further calls, and close the link after the last result."""
+
+
+class Abandoned(Broken):
+    """The caller has stopped waiting for a call that may have been sent. The link is intact."""
+
+
+@define(eq=False)
+class _Large:
+    """A message of which ``rest`` is still to be sent. ``owner``: its application."""
+
+    kind: int
+    number: int
+    rest: memoryview
+    owner: str
+
+
+class _Frames(asyncio.Protocol):
+    """What both ends of a link have in common."""
+
+    transport: asyncio.Transport
+
+    def __init__(self) -> None:
+        self.has_received = False
+        """Bytes have arrived since this was last reset."""
+        self._loop = asyncio.get_running_loop()
+        self._input = b""
+        self._pieces: dict[int, list[bytes]] = {}
+        self._output: list[bytes] = []
+        self._large = deque[_Large]()
+        self._flushing = self._blocked = False
+
+    def _on_message(self, kind: int, number: int, message: bytes) -> None:
+        raise NotImplementedError
+
+    def _send(self, kind: int, number: int = 0, message: bytes = b"", owner: str = "") -> None:
+        if len(message) <= PIECE:
+            self._output += HEADER.pack(len(message), kind, number), message
+        else:
+            self._large.append(_Large(kind, number, memoryview(message), owner))
+        if not self._flushing:
+            self._flushing = True
+            self._loop.call_soon(self._flush)
+
+    def _flush(self) -> None:
+        output, self._output = self._output, []
+        if self.transport.is_closing():
+            self._large.clear()
+            return
+        if self._large and not self._blocked:
+            large = self._large.popleft()
+            piece, large.rest = bytes(large.rest[:PIECE]), large.rest[PIECE:]
+            kind = Kind.PIECE if large.rest else large.kind
+            output += HEADER.pack(len(piece), kind, large.number), piece
+            if large.rest:
+                self._large.append(large)
+        self.transport.write(b"".join(output))
+        self._flushing = bool(self._large) and not self._blocked
+        if self._flushing:
+            self._loop.call_soon(self._flush)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast("asyncio.Transport", transport)
+
+    def pause_writing(self) -> None:
+        self._blocked = True
+
+    def resume_writing(self) -> None:
+        self._blocked = False
+        if not self._flushing:
+            self._flushing = True
+            self._loop.call_soon(self._flush)
+
+    def data_received(self, data: bytes) -> None:
+        self.has_received = True
+        data, at = self._input + data, 0
+        while len(data) - at >= HEADER.size:
+            size, kind, number = HEADER.unpack_from(data, at)
+            if size > PIECE:  # the other side speaks another protocol
+                self.transport.abort()
+                return
+            if (end := at + HEADER.size + size) > len(data):
+                break
+            message, at = data[end - size : end], end
+            if kind == Kind.PIECE:
+                self._pieces.setdefault(number, []).append(message)
+                continue
+            if number in self._pieces:
+                message = b"".join([*self._pieces.pop(number), message])
+            self._on_message(kind, number, message)
+        self._input = data[at:]
+
+
+class _Pending(msgspec.Struct):
+    """A call that waits for its result, or for the next chunk of its file."""
+
+    answer: asyncio.Future[Any]
+    call: Call
+    work: Work
+    incarnation: str
+
+
+class Link(_Frames):
+    """The end that sends calls. It takes them at once, and sends them after the greeting.
+
+    Args:
+        peer: What errors call the other end.
+        connect: Connects this protocol, and checks who has answered. It raises OSError or
+            :class:`NotSent`.
+        connect_s: The time from here to the greeting.
+        pings: Whether a silent link is pinged. The node itself notices a stalled worker.
+    """
+
+    def __init__(
+        self,
+        peer: str,
+        connect: Callable[[Link], Awaitable[object]],
+        connect_s: float,
+        *,
+        pings: bool,
+    ) -> None:
+        super().__init__()
+        self.usable = True
+        """It takes further calls."""
+        self.established = False
+        """The other end was checked and has greeted, so calls may have reached it."""
+        self._peer, self._pings = peer, pings
+        self._numbers = count(1)
+        self._pending: dict[int, _Pending] = {}
+        self._greeted = asyncio.Event()
+        self._silent_sweeps = 0
+        self._idle = False
+        self._timer = self._loop.call_later(SWEEP_S, self._sweep)
+        self._connecting = self._loop.create_task(self._connect(connect, connect_s))
+
+    async def _connect(self, connect: Callable[[Link], Awaitable[object]], within: float) -> None:
+        try:
+            async with asyncio.timeout(within):
+                await connect(self)
+                await self._greeted.wait()
+        except TimeoutError:
+            self._fail(f"no connection to {self._peer} within {within:g} s")
+        except OSError as error:
+            self._fail(f"no connection to {self._peer}: {error}")
+        except NotSent as error:
+            self._fail(str(error))
+        else:
+            self.established = True
+            now = self._loop.time()
+            for number, pending in self._pending.items():
+                if not pending.answer.done():
+                    self._send(Kind.CALL, number, messages.pack(pending.call, pending.work, now))
+
+    def submit(self, call: Call, work: Work, incarnation: str = "") -> asyncio.Future[Any]:
+        """Send a call, and return the future of its result. ``incarnation``: see :meth:`abandon`.
+
+        The future raises:
+            ApiError: The other end has answered with it.
+            NotSent: Nothing has reached the other end.
+            Broken, TimeoutError: The call may have run, unless the link was never established.
+        """
+        return self._submit(next(self._numbers), call, work, incarnation)
+
+    def _submit(self, number: int, call: Call, work: Work, incarnation: str) -> asyncio.Future[Any]:
+        answer = self._loop.create_future()
+        self._pending[number] = _Pending(answer, call, work, incarnation)
+        if self.established:
+            self._send(Kind.CALL, number, messages.pack(call, work, self._loop.time()))
+        if self._idle:
+            self._idle = False
+            self._timer.cancel()
+            self._timer = self._loop.call_later(SWEEP_S, self._sweep)
+        return answer
+
+    async def download(self, call: Call, work: Work, sink: Sink) -> None:
+        """Send a call that is answered with a file. Raises as :meth:`submit` does."""
+        number = next(self._numbers)
+        answer = self._submit(number, call, work, "")
+        try:
+            while (chunk := await answer) is not None:
+                await sink(chunk)
+                if (pending := self._pending.get(number)) is None:
+                    raise Broken(f"{self._peer} has ended the transfer")
+                answer = pending.answer = self._loop.create_future()
+                self._send(Kind.CONTINUE, number)
+        finally:
+            if self._pending.pop(number, None) is not None and self.established:
+                self._send(Kind.CANCEL, number)
+
+    def abandon(self, incarnation: str) -> None:
+        """Fail the calls that were submitted with this incarnation, with :class:`Abandoned`."""
+        for number, pending in [*self._pending.items()]:
+            if pending.incarnation == incarnation:
+                self._finish(number, Abandoned("another leader was elected meanwhile"))
+
+    def retire(self) -> None:
+        """Take no further calls, and close the link after the last result."""
+        self.usable = False
+        if not self._pending:
+            self._fail("the link is closed")
+
+    def _finish(self, number: int, error: Exception) -> None:
+        if not (answer := self._pending.pop(number).answer).done():
+            answer.set_exception(error)
+
+    def _fail(self, because: str) -> None:
+        """End the link, and fail all its calls."""
+        self.usable = False
+        self._timer.cancel()
+        self._connecting.cancel()
+        if hasattr(self, "transport"):
+            self.transport.abort()
+        for number in [*self._pending]:
+            self._finish(number, Broken(because) if self.established else NotSent(because))
+
+    def _sweep(self) -> None:
+        """Check the deadlines, and whether the other end is alive. Silence is counted in sweeps,
+        so that time in which this worker did not run does not count."""
+        if not self._pending:
+            self._idle, self._silent_sweeps = True, 0
+            self._timer = self._loop.call_later(IDLE_S if self.usable else 0, self.retire)
+            return
+        self._timer = self._loop.call_later(SWEEP_S, self._sweep)
+        overdue = self._loop.time() - _GRACE_S
+        for number, pending in [*self._pending.items()]:
+            if pending.call.deadline < overdue:
+                self._finish(number, TimeoutError())
+        silent = self._pings and self.established and not self.has_received
+        self._silent_sweeps, self.has_received = self._silent_sweeps + 1 if silent else 0, False
+        if self._silent_sweeps == round(PING_S / SWEEP_S):
+            self._send(Kind.PING)
+        elif self._silent_sweeps >= round((PING_S + STALL_S) / SWEEP_S):
+            self._fail(f"{self._peer} is down: a ping timed out")
+
+    def _on_message(self, kind: int, number: int, message: bytes) -> None:
+        if (pending := self._pending.get(number)) is not None:
+            if kind != Kind.CHUNK:
+                del self._pending[number]
+            if not pending.answer.done():
+                self._deliver(pending, kind, message)
+        elif kind == Kind.LEAVING:
+            self.retire()
+        elif kind == Kind.HELLO:
+            self._greeted.set()
+
+    def _deliver(self, pending: _Pending, kind: int, message: bytes) -> None:
+        try:
+            if kind == Kind.RESULT:
+                pending.answer.set_result(messages.RESULTS[type(pending.work)].decode(message))
+            elif kind == Kind.CHUNK:
+                pending.answer.set_result(message)
+            else:
+                sent = messages.decode_problem(message)
+                problem = ApiError(sent.type, sent.detail, sent.may_have_committed, code=sent.code)
+                pending.answer.set_exception(problem)
+        except msgspec.DecodeError as error:
+            pending.answer.set_exception(Broken(f"{self._peer} is not understood: {error}"))
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        cause = f": {exc}" if exc else ""
+        if self.established:
+            self._fail(f"{self._peer} closed the connection{cause}")
+        else:
+            self._fail(f"{self._peer} does not take our queries{cause}")
+
+
+def interrupted(call: Call, link: Link, error: Broken | TimeoutError) -> ApiError:
+    """The error of a call whose link has failed, if it may be sent elsewhere. Otherwise this raises
+    :class:`ApiError`: the call is late, or may have written and cannot be repeated (F86)."""
+    if isinstance(error, TimeoutError):
+        raise ApiError("query-timeout", call.too_late, call.writes and link.established) from None
+    if not call.repeatable:
+        detail = f"{error}; it may still happen: repeat it only with its key"
+        raise ApiError("may-have-committed", detail, True) from None
+    call.doubt.exists = call.writes
+    return ApiError("unavailable", str(error))
+
+
+class IncomingLink(_Frames):
+    """The end that answers calls. Each runs in a task, which is in ``tasks`` meanwhile."""
+
+    def __init__(self, answer: Answer, tasks: set[asyncio.Task[None]]) -> None:
+        super().__init__()
+        self.closed = self._loop.create_future()
+        self._answer, self._tasks = answer, tasks
+        self._running: dict[int, asyncio.Task[None]] = {}
+        self._continued: dict[int, asyncio.Future[None]] = {}
+        """For each call that has sent a chunk: done when the next one is wanted."""
+
+    def leave(self) -> None:
+        """Ask the other end to close the link. Calls that still arrive are answered."""
+        self._send(Kind.LEAVING)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        self._send(Kind.HELLO)
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
+        """Calls run to their end, as for a client that has left. Only transfers stop."""
+        self.closed.set_result(None)
+        self._large.clear()
+        for number in self._continued:
+            self._running[number].cancel()
+
+    def _on_message(self, kind: int, number: int, message: bytes) -> None:
+        if kind == Kind.CALL:
+            task = self._running[number] = self._loop.create_task(self._run(number, message))
+            self._tasks.add(task)
+        elif kind == Kind.PING:
+            self._send(Kind.HELLO)
+        elif kind == Kind.CANCEL and number in self._running:
+            # Later, because a task that is cancelled before it has begun would not clean up.
+            self._loop.call_soon(self._running[number].cancel)
+        elif (continued := self._continued.get(number)) is not None and not continued.done():
+            continued.set_result(None)
+
+    async def _run(self, number: int, message: bytes) -> None:
+        try:
+            call, work = messages.unpack(message, self._loop.time())
+            result = encode(await self._answer(call, work, partial(self._send_chunk, number)))
+            if len(result) > PIECE and self._unsent(call.app) > UNSENT_BYTES:
+                detail = "too many large results of this application wait for the network"
+                raise ApiError("busy", detail, call.writes)
+            self._send(Kind.RESULT, number, result, call.app)
+        except msgspec.DecodeError as error:
+            detail = f"this gateway does not understand the call of another one: {error}"
+            self._send(Kind.PROBLEM, number, encode(Problem("unavailable", detail, False, "")))
+        except ApiError as error:
+            problem = Problem(error.type, error.detail, error.may_have_committed, error.code)
+            self._send(Kind.PROBLEM, number, encode(problem))
+        finally:
+            # Not in a callback of the task, which would cost a loop iteration.
+            self._tasks.discard(self._running.pop(number))
+            self._continued.pop(number, None)
+
+    def _unsent(self, app: str) -> int:
+        return sum(len(large.rest) for large in self._large if large.owner == app)
+
+    async def _send_chunk(self, number: int, chunk: bytes) -> None:
+        if self.closed.done():
+            raise ApiError("bad-request", "the client has left")
+        continued = self._continued[number] = self._loop.create_future()
+        self._send(Kind.CHUNK, number, chunk)
+        await continued

@@ -1,0 +1,160 @@
+"""What a worker sends to another worker or gateway, in MessagePack.
+
+All SQL travels as a :class:`Request`, whatever its dialect was, and comes back as an
+:class:`Outcome`. The receiver passes the same value on to its sandbox.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final, Literal
+
+import msgspec
+from msgspec import Struct
+
+from runtime.gateway.calls import Call, Caller
+from runtime.gateway.sql.messages import Outcome, Request, encode
+from runtime.operations import Fault
+
+
+class SetForeignKeys(Struct, frozen=True, array_like=True, tag=True):
+    """Changes the database's setting. The result is None."""
+
+    database: str
+    enabled: bool
+
+
+class PositionRequest(Struct, frozen=True, array_like=True, tag=True):
+    """Requests a member's epoch and batch count, as a pair: those right after the takeover with the
+    number ``writer``, or the present ones if that is 0. ``level`` is rqlite's."""
+
+    database: str
+    writer: int = 0
+    level: Literal["none", "weak"] = "none"
+
+
+class Migrate(Struct, frozen=True, array_like=True, tag=True):
+    """Applies the migrations through ``number``, as far as the writer's copy of the set allows."""
+
+    database: str
+    number: int
+
+
+class Migrated(Struct, frozen=True):
+    """The database has at least schema ``number``. ``fault``: why it lacks a later one."""
+
+    number: int
+    fault: Fault | None = None
+
+
+class Export(Struct, frozen=True, array_like=True, tag=True):
+    """Requests the database as a file. It arrives in chunks, and the result is None."""
+
+    database: str
+
+
+Work = Request | SetForeignKeys | PositionRequest | Migrate | Export
+
+
+class Forwarded(Struct, array_like=True):
+    """Work with the fields of its :class:`Call` and :class:`Caller` that the receiver needs. The
+    first gateway has checked the credential, and charged its rate."""
+
+    work: Work
+    app: str
+    scope: str
+    key_id: str
+    incarnation: str
+    credential: str
+    request_id: str
+    timeout_s: float
+    seconds_left: float
+    writes: bool
+    once: bool
+    creates: bool | None
+    awake: bool
+    relay: bool
+    stand_in: bool
+    settling: bool
+    schema: int
+    schema_digest: str
+
+
+class Problem(Struct, array_like=True):
+    """The fields of an :class:`~runtime.gateway.problems.ApiError`."""
+
+    type: str
+    detail: str
+    may_have_committed: bool
+    code: str
+
+
+_decode_forwarded: Final = msgspec.msgpack.Decoder(Forwarded).decode
+decode_problem: Final = msgspec.msgpack.Decoder(Problem).decode
+RESULTS: Final[dict[type, msgspec.msgpack.Decoder[Any]]] = {
+    Request: msgspec.msgpack.Decoder(Outcome),
+    SetForeignKeys: msgspec.msgpack.Decoder(None),
+    PositionRequest: msgspec.msgpack.Decoder(tuple[int, int]),
+    Migrate: msgspec.msgpack.Decoder(Migrated),
+    Export: msgspec.msgpack.Decoder(None),
+}
+"""The decoder for the result of each kind of work."""
+
+
+def pack(call: Call, work: Work, now: float) -> bytes:
+    """The message for a call. ``now``: loop time."""
+    caller = call.caller
+    return encode(
+        Forwarded(
+            work.packed() if isinstance(work, Request) else work,
+            caller.app,
+            caller.scope,
+            caller.key_id,
+            caller.incarnation,
+            caller.credential,
+            call.request_id,
+            call.timeout_s,
+            call.deadline - now,
+            call.writes,
+            call.once or call.idempotency_key != "",
+            call.creates,
+            call.awake,
+            call.relay,
+            call.stand_in,
+            call.settling,
+            call.schema,
+            call.schema_digest,
+        )
+    )
+
+
+def unpack(message: bytes, now: float) -> tuple[Call, Work]:
+    """The reverse of :func:`pack`. Raises ``msgspec.DecodeError``."""
+    sent = _decode_forwarded(message)
+    if isinstance(sent.work, Request):
+        sent.work.unpack()
+    caller = Caller(
+        sent.app,
+        sent.scope,
+        sent.key_id,
+        forwarded=True,
+        incarnation=sent.incarnation,
+        credential=sent.credential,
+    )
+    call = Call(
+        caller,
+        sent.request_id,
+        "",
+        message,
+        sent.timeout_s,
+        now + sent.seconds_left,
+        sent.writes,
+        once=sent.once,
+        creates=sent.creates,
+        awake=sent.awake,
+        relay=sent.relay,
+        stand_in=sent.stand_in,
+        settling=sent.settling,
+        schema=sent.schema,
+        schema_digest=sent.schema_digest,
+    )
+    return call, sent.work

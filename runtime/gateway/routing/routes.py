@@ -1,0 +1,39 @@
+"""Caches which gateways serve each database, so that most calls need no request to the node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from runtime.gateway.frames import Hop
+
+ROUTE_S: Final = 5.0
+"""How long a route from the node is cached."""
+ROUTES: Final = 10_000
+"""Databases whose routes are remembered."""
+
+
+class Routes:
+    """The gateways that serve each database, as the node has reported them. ``clock``: monotonic
+    seconds."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._known: dict[tuple[str, str], tuple[float, tuple[Hop, ...]]] = {}
+
+    def learn(self, app: str, name: str, hops: tuple[Hop, ...]) -> None:
+        """Remember a route that the node has reported."""
+        key = (app, name)
+        self._known.pop(key, None)  # the newest stands last
+        if len(self._known) >= ROUTES:
+            del self._known[next(iter(self._known))]
+        self._known[key] = (self._clock() + ROUTE_S, hops)
+
+    def get(self, app: str, name: str) -> tuple[Hop, ...]:
+        """The gateways, the best first. Empty when the node has reported none, or too long ago."""
+        until, hops = self._known.get((app, name), (0.0, ()))
+        return hops if self._clock() < until else ()
+
+    def drop(self, app: str, name: str) -> None:
+        """Forget a route that was wrong or has failed."""
+        self._known.pop((app, name), None)
