@@ -13,7 +13,9 @@ import httpx
 import pytest
 import trio
 
+from runtime.gateway.sql.batch import takeover
 from tests.gateway.gateway_world import gateway, post
+from tests.gateway.proxy import proxied
 from tests.transport.links_world import Lost, three
 
 pytestmark = pytest.mark.real
@@ -50,6 +52,32 @@ async def test_F109_a_link_that_breaks_under_a_write_loses_and_doubles_nothing(
             assert (await insert(client, follower, value, key=key)).json()["rows_affected"] == 1
             assert leader.batches == (1 if lost == "answer" else 2), "none is sent twice"
             assert (await values(client, follower))[value] == 1
+
+
+async def test_a_stand_in_that_is_fenced_searches_for_the_leader_before_it_takes_over_again(
+    tmp_path: Path,
+) -> None:
+    """Its client may have found the leader meanwhile, and sent the same write there."""
+    async with three(tmp_path) as group:
+        leader, follower = await group.ends()
+        member = group.links[int(follower[1:])].member
+        async with (
+            proxied(member) as proxy,
+            gateway({("one", follower): proxy.url}) as world,
+            world.client() as client,
+            world.client("", base_url=leader.member.url) as rival,
+        ):
+            await post(client, "exec", database=follower, sql="CREATE TABLE t (v)")
+            batch = proxy.inject(hold="request")
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(insert, client, follower, "value")
+                await batch.held.wait()
+                await rival.post("/db/request?transaction&noparse", json=takeover(1))
+                proxy.requests.clear()
+                batch.release.set()
+            first = next(target for target, _ in proxy.requests if target.startswith("/db/"))
+            assert "freshness" in first, "only a leader answers that request"
+            assert await values(client, follower) == {"value": 1}
 
 
 @pytest.mark.parametrize("how", ["killed", pytest.param("stopped", marks=pytest.mark.long)])

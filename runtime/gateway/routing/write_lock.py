@@ -282,8 +282,12 @@ class Writer:
                 _answer(group[len(reply.outcomes) - 1], Outcome(error=error))
             else:
                 group[len(reply.outcomes) - 1].alone = True
-        except Fenced:
-            pass
+        except Fenced as fenced:
+            # A stand-in gives way, and its calls search for the leader again. If both writers took
+            # over again at once, neither would ever finish a large write.
+            for write in group:
+                if write.call.stand_in:
+                    _answer(write, fenced)
         except (Crashed, _OverQuota) as error:
             for write in group:
                 write.alone = True
