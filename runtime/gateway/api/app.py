@@ -155,7 +155,9 @@ class Gateway:
             finally:
                 scheduler.leave(caller.app, request.held)
         except ApiError as raised:
-            problem = raised
+            # With its traceback, it would form a cycle with this frame. Collecting those of many
+            # rejections would stop an overloaded worker for tens of milliseconds at a time.
+            problem = raised.with_traceback(None)
         except HTTPException as error:  # from Starlette: the path exists, but not with this method
             allowed = (error.headers or {}).get("Allow", "")
             problem = ApiError(
@@ -262,7 +264,7 @@ class Gateway:
         caller = await self._callers.of(exchange.headers, NO_APP if manages else "")
         check_application(exchange.headers, caller)
         if exchange.path == _SESSION:
-            exchange.in_transaction = _HAS_SESSION(exchange.body) is not None
+            exchange.in_transaction = exchange.more_body or _HAS_SESSION(exchange.body) is not None
         return caller, self._at.get((exchange.method, exchange.path), self._keyed)
 
     async def _healthz(self, _call: Call) -> bytes:

@@ -73,7 +73,8 @@ class ClientRequest:
     database: str = ""
     """The database that its address or its credentials name, if its body does not."""
     in_transaction: bool = False
-    """It seems to continue a transaction. This only moves it ahead within its application."""
+    """It seems to continue a transaction, or its body has not arrived yet and may do so. This only
+    moves it ahead within its application."""
     call: Call | None = None
     scheduler: Scheduler
     """Set once it has admitted the request."""

@@ -138,7 +138,7 @@ class Http:
         if operation == _UPLOAD:
             exchange.query = urlencode({"database": exchange.database}).encode()
             return caller, self._upload.answer
-        exchange.in_transaction = _HAS_BATON(exchange.body) is not None
+        exchange.in_transaction = exchange.more_body or _HAS_BATON(exchange.body) is not None
         return caller, self._answer
 
     async def _answer(self, exchange: Exchange) -> None:
