@@ -64,8 +64,10 @@ def elapse(seconds: float) -> None:
     cast("Clock", asyncio.get_running_loop()).now += seconds
 
 
-def new_scheduler(*, cpu_short: bool = True) -> Scheduler:
-    return Scheduler(1, lambda: cpu_short, asyncio.get_running_loop().time)
+def new_scheduler(*, cpu_short: bool = True, cpu_share: float = 1.0) -> Scheduler:
+    """``cpu_share``: the part of a core that the worker gets."""
+    clock = asyncio.get_running_loop().time
+    return Scheduler(1, lambda: cpu_short, clock, lambda: cpu_share * clock())
 
 
 def held_up(scheduler: Scheduler, app: str, count: int = 100) -> list[asyncio.Future[None]]:
@@ -171,12 +173,13 @@ def test_overload_rejects_only_the_requests_that_have_waited_too_long() -> None:
     play(story())
 
 
-def test_rejections_leave_the_worker_time_to_serve() -> None:
+@pytest.mark.parametrize("cpu_share", [1.0, 0.25])
+def test_rejections_leave_the_worker_time_to_serve(cpu_share: float) -> None:
     async def story() -> None:
-        iteration_s = 0.25 / module.REJECTIONS
+        iteration_s = 0.25 / module.REJECTIONS / cpu_share
         in_time = round(module.QUEUE_TIMEOUT_S / iteration_s) * PER_ITERATION
         late = 100 * (4 * PER_ITERATION + 1)  # Every fourth iteration may reject one.
-        flood = flooded(new_scheduler(), "one", in_time + late)
+        flood = flooded(new_scheduler(cpu_share=cpu_share), "one", in_time + late)
         assert len(flood) - await drain(flood, iteration_s) == pytest.approx(100, abs=2)
 
     play(story())

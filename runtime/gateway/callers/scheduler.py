@@ -38,7 +38,7 @@ PER_ITERATION: Final = 4
 QUEUE_TIMEOUT_S: Final = 0.5
 """How long a request may wait. It is long enough for a burst, because some clients never retry."""
 REJECTIONS: Final = 1_000
-"""The most requests that the queues reject in a second. That takes about a tenth of it."""
+"""The most requests that the queues reject in a second of CPU time, which takes a tenth of it."""
 ITERATION_S: Final = 0.02
 """The most that one iteration counts towards that timeout. A longer one means that the worker was
 stopped or held up, and not that the application sends too much."""
@@ -111,13 +111,18 @@ class _Heavy:
 
 class Scheduler:
     """``limit``: requests in flight for each application. ``cpu_short``: whether the machine's CPU
-    is saturated. ``clock``: in seconds. uvloop's own stands still during an iteration."""
+    is saturated. ``clock``: in seconds. uvloop's own stands still during an iteration.
+    ``cpu_clock``: the CPU time of the loop's thread."""
 
     def __init__(
-        self, limit: int, cpu_short: Callable[[], bool], clock: Callable[[], float] = time.monotonic
+        self,
+        limit: int,
+        cpu_short: Callable[[], bool],
+        clock: Callable[[], float] = time.monotonic,
+        cpu_clock: Callable[[], float] = time.thread_time,
     ) -> None:
         self._cpu_short = cpu_short
-        self._clock = clock
+        self._clock, self._cpu_clock = clock, cpu_clock
         self._limit = limit
         self._loop = asyncio.get_running_loop()
         self._in_flight: dict[str, int] = {}
@@ -132,6 +137,8 @@ class Scheduler:
         """When it was last scheduled."""
         self._queue_time = 0.0
         """A clock that runs while there are queues, by at most ITERATION_S in each iteration."""
+        self._cpu_time = cpu_clock()
+        """The CPU clock when the queues last advanced."""
         self._queues: dict[str, _Queue] = {}
         self._steps: dict[str, _Steps] = {}
         self._heavy: dict[tuple[str, Work], _Heavy] = {}
@@ -179,11 +186,12 @@ class Scheduler:
         self._probing = False
         self._queues = {app: queue for app, queue in self._queues.items() if queue}
         if self._queues:
-            now = self._clock()
-            took = min(now - self._probed_at, ITERATION_S)
-            self._queue_time += took
+            now, cpu_time = self._clock(), self._cpu_clock()
+            self._queue_time += min(now - self._probed_at, ITERATION_S)
+            rejections = min(cpu_time - self._cpu_time, ITERATION_S) * REJECTIONS
+            self._cpu_time = cpu_time
             for queue in self._queues.values():
-                queue.advance(self._queue_time, took * REJECTIONS / len(self._queues))
+                queue.advance(self._queue_time, rejections / len(self._queues))
             self._probe(now)
 
     async def yield_if_large(self, app: str, given: bytes | str) -> None:
