@@ -86,6 +86,8 @@ def normalized(statements: Sequence[Statement]) -> Normalized:
     """The normalized form of a request. A statement that it repeats is listed once."""
     if len(statements) == 1:
         return _of_statement(statements[0].sql[:READ], statements[0].verb)
+    if not statements:  # a step of a session that only fetches rows, or closes it
+        return _finished("(no statement)", "(no statement)")
     parts, read = dict[str, Normalized](), 0
     for statement in statements[:_STATEMENTS]:
         part = _of_statement(statement.sql[:READ], statement.verb)

@@ -14,7 +14,8 @@ from tests import waits
 from tests.cli.command import torpor
 from tests.cluster.actions import die
 from tests.launcher import ELSE, Node, blocking
-from tests.sql.database import Database
+from tests.sql import hrana
+from tests.sql.database import Database, Session
 from torpor import Admin, Forbidden
 from torpor.managed import Top
 
@@ -64,6 +65,22 @@ def test_any_node_counts_each_request_once_and_names_the_nodes_that_are_missing(
     code, text = blocking(torpor, first, "top", f"{app}/people", "--sort", "requests")
     assert (code, READ in text, "secret" in text) == (0, True, False), text
     assert f"the requests to {names[2]} are missing" in text
+
+
+def test_sessions_and_hrana_count_once_at_any_node(three: list[Node]) -> None:
+    blocking(three[0].execute, "people", "CREATE TABLE people (id, name)")
+    with closing(Database(three, "people")) as db, Admin([three[0].gateway], three[0].key) as admin:
+        for node in three:
+            Session(db).run((READ, [1]), close=True)
+            with hrana.Socket(node.gateway, db.name, node.key) as socket:
+                socket.run(READ, 1)
+        for _ in three:
+            hrana.Stream(db, key=three[0].key).run(READ, 1)
+        (session := Session(db)).run("BEGIN")
+        session.run(close=True)
+        top = until_counted(admin.top, 12)
+    counts = {row.statement: row.requests for row in top.statements}
+    assert counts == {"CREATE": 1, READ: 9, "BEGIN": 1, "(no statement)": 1}
 
 
 @pytest.mark.long
