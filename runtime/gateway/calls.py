@@ -7,7 +7,7 @@ nothing (F86).
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from fnmatch import fnmatchcase
 from functools import lru_cache
 from typing import Any, Final
@@ -31,6 +31,8 @@ NO_APP: Final = "(operator)"
 
 ByName = Mapping[bytes, bytes]
 """The headers of a request. Their names are in lower case."""
+Sink = Callable[[bytes], Awaitable[None]]
+"""Takes the next chunk of a file, and returns when its client is ready for more."""
 
 
 CLIENTS: Final = "/v1/database/"
@@ -130,6 +132,8 @@ class Call(msgspec.Struct, frozen=True):
     """If not empty, that migration must have this digest."""
     migrates: bool = True
     """A database that is behind its set is migrated first."""
+    sink: Sink | None = None
+    """Where its response goes, if that is a file."""
 
     changes: list[tuple[str, dict[str, Any]]] = msgspec.field(default_factory=list)  # pyright: ignore[reportUnknownVariableType]
     """See :meth:`audit`."""

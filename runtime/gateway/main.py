@@ -34,13 +34,13 @@ from runtime.gateway.callers.authentication import Callers
 from runtime.gateway.callers.rate_limits import RateLimits
 from runtime.gateway.callers.scheduler import Scheduler, Slots
 from runtime.gateway.calls import Call
+from runtime.gateway.edge.accepted import Owner
 from runtime.gateway.edge.asgi import with_cors
 from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.exchange import Handler
 from runtime.gateway.edge.listener import Listener
 from runtime.gateway.edge.member_port import MemberConnection, MemberPort
 from runtime.gateway.edge.server import Server
-from runtime.gateway.edge.websocket import Owner
 from runtime.gateway.frames import (
     SNAPSHOT_WAIT_S,
     Alive,
@@ -80,7 +80,6 @@ from runtime.gateway.routing.divergence import DivergenceCheck
 from runtime.gateway.routing.executor import Executor
 from runtime.gateway.routing.forwarding import Forwarding
 from runtime.gateway.routing.gates import REPORT_S, Gates
-from runtime.gateway.routing.link import Sink
 from runtime.gateway.routing.messages import Work
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Router
@@ -140,17 +139,15 @@ def assemble(
     scheduler = Scheduler(config.of_one_application, CpuSaturation(time.monotonic).saturated)
     sandboxes = Sandboxes(config.of_sessions)
 
-    def answer(call: Call, work: Work, sink: Sink) -> Awaitable[object]:
-        return gateway.forwarded(call, work, sink)
+    def answer(call: Call, work: Work) -> Awaitable[object]:
+        return gateway.forwarded(call, work)
 
     siblings = Siblings(answer)
     peers = DivergenceCheck(config.worker, queues, forwarding, send, log)
     services = Services(gates, sandboxes, storage, peers, round(config.idempotency_ttl_s))
     router = Router(config, services, queues, upstream, routes, forwarding, siblings, send)
     past = Past(queues, storage, Slots(config.transfers * 4))
-    exports = Exports(
-        Slots(config.transfers), gates, queues, router, forwarding, sealed_reader, past
-    )
+    exports = Exports(Slots(config.transfers), router, sealed_reader, past)
     rate_limits = RateLimits(
         config.requests_per_second,
         config.concurrent_requests,

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from runtime.gateway.edge import accepted
 from runtime.gateway.edge import connection as connection_module
 from runtime.gateway.edge import listener as listening_module
 from runtime.gateway.edge.parse_budget import SLICE
@@ -176,7 +177,7 @@ def test_F85_an_answer_that_nobody_takes_does_not_stay() -> None:
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("tests.gateway.edge_world.Connection", Watching)
-        patch.setattr(connection_module, "RATE", 1 << 30)
+        patch.setattr(accepted, "RATE", 1 << 30)
         with (
             serve(much, client_timeout=0.3, stopped_clock=True) as served,
             served.client() as client,

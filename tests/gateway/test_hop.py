@@ -20,7 +20,6 @@ from runtime.gateway.calls import Call
 from runtime.gateway.edge.member_port import MemberConnection, MemberPort
 from runtime.gateway.frames import DatabaseRequest, Trusted, Used, WorkerLeft
 from runtime.gateway.node_side.certificates import Certificate
-from runtime.gateway.routing.link import Sink
 from runtime.gateway.routing.messages import Work
 from runtime.transport import identity
 from tests.gateway.gateway_world import (
@@ -173,7 +172,7 @@ async def test_F93_bytes_that_came_with_an_untrusted_handshake_are_not_read() ->
     """They may be there before the connection's end is."""
     served: list[Work] = []
 
-    async def answer(_call: Call, work: Work, _sink: Sink) -> None:
+    async def answer(_call: Call, work: Work) -> None:
         served.append(work)
 
     class Uncounted:

@@ -10,11 +10,12 @@ from typing import Any
 
 import pytest
 import uvloop
+from msgspec.structs import replace
 
 from runtime.gateway.calls import Call, Caller
 from runtime.gateway.problems import ApiError
 from runtime.gateway.routing import link as link_module
-from runtime.gateway.routing.link import PIECE, Abandoned, Answer, IncomingLink, Link, Sink
+from runtime.gateway.routing.link import PIECE, Abandoned, Answer, IncomingLink, Link
 from runtime.gateway.routing.messages import Export, Work
 from runtime.gateway.sql.messages import Outcome, Request, Result, Statement
 from runtime.gateway.upstream.connection import Broken, NotSent
@@ -32,7 +33,7 @@ def request(sql: str) -> Request:
     return Request([Statement(sql, "select")], database="users")
 
 
-async def echo(_call: Call, work: Work, _sink: Sink) -> Outcome:
+async def echo(_call: Call, work: Work) -> Outcome:
     """Answers with the text, or with so many bytes if that is a number. ``wait`` has no answer."""
     assert isinstance(work, Request)
     sql = work.statements[0].sql
@@ -172,11 +173,11 @@ def test_F85_a_file_is_sent_no_faster_than_it_is_read_and_stops_with_its_reader(
     async def story() -> None:
         stopped = asyncio.Event()
 
-        async def endless(_call: Call, _work: Work, sink: Sink) -> None:
+        async def endless(export: Call, _work: Work) -> None:
             try:
                 while True:
                     sent.append(len(sent))
-                    await sink(bytes(2 * PIECE))
+                    await export.sink(bytes(2 * PIECE))
             finally:
                 stopped.set()
 
@@ -188,9 +189,25 @@ def test_F85_a_file_is_sent_no_faster_than_it_is_read_and_stops_with_its_reader(
 
         link, incoming = await connected(endless)
         with pytest.raises(ConnectionError):
-            await link.download(call(), Export("users"), three_chunks)
+            await link.submit(replace(call(), sink=three_chunks), Export("users"))
         await stopped.wait()
         assert len(sent) == 3
         await closed(link, incoming)
+
+    play(story())
+
+
+def test_a_file_that_breaks_off_is_not_requested_from_another_member() -> None:
+    """:class:`Broken` would have the call repeated, and its client would get two beginnings."""
+
+    async def story() -> None:
+        async def breaks_off(export: Call, _work: Work) -> None:
+            await export.sink(b"the beginning")
+            incoming.transport.abort()
+            await export.sink(b"the rest")
+
+        link, incoming = await connected(breaks_off)
+        with pytest.raises(ApiError, match="closed the connection"):
+            await link.submit(replace(call(), sink=lambda _: asyncio.sleep(0)), Export("users"))
 
     play(story())

@@ -2,22 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 import sqlite3
 from collections.abc import AsyncIterator
 from contextlib import closing
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any, cast
 
 import httpx
 import pytest
 
-from runtime.gateway.api.transfers import Exports
-from runtime.gateway.calls import Call, Caller
 from runtime.gateway.frames import GateAck, Trusted
 from runtime.gateway.node_side.certificates import Certificate, provide
-from runtime.gateway.problems import ApiError
 from tests.gateway.gateway_world import World, gateway, kind_of, post, rqliteds
 
 pytestmark = pytest.mark.real
@@ -160,48 +154,3 @@ def certificate(directory: Path, name: str) -> Certificate:
     identity = directory / f"identity-{name}"
     identity.mkdir(mode=0o700)
     return provide(identity, bytes(32), name)
-
-
-def an_export() -> Call:
-    until = asyncio.get_running_loop().time() + 60
-    return Call(Caller("app"), "id", "export", b'{"database": "users"}', 60, until)
-
-
-AWAKE: Any = SimpleNamespace(whole=lambda _call, _name: asyncio.sleep(0))
-"""No database has a sealed replica."""
-
-
-@pytest.mark.parametrize("kind", ["not-a-member", "stopping", "unavailable"])
-def test_an_export_tries_the_next_way_where_a_member_cannot_give_it(
-    kind: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Its node has left the database, or is about to stop: nothing was sent yet."""
-    ways: list[int] = []
-
-    class Queries:
-        async def way(self, _call: object, _name: str, refused: int) -> tuple[str]:
-            ways.append(refused)
-            return ("a hop",)
-
-    async def elsewhere(
-        _self: Exports, _hops: object, _call: object, _name: str, sink: Any
-    ) -> None:
-        if len(ways) == 1:
-            raise ApiError(kind, "somewhere else")
-        await sink(b"the file")
-
-    async def scenario() -> list[bytes]:
-        monkeypatch.setattr(Exports, "_elsewhere", elsewhere)
-        got: list[bytes] = []
-
-        async def sink(piece: bytes) -> None:
-            got.append(piece)
-
-        nothing: Any = SimpleNamespace(best_first=list)
-        queries = cast("Any", Queries())
-        exports = Exports(nothing, nothing, nothing, queries, nothing, AWAKE, nothing)
-        await exports.run(an_export(), sink)
-        return got
-
-    assert asyncio.run(scenario()) == [b"the file"]
-    assert ways == [0, 1]

@@ -55,8 +55,6 @@ class _Executor:
                 outcome.session, outcome.in_transaction = "session", True
         return outcome
 
-    read_files = execute
-
 
 class _Past:
     async def source(self, *_: object) -> None:

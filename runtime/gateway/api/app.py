@@ -45,7 +45,6 @@ from runtime.gateway.log import Log
 from runtime.gateway.problems import PROBLEM, ApiError
 from runtime.gateway.routing import schema_gate
 from runtime.gateway.routing.gates import Gates
-from runtime.gateway.routing.link import Sink
 from runtime.gateway.routing.messages import Export, Migrate, Work
 from runtime.gateway.routing.sandboxes import Slots
 from runtime.gateway.sql.messages import Request
@@ -181,7 +180,7 @@ class Gateway:
             if call is not None:
                 self._metrics.count_call(call)
 
-    async def forwarded(self, call: Call, work: Work, sink: Sink) -> object:
+    async def forwarded(self, call: Call, work: Work) -> object:
         """Answer a call of another gateway or worker. Raises :class:`ApiError`."""
         began, app, scheduler = time.monotonic(), call.caller.app, self._scheduler
         status, problem_type = 200, ""
@@ -193,7 +192,7 @@ class Gateway:
             try:
                 checked(call, work.database)
                 if isinstance(work, Export):
-                    return await self._sql.exports.forwarded(call, work, sink)
+                    return await self._sql.exports.forwarded(call, work)
                 return await self._sql.executor.serve(call, work)
             finally:
                 scheduler.leave(app)

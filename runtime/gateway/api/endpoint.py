@@ -15,6 +15,7 @@ from typing import Any, Final, TypeVar, cast
 
 import orjson
 from attrs import frozen
+from msgspec.structs import replace
 from starlette.datastructures import QueryParams
 
 from runtime.gateway.callers.scheduler import Slots
@@ -43,9 +44,8 @@ class Page:
 
 
 Run = Callable[[Call], Awaitable[bytes | Page]]
-"""Answers a call with a JSON body or another page. Raises :class:`ApiError`."""
-Stream = Callable[[Call, Callable[[bytes], Awaitable[None]]], Awaitable[None]]
-"""Answers a call with a file, piece by piece."""
+"""Answers a call with a JSON body or another page, or into its ``sink``. Raises
+:class:`ApiError`."""
 Upload = Callable[[Call, AsyncIterator[bytes]], Awaitable[bytes]]
 """Answers a call whose body is a file. The call itself has the query parameters, as for a GET."""
 
@@ -74,7 +74,7 @@ class Endpoint:
     methods: tuple[str, ...]
     scope: str
     """The scope that a key needs; empty when no key is needed."""
-    run: Run | Stream | Upload
+    run: Run | Upload
     bounds: Bounds
     takes: type | None = None
     """The type of the request's JSON body."""
@@ -137,7 +137,7 @@ class Endpoint:
                 exchange.begin(200, "application/vnd.sqlite3")
             await exchange.write(chunk)
 
-        transfer = asyncio.ensure_future(cast("Stream", self.run)(call, sink))
+        transfer = asyncio.ensure_future(cast("Run", self.run)(replace(call, sink=sink)))
         disconnected = asyncio.ensure_future(exchange.until_disconnected())
         try:
             await asyncio.wait((transfer, disconnected), return_when=asyncio.FIRST_COMPLETED)

@@ -75,7 +75,7 @@ class Handlers:
         request = _request_of(call.endpoint, body, await self.parse(call, [(body.sql, body.args)]))
         if isinstance(body, bodies.Query) and body.at is not None:
             source = await self.past.source(call, body.database, body.at)
-            outcome = await self.executor.read_files(call, request, source)
+            outcome = await self.executor.execute(call, request, source)
         else:
             if call.endpoint == "exec" and self.config.writes_create and _sets_pragma(request):
                 call = replace(call, creates=True)  # SQLite makes its file for these too

@@ -32,9 +32,10 @@ from typing import Final, cast
 import httptools
 
 from runtime.gateway.calls import ByName
+from runtime.gateway.edge.accepted import RATE, Accepted, Owner
 from runtime.gateway.edge.exchange import Exchange, Handler, head_of, new_request_id
 from runtime.gateway.edge.parse_budget import SLICE, InputBuffer
-from runtime.gateway.edge.websocket import RATE, MessageHandler, Owner, WebSocket
+from runtime.gateway.edge.websocket import MessageHandler, WebSocket
 from runtime.gateway.problems import PROBLEM, ApiError
 
 HEAD_BYTES: Final = 64 << 10
@@ -54,8 +55,6 @@ it first, and only the client knows whether it is about to send."""
 
 _AT_ONCE: Final = 8 << 10
 """A response of this size reaches its client without waiting for it."""
-_LARGE: Final = 1 << 20
-"""With responses of this size, the next sweep would limit their memory too late (F288)."""
 _BUFFERED: Final = 64 << 10
 """The bytes of a body that may wait for its handler, and of a response in the transport."""
 
@@ -73,24 +72,18 @@ def _target(url: bytes) -> tuple[str, bytes]:
     return urllib.parse.unquote(path.decode("ascii")), parsed.query or b""
 
 
-class Connection(asyncio.Protocol):
+class Connection(Accepted):
     """``client_timeout``: seconds for the head of a request."""
 
-    transport: asyncio.Transport
-
     def __init__(self, handler: Handler, client_timeout: float, owner: Owner) -> None:
-        self._handler, self._client_timeout, self._owner = handler, client_timeout, owner
-        self._loop = asyncio.get_running_loop()
+        super().__init__(owner)
+        self._handler, self._client_timeout = handler, client_timeout
         self.websockets: Callable[[str, ByName], MessageHandler | None] = lambda _path, _headers: (
             None
         )
         """Finds what answers a WebSocket at a path, if anything does."""
         self.leaving = False
         self.costly = False
-        self.created_at = self.since = self._loop.time()
-        """When the connection and its present phase began, in loop time."""
-        self.blocked_since = 0.0
-        """Loop time since which a response waits for a slow client; 0: none does."""
         self._parser = self._new_parser()
         self._phase = _WAITING
         self._exchanges = deque[Exchange]()
@@ -110,7 +103,6 @@ class Connection(asyncio.Protocol):
         self._length = 0  # of the body, if its head says so
         self._pieces = 0
         self._closed = 0.0  # when it was first seen closing
-        self._blocked_bytes = 0  # bytes that waited when the client was first too slow
         self._pending_error: ApiError | None = None
         """It is sent after the responses to earlier requests, and nothing more is read."""
 
@@ -165,37 +157,20 @@ class Connection(asyncio.Protocol):
 
     @property
     def idle(self) -> bool:
-        """Nothing is in flight, as far as this side knows."""
         waits = self._input.unparsed or self._linger_until
         return self._phase == _WAITING and self.unserved and not waits
 
     @property
     def unserved(self) -> bool:
-        """The gateway does nothing for this client, whose next request may be half here."""
         return (not self._exchanges or bool(self._linger_until)) and not self.blocked_since
 
     @property
-    def anonymous(self) -> bool:
-        """No request has had a valid key, so none has any effect."""
-        return not self.application
-
-    @property
     def application(self) -> str:
-        """The application of the latest request with a valid key; empty if there was none."""
         return (self._exchanges[0].caller.app if self._exchanges else "") or self._application
 
     @property
-    def unread_bytes(self) -> int:
-        """Bytes of responses that a slow client has not read yet."""
-        if not self.blocked_since:
-            return 0
-        unsent = self._exchanges[0].unsent if self._exchanges else 0
-        return self.transport.get_write_buffer_size() + unsent
-
-    def too_slow(self, until: float) -> bool:
-        """Whether the client has read less than :data:`RATE` requires by this loop time."""
-        taken = self._blocked_bytes - self.transport.get_write_buffer_size()
-        return bool(self.blocked_since) and taken <= RATE * (until - self.blocked_since)
+    def _unsent(self) -> int:
+        return self._exchanges[0].unsent if self._exchanges else 0
 
     def leave(self) -> None:
         """Make the next response the last one."""
@@ -210,11 +185,7 @@ class Connection(asyncio.Protocol):
             self._exchanges[0].keep_alive = False
 
     def check_timeouts(self, now: float) -> None:
-        """End whatever takes too long. ``now``: loop time."""
-        if (
-            self.blocked_since
-            and now - self.blocked_since > self._client_timeout + self._blocked_bytes / RATE
-        ):
+        if self._is_stuck(now - self._client_timeout):
             self.transport.abort()
         elif self.transport.is_closing():
             self._closed = self._closed or now
@@ -319,17 +290,6 @@ class Connection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if self._pending_error is None and not self._linger_until:
             self._input.receive(data)
-
-    def pause_writing(self) -> None:
-        self._input.pause_writing()
-        self.blocked_since = self._loop.time()
-        self._blocked_bytes = self.transport.get_write_buffer_size()
-        if self.unread_bytes > _LARGE:
-            self._owner.limit_unread()
-
-    def resume_writing(self) -> None:
-        self._input.resume_writing()
-        self.blocked_since = 0.0
 
     def parse_size(self) -> int:
         """A body of known length costs the same in one piece as a slice does."""

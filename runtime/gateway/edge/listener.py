@@ -26,10 +26,8 @@ from collections.abc import Callable
 from itertools import islice
 from typing import Final
 
-from runtime.gateway.edge.connection import Connection
-from runtime.gateway.edge.member_port import MemberConnection
+from runtime.gateway.edge.accepted import Accepted, Owner
 from runtime.gateway.edge.parse_budget import ParseBudget
-from runtime.gateway.edge.websocket import Owner, WebSocket
 from runtime.gateway.log import Log
 
 HANDSHAKE_S: Final = 5.0
@@ -51,8 +49,6 @@ _SHED_PAUSE_S: Final = 0.5
 """The pause after marking all connections for closing, which takes some milliseconds."""
 _FULL: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
 
-Accepted = Connection | WebSocket | MemberConnection
-
 
 class Listener:
     """One listening socket.
@@ -66,7 +62,7 @@ class Listener:
     def __init__(
         self,
         listener: socket.socket,
-        make: Callable[[Owner], Connection | MemberConnection],
+        make: Callable[[Owner], Accepted],
         context: Callable[[], ssl.SSLContext | None],
         limit: int,
         log: Log,

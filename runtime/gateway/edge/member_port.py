@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Iterable
 from typing import Final, cast
 
-from runtime.gateway.edge.websocket import Owner
+from runtime.gateway.edge.accepted import Accepted, Owner
 from runtime.gateway.routing.link import IDLE_S, Answer, IncomingLink
 from runtime.gateway.tls import fingerprint_of
 
@@ -35,28 +35,21 @@ class MemberPort:
                 connection.transport.abort()
 
 
-class MemberConnection(IncomingLink):
-    """One link after its handshake, with the attributes by which a listener picks a connection to
-    close. It is never picked: only the other side knows that no call is on its way."""
-
-    idle = unserved = anonymous = False
-    application = ""
-    unread_bytes = 0
-    created_at = since = blocked_since = 0.0
+class MemberConnection(IncomingLink, Accepted):
+    """One link, after its handshake."""
 
     def __init__(self, port: MemberPort, owner: Owner) -> None:
-        super().__init__(port.answer, owner.tasks)
+        IncomingLink.__init__(self, port.answer, owner.tasks)
+        Accepted.__init__(self, owner)
         self.fingerprint = b""
-        self._port, self._owner = port, owner
+        self._port = port
 
-    def too_slow(self, _until: float) -> bool:
-        return False
-
-    def make_room(self) -> None:
-        pass
+    @property
+    def application(self) -> str:
+        return "(gateway)"
 
     def check_timeouts(self, now: float) -> None:
-        if self.has_received or not self.since:
+        if self.has_received:
             self.has_received, self.since = False, now
         elif now - self.since > KEEP_ALIVE_S:
             self.transport.abort()

@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import math
 import socket
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 import wsproto
 from wsproto import events
@@ -20,12 +20,10 @@ from wsproto.frame_protocol import CloseReason
 from wsproto.utilities import ProtocolError
 
 from runtime.gateway.calls import ByName
+from runtime.gateway.edge.accepted import RATE, Accepted, Owner
 from runtime.gateway.edge.exchange import PIECE
-from runtime.gateway.edge.parse_budget import SLICE, InputBuffer, ParseBudget
+from runtime.gateway.edge.parse_budget import SLICE, InputBuffer
 from runtime.gateway.problems import ApiError
-
-RATE: Final = 32 << 10
-"""The fewest bytes a second that a client must send or read, once its timeout has passed."""
 
 _REASON_BYTES: Final = 120
 _COSTLY: Final = 16
@@ -41,20 +39,6 @@ def _keep_alive(transport: asyncio.Transport) -> None:
         raw.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for option, value in _KEEP_ALIVE.items():
             raw.setsockopt(socket.IPPROTO_TCP, option, value)
-
-
-class Owner(Protocol):
-    """The listener that counts a connection."""
-
-    budget: ParseBudget
-    tasks: set[asyncio.Task[None]]
-    """The tasks that answer requests. A stopping server waits for them."""
-
-    def began(self, connection: Any) -> None: ...
-
-    def ended(self, connection: Any) -> None: ...
-
-    def limit_unread(self) -> None: ...
 
 
 class MessageHandler(Protocol):
@@ -78,7 +62,7 @@ class MessageHandler(Protocol):
     def closed(self) -> None: ...
 
 
-class WebSocket(asyncio.Protocol):
+class WebSocket(Accepted):
     """Takes over a transport whose request, with these ``headers``, asks for the upgrade.
 
     ``timeout``: seconds for the client to authenticate, and to send a short message.
@@ -100,14 +84,12 @@ class WebSocket(asyncio.Protocol):
         except (ProtocolError, UnicodeError) as error:
             raise ApiError("bad-request", f"this is no WebSocket handshake: {error}") from None
         assert handshake.connection is not None
+        super().__init__(owner)
         self._frames = handshake.connection
         self.transport, self.tasks = transport, owner.tasks
-        self._handler, self._owner, self._timeout = handler, owner, timeout
-        self._clock = asyncio.get_running_loop().time
-        self.created_at = self.since = self._clock()
+        self._handler, self._timeout = handler, timeout
         self.costly = self._leaving = self._paused = False
-        self.blocked_since = 0.0
-        self._blocked_bytes = self._unsent = 0
+        self._sending_bytes = 0
         self._closed_at = math.inf
         self._message = bytearray()
         self._sending = asyncio.Lock()
@@ -121,7 +103,7 @@ class WebSocket(asyncio.Protocol):
 
     async def send(self, message: bytes) -> None:
         """Send a text message, and wait while the client does not read."""
-        self._unsent += len(message)
+        self._sending_bytes += len(message)
         text = message.decode()
         try:
             async with self._sending:
@@ -132,13 +114,13 @@ class WebSocket(asyncio.Protocol):
                     last = at + PIECE >= len(text)
                     self._write(events.TextMessage(text[at : at + PIECE], message_finished=last))
         finally:
-            self._unsent -= len(message)
+            self._sending_bytes -= len(message)
 
     def close(self, code: int, reason: str) -> None:
         """Begin the closing handshake. The connection ends when the client has answered it."""
         short = reason.encode()[:_REASON_BYTES].decode(errors="ignore")
         self._write(events.CloseConnection(code, short))
-        self._closed_at = min(self._closed_at, self._clock())
+        self._closed_at = min(self._closed_at, self._loop.time())
         self.pause(False)
 
     def pause(self, paused: bool) -> None:
@@ -151,7 +133,7 @@ class WebSocket(asyncio.Protocol):
 
     def done(self) -> None:
         """A request has ended."""
-        self.since = self._clock()
+        self.since = self._loop.time()
         if self._leaving and self.unserved:
             self.close(
                 CloseReason.GOING_AWAY, "this gateway is stopping, or has too many connections"
@@ -161,15 +143,11 @@ class WebSocket(asyncio.Protocol):
         if self._frames.state is ConnectionState.OPEN and not self.transport.is_closing():
             self.transport.write(self._frames.send(event))
 
-    # For the listener, as in :class:`runtime.gateway.edge.connection.Connection`.
+    # For the listener.
 
     @property
     def application(self) -> str:
         return self._handler.application
-
-    @property
-    def anonymous(self) -> bool:
-        return not self._handler.application
 
     @property
     def unserved(self) -> bool:
@@ -180,12 +158,8 @@ class WebSocket(asyncio.Protocol):
         return self.unserved and not (self._message or self._input.unparsed)
 
     @property
-    def unread_bytes(self) -> int:
-        return self.transport.get_write_buffer_size() + self._unsent if self.blocked_since else 0
-
-    def too_slow(self, until: float) -> bool:
-        taken = self._blocked_bytes - self.transport.get_write_buffer_size()
-        return bool(self.blocked_since) and taken <= RATE * (until - self.blocked_since)
+    def _unsent(self) -> int:
+        return self._sending_bytes
 
     def leave(self) -> None:
         self._leaving = True
@@ -194,8 +168,7 @@ class WebSocket(asyncio.Protocol):
     make_room = leave
 
     def check_timeouts(self, now: float) -> None:
-        blocked = self.blocked_since and now - self.blocked_since - self._blocked_bytes / RATE
-        if max(blocked, now - self._closed_at) > self._timeout:
+        if self._is_stuck(now - self._timeout) or now - self._closed_at > self._timeout:
             self.transport.abort()
         elif self._input.read_paused or self._input.unparsed:
             pass  # the client waits for us
@@ -227,7 +200,7 @@ class WebSocket(asyncio.Protocol):
             if isinstance(event, events.CloseConnection):  # also for a frame that is not valid
                 if self._frames.state in (ConnectionState.OPEN, ConnectionState.REMOTE_CLOSING):
                     self.transport.write(self._frames.send(event.response()))
-                self._closed_at = min(self._closed_at, self._clock())
+                self._closed_at = min(self._closed_at, self._loop.time())
                 self.transport.close()
                 return
             if self._closed_at != math.inf:
@@ -241,7 +214,7 @@ class WebSocket(asyncio.Protocol):
 
     def _text(self, event: events.TextMessage) -> None:
         if not self._message:
-            self.since = self._clock()
+            self.since = self._loop.time()
         self._message += event.data.encode()
         try:
             self._handler.receiving(len(self._message))
@@ -254,20 +227,15 @@ class WebSocket(asyncio.Protocol):
             self._handler.received(message)
 
     def pause_writing(self) -> None:
-        self._input.pause_writing()
         self._input.pause_reading()
-        self.blocked_since = self._clock()
-        self._blocked_bytes = self.transport.get_write_buffer_size()
-        if self._unsent > 4 * PIECE:
-            self._owner.limit_unread()
+        super().pause_writing()
 
     def resume_writing(self) -> None:
-        self._input.resume_writing()
-        self.blocked_since = 0.0
+        super().resume_writing()
         self.pause(self._paused)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
-        self._closed_at = min(self._closed_at, self._clock())
+        self._closed_at = min(self._closed_at, self._loop.time())
         self._input.discard()
         self._input.resume_writing()
         self._owner.ended(self)

@@ -53,17 +53,26 @@ class Executor:
     record: Callable[[Call, str, list[Statement], float, str], None]
     """See :meth:`runtime.gateway.api.metrics.RequestMetrics.record`."""
 
-    async def execute(self, call: Call, request: Request) -> Outcome:
+    async def execute(self, call: Call, request: Request, files: Source | None = None) -> Outcome:
         """Run a client's request, on whichever node has its database. The name of that must have
-        been checked. An error of a statement is in the outcome, and is not raised."""
+        been checked. An error of a statement is in the outcome, and is not raised.
+
+        ``files``: read these instead, which are no replica but, for example, a past state."""
         began, error = time.monotonic(), "internal-error"
         try:
-            if self.schema_gate.applies(call) and not request.resumes:
+            if files is not None:
+                outcome = _unless_behind(
+                    (await self.sandboxes.read(call, request, files)).outcomes[0]
+                )
+            elif self.schema_gate.applies(call) and not request.resumes:
                 outcome = await self.schema_gate.run(call, request, self._dispatch)
             else:
                 outcome = await self._dispatch(call, request)
             error = _error_type(request, outcome)
             return outcome
+        except Retry as retry:  # the files cannot be opened
+            error = retry.problem.type
+            raise retry.problem from None
         except ApiError as problem:
             error = problem.type
             raise
@@ -136,14 +145,7 @@ class Executor:
         would have those of a set, it is created, provided that a write of this caller may."""
         if self.schema_gate.has_schema(call, request.database):
             return await self.execute(replace(call, creates=self.config.writes_create), request)
-        return await self.read_files(call, request, Source.empty(call.caller.app, request.database))
-
-    async def read_files(self, call: Call, request: Request, source: Source) -> Outcome:
-        """Answer a read from files of this node that are no replica, such as a past state."""
-        try:
-            return _unless_behind((await self.sandboxes.read(call, request, source)).outcomes[0])
-        except Retry as retry:
-            raise retry.problem from None
+        return await self.execute(call, request, Source.empty(call.caller.app, request.database))
 
 
 # What runs on the node and in the worker that the router has chosen.

@@ -26,10 +26,10 @@ from typing import Any, Final, cast
 import msgspec
 from attrs import define
 
-from runtime.gateway.calls import Call
+from runtime.gateway.calls import Call, Sink
 from runtime.gateway.problems import ApiError
 from runtime.gateway.routing import messages
-from runtime.gateway.routing.messages import Problem, Work
+from runtime.gateway.routing.messages import Export, Problem, Work
 from runtime.gateway.sql.messages import encode
 from runtime.gateway.upstream.connection import Broken, NotSent
 
@@ -52,9 +52,7 @@ _GRACE_S: Final = 1.0
 HEADER: Final = struct.Struct(">IBQ")
 """The length of a frame's contents, its kind, and the number of its call."""
 
-Sink = Callable[[bytes], Awaitable[None]]
-"""Takes the next chunk of a file, and returns when its client is ready for more."""
-Answer = Callable[[Call, Work, Sink], Awaitable[object]]
+Answer = Callable[[Call, Work], Awaitable[object]]
 """Runs a call that has arrived on a link, and returns its result. Raises :class:`ApiError`."""
 
 
@@ -228,14 +226,16 @@ class Link(_Frames):
                 if not pending.answer.done():
                     self._send(Kind.CALL, number, messages.pack(pending.call, pending.work, now))
 
-    def submit(self, call: Call, work: Work, incarnation: str = "") -> asyncio.Future[Any]:
-        """Send a call, and return the future of its result. ``incarnation``: see :meth:`abandon`.
+    def submit(self, call: Call, work: Work, incarnation: str = "") -> Awaitable[Any]:
+        """Send a call. Awaiting it gives its result. ``incarnation``: see :meth:`abandon`.
 
-        The future raises:
+        Raises:
             ApiError: The other end has answered with it.
             NotSent: Nothing has reached the other end.
             Broken, TimeoutError: The call may have run, unless the link was never established.
         """
+        if call.sink is not None:
+            return self._download(call, work, call.sink)
         return self._submit(next(self._numbers), call, work, incarnation)
 
     def _submit(self, number: int, call: Call, work: Work, incarnation: str) -> asyncio.Future[Any]:
@@ -249,17 +249,21 @@ class Link(_Frames):
             self._timer = self._loop.call_later(SWEEP_S, self._sweep)
         return answer
 
-    async def download(self, call: Call, work: Work, sink: Sink) -> None:
-        """Send a call that is answered with a file. Raises as :meth:`submit` does."""
-        number = next(self._numbers)
+    async def _download(self, call: Call, work: Work, sink: Sink) -> None:
+        number, begun = next(self._numbers), False
         answer = self._submit(number, call, work, "")
         try:
             while (chunk := await answer) is not None:
+                begun = True
                 await sink(chunk)
                 if (pending := self._pending.get(number)) is None:
                     raise Broken(f"{self._peer} has ended the transfer")
                 answer = pending.answer = self._loop.create_future()
                 self._send(Kind.CONTINUE, number)
+        except Broken as error:
+            if begun:  # no other member can send the rest of this file
+                raise ApiError("unavailable", str(error)) from None
+            raise
         finally:
             if self._pending.pop(number, None) is not None and self.established:
                 self._send(Kind.CANCEL, number)
@@ -394,8 +398,10 @@ class IncomingLink(_Frames):
     async def _run(self, number: int, message: bytes) -> None:
         try:
             call, work = messages.unpack(message, self._loop.time())
-            result = encode(await self._answer(call, work, partial(self._send_chunk, number)))
-            if len(result) > PIECE and self._unsent(call.app) > UNSENT_BYTES:
+            if isinstance(work, Export):
+                call = msgspec.structs.replace(call, sink=partial(self._send_chunk, number))
+            result = encode(await self._answer(call, work))
+            if len(result) > PIECE and self._queued_bytes(call.app) > UNSENT_BYTES:
                 detail = "too many large results of this application wait for the network"
                 raise ApiError("busy", detail, call.writes)
             self._send(Kind.RESULT, number, result, call.app)
@@ -410,7 +416,7 @@ class IncomingLink(_Frames):
             self._tasks.discard(self._running.pop(number))
             self._continued.pop(number, None)
 
-    def _unsent(self, app: str) -> int:
+    def _queued_bytes(self, app: str) -> int:
         return sum(len(large.rest) for large in self._large if large.owner == app)
 
     async def _send_chunk(self, number: int, chunk: bytes) -> None:

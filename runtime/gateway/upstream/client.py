@@ -17,14 +17,7 @@ from base64 import b64encode
 from collections.abc import Callable, Container
 from typing import Final
 
-from runtime.gateway.upstream.connection import (
-    Attempt,
-    Connection,
-    LeaderChanged,
-    NotSent,
-    Response,
-    Stalled,
-)
+from runtime.gateway.upstream.connection import Attempt, Connection, NotSent, Response
 from runtime.gateway.upstream.pool import Pool
 
 CONNECT_S: Final = 5.0
@@ -35,6 +28,7 @@ SWEEP_S: Final = 0.1
 OLD_LEADER_S: Final = 1.0
 """How long the old leader may still respond after an election. If it is alive, it needs a moment to
 notice, and then fails its writes itself."""
+_STALLED: Final = "rqlited is stalled"
 
 
 def _request(pool: Pool, target: str, body: bytes | None) -> bytes:
@@ -84,7 +78,7 @@ class Upstream:
             Broken, TooLarge, TimeoutError: The request may have run; see ``attempt``.
         """
         if url in self._stalled:
-            raise NotSent(Stalled.why)
+            raise NotSent(_STALLED)
         pool = self._pools.get(url) or self._pool(url)
         # Make the request before taking a connection, so that a failure here leaves none taken.
         request = _request(pool, target, body)
@@ -94,7 +88,7 @@ class Upstream:
                 connection = await self._taken(pool)
             if url in self._stalled:
                 self._give_back(pool, connection)
-                raise NotSent(Stalled.why)
+                raise NotSent(_STALLED)
         connection.kept = done is not None
 
         def over() -> None:
@@ -108,7 +102,7 @@ class Upstream:
         self._sent.add(connection)
         if until is not None and self._sweep_timer is None:
             self._sweep_timer = self._loop.call_later(SWEEP_S, self._sweep)
-        attempt.begin()
+        attempt.sent = True
         answer = connection.send(request, max_bytes)
         try:
             return await answer
@@ -126,7 +120,7 @@ class Upstream:
 
     def leader_changed(self, url: str) -> None:
         """The database at ``url`` has a new leader. Requests in flight may have gone to the old
-        one, and raise :class:`LeaderChanged` unless it responds soon."""
+        one, and raise :class:`Broken` unless it responds soon."""
         waiting = [(one, one.answer) for one in self._sent if one.url == url]
         if waiting:
             self._loop.call_later(OLD_LEADER_S, _detach, waiting)
@@ -137,15 +131,15 @@ class Upstream:
         return {one.url for one in self._sent if one.sent_at <= before}
 
     def abandon(self, url: str) -> None:
-        """The server at ``url`` is stalled. Its requests raise :class:`Stalled`, and those that
+        """The server at ``url`` is stalled. Its requests raise :class:`Broken`, and those that
         wait for a connection raise :class:`NotSent`."""
         pool = self._pools.get(url)
         if pool is not None:
             self.retire(url)
-            pool.fail_waiters(NotSent(Stalled.why))
+            pool.fail_waiters(NotSent(_STALLED))
         for one in tuple(self._sent):
             if one.url == url:
-                one.detach(Stalled)
+                one.detach(_STALLED)
 
     def _give_back(self, pool: Pool, connection: Connection) -> None:
         """Return a connection: the other side has finished with the request on it."""
@@ -201,4 +195,4 @@ class Upstream:
 def _detach(waiting: list[tuple[Connection, asyncio.Future[Response] | None]]) -> None:
     for connection, answer in waiting:
         if connection.answer is answer:  # it has no later request
-            connection.detach(LeaderChanged)
+            connection.detach("the database has a new leader, and the one before does not answer")

@@ -25,31 +25,7 @@ class NotSent(Exception):
 
 
 class Broken(Exception):
-    """The connection ended after some bytes of the request were written, but before the response
-    was complete."""
-
-
-class Unanswered(Broken):
-    """The other side has the request, and may never answer it. The connection is kept, and
-    ``answer`` gets what comes on it."""
-
-    why = ""
-
-    def __init__(self, answer: asyncio.Future[Response]) -> None:
-        super().__init__(self.why)
-        self.answer = answer
-
-
-class LeaderChanged(Unanswered):
-    """The leader that had the request was replaced, and has not answered since."""
-
-    why = "the database has a new leader, and the one before does not answer"
-
-
-class Stalled(Unanswered):
-    """The server that has the request is stalled, and others can take its place."""
-
-    why = "rqlited is stalled"
+    """Some bytes of the request were written, but no complete response has come or may come."""
 
 
 class TooLarge(Exception):
@@ -81,9 +57,6 @@ class Attempt:
     sent: bool = False
     """Some of its bytes may have reached the other side."""
 
-    def begin(self) -> None:
-        self.sent = True
-
 
 class Connection(asyncio.Protocol):
     """``answer`` is the future of the current request, or None between requests."""
@@ -100,8 +73,6 @@ class Connection(asyncio.Protocol):
         """Loop time after which no caller waits for the response."""
         self.kept = False
         """After that time, it stays open until the response has come."""
-        self.detached = False
-        """No caller waits for the response any more."""
         self.transport: asyncio.Transport | None = None
         self.answer: asyncio.Future[Response] | None = None
         self.max_bytes = 0
@@ -124,7 +95,7 @@ class Connection(asyncio.Protocol):
         self._parts, self._size, self.max_bytes = [], 0, max_bytes
         self._head, self._headed = b"", False
         answer = self.answer = self._loop.create_future()
-        self.sent_at, self.detached = self._loop.time(), False
+        self.sent_at = self._loop.time()
         self.transport.write(request)
         return answer
 
@@ -137,15 +108,11 @@ class Connection(asyncio.Protocol):
         if not self.kept:
             self.abort()
 
-    def detach(self, why: type[Unanswered]) -> None:
-        """Fail the caller with ``why``, but keep waiting for the response."""
-        if self.detached or self.answer is None or self.answer.done():
-            return
-        self.detached = True
-        caller, self.answer = self.answer, self._loop.create_future()
-        self.answer.add_done_callback(asyncio.Future[Response].exception)  # perhaps never awaited
-        self.until, self.kept = math.inf, True
-        caller.set_exception(why(self.answer))
+    def detach(self, because: str) -> None:
+        """Fail the caller with :class:`Broken`, but keep waiting for the response."""
+        if self.answer is not None and not self.answer.done():
+            self.until, self.kept = math.inf, True
+            self.answer.set_exception(Broken(because))
 
     def abort(self) -> None:
         """Close the connection, and discard whatever is still in flight."""

@@ -42,7 +42,7 @@ def in_worker() -> None:
                 self._gates.leave(own)
                 print('{"event": "delayed batch delivered"}', file=sys.stderr, flush=True)
 
-            attempt.begin()
+            attempt.sent = True
             late.add(asyncio.create_task(deliver(self._gates.again(permit))))
         raise Broken("the test has cut the connection")
 

@@ -1,0 +1,100 @@
+"""What a listener and its connections know of each other."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final, Protocol
+
+from runtime.gateway.edge.parse_budget import InputBuffer, ParseBudget
+
+RATE: Final = 32 << 10
+"""The fewest bytes a second that a client must send or read, once its timeout has passed."""
+_LARGE: Final = 1 << 20
+"""With responses of this size, the next sweep would limit their memory too late (F288)."""
+
+
+class Owner(Protocol):
+    """The listener that counts a connection."""
+
+    budget: ParseBudget
+    tasks: set[asyncio.Task[None]]
+    """The tasks that answer requests. A stopping server waits for them."""
+
+    def began(self, connection: Accepted) -> None: ...
+
+    def ended(self, connection: Accepted) -> None: ...
+
+    def limit_unread(self) -> None: ...
+
+
+class Accepted(asyncio.Protocol):
+    """A connection of any kind. With these defaults, its listener never picks it to make room."""
+
+    transport: asyncio.Transport
+    _input: InputBuffer
+
+    def __init__(self, owner: Owner) -> None:
+        self._owner, self._loop = owner, asyncio.get_running_loop()
+        self.created_at = self.since = self._loop.time()
+        """When the connection and its present phase began, in loop time."""
+        self.blocked_since = 0.0
+        """Loop time since which a response waits for a slow client; 0: none does."""
+        self._blocked_bytes = 0
+
+    @property
+    def application(self) -> str:
+        """That of the latest request with a valid key. Empty: no request has had any effect."""
+        raise NotImplementedError
+
+    @property
+    def anonymous(self) -> bool:
+        return not self.application
+
+    @property
+    def unserved(self) -> bool:
+        """The gateway does nothing for this client, whose next request may be half here."""
+        return False
+
+    @property
+    def idle(self) -> bool:
+        """Nothing is in flight, as far as this side knows."""
+        return False
+
+    @property
+    def _unsent(self) -> int:
+        """The bytes of responses that wait outside the transport."""
+        return 0
+
+    @property
+    def unread_bytes(self) -> int:
+        """The bytes of responses that a slow client has not read yet."""
+        return self.transport.get_write_buffer_size() + self._unsent if self.blocked_since else 0
+
+    def too_slow(self, until: float) -> bool:
+        """Whether the client has read less than :data:`RATE` requires by this loop time."""
+        taken = self._blocked_bytes - self.transport.get_write_buffer_size()
+        return bool(self.blocked_since) and taken <= RATE * (until - self.blocked_since)
+
+    def _is_stuck(self, before: float) -> bool:
+        """Whether a client at :data:`RATE` would have read what waits, by this loop time."""
+        return bool(self.blocked_since) and self.blocked_since + self._blocked_bytes / RATE < before
+
+    def leave(self) -> None:
+        """The worker stops: end after the requests that have begun."""
+
+    def make_room(self) -> None:
+        """The listener is full: end as soon as that loses no request."""
+
+    def check_timeouts(self, now: float) -> None:
+        """End whatever takes too long. ``now``: loop time."""
+
+    def pause_writing(self) -> None:
+        self._input.pause_writing()
+        self.blocked_since = self._loop.time()
+        self._blocked_bytes = self.transport.get_write_buffer_size()
+        if self.unread_bytes > _LARGE:
+            self._owner.limit_unread()
+
+    def resume_writing(self) -> None:
+        self._input.resume_writing()
+        self.blocked_since = 0.0
