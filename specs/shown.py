@@ -1,7 +1,7 @@
-"""Fills the last column of ``requirements.md``, ``protocol.md`` and ``failures.md`` in
-``specs/design``: the tests and scenarios that cite each number.
+"""Fills the last column of ``requirements.md`` and ``protocol.md`` in ``specs/design``: the
+tests and scenarios that cite each number.
 
-A test cites a number by its name (``test_F41_…``), a scenario or script by its text. ``python
+A test cites a number by its name (``test_P32_…``), a scenario or script by its text. ``python
 specs/shown.py`` writes the pages. ``tests/test_documents.py`` fails when one is stale, so that no
 page claims what nobody checks.
 """
@@ -16,14 +16,11 @@ from typing import Final
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 PAGES: Final = tuple(
-    ROOT / "specs" / "design" / name for name in ("requirements.md", "protocol.md", "failures.md")
+    ROOT / "specs" / "design" / name for name in ("requirements.md", "protocol.md")
 )
-NUMBER: Final = re.compile(
-    r"(?<![A-Za-z0-9])(?<!noqa: )(?<!noqa: E\d\d\d, )"  # the linter has such numbers too
-    r"(?:[RPF](?:[1-4]\d\d|\d{1,2})|H[1-8])(?![A-Za-z0-9])"
-)
+NUMBER: Final = re.compile(r"(?<![A-Za-z0-9])(?:[RP](?:[1-4]\d\d|\d{1,2})|H[1-8])(?![A-Za-z0-9])")
 ROW: Final = re.compile(
-    r"\| (?P<number>[RPFH]\d+) \| (?P<text>.*?) \| (?P<state>.*?) \| (?P<kept>.*?) ?\| "
+    r"\| (?P<number>[RPH]\d+) \| (?P<text>.*?) \| (?P<state>.*?) \| (?P<kept>.*?) ?\| "
     r"?(?P<shown>.*?) ?\|"
 )
 _TEST: Final = re.compile(r"^\s*(?:async )?def (test_\w+)", re.MULTILINE)

@@ -64,7 +64,7 @@ def _rows() -> dict[str, re.Match[str]]:
     for page in shown.PAGES:
         for line in page.read_text("utf-8").splitlines():
             row = shown.ROW.fullmatch(line)
-            assert row or not re.match(r"\| ?[RPFH]\d", line), (
+            assert row or not re.match(r"\| ?[RPH]\d", line), (
                 f"{page.name}: a row that shown.py cannot read: {line}"
             )
             if row:
@@ -205,10 +205,10 @@ def test_invariants_that_end_a_simulated_run_are_on_the_page_of_invariants() -> 
         shown.NUMBER.findall((ROOT / "specs" / "design" / "invariants.md").read_text("utf-8"))
     )
     code = "".join(path.read_text("utf-8") for path in (ROOT / "sim").rglob("*.py"))
-    raised = set(re.findall(r'Violation\(\s*"([RPFH]\d+)"', code))
+    raised = set(re.findall(r'Violation\(\s*"([RPH]\d+)"', code))
     checks = set(
         re.findall(
-            r'\([^"()]*\b([RPFH]\d+)\b[^"()]*\)"',
+            r'\([^"()]*\b([RPH]\d+)\b[^"()]*\)"',
             (ROOT / "protocol" / "invariants.py").read_text("utf-8"),
         )
     )
