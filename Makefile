@@ -38,7 +38,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited test-tools django-tests run test test-slow test-real long lint types format pages docs console-libraries screenshot fuzz fuzz-parsers seeds chaos storm bench lock dist clean distclean
+.PHONY: help install dev rqlited test-tools django-tests run test test-slow test-real long lint types format pages client docs console-libraries screenshot fuzz fuzz-parsers seeds chaos storm bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
@@ -91,6 +91,9 @@ pages: $(VENV)/.run ## Regenerate the generated pages in specs/
 	$(PY) -m runtime.settings --markdown
 	$(PY) specs/commands.py
 	$(PY) specs/shown.py
+
+client: $(VENV)/.dev ## Regenerate the blocking Python client from the asynchronous one
+	$(PY) configs/blocking_client.py
 
 docs: $(VENV)/.docs ## Build the documentation site into dist/site; a broken link fails (ARGS=serve: serve it instead)
 	$(VENV)/docs/bin/mkdocs $(or $(ARGS),build) --strict --config-file configs/docs/mkdocs.yml

@@ -1,5 +1,8 @@
-"""The asynchronous client, for asyncio and trio. It has the methods of :mod:`torpor.blocking`, and
-like it only does I/O: :mod:`torpor.policy` decides what to retry."""
+"""The asynchronous client, for asyncio and trio.
+
+:mod:`torpor.policy` decides what to retry, and :mod:`torpor.awaiting_io` does the I/O.
+:mod:`torpor.blocking` is generated from this module, so run ``make client`` after changing it.
+"""
 
 from __future__ import annotations
 
@@ -10,29 +13,23 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from os import PathLike
 from types import TracebackType
-from typing import Any, Final, Literal, Self, TypeVar
-
-import anyio
-import anyio.to_thread
-import httpx
+from typing import Literal, Self, TypeVar
 
 from torpor import calls
+from torpor.awaiting_io import (
+    AsyncTransactionLock,
+    AsyncTransport,
+    can_clean_up,
+    close_scope,
+    rollback_scope,
+    sleep,
+)
 from torpor.calls import Call, Consistency, Key, Point, Statement, TokenScope
 from torpor.errors import Conflict, TorporError
-from torpor.policy import (
-    TRIES,
-    Answered,
-    Failed,
-    Gateways,
-    Pause,
-    Rested,
-    Send,
-    conversation,
-    pauses,
-)
+from torpor.policy import TRIES, Gateways, Pause, Rested, Send, conversation, pauses
 from torpor.session import Exchange, TransactionSession
 from torpor.stream import Pages
-from torpor.upload import IMPORT_S, Progress, Upload
+from torpor.upload import IMPORT_S, Progress
 from torpor.values import (
     Arguments,
     Forked,
@@ -48,49 +45,9 @@ from torpor.values import (
     as_rows,
     as_written,
 )
-from torpor.wire import failed, late, timeouts, wire
+from torpor.wire import wire
 
 T = TypeVar("T")
-
-
-ROLLBACK_TIMEOUT_S: Final = 1.0
-"""Seconds to wait for the rollback when an exception leaves a transaction."""
-_GRACE_S: Final = 0.5
-"""httpx's own timeouts should come first, because they show whether something was sent. So ours
-comes later by this time."""
-
-
-class _Body(httpx.AsyncByteStream):
-    """The body of a request, without an asynchronous generator. When a connection ends early, httpx
-    leaves its own generator unfinished."""
-
-    def __init__(self, octets: bytes) -> None:
-        self._octets = octets
-        self._left: list[bytes] = []
-
-    def __aiter__(self) -> Self:
-        self._left = [self._octets] if self._octets else []
-        return self
-
-    async def __anext__(self) -> bytes:
-        if not self._left:
-            raise StopAsyncIteration
-        return self._left.pop()
-
-
-class _File(httpx.AsyncByteStream):
-    """As :class:`_Body`, for a file, which is read in a thread."""
-
-    def __init__(self, upload: Upload) -> None:
-        self._pieces = upload.pieces()
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> bytes:
-        if piece := await anyio.to_thread.run_sync(next, self._pieces, b""):
-            return piece
-        raise StopAsyncIteration
 
 
 async def drive(client: AsyncClient, exchange: Exchange[T]) -> T:
@@ -119,7 +76,7 @@ class AsyncTransaction:
     def __init__(self, client: AsyncClient, session: TransactionSession) -> None:
         self._client = client
         self._session = session
-        self._lock = anyio.Lock()
+        self._lock = AsyncTransactionLock()
 
     async def query(self, sql: str, args: Arguments = None) -> Rows:
         """Run one statement that reads. It sees this transaction's own writes.
@@ -201,12 +158,9 @@ class AsyncTransaction:
     ) -> None:
         if kind is None:
             await self.commit()
-        elif kind is not GeneratorExit:
-            # Also when cancelled: otherwise the server holds the transaction for 30 s.
-            with (
-                anyio.move_on_after(ROLLBACK_TIMEOUT_S, shield=True),
-                contextlib.suppress(TorporError),
-            ):
+        elif can_clean_up(kind):
+            # If the rollback fails, the server ends the transaction once it has been idle too long.
+            with rollback_scope(), contextlib.suppress(TorporError):
                 await self.rollback()
 
 
@@ -248,10 +202,8 @@ class AsyncStream:
     async def aclose(self) -> None:
         """Free the server's cursor, and discard the unread rows."""
         if (call := self._pages.close()) is not None:
-            with (
-                anyio.CancelScope(shield=True),
-                contextlib.suppress(TorporError),
-            ):  # then it expires
+            # If the request fails, the cursor expires on the server.
+            with close_scope(), contextlib.suppress(TorporError):
                 await self._client.request(call, calls.CLOSE_S)
 
     async def __aenter__(self) -> Self:
@@ -264,7 +216,7 @@ class AsyncStream:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        if kind is not GeneratorExit:
+        if can_clean_up(kind):
             await self.aclose()
 
 
@@ -449,7 +401,7 @@ class AsyncDatabase:
             except Conflict:
                 if pause is None:
                     raise
-                await anyio.sleep(pause)
+                await sleep(pause)
         raise AssertionError
 
     async def create(self, *, timeout: float | None = None) -> None:
@@ -789,10 +741,9 @@ class AsyncClient:
     ) -> None:
         self.app = app
         self._gateways = Gateways(peers)
-        self._wire = wire(app, peers, key, tls, connections, schema)
+        self._transport = AsyncTransport(wire(app, peers, key, tls, connections, schema))
         self._timeout = timeout
         self._retry_timeout = retry_timeout
-        self._http: httpx.AsyncClient | None = None
 
     def __repr__(self) -> str:
         return f"<AsyncClient of {self.app!r}>"
@@ -812,9 +763,7 @@ class AsyncClient:
 
     async def disconnect(self) -> None:
         """Close all connections. A later call opens new ones."""
-        opened, self._http = self._http, None
-        if opened is not None:
-            await opened.aclose()
+        await self._transport.aclose()
 
     async def __aenter__(self) -> Self:
         try:
@@ -883,35 +832,14 @@ class AsyncClient:
             step = next(exchange)
             while True:
                 step = exchange.send(
-                    await (self._send(call, step) if isinstance(step, Send) else _rest(step))
+                    await (
+                        self._transport.send(call, step) if isinstance(step, Send) else _rest(step)
+                    )
                 )
         except StopIteration as end:
             return end.value
 
-    async def _send(self, call: Call[Any], send: Send) -> Answered | Failed:
-        http = self._opened()
-        path, limit = send.peer + call.path, timeouts(send.timeout)
-        request = http.build_request(
-            call.method, path, content=call.body, headers=call.headers, timeout=limit
-        )
-        request.stream = _Body(call.body) if call.upload is None else _File(call.upload)
-        try:
-            with anyio.fail_after(send.timeout + _GRACE_S):
-                response = await http.send(request)
-            return Answered(
-                time.monotonic(), response.status_code, response.headers, response.content
-            )
-        except httpx.RequestError as error:
-            return failed(error, time.monotonic())
-        except TimeoutError:
-            return late(time.monotonic())
-
-    def _opened(self) -> httpx.AsyncClient:
-        if self._http is None:
-            self._http = httpx.AsyncClient(**self._wire.options())
-        return self._http
-
 
 async def _rest(pause: Pause) -> Rested:
-    await anyio.sleep(pause.seconds)
+    await sleep(pause.seconds)
     return Rested(time.monotonic())

@@ -19,7 +19,8 @@ from sqlalchemy.util import await_only
 from sqlalchemy.util.concurrency import greenlet_spawn, in_greenlet
 
 from torpor import dbapi
-from torpor.awaiting import ROLLBACK_TIMEOUT_S, AsyncClient
+from torpor.awaiting import AsyncClient
+from torpor.awaiting_io import ROLLBACK_TIMEOUT_S
 from torpor.blocking import Client
 from torpor.calls import Call
 from torpor.sqlalchemy.dialect import TorporDialect
