@@ -22,5 +22,5 @@ A *record* is a database's entry in the directory: its members and its phase. It
 as in Paxos: an *epoch* is a ballot number (not Raft's term), and a *promise* rejects lower ones. A
 *gate* admits queries to one replica. A *seal* certifies that hibernating replicas are identical.
 
-Numbers such as P5 (invariant), F41 (failure) and R44 (requirement) refer to ``specs/design/``.
+Numbers such as P5 (protocol rule) and R44 (requirement) refer to ``specs/design/``.
 """

@@ -32,7 +32,7 @@ class Config:
     """0 means that databases never sleep (R4)."""
     max_databases: int = 100
     starts: int = 4
-    """How many databases may start concurrently (F129)."""
+    """How many databases may start concurrently."""
     replace_after: int = 0
     """A member is replaced once its node has been down this long (R44). 0: only when retired."""
     rebalance_after: int = 0
@@ -53,7 +53,7 @@ class Config:
     zone: str = ""
     """The failure domain of this node, or empty (``protocol.cluster.placement``)."""
     room_deadline: int = limits.ROOM_DEADLINE
-    """How long a request waits for a slot of ``max_databases`` (F49)."""
+    """How long a request waits for a slot of ``max_databases``."""
     bucket: str = ""
     """Names the bucket to which histories are uploaded. Empty: there is none."""
     evict_after: int = 0

@@ -87,11 +87,10 @@ class Start:
     yields: bool = False
     """Its election timeout is longer, so it leads only if the others cannot (R68)."""
     votes: bool = True
-    """False: it joins as a non-voter (F185)."""
+    """False: it joins as a non-voter."""
     incomplete: bool = False
     """It has not caught up yet, so its log may be blank. Without ``join``, it waits for a leader
-    that knows it (F305). Any other ``restart`` on a blank log exits with ``data_missing``
-    (F306)."""
+    that knows it. Any other ``restart`` on a blank log exits with ``data_missing``."""
     generation: Generation = FIRST_GENERATION
     """The Raft group that it belongs to."""
     voters: tuple[tuple[str, str], ...] = ()
@@ -185,7 +184,7 @@ class Evict:
 @frozen
 class CheckRestore:
     """Check whether a starting rqlited is still restoring the snapshot of ``seal``, and so takes no
-    part in Raft yet. In doubt the result is no. → RestoreChecked, always (F392)."""
+    part in Raft yet. In doubt the result is no. → RestoreChecked, always."""
 
     internal: str
     incarnation: str
@@ -196,8 +195,8 @@ class CheckRestore:
 
 @frozen
 class ExtendWake:
-    """Notify all workers that a start is making progress, so that queries keep waiting (F391). With
-    ``full`` it waits for a slot of ``max_databases`` instead, for that reason (F49)."""
+    """Notify all workers that a start is making progress, so that queries keep waiting. With
+    ``full`` it waits for a slot of ``max_databases`` instead, for that reason."""
 
     app: str
     name: str
@@ -286,12 +285,12 @@ class Terminate:
 @frozen
 class RemoveReplica:
     """Give up a stopped replica's directory. If its database was dropped, the rest of its log goes
-    into its history, for an undrop. Otherwise it is set aside (F80)."""
+    into its history, for an undrop. Otherwise it is set aside."""
 
     internal: str
     incarnation: str
     record: Record | None = None
-    """The last one, if this node was a member. A majority of its members has each write (F263)."""
+    """The last one, if this node was a member. A majority of its members has each write."""
     log: Literal["complete", "partial", "unstarted"] = "partial"
     """``partial``: it may lack what this member has acknowledged. ``unstarted``: there is none,
     because this member has not bootstrapped the record's generation."""
@@ -366,7 +365,7 @@ class Halt:
 @frozen
 class Hop:
     """A member's gateway: the ``host:port`` for forwarded queries, and the SHA-256 of its
-    certificate. Both come from its signed heartbeats (F93)."""
+    certificate. Both come from its signed heartbeats."""
 
     peer: str
     gateway: str
@@ -388,7 +387,7 @@ class Route:
 @frozen
 class TrustGateways:
     """Make ``worker`` (None: all) accept forwarded queries only from gateways with one of these
-    certificate fingerprints (F93). Replaces the previous list."""
+    certificate fingerprints. Replaces the previous list."""
 
     worker: int | None
     fingerprints: tuple[bytes, ...]
@@ -427,7 +426,7 @@ class Described:
 class KeepCopy:
     """A clean stop has left the database file with the contents that ``seal`` names. The runtime
     records the file's identity, syncs the file, and then stores the record beside it, so that a
-    later process can recognize the file (F390). There is no outcome."""
+    later process can recognize the file. There is no outcome."""
 
     internal: str
     incarnation: str
@@ -456,9 +455,9 @@ class SealedCopy:
     """The copy was current at the time of the worker's request (P35)."""
     seal: Seal | None = None
     """With ``open``: the runtime passes the permission on only if the file is still the one that a
-    :class:`KeepCopy` named with this seal. Otherwise it reports that there is no copy (F390)."""
+    :class:`KeepCopy` named with this seal. Otherwise it reports that there is no copy."""
     retry: bool = False
-    """Without ``open``: the copy is readable again once an imminent start has begun (F392)."""
+    """Without ``open``: the copy is readable again once an imminent start has begun."""
 
 
 Action = (

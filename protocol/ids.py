@@ -1,7 +1,7 @@
 """Names and identities of databases, incarnations and members.
 
 No two (application, name) pairs have the same internal name, and no name can escape its directory
-or inject SQL or shell text (R3, F82).
+or inject SQL or shell text (R3).
 
 The internal name is ``<app>_<name>``, with every underscore of the application doubled: (``a_b``,
 ``c``) is ``a__b_c`` and (``a``, ``b_c``) is ``a_b_c``. A name begins with a letter or digit, so the
@@ -83,7 +83,7 @@ class Dot(NamedTuple):
 
 def incarnation_id(dot: Dot, nonce: str) -> str:
     """The text of an incarnation, ``<store>-<n>-<nonce>`` (P14). Two nonces on one dot mean two
-    incarnations (F32)."""
+    incarnations."""
     return f"{dot.store}-{dot.n}-{nonce}"
 
 

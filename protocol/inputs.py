@@ -33,7 +33,7 @@ Cause = Literal[
     "crashed",
 ]
 """Why an rqlited ended. ``stopped``: exit 0 after our SIGTERM. It never started if its data is
-absent (``data_missing``, P54) or from another major version of rqlite (``data_foreign``, F110). A
+absent (``data_missing``, P54) or from another major version of rqlite (``data_foreign``). A
 bootstrap ends with ``bootstrapped``, or with ``origin_missing`` if nobody supplied the origin.
 ``data_damaged``: its node has ended it, because a restart did not repair its pages."""
 
@@ -41,7 +41,7 @@ bootstrap ends with ``bootstrapped``, or with ``origin_missing`` if nobody suppl
 @frozen
 class Boot:
     """The first input of every process. The runtime has already stopped every rqlited that an
-    earlier process left behind (F61)."""
+    earlier process left behind."""
 
     now: int
     entropy: bytes
@@ -63,7 +63,7 @@ class Tick:
 
 @frozen
 class Received:
-    """A message from another node. ``sender`` is the peer that signed it (F81)."""
+    """A message from another node. ``sender`` is the peer that signed it."""
 
     now: int
     sender: str
@@ -87,9 +87,9 @@ class DatabaseRequest:
     app: str
     name: str
     forwarded: bool = False
-    """The query came from another node's gateway, and must not be forwarded again (F93)."""
+    """The query came from another node's gateway, and must not be forwarded again."""
     elsewhere: bool = False
-    """The local rqlited has stalled, so route the query to other live members, if any (F160)."""
+    """The local rqlited has stalled, so route the query to other live members, if any."""
     creates: bool = True
     """False: an unknown name fails with ``no-such-database`` (R23)."""
     disk_short: bool = False
@@ -127,12 +127,12 @@ class Restore:
     incarnation: str
     origin: Origin
     key: str
-    """If one of the record's receipts has it, nothing is done again (F410)."""
+    """If one of the record's receipts has it, nothing is done again."""
     sources: tuple[str, ...] = ()
     """Nodes that have the origin's history, besides the members."""
     unless_after: Position | None = None
     """If the log ends after this position, the contents stay. The receipt's ``undo`` is that end,
-    so it tells which happened (F122)."""
+    so it tells which happened."""
 
 
 @frozen
@@ -148,7 +148,7 @@ class Recover:
     bucket: Position | None = None
     """The newest position that the bucket can restore."""
     record: Record | None = None
-    """The bucket's copy of the record, if no node that is left has heard of the database (F422)."""
+    """The bucket's copy of the record, if no node that is left has heard of the database."""
 
 
 @frozen
@@ -163,7 +163,7 @@ class Retire:
     responds: bool = False
     """It has just responded to the runtime. It stays live for three heartbeats after it dies."""
     sole_writes: tuple[str, ...] = ()
-    """With ``running``: ``app/name`` of databases whose newest log it alone has (F324)."""
+    """With ``running``: ``app/name`` of databases whose newest log it alone has."""
 
 
 @frozen
@@ -197,7 +197,7 @@ class Decommission:
 @frozen
 class DiskChanged:
     """The disk's usage has changed. ``short``: free space is below the reserve (P37). ``spare``:
-    free bytes above the reserve (F329). ``stored``: the bytes of all replicas here."""
+    free bytes above the reserve. ``stored``: the bytes of all replicas here."""
 
     now: int
     short: bool
@@ -268,14 +268,14 @@ class SetBookmark:
 @frozen
 class DropDatabase:
     """An operator drops a database (R8). ``without_data``: of a quarantined one, the members that
-    have just reported that they have no replica (F11)."""
+    have just reported that they have no replica."""
 
     now: int
     request: int
     incarnation: str
     without_data: tuple[str, ...] = ()
     sent: int = 0
-    """When the request was sent, on the clock of ``now``; 0: unknown (F264)."""
+    """When the request was sent, on the clock of ``now``; 0: unknown."""
 
 
 @frozen
@@ -305,7 +305,7 @@ class CreateKey:
 
 @frozen
 class RevokeKey:
-    """An operator revokes the key with this id, on all nodes and permanently (F87)."""
+    """An operator revokes the key with this id, on all nodes and permanently."""
 
     now: int
     request: int
@@ -455,7 +455,7 @@ class LeaderChecked:
 @frozen
 class StartProgressed:
     """A run that is not ready has restored more of its snapshot, or applied more of its log. This
-    comes at most twice a second, and never for a start that takes less time (F391)."""
+    comes at most twice a second, and never for a start that takes less time."""
 
     now: int
     incarnation: str
@@ -498,7 +498,7 @@ class Probed:
     ok: bool
     counter: int = 0
     """The HTTP requests that rqlited has counted, without our probes. A restart resets it, which
-    the engine treats as activity (F40)."""
+    the engine treats as activity."""
     applied: int = 0
     leader: bool = False
     voters: tuple[str, ...] = ()

@@ -33,11 +33,11 @@ def violations(state: NodeState) -> Iterator[str]:
         waiting.append([request for request, one in state.room_waits.items() if one.queued])
         waiting.append([one.request for one in state.inquiries.values()])
         if answered := set(state.room_waits).difference(*waiting):
-            yield f"requests {sorted(answered)} are answered, and still wait for a slot (F49)"
+            yield f"requests {sorted(answered)} are answered, and still wait for a slot"
         if answered := state.forwarded.difference(*waiting):
-            yield f"requests {sorted(answered)} are answered, and still marked as forwarded (F93)"
+            yield f"requests {sorted(answered)} are answered, and still marked as forwarded"
     if not state.awake <= state.replicas.keys():
-        yield "a database without a replica here counts against max_databases (F49)"
+        yield "a database without a replica here counts against max_databases"
     for internal, living in state.by_name.items():
         if len(living) > 1 and sum(state.records[one].phase != "quarantined" for one in living) > 1:
             yield f"{internal} has more than one database: {', '.join(living)} (P15)"
@@ -54,7 +54,7 @@ def of_database(state: NodeState, incarnation: str) -> Iterator[str]:
 
 def _reads_retained_copy(replica: Replica) -> bool:
     """Whether its readers were admitted after the start began, so that they do not read the file
-    that rqlited has open. They are closed once it is ready (F392)."""
+    that rqlited has open. They are closed once it is ready."""
     if replica.gate.readers.closing:
         return replica.process.state != "starting"
     return replica.process.state in ("starting", "stopping")
@@ -62,7 +62,7 @@ def _reads_retained_copy(replica: Replica) -> bool:
 
 def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
     if replica.gate.open and (not replica.serving or replica.process.state != "ready"):
-        yield f"its gate is open although its process is {replica.process.state} (F12)"
+        yield f"its gate is open although its process is {replica.process.state}"
     if replica.vote and (replica.gate.open or replica.vote != replica.epochs.promise.epoch):
         yield (
             f"voted for {replica.vote} with the gate open or {replica.epochs.promise.epoch} "
@@ -88,7 +88,7 @@ def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
         and replica.waiters
         and not replica.sleep.wake_pending
     ):
-        yield f"{len(replica.waiters)} clients wait, and no wake is under way (F51)"
+        yield f"{len(replica.waiters)} clients wait, and no wake is under way"
     if replica.drop.epoch and (
         replica.gate.open or replica.process.state not in ("none", "stopping")
     ):
@@ -109,22 +109,19 @@ def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
             f"{replica.process.state} (P34)"
         )
     if (replica.process.queued is not None) != (incarnation in state.queued_starts):
-        yield "the replica and the node disagree on whether its start is queued (F129)"
+        yield "the replica and the node disagree on whether its start is queued"
     full = len(state.starting) >= state.config.starts
     full = full or admission.running(state) >= state.config.max_databases
     if replica.process.queued is not None and not replica.gate.readers.workers and not full:
         if not admission.has_its_share(state, replica.record.creation.app):
-            yield "its start is queued although nothing blocks it (P34, F129)"
+            yield "its start is queued although nothing blocks it (P34)"
     if replica.awake != (incarnation in state.awake):
-        yield (
-            f"counted as {'asleep' if replica.awake else 'awake'} against max_databases, "
-            "wrongly (F49)"
-        )
+        yield f"counted as {'asleep' if replica.awake else 'awake'} against max_databases, wrongly"
     if (replica.membership.lost != "") != (incarnation in state.incomplete):
-        yield "the index of incomplete replicas is wrong about it (F159)"
+        yield "the index of incomplete replicas is wrong about it"
     if replica.troubled and not replica.awake and incarnation not in state.troubled:
-        yield "it has a problem that the status would miss (F159)"
+        yield "it has a problem that the status would miss"
     if incarnation not in state.alike.get(replica.record.membership, ()):
-        yield "it is not found among the databases with its members (F159)"
+        yield "it is not found among the databases with its members"
     if state.records.get(incarnation) not in (replica.record, None):
         yield "its record is not the directory's"

@@ -1,6 +1,6 @@
 """The protocol's bounds and timeouts, in one place so that they are checked against each other.
 
-Times are integer µs on the node's monotonic clock (F43). Those that an operator sets are in
+Times are integer µs on the node's monotonic clock. Those that an operator sets are in
 :class:`protocol.config.Config`.
 """
 
@@ -95,7 +95,7 @@ REVOCATION_WINDOW: Final = 3 * SECOND
 REQUEST_DEADLINE: Final = 10 * SECOND
 """How long the clients of a creation wait."""
 OFFER_LEASE: Final = 15 * SECOND
-"""A reservation ends after this if no record has reached it (F2)."""
+"""A reservation ends after this if no record has reached it."""
 CREATION_ATTEMPTS: Final = 3
 """Attempts for an operator's creation, while higher attempts hold the name (P10)."""
 CREATION_RETRY: Final = 500 * MILLISECOND
@@ -103,23 +103,23 @@ CREATION_RETRY: Final = 500 * MILLISECOND
 REPROBE: Final = 50 * MILLISECOND
 
 CREATION_REPEAT: Final = 1 * SECOND
-"""The interval at which a node with an offer requests the record (F7), and at which a coordinator
+"""The interval at which a node with an offer requests the record, and at which a coordinator
 repeats its request to fetch the origin."""
 ORIGIN_DEADLINE: Final = 3600 * SECOND
 """How long the members of a new database may take to fetch its origin."""
 ORIGIN_RETRY: Final = 60 * SECOND
 """A member that has failed to fetch the origin of its generation tries again after this."""
 COORDINATOR_TIMEOUT: Final = 3 * SECOND
-"""A requester that has received no record by then tries the next coordinator (F8)."""
+"""A requester that has received no record by then tries the next coordinator."""
 
 # Heartbeats and directories.
 HEALTH_MISSES: Final = 3
 """After this many missed heartbeats a node is down (R44, R45)."""
 PROBATION: Final = 6
-"""For so many heartbeats after its recovery, no replica moves to a node (F489)."""
+"""For so many heartbeats after its recovery, no replica moves to a node."""
 HEADROOM: Final = 10
 """A node takes a copy only if one in so many of the bytes that it stores stays free for growth, on
-top of the reserve. Otherwise the replicas of one full disk would fill the next (F490)."""
+top of the reserve. Otherwise the replicas of one full disk would fill the next."""
 TRAIL: Final = 16
 """Earlier processes that a store remembers. A peer that missed more compares only the counts."""
 LOST_PROMISES_BATCH: Final = 500
@@ -163,10 +163,10 @@ COMPARE_WINDOW: Final = 9 * SECOND
 SNAPSHOT_WINDOW: Final = 10 * SECOND
 SLOWEST_COPY: Final = 20
 """Bytes per µs, or MB/s. The time for a comparison and for a snapshot grows with the size of the
-database at this rate (F393). It allows for a thorough comparison on a busy disk."""
+database at this rate. It allows for a thorough comparison on a busy disk."""
 RESTORE_PER_TIMEOUT: Final = 1 * SECOND
 """A database stays awake for one hibernation timeout for each such time that its last start needed
-to restore it (F394). With the default timeout, that is 60 times as long as the restore took."""
+to restore it. With the default timeout, that is 60 times as long as the restore took."""
 MOST_TIMEOUTS: Final = 30
 """The most timeouts that it stays awake."""
 PROBE_RETRY: Final = 1 * SECOND
@@ -178,9 +178,9 @@ DROP_DEADLINE: Final = 10 * SECOND
 DROP_FRESH: Final = 3 * SECOND
 """A member begins a drop only if the operator was still waiting at most this long ago."""
 DROP_STALE: Final = 4 * SECOND
-"""An older request to drop is ignored: its sender may have given up (F264)."""
+"""An older request to drop is ignored: its sender may have given up."""
 HISTORY_GRACE: Final = 3600 * SECOND
-"""For so long after an application's size limit has changed, histories are not bounded (F308)."""
+"""For so long after an application's size limit has changed, histories are not bounded."""
 DROP_TRIES: Final = 6
 """Requests to one member before the next one is tried."""
 RECONFIGURE_REPEAT: Final = 250 * MILLISECOND
@@ -193,7 +193,7 @@ RESTORE_DEADLINE: Final = 20 * SECOND
 RESTORE_KEY: Final = 256
 """Characters of a restore's idempotency key."""
 RECEIPTS: Final = 8
-"""A record remembers the keys of so many restores (F410)."""
+"""A record remembers the keys of so many restores."""
 RECOVERY_GAP: Final = 1000
 """A recovery raises the generation by this much, like etcd's ``--bump-revision`` (P68)."""
 LEASE: Final = 2 * SECOND
@@ -245,9 +245,9 @@ LATE: Final = 500 * MILLISECOND
 LATE_FOR: Final = 10 * SECOND
 """How long it counts as overloaded after that."""
 LAG: Final = 25 * MILLISECOND
-"""A node that handles its deadlines this late on average is strained (F274)."""
+"""A node that handles its deadlines this late on average is strained."""
 OVERLOADED: Final = 55 * MILLISECOND
-"""From this average on it begins nothing more, until it is no longer strained (F284)."""
+"""From this average on it begins nothing more, until it is no longer strained."""
 LAG_OF: Final = 16
 """That average is over about this many deadlines."""
 LAG_COUNTED: Final = 150 * MILLISECOND
@@ -259,7 +259,7 @@ CREATION_WAIT: Final = 6 * SECOND
 RESTART_BACKOFF: Final = 200 * MILLISECOND
 RESTART_BACKOFF_MAX: Final = 10 * SECOND
 YOUNG: Final = 5 * SECOND
-"""If an rqlited dies before this age, its start counts as failed for the backoff (F60)."""
+"""If an rqlited dies before this age, its start counts as failed for the backoff."""
 
 # Rebuilding a replica.
 REBUILD_REPEAT: Final = 500 * MILLISECOND

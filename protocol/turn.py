@@ -131,7 +131,7 @@ class Turn:
             self.broadcasts.append(message)
 
     def learn(self, record: Record) -> None:
-        """Merge a record that came inside another message, as a :class:`RecordUpdate` (F28)."""
+        """Merge a record that came inside another message, as a :class:`RecordUpdate`."""
         self.inbox.append(RecordUpdate(record))
 
     def decide(

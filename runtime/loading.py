@@ -37,7 +37,7 @@ def lean() -> Generator[None]:
 
 def same_release() -> dict[str, str]:
     """Return an environment in which a child process imports the same Torpor release as this one,
-    and nothing from the working directory (F231)."""
+    and nothing from the working directory."""
     root = str(Path(__file__).resolve().parents[1])
     path = os.environ.get("PYTHONPATH")
     path = f"{root}{os.pathsep}{path}" if path else root

@@ -137,7 +137,7 @@ def write_settings(path: Path, settings: Mapping[str, Mapping[str, Any]]) -> Pat
 def children(pid: int, program: str) -> list[psutil.Process]:
     """Return the children of ``pid``, zombies included, whose name or command has ``program``.
 
-    A child that exits while it is inspected is skipped: callers poll at exactly that moment (F91).
+    A child that exits while it is inspected is skipped: callers poll at exactly that moment.
     Raises ``psutil.NoSuchProcess`` if ``pid`` itself has exited.
     """
     found: list[psutil.Process] = []
@@ -207,7 +207,7 @@ async def first_ended(nodes: Sequence[SpawnedNode]) -> int:
 
 async def until_interrupted(work: Callable[[], Awaitable[None]]) -> None:
     """Run ``work`` until it returns, or until SIGINT, SIGTERM or SIGHUP (except under nohup). Nodes
-    have sessions of their own, and would outlive a closed terminal (F253)."""
+    have sessions of their own, and would outlive a closed terminal."""
     hangup = [] if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN else [signal.SIGHUP]
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, *hangup) as signals:
         async with trio.open_nursery() as nursery:

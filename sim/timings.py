@@ -133,7 +133,7 @@ STAND_IN_TTL: Final = 5 * SECOND
 APPLY_TIMEOUT: Final = 1 * SECOND
 """How long a member waits for its replica to apply a committed entry. An estimate."""
 STALL_TIMEOUT: Final = 1 * SECOND
-"""A local rqlited that does not respond for so long is stalled (F160)."""
+"""A local rqlited that does not respond for so long is stalled."""
 
 # Clients and the network between machines.
 TO_GATEWAY: Final[Range] = (50, 150)
@@ -165,4 +165,4 @@ HEALTH_POLL: Final = 1_000_000
 RAFT_CHECK: Final[Range] = (500_000, 4_000_000)
 """Until a node notices that another one's Raft port has closed, or opened."""
 SPAWN: Final = 2_000
-"""Until a new rqlited is tied to the life of its node (F492)."""
+"""Until a new rqlited is tied to the life of its node."""

@@ -1,4 +1,4 @@
-title: Polling a creation every three seconds postpones the member's own start (F46, P13)
+title: Polling a creation every three seconds postpones the member's own start (P13)
 story: |
   Shrunk from seed 8002552 of the profile cluster. The founder is killed, and for a while its binary
   is missing and its port is taken. The backoff grew beyond three seconds, and each poll of the

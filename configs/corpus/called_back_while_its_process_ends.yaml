@@ -1,4 +1,4 @@
-title: While its process exits, a member learns that the others hibernated and woke (F12, P33)
+title: While its process exits, a member learns that the others hibernated and woke (P33)
 story: |
   Found by the profile operators. n2 is cut off, and another process takes its place. When all
   delayed messages arrive, n2 stops its rqlited, because the group no longer accepts it. Then it

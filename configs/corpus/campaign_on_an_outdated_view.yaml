@@ -1,4 +1,4 @@
-title: A paused node learns late that its rqlited had no leader (F361)
+title: A paused node learns late that its rqlited had no leader
 story: |
   Shrunk from seed 3400077. Raft's own timer has elected a leader meanwhile, so the campaign that the
   engine orders on the old report must not be sent.

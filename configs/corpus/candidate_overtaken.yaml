@@ -1,7 +1,7 @@
 title: A candidate returns with a copy that it has begun, after another has become the second member
 story: |
   A database grows from one replica to three, and both new machines lose power while they copy. n3
-  is back first and gets its vote. n2 is not one of the two members, so it requests to join (F185).
+  is back first and gets its vote. n2 is not one of the two members, so it requests to join.
 seed: 1
 lasts: 60s
 nodes: {count: 3, replication_factor: 1, health_interval: 1s, hibernation_timeout: 3s}

@@ -1,4 +1,4 @@
-title: A chosen member learns of its creation only from a response (F7, F28)
+title: A chosen member learns of its creation only from a response
 story: |
   Shrunk from seed 3010710 of the profile cluster. A node misses the confirm that chose it, and a
   new request for the name ends the coordinator's round. The node coordinates the next attempt, and

@@ -1,4 +1,4 @@
-title: Two nodes get a query for a new name, a few milliseconds apart (F3)
+title: Two nodes get a query for a new name, a few milliseconds apart
 story: |
   n2's query is first. n1's arrives while n1's offer for that creation is in flight, so it waits for
   the same attempt. n1 used to begin a higher one, which voided the offers: the creation was

@@ -1,4 +1,4 @@
-title: Two heartbeats are reordered, and the next one corrects that (F75)
+title: Two heartbeats are reordered, and the next one corrects that
 story: |
   n3 restarts, syncs, and reports that it is done. The network is disturbed, and n1 receives the two
   heartbeats in the wrong order. For one interval it considers n3 still syncing, and not eligible as

@@ -1,4 +1,4 @@
-title: A start hangs in a creation that resumes after its node's restart (F46)
+title: A start hangs in a creation that resumes after its node's restart
 story: |
   Shrunk from seed 8002933 of the profile cluster. The deadline of a creation is kept by its
   coordinator. This one had lost its coordinator, and could not be aborted because it may have been

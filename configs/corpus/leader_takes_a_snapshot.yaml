@@ -1,4 +1,4 @@
-title: A leader that takes its snapshot before a sleep is still the leader (F361)
+title: A leader that takes its snapshot before a sleep is still the leader
 story: |
   Shrunk from seed 3402023. It told a candidate that it had exited, and was deposed.
 seed: 3402023

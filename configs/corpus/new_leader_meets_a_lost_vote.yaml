@@ -1,4 +1,4 @@
-title: A new leader finds a member without a vote, and the database is idle already (F304)
+title: A new leader finds a member without a vote, and the database is idle already
 story: |
   n2 begins to remove the voter of n3, and is cut off. Then n3 is back, the removal takes effect
   after all, and n1 leads. n1 had not yet noted that a vote was missing, and let the database sleep.

@@ -1,4 +1,4 @@
-title: A member loses power while it cleans up an aborted creation (F24)
+title: A member loses power while it cleans up an aborted creation
 story: |
   It has deleted the record, and its rqlited is still exiting. After the restart, only the stored
   outcome of that creation is left. That row used to stay on the disk for ever.

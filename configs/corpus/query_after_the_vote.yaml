@@ -1,4 +1,4 @@
-title: A query reaches a member that has voted for a sleep, while the others are stopping (F113)
+title: A query reaches a member that has voted for a sleep, while the others are stopping
 story: |
   A query reaches n3 between its vote and the commit. Its veto is too late, because the others are
   already stopping. So n3 ignores the commit and wakes them. It used not to, and had no quorum for

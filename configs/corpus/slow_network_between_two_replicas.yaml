@@ -1,4 +1,4 @@
-title: Two replicas on a network that delays, duplicates and loses messages (F22)
+title: Two replicas on a network that delays, duplicates and loses messages
 story: |
   Shrunk from seed 4 of the profile cluster. Late and duplicated messages left one member running
   without a quorum and the other hibernating, and nothing repaired that.

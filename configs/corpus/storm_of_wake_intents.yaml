@@ -1,4 +1,4 @@
-title: A node that discards its replica does not flood its peers with wake intents (F273)
+title: A node that discards its replica does not flood its peers with wake intents
 story: |
   Each response to its intent contained the record, and each record made it send another intent for
   its client. So the messages multiplied without end.

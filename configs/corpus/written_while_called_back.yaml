@@ -1,4 +1,4 @@
-title: A write arrives while two of three members are stopping for an aborted sleep (F113)
+title: A write arrives while two of three members are stopping for an aborted sleep
 story: |
   n3's rqlited had not got SIGTERM yet, so it kept running. The others served its strong read in
   their last milliseconds, and the next write lost its leader: "may have been committed". Now that

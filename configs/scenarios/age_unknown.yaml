@@ -1,4 +1,4 @@
-title: A restarted node does not know the age of its sealed copy (P34, F53)
+title: A restarted node does not know the age of its sealed copy (P34)
 story: |
   Three replicas hibernate, sealed. n3 restarts and is cut off while the others wake and accept
   writes. Its file matches the seal, but it cannot tell how stale that is. A client of n3 that

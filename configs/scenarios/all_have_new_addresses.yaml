@@ -1,4 +1,4 @@
-title: Machines come back at new addresses, and keep their replicas (P79, F333)
+title: Machines come back at new addresses, and keep their replicas (P79)
 story: |
   First one member of an awake and of a hibernating database gets another address, and later all
   three at once. Each time the next generation has the new addresses, and nothing is copied.

@@ -1,4 +1,4 @@
-title: A new cluster continues from the bucket after all nodes of the old one are lost (F435)
+title: A new cluster continues from the bucket after all nodes of the old one are lost
 story: |
   n1, n3 and n5 are the old cluster. The other one creates the database as evicted, from the newest
   position in the bucket. That has every acknowledged write, and the first client fetches it.

@@ -1,4 +1,4 @@
-title: All machines lose power at once (F33)
+title: All machines lose power at once
 story: |
   Five nodes have one hibernating and one busy database. All lose power and are back within two
   seconds, all syncing. The busy database is awake again and the other still hibernates. No

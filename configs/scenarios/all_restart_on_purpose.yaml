@@ -1,4 +1,4 @@
-title: A rolling restart keeps a maintenance window open (R68, F155)
+title: A rolling restart keeps a maintenance window open (R68)
 story: |
   A machine that is down would be replaced after five seconds. n3 announces its shutdown and is away
   for fifty. Meanwhile the nodes that received the announcement restart too. They learn from their

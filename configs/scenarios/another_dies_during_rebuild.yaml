@@ -1,4 +1,4 @@
-title: A second member dies while the first is rebuilt (F70, P51)
+title: A second member dies while the first is rebuilt (P51)
 story: |
   n3 has lost its disk. Just as its old node id is to be removed from the Raft group, n1 loses
   power. Only one running member has data, so there is no quorum. Nothing is lost, and no second

@@ -1,4 +1,4 @@
-title: The database hibernates before its new member has joined (R44, F64)
+title: The database hibernates before its new member has joined (R44)
 story: |
   n3 is dead, and n4 was named in its place while a client used the database. n4 loses power during
   its copy, and the database hibernates with two replicas. So n4 reports that it has no data, and

@@ -1,4 +1,4 @@
-title: A member without a replica wakes alone (F349)
+title: A member without a replica wakes alone
 story: |
   n2 has lost its replica, and the database hibernates before it is rebuilt, while n2 is cut off.
   A wake intent of n4 reaches only n2, which hibernates again at its deadline. When the others hear

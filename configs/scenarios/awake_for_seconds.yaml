@@ -1,4 +1,4 @@
-title: A database is awake for less than a heartbeat interval (R44, F74)
+title: A database is awake for less than a heartbeat interval (R44)
 story: |
   n3 dies while the database hibernates. A client wakes it just as its repair begins, and it would
   hibernate again before the next heartbeat. So its members search for a replacement as soon as it

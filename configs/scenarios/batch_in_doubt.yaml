@@ -1,4 +1,4 @@
-title: The response to a stand-in's batch is lost, and the state row shows the outcome (F86)
+title: The response to a stand-in's batch is lost, and the state row shows the outcome
 story: |
   n2 stands in for n1, whose node hangs. The link between them breaks while the rqlited of n1
   commits a batch of n2, so n2 gets no response. It does not send the batch again: it ends its epoch,

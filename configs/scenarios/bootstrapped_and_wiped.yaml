@@ -1,4 +1,4 @@
-title: A member that has bootstrapped loses its data, and never bootstraps again (F400, P12)
+title: A member that has bootstrapped loses its data, and never bootstraps again (P12)
 story: |
   Three members bootstrap a database, and a client writes to it. n3 loses its disk, and later n2
   loses its replicas but keeps its store. With a blank log under its old node id, either could elect

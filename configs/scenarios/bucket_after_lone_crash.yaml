@@ -1,4 +1,4 @@
-title: The only replica's last writes reach the bucket after an outage and a crash (F433)
+title: The only replica's last writes reach the bucket after an outage and a crash
 story: |
   The database has slept and was uploaded, so its member has a receipt. It wakes for more writes
   while the bucket is down, and the node is killed. No client uses the database again.

@@ -1,4 +1,4 @@
-title: The bucket gets the writes of a database that was awake at a power cut, without a query (F433)
+title: The bucket gets the writes of a database that was awake at a power cut, without a query
 story: |
   All machines lose power right after the last write, and no client uses the database again. No file
   says that its last writes are committed, so a member wakes it in the background.

@@ -1,4 +1,4 @@
-title: Clients do not notice that the bucket is down, and the upload survives a power loss (F433)
+title: Clients do not notice that the bucket is down, and the upload survives a power loss
 story: |
   All machines lose power while the upload is due. When the bucket is back, it is slow, and the
   answer to the first put is lost. Nobody wakes the database again, and the bucket gets every write.

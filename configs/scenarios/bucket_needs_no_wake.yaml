@@ -1,4 +1,4 @@
-title: A member that returns wakes nothing if the others have uploaded its last writes (F433)
+title: A member that returns wakes nothing if the others have uploaded its last writes
 story: |
   n3 loses power after the writes. The others let the database sleep, and upload it. When n3 is
   back, it finds that the bucket reaches the end of its log.

@@ -1,4 +1,4 @@
-title: A candidate that is at its limit of copies gives way to another node (R44, F68)
+title: A candidate that is at its limit of copies gives way to another node (R44)
 story: |
   n3 dies, and only n4 could replace it. But its copies of two databases hang, so it never requests
   to join the third. As soon as n5 has joined the cluster, it replaces n3 in that one.

@@ -1,4 +1,4 @@
-title: A database falls asleep before its new member learns of it (R44, F74)
+title: A database falls asleep before its new member learns of it (R44)
 story: |
   n1 is cut off just as it is named to replace n4. When it is reachable again, the database
   hibernates, and n1 is still a candidate without a replica. It becomes a member without a wake.

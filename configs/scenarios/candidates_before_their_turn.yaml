@@ -1,4 +1,4 @@
-title: A database is resized to five before its third member is a voter (F307)
+title: A database is resized to five before its third member is a voter
 story: |
   n4 replaces n2, but its join order is lost. Just then an operator requests five replicas. Both new
   candidates request to join, and so does n4. Two voters are no majority of four, so n4 must join

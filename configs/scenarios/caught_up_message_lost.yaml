@@ -1,4 +1,4 @@
-title: The message that a new replica has caught up is lost (F318)
+title: The message that a new replica has caught up is lost
 story: |
   n3 is decommissioned, and n4 joins in its place. Just as n4 has caught up, its messages are lost
   for a moment. The leader's node would wait for ever and n3 could never leave, so it polls n4.

@@ -1,4 +1,4 @@
-title: A node restarts with the store of another node (F32, P14, P62)
+title: A node restarts with the store of another node (P14, P62)
 story: |
   An operator restores the wrong image, so n3 restarts with a copy of n2's store. It detects that
   the store belongs to another peer and takes a new store id, as after a lost disk. It never reuses

@@ -1,4 +1,4 @@
-title: A hibernating database is still read after its nodes have restarted (F390, P35)
+title: A hibernating database is still read after its nodes have restarted (P35)
 story: |
   One node is stopped, one is killed, and one loses power. Afterwards each of them answers from its
   sealed copy, and nothing wakes. Then n3 is down while the others wake the database and write to

@@ -1,4 +1,4 @@
-title: After a restart, only the file that the seal describes is read (F390)
+title: After a restart, only the file that the seal describes is read
 story: |
   The databases of n2 are restored from a snapshot that was taken during an earlier hibernation. The
   file of n3 is overwritten while its node is down. The members confirm each time that the database

@@ -1,4 +1,4 @@
-title: A coordinator dies right after its commit, and nobody has recorded the sleep (F42, P33)
+title: A coordinator dies right after its commit, and nobody has recorded the sleep (P33)
 story: |
   n1 coordinates a sleep of three replicas, and loses power after the commit but before recording
   it. n2 and n3 have stopped for a sleep that has no record. They exchange their status, start

@@ -1,4 +1,4 @@
-title: Three clients on three nodes want the same new name at once (F3)
+title: Three clients on three nodes want the same new name at once
 story: |
   Clients of n1, n3 and n5 query the same new name within a few milliseconds. Whichever node
   coordinates, one creation is stored, one Raft group is bootstrapped, and the same database serves

@@ -1,4 +1,4 @@
-title: The coordinator dies just as it publishes a creation (F8)
+title: The coordinator dies just as it publishes a creation
 story: |
   n1 coordinates a creation for a client of n3, and loses power as it publishes the record. The name
   is neither lost nor duplicated: the other members serve the database, and the client gets its

@@ -1,4 +1,4 @@
-title: All nodes that stored a creation lose power before it is confirmed (P11, F8)
+title: All nodes that stored a creation lose power before it is confirmed (P11)
 story: |
   A majority has stored a creation when its coordinator n1 loses power, and then all machines do.
   They still know the creation when they restart, and the next request resumes it. No second Raft

@@ -1,4 +1,4 @@
-title: Two wakes get the last slots in different orders (F364)
+title: Two wakes get the last slots in different orders
 story: |
   Each node has one slot. Clients of n1 and n2 wake two databases at the same moment. One gets the
   slots of two nodes, and cannot hibernate until it has run on the third. The other one has the slot

@@ -1,4 +1,4 @@
-title: The member whose replica seemed damaged misses a wake (F348)
+title: The member whose replica seemed damaged misses a wake
 story: |
   n2 considers its replica damaged, and the database hibernates before it is rebuilt. n1 dies. A
   client of n3 wakes the database, but the intent to n2 is lost. Without a quorum, n3 requests the

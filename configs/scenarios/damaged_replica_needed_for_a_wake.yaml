@@ -1,4 +1,4 @@
-title: A wake needs a replica that seemed damaged (F347)
+title: A wake needs a replica that seemed damaged
 story: |
   n1 is dead. At the next wake n2's rqlited dies five times, so n2 considers its replica damaged and
   requests a rebuild. But n3 cannot lead alone. A client waits at n2, which keeps learning that the

@@ -1,4 +1,4 @@
-title: A paused member finds an expired deadline and an old commit at once (P7, F52)
+title: A paused member finds an expired deadline and an old commit at once (P7)
 story: |
   n2 votes for a sleep and is paused for 15 seconds just before the commit arrives. When it resumes,
   the expired deadline takes precedence over the unread message, so n2 does not stop.

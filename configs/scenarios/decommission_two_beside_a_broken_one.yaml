@@ -1,4 +1,4 @@
-title: Two of three nodes are decommissioned while the third cannot run its replica (R68, F153)
+title: Two of three nodes are decommissioned while the third cannot run its replica (R68)
 story: |
   rqlited fails at each start on n2, and n1 and n3 are decommissioned. Each would keep restarting its
   rqlited to let n2 lead, but without either of them there is no quorum. So the leader does not step

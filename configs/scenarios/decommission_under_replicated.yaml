@@ -1,4 +1,4 @@
-title: An under-replicated database grows before a member leaves it (R68, F154)
+title: An under-replicated database grows before a member leaves it (R68)
 story: |
   n3 is down when the databases are created, so they have two replicas. n1 is decommissioned, and
   then n4 joins the cluster. If it replaced n1, only one member with data would be left to agree,

@@ -1,4 +1,4 @@
-title: A node is decommissioned while another is down (R68, F154)
+title: A node is decommissioned while another is down (R68)
 story: |
   n2 is down, and n1 is decommissioned. Without n1 the database would have no running majority. So
   n1 stays for now, and hibernating databases are not woken needlessly. When n2 is back, n4 replaces

@@ -1,4 +1,4 @@
-title: No node can replace one that is decommissioned (R68, F68)
+title: No node can replace one that is decommissioned (R68)
 story: |
   n1 is decommissioned. Only n4 could replace it, but its copies of two databases hang, so it never
   requests to join the third. That replacement is retried only once a minute, and clients notice

@@ -1,4 +1,4 @@
-title: A write bypasses the gateway while the gate is closing (P31, F40)
+title: A write bypasses the gateway while the gate is closing (P31)
 story: |
   The database is idle and its gate is closing when a local process writes directly to rqlited's
   port. No gate sees that. The last check of rqlite's own counters before the vote does, and vetoes

@@ -1,4 +1,4 @@
-title: Traffic that bypasses the gateway keeps a database awake (F40)
+title: Traffic that bypasses the gateway keeps a database awake
 story: |
   Nobody queries myapp/users through the gateway, but a local process reads from rqlited's HTTP port
   once a second. rqlite's own counters, minus the node's probes, reveal it. The database stays awake

@@ -1,4 +1,4 @@
-title: The data directory of an unused, hibernating database is lost (F300)
+title: The data directory of an unused, hibernating database is lost
 story: |
   n3 restarts with its store intact, so it knows that it is a member, but its data is missing. Its
   scan of the disk detects that, so it notifies the others, and gets the data without a wake.

@@ -1,4 +1,4 @@
-title: A data directory is put back to a backup while another member is away (F408, F409, P71)
+title: A data directory is put back to a backup while another member is away (P71)
 story: |
   n2 is down while n1 and n3 acknowledge writes. Then n3's whole data directory is restored from a
   backup that lacks them. With n3's vote, n2 could become a leader without these writes. n1 notices

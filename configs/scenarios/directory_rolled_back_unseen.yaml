@@ -1,4 +1,4 @@
-title: A rolled-back member serves while the only witness is cut off (F408, P71)
+title: A rolled-back member serves while the only witness is cut off (P71)
 story: |
   n2 is down while n1 and n3 acknowledge writes. Then n1 is cut off, and n3's data directory is restored
   from a backup that lacks these writes. n2 and n3 cannot know, and serve the database. When n1

@@ -1,4 +1,4 @@
-title: A disk falls below its reserve during a copy (F491)
+title: A disk falls below its reserve during a copy
 story: |
   n3 dies, and n4 begins to copy its replica. Then n4's disk falls below the reserve. It stops the
   copy, which would fill the disk altogether. n5 has joined meanwhile, and takes the place.

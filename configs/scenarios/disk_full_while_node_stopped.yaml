@@ -1,4 +1,4 @@
-title: A disk fills unnoticed while its node is paused (F101)
+title: A disk fills unnoticed while its node is paused
 story: |
   A node stops its replicas before a statement can meet a full disk (P37). But n3's node is paused
   while its disk fills, so a few statements fail there. The comparison before the next sleep detects

@@ -1,4 +1,4 @@
-title: A member's disk is lost, and its databases are rebuilt (F70, P54)
+title: A member's disk is lost, and its databases are rebuilt (P54)
 story: |
   n3 gets an empty disk while clients write. It learns from its peers that it is a member, and
   requests a rebuild. The leader's node removes its old node id, and n3 joins under a new one and

@@ -1,4 +1,4 @@
-title: A disk is lost while its unused database hibernates (R44, P69, F70)
+title: A disk is lost while its unused database hibernates (R44, P69)
 story: |
   n3 restarts with an empty disk, and learns from the directory that it is a member. It notifies the
   others, and gets the data without a wake. Otherwise one more lost disk would lose the majority.

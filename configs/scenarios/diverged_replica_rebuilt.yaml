@@ -1,8 +1,8 @@
-title: A replica that its log cannot repair is rebuilt (F103)
+title: A replica that its log cannot repair is rebuilt
 story: |
   n3 misses a row, as in statement_fails_on_one_member, but a snapshot truncates the log before that
   is detected. After replaying its log, n3 still differs from the others. So its data is set
-  aside and it is rebuilt under a new node id (F70). The next sleep is sealed, and no acknowledged
+  aside and it is rebuilt under a new node id. The next sleep is sealed, and no acknowledged
   write is lost.
 nodes: {count: 3, replication_factor: 3, leader: n1, hibernation_timeout: 3s}
 workload:

@@ -1,4 +1,4 @@
-title: A member that is down stays a member until its replacement can join (P53, F63)
+title: A member that is down stays a member until its replacement can join (P53)
 story: |
   n3 is down, and n4 has just been named to replace it when n1 dies. Only n2 and n3 have the data
   now, and n3 returns. It is still a member, so the two serve. n4 replaces n1 instead, which

@@ -1,4 +1,4 @@
-title: Clients recreate a dropped database at once (F10, F164, R8)
+title: Clients recreate a dropped database at once (R8)
 story: |
   Clients on all nodes use a database continuously. An operator drops it on n4, which has no
   replica. Once the drop is confirmed, no query returns any of its rows. The next query creates an

@@ -1,4 +1,4 @@
-title: A drop that was reported as failed does not happen later (F264)
+title: A drop that was reported as failed does not happen later
 story: |
   Two nodes are paused, so a drop on the third fails, and clients keep writing. Then the two receive
   all delayed messages. They check whether the operator still waits, and get no confirmation.

@@ -1,4 +1,4 @@
-title: A drop fails, and much later a member dies (F344, F165)
+title: A drop fails, and much later a member dies
 story: |
   n1 prepares a drop and is cut off before any peer learns of it, so the drop fails. n2 and n3 keep
   serving, and write a record that ends the drop. Then n3 dies and is retired. Only n3 knew that it

@@ -1,4 +1,4 @@
-title: A drop is interrupted, and clients keep using the database (F165)
+title: A drop is interrupted, and clients keep using the database
 story: |
   n1 prepares a drop and is cut off before any peer learns of it. n2 and n3 keep serving. When n1
   returns it is too late to retry. It learns that they never prepared the drop, resumes serving, and

@@ -1,4 +1,4 @@
-title: A database is dropped while its leader is cut off (F164, R8)
+title: A database is dropped while its leader is cut off (R8)
 story: |
   The leader n3 is cut off with its clients, and still serves reads for a moment. An operator drops
   the database on n1. n1 and n2 prepare the drop and wait until n3's lease has expired. Only then is

@@ -1,4 +1,4 @@
-title: A database is dropped while its leader, with a long lease, is cut off (F164)
+title: A database is dropped while its leader, with a long lease, is cut off
 story: |
   With a Raft heartbeat of ten seconds, n1 keeps serving reads for four seconds after it is cut
   off. The drop waits for longer than that.

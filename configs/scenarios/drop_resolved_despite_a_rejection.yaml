@@ -1,4 +1,4 @@
-title: A member rejects the epoch in which a failed drop is resolved (F343, F165)
+title: A member rejects the epoch in which a failed drop is resolved
 story: |
   n1 prepares a drop and is paused before any peer learns of it. The operator retries on n2, which
   promises itself several epochs without success. Clients keep writing. When n1 resumes, n3 promises

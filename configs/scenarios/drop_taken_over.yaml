@@ -1,4 +1,4 @@
-title: Another member finishes a drop whose coordinator has died (F165, R8)
+title: Another member finishes a drop whose coordinator has died (R8)
 story: |
   All three members have prepared a drop when its coordinator n1 loses power. The drop cannot be
   undone, because n1 may have announced it. So another member finishes it, and the waiting clients

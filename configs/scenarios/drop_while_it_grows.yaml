@@ -1,4 +1,4 @@
-title: A drop under the old list of members meets a new list that never took effect (F345, F164)
+title: A drop under the old list of members meets a new list that never took effect
 story: |
   The leader n1 stores a list with a fourth member, and is cut off with it before the others have
   the list. They drop the database, and n2, which confirmed that to the operator, is cut off in

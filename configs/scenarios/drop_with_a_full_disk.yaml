@@ -1,4 +1,4 @@
-title: A drop fails while one member's disk is full (F336, F165)
+title: A drop fails while one member's disk is full
 story: |
   n3 cannot start its rqlited for lack of space, and reports that it has no replica. n1 prepares a
   drop and is cut off. n3 has space again and serves with n2. When n1 returns, it first reaches only

@@ -1,4 +1,4 @@
-title: A database is dropped while a machine with its sealed copy is cut off (F188, F164)
+title: A database is dropped while a machine with its sealed copy is cut off
 story: |
   The database hibernates. n3 is cut off with its clients, which accept data up to 15 seconds old,
   and misses the drop. They get stale results until the copy is too old, and then none. When n3 is

@@ -1,4 +1,4 @@
-title: A creation and a wake do not wait for Raft's timer (F361)
+title: A creation and a wake do not wait for Raft's timer
 story: |
   Raft's own timer would start an election after one to two seconds. At the creation and at the wake,
   one member campaigns as soon as its rqlited is up.

@@ -1,4 +1,4 @@
-title: All pre-vote messages are lost, and Raft's timer elects a leader (F361)
+title: All pre-vote messages are lost, and Raft's timer elects a leader
 story: |
   At a wake, the nodes lose all their messages from the moment when the members start. Raft has its
   own connections. Its timer starts the election, and the client is answered.

@@ -1,4 +1,4 @@
-title: A candidate with a short log loses, and the next member wins (F361, F362)
+title: A candidate with a short log loses, and the next member wins
 story: |
   n3 misses the last writes of the leader n1, whose machine then loses power. A query waits at n3,
   so n3 campaigns, and loses. n2 tries next, and is elected before Raft's timer has run out.

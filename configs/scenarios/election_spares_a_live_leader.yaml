@@ -1,4 +1,4 @@
-title: A follower that restarts, and a slow query, do not depose the leader (F361, F362)
+title: A follower that restarts, and a slow query, do not depose the leader
 story: |
   n1 leads. The rqlited of n2 restarts and knows no leader, but n3 still follows n1. Later the
   gateway of n1 stalls, so the queries of n3 wait and n3 suspects the leader. The members check it,

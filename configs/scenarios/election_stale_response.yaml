@@ -1,4 +1,4 @@
-title: A response of an earlier pre-vote does not count (F361)
+title: A response of an earlier pre-vote does not count
 story: |
   Every rqlited restarts, and the responses to the pre-vote of n1 are delayed. Another member is
   elected. Seconds later, the rqlited of n1 restarts again and n1 retries. Just then the old

@@ -1,4 +1,4 @@
-title: An evicted database is unavailable while the bucket is down, and loses nothing (F434)
+title: An evicted database is unavailable while the bucket is down, and loses nothing
 story: |
   Only the bucket has the database when it goes down. The first client gets an error. No member
   bootstraps without the origin, so the client after the outage reads every write.

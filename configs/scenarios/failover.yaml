@@ -1,4 +1,4 @@
-title: The machine of the Raft leader dies, and the rest serve, sleep and wake (F50)
+title: The machine of the Raft leader dies, and the rest serve, sleep and wake
 story: |
   A busy database on three nodes loses a machine: within two heartbeats another member leads,
   clients that went through the dead node go to another one, and no acknowledged write is lost. The

@@ -1,4 +1,4 @@
-title: The leader's rqlited is frozen while a client waits (F362)
+title: The leader's rqlited is frozen while a client waits
 story: |
   The other members cannot reach it for as long as its lease lasts. They elect another leader before
   Raft's timer, which takes at least a second, has run out. The query

@@ -1,4 +1,4 @@
-title: The leader's rqlited is killed while a client waits (F362)
+title: The leader's rqlited is killed while a client waits
 story: |
   It cannot be started again. Its node responds that it has ended, so the others need not wait for
   their checks. They elect another leader before Raft's timer, which takes at least a second, has

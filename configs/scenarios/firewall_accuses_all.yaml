@@ -1,4 +1,4 @@
-title: A node that reaches nobody blames itself (F488, F331)
+title: A node that reaches nobody blames itself
 story: |
   n3's firewall blocks its outgoing Raft connections, so it reports both other nodes as unreachable.
   Only n3 becomes unhealthy. Its replica stops serving, delays no sleep, and the others serve

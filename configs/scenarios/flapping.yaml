@@ -1,4 +1,4 @@
-title: A flapping machine is not replaced (R44, F66)
+title: A flapping machine is not replaced (R44)
 story: |
   n3 loses power repeatedly, and is back within seconds each time. It is never down for long enough
   to be replaced.

@@ -1,4 +1,4 @@
-title: A flood of 1,000 queries on a sleeping database causes one wake (F51)
+title: A flood of 1,000 queries on a sleeping database causes one wake
 story: |
   A thousand clients want a sleeping database within the same microsecond, through four workers. One
   wake is made, one rqlited is started, and all thousand are answered.

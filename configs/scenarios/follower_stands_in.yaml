@@ -1,4 +1,4 @@
-title: The leader's node hangs while its rqlited still leads, and a follower stands in (F61, F86)
+title: The leader's node hangs while its rqlited still leads, and a follower stands in
 story: |
   The node process of n1 is stopped, and its gateway stops serving. Its rqlited keeps leading, so no
   gateway responds as the leader. After half a second n2 runs the queries on its own replica. That

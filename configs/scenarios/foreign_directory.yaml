@@ -1,4 +1,4 @@
-title: Another major version of rqlite has written a member's directory (F110)
+title: Another major version of rqlite has written a member's directory
 story: |
   While a database hibernates, somebody runs another major version of rqlited on n3's directory.
   Ours rejects that directory and leaves it untouched. n1 and n2 wake as a quorum, serve a client of

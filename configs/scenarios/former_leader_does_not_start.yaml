@@ -1,4 +1,4 @@
-title: The former leader's rqlited does not restart, and queries find the new leader (F93)
+title: The former leader's rqlited does not restart, and queries find the new leader
 story: |
   The rqlited of n1 dies while it leads, and its next starts hang. The other gateways remember n1 as
   the leader and try it first. Their queries do not wait at its closed gate, so the new leader

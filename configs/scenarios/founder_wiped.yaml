@@ -1,4 +1,4 @@
-title: The first node's disk is wiped (F34, F27, P61, P62)
+title: The first node's disk is wiped (P61, P62)
 story: |
   The node that bootstrapped the cluster restarts with an empty disk under its old peer id. It does
   not bootstrap again. It syncs the directories of both peers, learns that it once had a store, and

@@ -1,4 +1,4 @@
-title: Clients of a node without a replica query, wake and flood a database (F93, F51)
+title: Clients of a node without a replica query, wake and flood a database
 story: |
   Three of five nodes have replicas, and clients of n5 reach them through one hop. After the
   database has hibernated, a thousand queries arrive at n5 in the same microsecond. n5 notifies the

@@ -1,4 +1,4 @@
-title: A node whose disk is nearly full does not replace a dead member (F303)
+title: A node whose disk is nearly full does not replace a dead member
 story: |
   n3 dies. n4 has no replicas and would be the first choice, but its disk is full. Its heartbeats
   say so, and n5 replaces n3 at once.

@@ -1,4 +1,4 @@
-title: A node without a replica waits for a slot on the members (F49)
+title: A node without a replica waits for a slot on the members
 story: |
   Three nodes have one slot each, and clients keep one database busy on all of them. A fourth node
   joins, and its client writes to another database of those three. That takes longer than a wake may

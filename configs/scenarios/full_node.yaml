@@ -1,4 +1,4 @@
-title: A full node lets requests wait for a slot, and then gives the reason (F6, F49)
+title: A full node lets requests wait for a slot, and then gives the reason
 story: |
   A node may keep one database awake. While that is in use, a request for a second one waits, and is
   rejected with the reason when its time is over. Nothing is created meanwhile. A later one gets the

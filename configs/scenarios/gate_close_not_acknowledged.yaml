@@ -1,4 +1,4 @@
-title: A worker has not acknowledged the closed gate when its member wants to vote (P30, F56)
+title: A worker has not acknowledged the closed gate when its member wants to vote (P30)
 story: |
   The node closes the gate for a sleep, but its worker was just paused with a query in flight. The
   vote waits for the worker. When it resumes, the query vetoes the sleep and gets its response.

@@ -1,4 +1,4 @@
-title: A node that flaps gets no replicas, and is replaced (F489)
+title: A node that flaps gets no replicas, and is replaced
 story: |
   n1's disk falls below the reserve for four seconds in every seven. No period lasts as long as
   replace_after, but each begins during the probation after the last, so they count as one.

@@ -1,4 +1,4 @@
-title: A wake needs a replica that has not caught up (F347)
+title: A wake needs a replica that has not caught up
 story: |
   n3 rejoins, and is killed once it is a voter. The others hibernate, and n1 dies. Then clients
   query n3, which resumes catching up. Its disk is slow, so that takes seconds. Meanwhile it learns

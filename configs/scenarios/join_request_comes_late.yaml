@@ -1,4 +1,4 @@
-title: A join request arrives long after the member has caught up (F337)
+title: A join request arrives long after the member has caught up
 story: |
   n3 has lost its replica, and sends a join request to both other members. The leader n1 admits it.
   The request to n2 is delayed for twenty seconds, and by then n2 leads. It sees that n3 has joined

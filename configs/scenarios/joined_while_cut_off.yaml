@@ -1,4 +1,4 @@
-title: A node counts the peers that joined in its absence before it creates a name (F104, P11)
+title: A node counts the peers that joined in its absence before it creates a name (P11)
 story: |
   n4 and n5 join while n1 is away. When it returns, n1 and n2 are cut off from the rest. n2 knows
   five nodes and n1 only three. But n2 names all five when it responds to the creation. So n1 finds

@@ -1,4 +1,4 @@
-title: A candidate joins after another has taken the place (P52, F71)
+title: A candidate joins after another has taken the place (P52)
 story: |
   n3 dies. n5 is ordered to join in its place, but its whole machine is paused, so n4 replaces n3.
   When n5 resumes, its rqlited joins before its node has read the update. The leader removes this

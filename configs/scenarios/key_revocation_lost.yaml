@@ -1,4 +1,4 @@
-title: The announcement of a revocation is lost (F87, P23)
+title: The announcement of a revocation is lost (P23)
 story: |
   A key that all three nodes accept is revoked on n2 while the network loses everything. n2's next
   heartbeat shows that its keys differ, so the others sync. Within 15 seconds every gateway rejects

@@ -1,4 +1,4 @@
-title: A revocation survives a partition and a rollback (F20, F87, P23)
+title: A revocation survives a partition and a rollback (P23)
 story: |
   A key is created on n1, whose disk is then backed up. n3 revokes the key while it is cut off, and
   once the network heals, every node rejects it. Then n1 is restored from the backup, in which the

@@ -1,4 +1,4 @@
-title: A node is killed just before it stops its rqlited for a drop (F339, F165)
+title: A node is killed just before it stops its rqlited for a drop
 story: |
   n1 prepares a drop and loses contact with n3. The node n2 is killed just before it stops its
   rqlited, which survives and serves n3's clients long after the drop was reported as failed. When

@@ -1,4 +1,4 @@
-title: A new replica gets as long as it makes progress (F391, R44)
+title: A new replica gets as long as it makes progress (R44)
 story: |
   n3 is retired, and the replica on n4 needs twelve minutes before it can join. That is longer than
   every timeout of a repair, but it reports progress, so it is neither restarted nor replaced by n5.

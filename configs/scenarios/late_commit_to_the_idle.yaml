@@ -1,4 +1,4 @@
-title: A commit arrives when its epoch is over, and everybody is idle again (P32, F52)
+title: A commit arrives when its epoch is over, and everybody is idle again (P32)
 story: |
   All vote for a sleep, but n1's commit is delayed. The others time out, reopen their gates and
   fence the epoch. When the old commit arrives, n3 has clients again and n2 is idle. n2 does not

@@ -1,4 +1,4 @@
-title: The confirm of an aborted creation arrives after the next request (F2, F5)
+title: The confirm of an aborted creation arrives after the next request
 story: |
   A node has just made an offer for a new attempt when the confirm of the previous one arrives. That
   does not cancel the newer offer, so the creation finds a majority and succeeds.

@@ -1,4 +1,4 @@
-title: A node joins an existing cluster (F25)
+title: A node joins an existing cluster
 story: |
   Three nodes have three databases, two of them hibernating. A fourth node starts with an empty
   store, syncs its directory with a majority, and then serves all names. A later database may be

@@ -1,4 +1,4 @@
-title: Inputs of an earlier sleep arrive late, or twice (F44)
+title: Inputs of an earlier sleep arrive late, or twice
 story: |
   After a sleep and a wake, the outcomes of that sleep arrive again: the process's exit, the gate's
   acknowledgement, and the last probe. The database stays awake, its gate stays open, and no second

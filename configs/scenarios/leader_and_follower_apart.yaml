@@ -1,4 +1,4 @@
-title: A follower that cannot reach the leader has its queries relayed (F93)
+title: A follower that cannot reach the leader has its queries relayed
 story: |
   n3 leads, and only the link between n3 and n1 is cut. n1 has the lowest peer id, but cannot stand
   in, since its rqlited has no leader. n2 relays its queries to n3.

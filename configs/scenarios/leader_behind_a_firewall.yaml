@@ -1,4 +1,4 @@
-title: A node without a replica does not wait for a leader whose Raft port has closed (F50)
+title: A node without a replica does not wait for a leader whose Raft port has closed
 story: |
   n1 leads when its Raft port closes, and its gateway still responds. The batch that it was
   committing stays in doubt until the port opens. The writes behind it go to the new leader.

@@ -1,4 +1,4 @@
-title: A machine that only the leader cannot reach is not replaced (P50, F73)
+title: A machine that only the leader cannot reach is not replaced (P50)
 story: |
   The link between the leader n1 and n3 is cut. n2 reaches both, and reports that in its heartbeats.
   The fault may just as well be the leader's, so n3 stays a member.

@@ -1,4 +1,4 @@
-title: Data of a dropped database is found on an old disk (F80, R51)
+title: Data of a dropped database is found on an old disk (R51)
 story: |
   n1 restarts with an older store, which has no record of a database whose data is still on its
   disk. That database has been dropped meanwhile, as n1 learns from its peers. An hour later the

@@ -1,4 +1,4 @@
-title: Both sides of a partition change a limit, and all nodes end with one value (R69, F20)
+title: Both sides of a partition change a limit, and all nodes end with one value (R69)
 story: |
   While n3 is cut off, an operator sets the rate of an application once on n1 and twice on n3. When
   the partition heals, the higher version wins on all nodes. Then n1 loses its disk, and gets the

@@ -1,4 +1,4 @@
-title: A wake intent is lost (F51)
+title: A wake intent is lost
 story: |
   A client of n4, which has no replica, queries a hibernating database while the network loses n4's
   messages for a second. n4 resends the intent after two seconds, and the query succeeds.

@@ -1,4 +1,4 @@
-title: A replaced member becomes a member again (R44, P3, P53, F63, F71)
+title: A replaced member becomes a member again (R44, P3, P53)
 story: |
   n3 is cut off, and promises itself one epoch after another without a majority. Meanwhile n4
   replaces it. n3 returns and discards its replica. Then n4 dies, and n3 replaces it. Its earlier

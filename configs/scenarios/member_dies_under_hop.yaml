@@ -1,4 +1,4 @@
-title: The member that a gateway forwards queries to dies (F93, F86)
+title: The member that a gateway forwards queries to dies
 story: |
   Clients of n5 query through one hop, and the preferred member loses power. Queries in flight may
   have run, and are not resent. Later ones go to the next member, and only the first few wait for

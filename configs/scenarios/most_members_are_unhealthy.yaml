@@ -1,4 +1,4 @@
-title: Two of three members cannot run, and their replicas are needed (F486)
+title: Two of three members cannot run, and their replicas are needed
 story: |
   The database never hibernates. A firewall closes around n2, and n3 loses its rqlited. Raft has no
   quorum to replace either. But their logs are intact and their nodes respond, so a reconfiguration

@@ -1,4 +1,4 @@
-title: Nothing moves while most nodes are unhealthy (F487)
+title: Nothing moves while most nodes are unhealthy
 story: |
   A shared volume fills, and three of five nodes are below their reserve for much longer than
   replace_after. The other two would only fill up too, so every replica stays where it is.

@@ -1,4 +1,4 @@
-title: An incomplete member reaches both others, which cannot reach each other (F305)
+title: An incomplete member reaches both others, which cannot reach each other
 story: |
   n3 rejoins, and is killed once it is a voter. n1 and n2 are cut off from each other, so neither
   leads. n3 gets no response, so it starts by itself and forms a quorum with one of them.

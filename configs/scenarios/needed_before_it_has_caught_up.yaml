@@ -1,4 +1,4 @@
-title: A member is needed for the quorum before it has caught up (F305)
+title: A member is needed for the quorum before it has caught up
 story: |
   n3 has lost its disk and rejoins. It is already a voter when its node is killed and n1 dies. n2
   cannot lead alone, so nobody could admit n3 again. But n3 has its own log: it resumes with its

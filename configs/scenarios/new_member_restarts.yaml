@@ -1,4 +1,4 @@
-title: A new member restarts before it has joined (R44, F24, F64)
+title: A new member restarts before it has joined (R44)
 story: |
   n3 dies, and the database is in use. n4 has just learned that it is the replacement when it
   loses power. After its restart it still has no replica, so it requests to join.

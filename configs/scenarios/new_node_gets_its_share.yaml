@@ -1,4 +1,4 @@
-title: A node that joins gets its share of the hibernating replicas (F431, F432)
+title: A node that joins gets its share of the hibernating replicas
 story: |
   Three nodes have eight replicas each when n4 and n5 join. Nothing moves while n5 is down. Once all
   have been up for a while, replicas move one at a time, until no two nodes differ by more than two.

@@ -1,4 +1,4 @@
-title: A dead machine is replaced as soon as a new one joins (R44, F68)
+title: A dead machine is replaced as soon as a new one joins (R44)
 story: |
   One of three nodes dies. The other two keep serving, and keep searching for a replacement. A new
   node becomes that as soon as it joins the cluster.

@@ -1,4 +1,4 @@
-title: The node is killed again and again (F61)
+title: The node is killed again and again
 story: |
   The node is killed five times: during the creation, while serving, while falling asleep, while
   hibernating, and twice within a second. Each time the next node process stops any orphaned rqlited

@@ -1,4 +1,4 @@
-title: An offer that is never confirmed expires (F2, F6)
+title: An offer that is never confirmed expires
 story: |
   Each node has room for one database. n1 coordinates a creation, and loses power after n2 and n3
   have reserved their slots. Nobody notifies them. When the lease expires, another database can use

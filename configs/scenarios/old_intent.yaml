@@ -1,4 +1,4 @@
-title: A wake intent arrives during the next hibernation (P40, F44)
+title: A wake intent arrives during the next hibernation (P40)
 story: |
   A client of n4, which has no replica, queries a hibernating database. n4's messages are delayed
   for half a minute, so the query fails. Meanwhile a client of n1 wakes the database, and it

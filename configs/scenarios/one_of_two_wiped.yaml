@@ -1,4 +1,4 @@
-title: One of two nodes loses its disk while the other is down (F33, P61)
+title: One of two nodes loses its disk while the other is down (P61)
 story: |
   The second of two nodes restarts with an empty disk while the first is down. It has no directory
   and no peer to sync with, so it waits and creates nothing. When the first returns, both continue

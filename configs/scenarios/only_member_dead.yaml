@@ -1,4 +1,4 @@
-title: The only member of a database is down, and the error says so (F93, R61)
+title: The only member of a database is down, and the error says so (R61)
 story: |
   A database has its only replica on n1, which is down. n3 has no route for its client, and after
   the wake timeout it returns an error that names the missing member. When n1 is back, the next

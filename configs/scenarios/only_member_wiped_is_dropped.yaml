@@ -1,4 +1,4 @@
-title: A database whose only member has lost its disk can be dropped (F328)
+title: A database whose only member has lost its disk can be dropped
 story: |
   The database's only replica is on n1, which restarts with an empty disk, so it is permanently
   unavailable. An operator drops it on another node. n1 has no data, but is the only member, and

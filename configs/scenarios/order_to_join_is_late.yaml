@@ -1,4 +1,4 @@
-title: A database stays awake while its new member has no replica (F294, R44)
+title: A database stays awake while its new member has no replica (R44)
 story: |
   n4 has just replaced the dead n3, but its join order is lost, so it must request another. The
   database is unused but stays awake. Otherwise it would have two replicas until its next wake,

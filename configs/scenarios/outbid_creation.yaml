@@ -1,4 +1,4 @@
-title: A partition uses up attempt numbers that the others do not know (P10, F8)
+title: A partition uses up attempt numbers that the others do not know (P10)
 story: |
   n1 and n2 are cut off, and clients of n2 keep trying to create a name. n2 has promised it to n1's
   fortieth attempt when n1 dies. A rejection includes the number to beat, so after the network heals

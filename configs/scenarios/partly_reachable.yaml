@@ -1,4 +1,4 @@
-title: One-way partitions, pauses and a slow disk cause no replacement (F66, P50)
+title: One-way partitions, pauses and a slow disk cause no replacement (P50)
 story: |
   For a long time n1 receives nothing from n3, and later the reverse. n2 reaches both, so no
   majority considers either down. Then n3 is paused repeatedly, each time for less than

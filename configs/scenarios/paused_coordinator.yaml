@@ -1,4 +1,4 @@
-title: The coordinator of a sleep is paused for a minute, and its commit arrives late (F30, F52)
+title: The coordinator of a sleep is paused for a minute, and its commit arrives late
 story: |
   n1 is paused just before it sends the commit, while its rqlited keeps running. The others time
   out, reopen their gates and fence the epoch. A minute later the database is busy again when n1

@@ -1,4 +1,4 @@
-title: The request to prepare a drop waits in a paused node (F335, F165)
+title: The request to prepare a drop waits in a paused node
 story: |
   n1 prepares a drop and loses contact with n3. The node n2 is paused with the request in its
   socket. Its rqlited keeps running, so n3's clients write for half a minute after the drop was

@@ -1,4 +1,4 @@
-title: A query arrives after SIGTERM (F41)
+title: A query arrives after SIGTERM
 story: |
   A query arrives after the commit of a sleep and after SIGTERM. The stop cannot be cancelled, so
   the node waits for the exit, restarts rqlited on the same directory, and responds. Two rqlited

@@ -1,4 +1,4 @@
-title: Queries arrive at every stage of falling asleep (F41)
+title: Queries arrive at every stage of falling asleep
 story: |
   A slow statement is still in flight when the counters show the database as idle. More queries
   arrive while the gate closes, during the WAL checkpoint, and right after SIGTERM. All succeed, no

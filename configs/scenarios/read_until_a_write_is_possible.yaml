@@ -1,4 +1,4 @@
-title: Reads of a waking database end before any member can acknowledge a write (F392, P35)
+title: Reads of a waking database end before any member can acknowledge a write (P35)
 story: |
   n3 takes long to restore its snapshot. n1 and n2 finish early, form a quorum, and acknowledge a
   write. n1's messages are delayed, and n2, whose disk is slow, notices only much later that its

@@ -1,4 +1,4 @@
-title: A node that joins takes replicas only from its own zone (F431)
+title: A node that joins takes replicas only from its own zone
 story: |
   Each database has a replica in each of three zones. n4 joins the zone of n1, so only n1 gives up
   replicas, although n2 and n3 have more in the end.

@@ -1,4 +1,4 @@
-title: A machine loses power while its replica is rebuilt (F70, P53, P54)
+title: A machine loses power while its replica is rebuilt (P53, P54)
 story: |
   n3 has lost its disk and rejoins. It loses power as the rebuild begins, and again in the middle of
   the next attempt. Its files may be empty or may have voted, so it never starts by itself, which

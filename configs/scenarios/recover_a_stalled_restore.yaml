@@ -1,4 +1,4 @@
-title: A restore stalls between a new member and a rolled-back one, and is recovered (F412, P68)
+title: A restore stalls between a new member and a rolled-back one, and is recovered (P68)
 story: |
   A fourth member is listed, and its node is killed before it has its copy. A restore begins, and
   a member is rolled back just before the fence. Two intact members of four are no majority, so the

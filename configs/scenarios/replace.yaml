@@ -1,4 +1,4 @@
-title: A machine dies permanently, and another one replaces it (R6, R44, P50, P51, F62)
+title: A machine dies permanently, and another one replaces it (R6, R44, P50, P51)
 story: |
   A busy database has replicas on three of four nodes, and one of these machines dies. After ten
   seconds the others search for a replacement. The fourth node copies every row, and clients notice

@@ -1,4 +1,4 @@
-title: A machine dies while its databases hibernate, and their replicas are replaced (R6, R44, F74, F190, P69)
+title: A machine dies while its databases hibernate, and their replicas are replaced (R6, R44, P69)
 story: |
   Three unused databases hibernate, with three replicas each, when a machine dies. Those that it was
   a member of get a new member, and no rqlited starts.

@@ -1,4 +1,4 @@
-title: The replacement of a dead machine dies as well (R44, P51, F64, F71)
+title: The replacement of a dead machine dies as well (R44, P51)
 story: |
   n3 dies. Its replacement dies just as it begins to copy, and the last node replaces that in turn.
   The two remaining members serve throughout.

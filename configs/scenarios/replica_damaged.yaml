@@ -1,4 +1,4 @@
-title: A damaged replica is rebuilt (F119)
+title: A damaged replica is rebuilt
 story: |
   n3's rqlited dies at every start, because one of its files is damaged. n3 gives the replica up:
   the others serve its clients, and it is rebuilt from them. At the next sleep all three replicas

@@ -1,4 +1,4 @@
-title: A long read overlaps a snapshot (F100)
+title: A long read overlaps a snapshot
 story: |
   Clients write continuously, so the node takes snapshots. A long read blocks one until it fails. By
   then rqlited has moved part of the WAL, which its next snapshot would lack, and those rows would

@@ -2,7 +2,7 @@ title: A restart that hangs is killed and retried
 story: |
   An awake database's rqlited dies, and its restart never becomes ready. It used to hang for ever,
   because only a wake had a deadline. Now the process is killed at its deadline, and the next one
-  serves (F46, F60).
+  serves.
 seed: 76
 lasts: 30s
 nodes: {stop_timeout: 200ms}

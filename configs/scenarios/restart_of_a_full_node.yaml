@@ -1,4 +1,4 @@
-title: A restarted node makes room for the replicas that other members run (F363)
+title: A restarted node makes room for the replicas that other members run
 story: |
   Each node runs at most three databases, and clients keep waking others. n2 restarts. It must start
   its replicas of the databases that are awake, although none of its clients wants them. Otherwise

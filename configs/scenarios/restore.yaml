@@ -1,4 +1,4 @@
-title: A database is restored while clients write, and the restore is undone (H4, H5, F410)
+title: A database is restored while clients write, and the restore is undone (H4, H5)
 story: |
   An operator on n4, which is no member, takes back the last 20 writes. The same order is repeated
   on n2 with the same key, and changes nothing. Then the operator goes to the position that undoes

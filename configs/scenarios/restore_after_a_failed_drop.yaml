@@ -1,4 +1,4 @@
-title: A restore aborts a drop that only its coordinator has prepared (H4, F165)
+title: A restore aborts a drop that only its coordinator has prepared (H4)
 story: |
   n1 prepares a drop and is cut off. The others restore the database. When n1 returns, the
   successor's record aborts its drop, and it continues in the new generation.

@@ -1,4 +1,4 @@
-title: The operator's node dies before its restore has begun (F411)
+title: The operator's node dies before its restore has begun
 story: |
   The coordinator n1 stalls after it has received the order, for longer than the operator waits. When
   it resumes, it does not take back the writes of the meantime.

@@ -1,4 +1,4 @@
-title: The coordinator of a restore dies after the fence (F413, H4)
+title: The coordinator of a restore dies after the fence (H4)
 story: |
   No successor was accepted, and the operator's node is gone. The two other members continue at the
   end of the generation, with every write.

@@ -1,4 +1,4 @@
-title: An operator retires a dead machine, and its replica is replaced at once (F62, R44)
+title: An operator retires a dead machine, and its replica is replaced at once (R44)
 story: |
   n3 loses power while clients use the database, and an operator retires it. Each node that learns
   of that notifies the others at once, without waiting for a heartbeat. A tenth of a second later n4

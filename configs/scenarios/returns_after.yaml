@@ -1,4 +1,4 @@
-title: A machine comes back long after it was replaced (R44, P53, F63, F72)
+title: A machine comes back long after it was replaced (R44, P53)
 story: |
   n3 returns with its old replica while the database hibernates, and later gets a query for it. The
   old replica is discarded, and the current members serve the query.

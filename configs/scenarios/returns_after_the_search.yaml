@@ -1,4 +1,4 @@
-title: A member returns without a vote, just after no replacement was found (F354)
+title: A member returns without a vote, just after no replacement was found
 story: |
   n3 is down, and n4 is to replace it. n3's voter is removed, but then n4 is decommissioned. No
   other node has room, so the next search is due in a minute. n3 returns a few seconds later. As

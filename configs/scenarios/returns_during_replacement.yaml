@@ -1,4 +1,4 @@
-title: A machine returns just as it is replaced (R44, P53, F63)
+title: A machine returns just as it is replaced (R44, P53)
 story: |
   n3 was down for too long, and the others have just agreed on its successor when it returns. It
   learns that it is no longer a member, discards its replica, and forwards its clients to the

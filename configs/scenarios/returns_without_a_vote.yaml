@@ -1,4 +1,4 @@
-title: A machine is back after its voter has left, and no other node has room (R44, P53, F63)
+title: A machine is back after its voter has left, and no other node has room (R44, P53)
 story: |
   n1 has just removed n3's voter when it loses power, so every list still names n3. n3 returns, and
   n4, which was to replace it, dies. The Raft group no longer knows n3, and there is no other node.

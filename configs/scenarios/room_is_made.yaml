@@ -1,4 +1,4 @@
-title: A full node evicts an idle database to wake another (F49, F129)
+title: A full node evicts an idle database to wake another
 story: |
   Each of three nodes may have two databases awake. Clients use five, one after another. No query is
   rejected: the database that has been idle longest hibernates early. One that is in use on another

@@ -1,4 +1,4 @@
-title: rqlited dies again and again (F60)
+title: rqlited dies again and again
 story: |
   rqlited is killed while busy, killed again while starting, and paused for two seconds during
   writes. Each exit is noticed at once, and it is restarted with a backoff. Clients wait instead of

@@ -1,4 +1,4 @@
-title: The machine for a database's second replica dies while it joins (F185)
+title: The machine for a database's second replica dies while it joins
 story: |
   A database is resized from one replica to two, and n2 loses power before it has caught up. It was
   not a voter yet, so n1 is still a quorum. Clients keep writing, and the database hibernates and

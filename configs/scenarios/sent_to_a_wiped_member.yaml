@@ -1,4 +1,4 @@
-title: A query is forwarded to a member that has lost its replica (F93, F54)
+title: A query is forwarded to a member that has lost its replica
 story: |
   The member n3 has lost its disk, and the new one has no room for a replica yet. n5, which is no
   member, forwards a query to n3. n3 rejects it instead of forwarding it again, and n5 tries the

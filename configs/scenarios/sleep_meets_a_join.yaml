@@ -1,4 +1,4 @@
-title: A sleep is proposed just as a new member begins to join (F189)
+title: A sleep is proposed just as a new member begins to join
 story: |
   A database was created with two of its three replicas, and a lost message has delayed the repair.
   The repair begins just as the members become idle. The new member vetoes the sleep, and the

@@ -1,4 +1,4 @@
-title: A repair begins just as the gates close for a sleep (F323)
+title: A repair begins just as the gates close for a sleep
 story: |
   n1 and n3 have voted for a sleep, whose proposal to n2 is delayed. Then an operator at n2 wants a
   fourth replica. The repair has the newer epoch, so the sleep is aborted. The members reopen their

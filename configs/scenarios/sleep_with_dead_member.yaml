@@ -1,4 +1,4 @@
-title: One of three members is down, and the other two hibernate without it (F42)
+title: One of three members is down, and the other two hibernate without it
 story: |
   n3 loses power. The other two keep serving, and hibernate when idle, without a seal because not
   all could vote. The next query wakes them with every acknowledged write. When n3 returns, it

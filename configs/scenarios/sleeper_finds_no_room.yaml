@@ -1,4 +1,4 @@
-title: The nodes that could take a hibernating replica have full disks (F428, P69)
+title: The nodes that could take a hibernating replica have full disks (P69)
 story: |
   n1 is decommissioned. The disks of n4 and n5 fill while they fetch the data, so nothing changes,
   and n1 keeps its replica. After a backoff n5 has room, and takes it.

@@ -1,4 +1,4 @@
-title: A member dies just before another one would give up its hibernating replica (F429)
+title: A member dies just before another one would give up its hibernating replica
 story: |
   n1 is decommissioned, and does not know yet that n2 is down. n2 does not respond, so n1 stays
   until it is back.

@@ -1,4 +1,4 @@
-title: No member has the history of a hibernating database that needs a repair (F430)
+title: No member has the history of a hibernating database that needs a repair
 story: |
   The members have Raft directories and no histories. n3 is retired. Nobody can give n4 the data, so
   the database is not fenced. It is woken, and n4 joins.

@@ -1,4 +1,4 @@
-title: A large database is read while it wakes, and its writes wait (F391, F392)
+title: A large database is read while it wakes, and its writes wait
 story: |
   Restoring the snapshot takes up to 20 s, and a wake has 8 s. No start is ended. Writes wait, also
   on the member that has finished first and on a node without a replica. The sealed copy answers the

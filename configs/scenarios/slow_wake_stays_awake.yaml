@@ -1,4 +1,4 @@
-title: A database stays awake in proportion to its last wake (F394)
+title: A database stays awake in proportion to its last wake
 story: |
   The first wake of a large database spends 4 s on restoring the snapshot. So it stays awake for four
   hibernation timeouts, and a client that returns after three finds it awake. The second wake is

@@ -1,4 +1,4 @@
-title: A node that missed a creation gets a query for that name (F14)
+title: A node that missed a creation gets a query for that name
 story: |
   n4 is cut off while the others create and fill a database. After the network heals, a client
   queries that name at n4 before any record is synced. n4 learns of the existing database, and no

@@ -1,4 +1,4 @@
-title: A node without a replica forwards stale reads, and nothing wakes (P34, F93)
+title: A node without a replica forwards stale reads, and nothing wakes (P34)
 story: |
   Three of five nodes have replicas of a sealed database. Clients of n5 accept data up to a minute
   old, and n5 forwards their reads to a member's sealed copy. When that member loses power, the next

@@ -1,4 +1,4 @@
-title: An unsealed file is never read (P34, F53)
+title: An unsealed file is never read (P34)
 story: |
   rqlited dies during its stop, before the WAL checkpoint, so the file lacks the last writes. The
   database hibernates without a seal. A stale read wakes it, and gets current data.

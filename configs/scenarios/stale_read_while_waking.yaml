@@ -1,4 +1,4 @@
-title: A database wakes while its sealed copy is being read (P34, F53)
+title: A database wakes while its sealed copy is being read (P34)
 story: |
   Clients of three workers read a sealed copy, some for a third of a second, when a write wakes the
   database. Each worker interrupts its readers and acknowledges that, and only then does rqlited

@@ -1,4 +1,4 @@
-title: A member still works on the seal request of an earlier sleep (F334, P31)
+title: A member still works on the seal request of an earlier sleep (P31)
 story: |
   All have voted for a sleep, and n2 gets a seal request. It is cut off before it has the leader's
   last entry, so it keeps polling, and the others abort that sleep. Back again, n2 votes for the

@@ -1,4 +1,4 @@
-title: A frozen writer sends its batch after another writer has taken over (F86)
+title: A frozen writer sends its batch after another writer has taken over
 story: |
   The worker of n1, whose rqlited leads, freezes while it runs a write. n2 stands in, takes over and
   writes. When the worker resumes, its batch was computed without those rows. The batch is fenced,

@@ -1,4 +1,4 @@
-title: rqlited fails to start after a creation (F9)
+title: rqlited fails to start after a creation
 story: |
   The port of a new database is taken just before rqlited binds it, and for another one the first
   start fails. Both start again, and their clients notice nothing. For a third name rqlited cannot

@@ -1,4 +1,4 @@
-title: A member starts by itself, and has never become a voter (F305)
+title: A member starts by itself, and has never become a voter
 story: |
   n3 is cut off just before it joins. It reaches no peer, so it starts by itself, each time with
   twice the timeout. When the partition heals, it does not wait for such a start to time out.

@@ -1,4 +1,4 @@
-title: Each start that hangs gets twice the time of the one before (F114)
+title: Each start that hangs gets twice the time of the one before
 story: |
   A start that hangs looks like one with a long log to apply. So the first is ended after 8 s, the
   second after 16 s, and the third only after 32 s, long after the fault is over. The fourth serves.

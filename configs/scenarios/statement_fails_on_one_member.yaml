@@ -1,4 +1,4 @@
-title: A statement fails in SQLite on one member only (F103)
+title: A statement fails in SQLite on one member only
 story: |
   Memory is briefly short on n3. The write is acknowledged because it is in the log, but n3's
   replica silently lacks the row. The comparison before the next sleep detects that. n3 stops its

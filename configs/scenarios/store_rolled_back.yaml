@@ -1,4 +1,4 @@
-title: A node's store is restored from an old backup (F32, P62)
+title: A node's store is restored from an old backup (P62)
 story: |
   n3's store is restored from a backup that predates its promises for two sleeps and a wake. Its
   peers detect the rollback. n3 takes a new store id, and makes no promise until both have reported

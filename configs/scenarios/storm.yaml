@@ -1,4 +1,4 @@
-title: The cluster recovers from overload by itself (F129)
+title: The cluster recovers from overload by itself
 story: |
   For twenty seconds, clients query 3,000 databases at random, sixty times a second. Three machines
   with two cores each cannot keep up. Some queries succeed, and most are rejected at once with

@@ -1,4 +1,4 @@
-title: Three thousand databases, and all nodes are killed in the storm (F129, F158)
+title: Three thousand databases, and all nodes are killed in the storm
 story: |
   Three machines with two cores each have replicas of 3,000 hibernating databases. Twice, clients
   query them at random, sixty times a second, which overloads the machines. In the middle of the

@@ -1,4 +1,4 @@
-title: Two members request the same epoch from a third (P1, F30)
+title: Two members request the same epoch from a third (P1)
 story: |
   The database hibernates. n1 and n3 cannot reach each other, but n2 reaches both. A client of each
   wakes the database, so both want to record the wake in the same epoch. n2 promises it to only one.

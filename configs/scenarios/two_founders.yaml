@@ -1,4 +1,4 @@
-title: Two clusters on one network stay separate (F34, P60)
+title: Two clusters on one network stay separate (P60)
 story: |
   Two clusters of three nodes were given the same network key by mistake. Each rejects the other's
   heartbeats, and logs that once. Each creates its own database of the same name, and no record

@@ -1,4 +1,4 @@
-title: Two machines are rolled back to before a creation, and create the name again (F11, P15)
+title: Two machines are rolled back to before a creation, and create the name again (P15)
 story: |
   myapp/users is created on n3. While n3 is down, n1 and n2 are both restored from earlier backups.
   Neither can detect that, so their client creates a second database of that name. When n3 returns,

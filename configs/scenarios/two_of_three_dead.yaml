@@ -1,4 +1,4 @@
-title: No repair begins without a quorum (R44, F68)
+title: No repair begins without a quorum (R44)
 story: |
   Two of a hibernating database's three machines die. Two others have room, but the remaining member
   has no quorum. So the database keeps hibernating, and an operator has to decide.

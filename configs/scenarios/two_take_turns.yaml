@@ -1,4 +1,4 @@
-title: Two members with failed starts do not keep missing each other (F46)
+title: Two members with failed starts do not keep missing each other
 story: |
   Both rqlited of a database with two replicas die while the binary is missing, so both members back
   off. When the binary is back, one starts, but has no quorum and is killed at its deadline. It

@@ -1,4 +1,4 @@
-title: Two of five members wake for one query, and give up in turn (F350)
+title: Two of five members wake for one query, and give up in turn
 story: |
   Three of five machines are down. A client wakes the database at n1, and n2 starts two seconds
   later. When n1 gives up, n2 is still running and wakes it again. But n1 does not do the same to

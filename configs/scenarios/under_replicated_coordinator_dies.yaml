@@ -1,4 +1,4 @@
-title: The coordinator of a creation dies, and the member without a replica returns (F156)
+title: The coordinator of a creation dies, and the member without a replica returns
 story: |
   n1 is down, so a database is created on n2 and n3, with n1 as a member that will join later. The
   coordinator n2 is killed as it publishes the record. When n1 returns it is the first member, but

@@ -1,4 +1,4 @@
-title: An unhealthy node is replaced like a dead one (P78, F486)
+title: An unhealthy node is replaced like a dead one (P78)
 story: |
   n1 leads a busy database, and has a replica of one that hibernates. Its disk falls below the
   reserve. Another member takes over the lead, and after replace_after the spare node takes both of

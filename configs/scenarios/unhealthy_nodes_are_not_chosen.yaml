@@ -1,4 +1,4 @@
-title: Unhealthy nodes get no new database (P78, F303)
+title: Unhealthy nodes get no new database (P78)
 story: |
   Of seven nodes, n1 cannot start rqlited, n2 is short of disk, and n3 is behind a firewall. All
   three are empty, so they would be the first choice. Their clients create databases all the same,

@@ -1,4 +1,4 @@
-title: Three nodes are upgraded one by one, and one is rolled back on the way (P75, F465)
+title: Three nodes are upgraded one by one, and one is rolled back on the way (P75)
 story: |
   n2 goes back to the old release, so the first try to finalize is rejected. The second is made while
   n3 is down, and is rejected too. After the third, the old release refuses n2's data directory.

@@ -1,4 +1,4 @@
-title: A node is rolled back just as the upgrade is finalized (P75, F466)
+title: A node is rolled back just as the upgrade is finalized (P75)
 story: |
   n3's last heartbeat has announced the new release, so n1 begins. But n3 comes back with the old one.
   It stays a member, and nobody uses the new version until it is upgraded again.

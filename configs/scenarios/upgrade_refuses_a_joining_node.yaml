@@ -1,4 +1,4 @@
-title: A new node whose release is too new or too old stops, and is never counted (P75, F467)
+title: A new node whose release is too new or too old stops, and is never counted (P75)
 story: |
   n4 first has a release that no longer speaks the cluster's version. After the upgrade it has the
   old release, which does not speak the new version. It joins with the third one.

@@ -1,4 +1,4 @@
-title: A sleep after writes costs one request to the bucket, and a sleeper none (F433)
+title: A sleep after writes costs one request to the bucket, and a sleeper none
 story: |
   The creation costs one request too. One member uploads, and notifies the others. A wake without a
   write, and a restart of all nodes, add no request. At the end, the bucket alone can restore every

@@ -1,4 +1,4 @@
-title: Another member uploads when the first one dies before its upload (F433)
+title: Another member uploads when the first one dies before its upload
 story: |
   n1 has the first rank. It uploads the creation, and dies as it begins to upload the sleep. The
   others get no notification. The next one uploads after its delay and notifies the third, so the

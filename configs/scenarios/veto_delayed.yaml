@@ -1,4 +1,4 @@
-title: The veto of a live member is delayed (P31, F41)
+title: The veto of a live member is delayed (P31)
 story: |
   All three members are idle, and n1 proposes a sleep. A query reaches n3 while its gate closes, and
   its veto is delayed for two seconds. n1 and n2 are a majority with the leader, but n3 is live, so

@@ -1,4 +1,4 @@
-title: A member of an unused database returns just as its voter is removed (F304)
+title: A member of an unused database returns just as its voter is removed
 story: |
   n3 was cut off for too long, and n2 removes its voter. Just then n3 returns and n2 is cut off, so
   every list still names n3. Three replicas are counted, but only two vote. The database stays awake

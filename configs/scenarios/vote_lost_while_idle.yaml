@@ -1,4 +1,4 @@
-title: A member that has to leave loses its vote, just as the database is about to fall asleep (F304)
+title: A member that has to leave loses its vote, just as the database is about to fall asleep
 story: |
   n1 has removed the voter of n3. Before a list of members says so, the sleep takes a newer epoch.
   The database slept with a member that had no vote, and the next wake failed on that node. Now the

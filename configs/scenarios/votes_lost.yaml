@@ -1,4 +1,4 @@
-title: Votes for a sleep are lost (P31, F176)
+title: Votes for a sleep are lost (P31)
 story: |
   The members have closed their gates for a sleep when n3 is briefly cut off, and its vote is lost.
   At the timeout they reopen. The database was not used meanwhile, so the next attempt follows soon,

@@ -1,4 +1,4 @@
-title: Wakes and creations wait for a slot, and none starves (F49)
+title: Wakes and creations wait for a slot, and none starves
 story: |
   Each of three nodes may have four databases awake. Clients of two nodes wake databases faster than
   slots become free, so both have a queue. Clients of the third create databases, which needs a slot

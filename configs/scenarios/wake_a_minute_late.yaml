@@ -1,4 +1,4 @@
-title: One member learns of the wake a minute late (F48, F44)
+title: One member learns of the wake a minute late
 story: |
   A client of n1 wakes a database while n3 is cut off. n1 and n2 serve, hibernate and wake again
   without it. After a minute n3 receives the old messages, and follows the current state instead.

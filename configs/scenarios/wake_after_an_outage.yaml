@@ -1,4 +1,4 @@
-title: Two of three machines return after the clients have given up (F352)
+title: Two of three machines return after the clients have given up
 story: |
   Two machines are down for five minutes while a client of n1 keeps retrying, and each start on n1
   gets twice the timeout of the last. The client has given up when the two return. n1 wakes them

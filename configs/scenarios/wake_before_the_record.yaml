@@ -1,4 +1,4 @@
-title: The record of a sleep arrives after its members have woken (P3, P33, F22)
+title: The record of a sleep arrives after its members have woken (P3, P33)
 story: |
   n1 coordinates a sleep, and its messages after the commit are delayed. A client wakes the database
   at n2, and each start fences the epoch after that sleep. Then the record of the sleep arrives,

@@ -1,4 +1,4 @@
-title: A member cannot start at its wake (F46)
+title: A member cannot start at its wake
 story: |
   At the wake of myapp/users one start hangs and two fail, and it is retried within its deadline.
   For another database the rqlited binary is missing. Its client gets that error at once, and the

@@ -1,9 +1,9 @@
-title: A hibernating member's disk is wiped, and it gets the first query (F54, P54)
+title: A hibernating member's disk is wiped, and it gets the first query (P54)
 story: |
   While a database hibernates, n3 gets an empty disk under its old identity. For a client's query,
   n3 learns of the database from its peers, but has no Raft state and starts nothing. The query is
   forwarded to n1 or n2, which wake as a quorum. No empty database ever acknowledges a write. n3 is
-  rebuilt from them (F70), and all three hibernate again.
+  rebuilt from them, and all three hibernate again.
 seed: 4
 lasts: 50s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}

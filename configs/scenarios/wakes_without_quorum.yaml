@@ -1,4 +1,4 @@
-title: A member restarts while the others hibernate (P33, F46)
+title: A member restarts while the others hibernate (P33)
 story: |
   n1 restarts with a record that says awake, while the others have stopped for a sleep that was
   never recorded. A client queries n1, and the wake intent is lost. Without a quorum, n1 requests

@@ -1,4 +1,4 @@
-title: A member that wakes without a link to the leader leaves its clients to the others (F50)
+title: A member that wakes without a link to the leader leaves its clients to the others
 story: |
   The link between n1 and n3 is cut while the database hibernates. n3 is elected at the wake, so the
   replica of n1 never becomes ready. Its clients are served through n2.

@@ -2,7 +2,7 @@
 
 Bookmarks are part of the record, where the retention of every member sees them. Each name is a
 last-writer-wins register with a logical version. So a change needs no coordinator and wakes
-nothing, and concurrent changes of different names are all kept (F438).
+nothing, and concurrent changes of different names are all kept.
 """
 
 from __future__ import annotations

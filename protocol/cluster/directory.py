@@ -1,8 +1,8 @@
 """The replicated directory: the records of all living databases, and which ones were ever seen.
 
 An *incarnation* is one life of a name, from creation to drop. A merge is a join, so the order of
-messages does not matter (F20). An incarnation that was seen but is absent was dropped, and nothing
-brings it back (F26, F31). If a name has two databases, the facts of their creations decide (P15).
+messages does not matter. An incarnation that was seen but is absent was dropped, and nothing
+brings it back. If a name has two databases, the facts of their creations decide (P15).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from protocol.wire.rows import NamePromise
 
 def dropped(state: NodeState, incarnation: str) -> bool:
     """Whether the incarnation was seen and is absent. A cloned store may have used one dot twice:
-    the dot of a living incarnation says nothing about the other one (P14, F32)."""
+    the dot of a living incarnation says nothing about the other one (P14)."""
     dot = dot_of(incarnation)
     return dot in state.context and dot not in state.dots and incarnation not in state.records
 

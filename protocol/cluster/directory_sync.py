@@ -1,7 +1,7 @@
 """Anti-entropy between directories, and the rule for when a starting node has synced enough.
 
 Two nodes whose roots differ compare the leaves of their digest trees, then the lists of the leaves
-that differ, and send only the records that differ (F25, R7).
+that differ, and send only the records that differ (R7).
 
 **Rounds.** A response lists a bounded part of the difference and names a cursor. The requester
 merges it before it requests the next, so no queue overflows, and a lost message costs one round.
@@ -9,7 +9,7 @@ Only one exchange at a time goes past its first round. The others wait, and then
 leaves are equal. So a new node fetches each record once, not from every peer.
 
 **Dropped or never seen (P20).** Absence from a list proves nothing. A node that lacks a record
-reports it as dropped if it has *seen* it (F26, F31), and otherwise requests it.
+reports it as dropped if it has *seen* it, and otherwise requests it.
 
 **Syncing (P61).** After every start a node promises nothing until it has merged the directories of
 a majority of the *joined* nodes: those that may have taken part in decisions. A node whose store is
@@ -25,7 +25,7 @@ concurrently learn of each other. A responder that has not joined either, and is
 is left out of the requester's majority, but counts the requester from then on.
 
 Only the directory of a whole store counts, so new nodes cannot form a majority that knows nothing.
-Nodes that all restart at once do count each other (F33). A peer responds only to nodes that it
+Nodes that all restart at once do count each other. A peer responds only to nodes that it
 durably knows, so a majority counts a joining node before that node promises anything. A node that
 bootstrapped the cluster, and knows no other joined node, needs nobody.
 """
@@ -106,7 +106,7 @@ def begin_syncing(turn: Turn) -> None:
 
 def on_sync_timer(turn: Turn, _key: str = "") -> None:
     """While syncing, repeat the requests, because messages may be lost. Log which nodes are missing
-    whenever that changes, so that an operator can act (F33)."""
+    whenever that changes, so that an operator can act."""
     state = turn.state
     turn.after("sync", "", limits.SYNC_TIMEOUT)
     missing = tuple(sorted(known_nodes.joined(turn) - state.synced))

@@ -23,7 +23,7 @@ from protocol.wire.records import Record, enough
 
 REPAIR: Final = ("rebuild", "replace")
 """Purposes of the Raft leader's node. If another member requested the same epoch, this node takes
-the next one at once while the other waits, so that they do not collide again (F187)."""
+the next one at once while the other waits, so that they do not collide again."""
 
 
 def live(turn: Turn, peers: Iterable[Peer]) -> tuple[Peer, ...]:
@@ -39,7 +39,7 @@ def candidates(turn: Turn, peers: Iterable[Peer]) -> tuple[Peer, ...]:
 
 def present(replica: Replica) -> tuple[Peer, ...]:
     """The joined members that have not reported a missing replica. If the others were waited for,
-    nobody would coordinate (F156)."""
+    nobody would coordinate."""
     return tuple(
         one.peer for one in replica.record.joined if one.peer not in replica.membership.absent
     )
@@ -63,7 +63,7 @@ def rank(turn: Turn, replica: Replica) -> int:
 def timeout(replica: Replica, usual: int = limits.PROMISE_WINDOW) -> int:
     """How long to wait for the members (µs). It doubles each time that live members respond too
     late. Otherwise, on a slow network, every response would be for an abandoned epoch, and the
-    retries would slow it further (F179)."""
+    retries would slow it further."""
     return usual << min(replica.epochs.late_answers, limits.PROMISE_DOUBLES)
 
 
@@ -175,8 +175,8 @@ def on_promise_response(
 
 def _lost(turn: Turn, replica: Replica, ballot: PromiseRound) -> bool:
     """Whether no further response can win this epoch. If one node is dead and the other two request
-    the same epoch, they reject each other. Waiting for the third would time out both, repeatedly
-    (F187)."""
+    the same epoch, they reject each other. Waiting for the third would time out both,
+    repeatedly."""
     members = {one.peer for one in replica.record.joined}
     missing = members - ballot.statuses.keys()
     few = len(ballot.rejected) > len(members) - replica.record.quorum
@@ -186,12 +186,12 @@ def _lost(turn: Turn, replica: Replica, ballot: PromiseRound) -> bool:
 def _others_serve(replica: Replica, ballot: PromiseRound) -> bool:
     """Whether the other members can make the change that the epoch is for. Most purposes need only
     promises. A reconfiguration also needs a Raft quorum without the member in question (P51), and
-    without one that leaves (F153)."""
+    without one that leaves."""
     if ballot.purpose not in REPAIR or len(replica.record.joined) == 1:
         return True
     # The member in question is not ready: it has no process, or no data.
     ready = {peer for peer in ballot.granted if ballot.statuses[peer].ready}
-    if ballot.left is not None:  # one whose voter has left runs on until a list omits it (F346)
+    if ballot.left is not None:  # one whose voter has left runs on until a list omits it
         ready.difference_update(voteless(replica))
     return enough(ready, ballot.left or replica.record)
 

@@ -74,7 +74,7 @@ def waited(turn: Turn, peer: Peer) -> int:
 
 def most_are_healthy(turn: Turn) -> bool:
     """Otherwise the cause is probably common to all, such as a bad package or a full shared volume.
-    Moving everything to the few that are left would only bring those down too (F487)."""
+    Moving everything to the few that are left would only bring those down too."""
     return len(healthy(turn, turn.state.known)) >= majority(len(turn.state.known))
 
 
@@ -142,7 +142,7 @@ def _closed(turn: Turn, peer: Peer) -> bool:
 
 
 def _most(count: int, of: int) -> bool:
-    """One node's word is not enough, or its firewall would make all others unhealthy (F488)."""
+    """One node's word is not enough, or its firewall would make all others unhealthy."""
     return 2 * count > of
 
 

@@ -1,11 +1,11 @@
 """API keys, replicated to every node as part of the directory.
 
 A key is immutable except for its revocation, which is final. No key is ever deleted, so a revoked
-one cannot come back (P23, R36, F87). Such values merge in any order (F20), so even a partitioned
+one cannot come back (P23, R36). Such values merge in any order, so even a partitioned
 node can create and revoke keys, without a coordinator. Changes are broadcast, and anti-entropy
 repairs a lost broadcast (:mod:`protocol.cluster.directory_sync`).
 
-The engine knows only a key's digest; the runtime generates its text. Gateways check expiry (F21).
+The engine knows only a key's digest; the runtime generates its text. Gateways check expiry.
 Expired keys are kept too: to delete one safely, all nodes would have to agree on the time.
 """
 

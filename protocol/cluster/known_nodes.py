@@ -7,7 +7,7 @@ cluster's heartbeats count, so two clusters never merge (P60).
 
 The set shrinks only when an operator retires a node (P64). Retired nodes form a grow-only set, so
 concurrent retirements converge. Retirement needs no majority, because the dead nodes may have been
-one (F33). So retiring a node that is only partitioned splits the cluster. A retired node is
+one. So retiring a node that is only partitioned splits the cluster. A retired node is
 ignored, and stops when it learns of it. If two nodes retire each other, at most one goes on.
 """
 
@@ -154,7 +154,7 @@ def write(turn: Turn, row: Known) -> None:
 
 def quorum_lost(state: NodeState, record: Record, without_data: tuple[Peer, ...] = ()) -> bool:
     """Whether the members that are neither retired nor ``without_data`` are too few for a quorum.
-    Then the database can never serve or change again (F67, F298)."""
+    Then the database can never serve or change again."""
     return not enough({*record.peers}.difference(state.retired, without_data), record)
 
 

@@ -2,8 +2,8 @@
 
 Only heartbeats show that a node is live, never the state of a connection. After three missed ones
 it is down (R45). A coordinator must reach a majority in both directions, so nobody waits for a node
-behind a one-way partition (F75). A gateway is trusted only with the certificate in its node's
-signed heartbeat (F93). Heartbeats of another cluster are rejected (P60).
+behind a one-way partition. A gateway is trusted only with the certificate in its node's
+signed heartbeat. Heartbeats of another cluster are rejected (P60).
 """
 
 from __future__ import annotations

@@ -87,7 +87,7 @@ def choose(
     count: int,
     sources: Collection[Peer] = (),
 ) -> tuple[Member, ...]:
-    """The members of a new database: at most ``count``, no node twice (F5). ``sources`` have its
+    """The members of a new database: at most ``count``, no node twice. ``sources`` have its
     origin already, so they are preferred unless health or zones speak against them. The lowest peer
     id breaks ties."""
     offers = {one.offer.peer: (one.offer, one.room) for one in answers if one.offer is not None}

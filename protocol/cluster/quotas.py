@@ -2,7 +2,7 @@
 
 They are part of the directory, and share the API keys' leaves of the digest tree and their
 anti-entropy (:mod:`protocol.cluster.keys`). Each limit is a last-writer-wins register with a
-logical version, so a change needs no coordinator, and no wall clock picks the winner (F20, F21).
+logical version, so a change needs no coordinator, and no wall clock picks the winner.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def value(state: NodeState, app: str, kind: LimitKind, default: int = UNSET) -> 
 
 def history_limit(state: NodeState, now: int, app: str, default: int) -> int:
     """Bytes that its dropped databases may hold; 0: unlimited. Nothing is deleted while the limit
-    may be unknown here, or so new that a mistyped one may still be corrected (F308)."""
+    may be unknown here, or so new that a mistyped one may still be corrected."""
     unsure = state.syncing or now < state.history_grace.get(app, 0)
     return 0 if unsure else value(state, app, "size", default)
 

@@ -2,7 +2,7 @@
 
 Peers durably remember the newest state of each other's stores, and notify a node whose store is
 behind. That node takes a new store id. It promises again for a database only after *every* other
-member has reported its own promises (P62, F27, F32). A coordinator promises an epoch to itself
+member has reported its own promises (P62). A coordinator promises an epoch to itself
 first, so the holder of a lost promise reports an epoch at least as high. Promises of names come
 with the directories (:mod:`protocol.cluster.directory_sync`).
 
@@ -67,7 +67,7 @@ def note(turn: Turn, sender: Peer, report: Heartbeat | SyncRequest) -> bool:
         turn.send(sender, RollbackNotice(row.store, row.life, row.process, row.promised))
         return False
     now = Known(row.peer, row.joined, report.store, report.life, report.process, report.promised)
-    # A count may rise with each heartbeat (F409). That must not stop a node whose disk is full, and
+    # A count may rise with each heartbeat. That must not stop a node whose disk is full, and
     # which would write nothing else.
     counts = now == evolve(row, promised=now.promised)
     if now != row and not (counts and turn.state.disk_short and not turn.state.awake):
@@ -87,7 +87,7 @@ def count_time(turn: Turn) -> None:
     """Raft's acknowledgements are promises too, which this node does not see. While a peer is
     silent, its members' databases have writes on two nodes only, and an only replica always has
     them here alone. So each heartbeat counts as one more promise then, and the other nodes notice a
-    rollback of this one (F409)."""
+    rollback of this one."""
     state, quiet = turn.state, silent(turn)
 
     def exposed(record: Record) -> bool:
@@ -218,7 +218,7 @@ def on_lost_promises_request(turn: Turn, sender: Peer, message: LostPromisesRequ
 
 def _reports(replica: Replica) -> bool:
     """The requester may have accepted a successor, and no epoch makes up for forgetting that. So
-    the other members finish the reconfiguration without it (F412). Of two, both have accepted."""
+    the other members finish the reconfiguration without it. Of two, both have accepted."""
     return not replica.ended or len(replica.record.joined) == 2
 
 
@@ -271,7 +271,7 @@ def _complete(turn: Turn, replica: Replica) -> bool:
 def _half(record: Record, own: Member, reported: Collection[Peer]) -> bool:
     """Whether the number of members is even, and half of them have reported. Any two majorities of
     an even number share two members, so one may forget its promises. The number is even while a
-    member joins, and if another fails just then, the database needs the new one's vote (F170)."""
+    member joins, and if another fails just then, the database needs the new one's vote."""
     joined = [one.peer for one in record.joined]
     others = sum([peer in reported for peer in joined])
     return own.raft != 0 and len(joined) % 2 == 0 and 2 * others >= len(joined)

@@ -78,8 +78,7 @@ def on_order(turn: Turn, order: CreateFrom) -> None:
 
 
 def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
-    """If this node is the coordinator, begin a creation, or add the sender to the running one
-    (F3)."""
+    """If this node is the coordinator, begin a creation, or add the sender to the running one."""
     if message.attempt.coordinator == turn.me:
         _under_way(turn, message).requesters.add(sender)
 
@@ -120,7 +119,7 @@ def _request(work: CreationRound) -> CreateRequest:
 
 def _begin(turn: Turn, work: CreationRound) -> None:
     if work.internal in turn.state.creations:
-        # End the earlier attempt, and its deadlines with it (F111).
+        # End the earlier attempt, and its deadlines with it.
         endings.end_creation(turn, turn.state.creations[work.internal])
     turn.state.creations[work.internal] = work
     turn.after("offers", work.internal, limits.OFFER_WINDOW)
@@ -137,14 +136,14 @@ def on_response(turn: Turn, sender: Peer, message: CreateResponse) -> None:
         turn.send(turn.me, _request(_under_way(turn, message)))
     work = turn.state.creations.get(internal)
     if work is None or work.attempt != message.attempt or work.phase != "gathering":
-        return  # a late offer of an earlier attempt does not count (F5)
+        return  # a late offer of an earlier attempt does not count
     work.answers[sender] = message
     for peer in known_nodes.add_known(turn, message.known):
         work.named.add(peer)
         turn.send(peer, _request(work))
     if message.record is not None:
         if directory.dropped(turn.state, message.record.incarnation):
-            # The sender has missed a drop. Inform it, and repeat the request (P10, F9).
+            # The sender has missed a drop. Inform it, and repeat the request (P10).
             del work.answers[sender]
             turn.send(sender, Dropped(message.record.incarnation))
             turn.send(sender, _request(work))
@@ -172,7 +171,7 @@ def on_response(turn: Turn, sender: Peer, message: CreateResponse) -> None:
 
 
 def _learn(turn: Turn, record: Record) -> Record:
-    """Merge a response's record: this node may be a member that missed it (F28, F7)."""
+    """Merge a response's record: this node may be a member that missed it."""
     turn.learn(record)
     known = turn.state.records.get(record.incarnation)
     return record if known is None else join(known, record)
@@ -423,8 +422,7 @@ def _next_attempt(turn: Turn, work: CreationRound, above: int = 0) -> None:
 
 
 def _mint(turn: Turn, work: CreationRound, members: tuple[Member, ...]) -> Creation:
-    """A new incarnation: this store's next number, and a nonce, as a clone repeats numbers
-    (F32)."""
+    """A new incarnation: this store's next number, and a nonce, as a clone repeats numbers."""
     state = turn.state
     state.created += 1
     turn.write_identity()
@@ -483,7 +481,7 @@ def on_creation_deadline(turn: Turn, internal: str) -> None:
 
 
 def _fail(turn: Turn, work: CreationRound, problem: Problem, detail: str) -> None:
-    """Notify the requesters, and the nodes that made offers, so that they release them (F1, F2)."""
+    """Notify the requesters, and the nodes that made offers, so that they release them."""
     endings.end_creation(turn, work, problem, detail)
     turn.decide("creation failed", None, detail, "", database=work.internal, problem=problem)
     for peer in sorted(work.requesters | work.answers.keys()):

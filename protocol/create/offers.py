@@ -1,9 +1,8 @@
 """Every node's side of a creation: it responds, and gets a replica if it is chosen.
 
 A denial (P10) and a stored creation (P11) are durable before the response is sent. An offer
-is leased until the record comes, a failure or a timeout (F2). A late offer does not count in a
-later attempt (F5), offers count against ``max_databases`` (F6), and an existing database gets none
-(F13)."""
+is leased until the record comes, a failure or a timeout. A late offer does not count in a
+later attempt, offers count against ``max_databases``, and an existing database gets none."""
 
 from __future__ import annotations
 
@@ -60,7 +59,7 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
     )
     living = state.living(internal)
     if living:
-        # Never make an offer for a database that exists (F13).
+        # Never make an offer for a database that exists.
         turn.send(to, evolve(answer, record=directory.chosen(state, internal) or living[0]))
         return
     if state.syncing:
@@ -103,7 +102,7 @@ def own_entry(turn: Turn) -> Member:
 
 
 def on_outcome_timer(turn: Turn, internal: str) -> None:
-    """The record may have been lost, and anti-entropy would bring it only much later (F7)."""
+    """The record may have been lost, and anti-entropy would bring it only much later."""
     coordinator = turn.state.leases[internal].attempt.coordinator
     turn.after("outcome", internal, limits.CREATION_REPEAT)
     if coordinator != turn.me:
@@ -177,7 +176,7 @@ def _store(turn: Turn, creation: Creation, attempt: Attempt) -> bool:
 
 
 def on_record(turn: Turn, record: Record) -> None:
-    """The name exists, and has no replica here. A chosen member gets one. Other offers end (F2)."""
+    """The name exists, and has no replica here. A chosen member gets one. Other offers end."""
     state, own = turn.state, record.member(turn.me)
     chosen = record.generation.number == 1 and not record.fenced and bootstrap.invited(turn, record)
     # Until it has synced, this store may be one that was put back, and has bootstrapped before.
@@ -213,7 +212,7 @@ def on_synced(turn: Turn) -> None:
 
 
 def on_failed(turn: Turn, _sender: Peer, message: CreateFailed) -> None:
-    """End the offers for this creation, and answer the clients that wait (F1, F2)."""
+    """End the offers for this creation, and answer the clients that wait."""
     internal = DatabaseName.internal_of(message.app, message.name)
     lease = turn.state.leases.get(internal)
     if lease is not None and lease.attempt <= message.attempt:

@@ -1,7 +1,7 @@
 """Requests the creation of a database for this node's clients, and queues them meanwhile.
 
 The first write to an unknown name creates it (R1, R40). If an attempt times out, the next one names
-the next coordinator (F8). If it was superseded, the next one outbids the winner (P10)."""
+the next coordinator. If it was superseded, the next one outbids the winner (P10)."""
 
 from __future__ import annotations
 
@@ -50,12 +50,12 @@ def create(turn: Turn, app: str, name: str, request: int) -> None:
 
 def _concurrency(turn: Turn) -> int:
     """How many creations this node may request at once. Each starts rqlited on several nodes, so
-    too many would all time out, and be retried for ever (F129)."""
+    too many would all time out, and be retried for ever."""
     return 1 if admission.strained(turn.state) else max(1, turn.state.config.starts // 2)
 
 
 def begin_next(turn: Turn, _key: str = "") -> None:
-    """Begin queued creations. A slow one does not block the queue, unless load is the cause (F274).
+    """Begin queued creations. A slow one does not block the queue, unless load is the cause.
     A syncing node creates nothing (P61): it may yet learn that the name exists."""
     if turn.state.syncing:
         return
@@ -78,7 +78,7 @@ def begin_next(turn: Turn, _key: str = "") -> None:
 
 
 def _expire_queued(turn: Turn) -> None:
-    """Reject the creations that have been queued for too long (F274)."""
+    """Reject the creations that have been queued for too long."""
     pending = turn.state.pending
     for internal, one in list(pending.items()):
         one.queued_at = one.queued_at or turn.now
@@ -90,8 +90,8 @@ def _expire_queued(turn: Turn) -> None:
 
 def needs_slot(state: NodeState, internal: str) -> bool:
     """Whether a creation needs every node, and this one has made no offer for it yet. Without a
-    slot it sends no request, because each node would have to keep its promise of the name for good
-    (F128)."""
+    slot it sends no request, because each node would have to keep its promise of the name for
+    good."""
     return not (
         len(state.known) > state.config.replication_factor
         or internal in state.leases
@@ -121,7 +121,7 @@ def _enqueue(turn: Turn, pending: Pending, request: int) -> None:
 
 
 def _begin(turn: Turn, pending: Pending) -> None:
-    """If this node has just made an offer for the name, join that attempt (F3). A higher one would
+    """If this node has just made an offer for the name, join that attempt. A higher one would
     only void its offers."""
     internal = DatabaseName.internal_of(pending.app, pending.name)
     lease = turn.state.leases.get(internal)
@@ -140,7 +140,7 @@ def _request(turn: Turn, pending: Pending) -> CreateRequest:
 
 
 def _attempt(turn: Turn, pending: Pending) -> None:
-    """Broadcast the request. Each further attempt names the next candidate as coordinator (F8)."""
+    """Broadcast the request. Each further attempt names the next candidate as coordinator."""
     internal = DatabaseName.internal_of(pending.app, pending.name)
     held = turn.state.names.get(internal)
     ranked = epochs.candidates(turn, turn.state.known)
@@ -178,7 +178,7 @@ def on_request_deadline(turn: Turn, internal: str) -> None:
 
 
 def fail(turn: Turn, pending: Pending, problem: Problem, detail: str) -> None:
-    """Reject the clients of a failed creation. If it only lacked a slot, they wait on (F49)."""
+    """Reject the clients of a failed creation. If it only lacked a slot, they wait on."""
     if problem == "max-databases":
         room.wait(turn, pending.app, pending.name, pending.waiters, detail, back_off=True)
         return

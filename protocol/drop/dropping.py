@@ -1,25 +1,25 @@
-"""Drops a database in two phases, so that nobody can use it once the drop is known (R8, F164).
+"""Drops a database in two phases, so that nobody can use it once the drop is known (R8).
 
     the operator's node   sends the request to one member after the other, until it is dropped
-    that member           checks that the operator still waits (F264), gets an epoch,
+    that member           checks that the operator still waits, gets an epoch,
                           and sends a prepare to all members
-    every member          checks that the prepare is fresh (F335), stops its rqlited for good,
+    every member          checks that the prepare is fresh, stops its rqlited for good,
                           and stores that it has prepared
     the first member      once a majority has prepared, announces the drop to all nodes
-    every node            deletes the record; the members keep only its history (F80)
+    every node            deletes the record; the members keep only its history
 
-The name is free at once (F10). With five or more members a majority is not enough, because some of
-them may have no vote in Raft (F340).
+The name is free at once. With five or more members a majority is not enough, because some of
+them may have no vote in Raft.
 
 If the coordinator is cut off, the holder of a later epoch learns who has prepared. If a majority
 may have, the drop may be known already, so it continues. Otherwise a record of the later epoch
 aborts it, and the prepared members start again. So a failed drop never takes effect after new
-writes (F165). Members that still serve write that record soon, while they know that they have not
-prepared (F344).
+writes. Members that still serve write that record soon, while they know that they have not
+prepared.
 
 Two cases need no agreement. If so many members are retired that no majority is left, the operator's
-order suffices (F67). And an only member that
-has lost its store announces the drop itself, once it is sure to have the newest record (F328)."""
+order suffices. And an only member that
+has lost its store announces the drop itself, once it is sure to have the newest record."""
 
 from __future__ import annotations
 
@@ -141,7 +141,7 @@ def on_request(turn: Turn, sender: Peer, message: DropRequest) -> None:
 
 
 def _stale(turn: Turn, message: DropRequest | PrepareDrop) -> bool:
-    """The message may have waited for minutes while this machine was stalled (F264, F335)."""
+    """The message may have waited for minutes while this machine was stalled."""
     return not turn.now < message.until <= turn.now + limits.DROP_FRESH
 
 
@@ -215,7 +215,7 @@ def on_prepared(turn: Turn, sender: Peer, message: DropPrepared) -> None:
 
 
 def lease_wait(turn: Turn) -> int:
-    """After this time (µs), a leader without a majority answers no read any more (F164)."""
+    """After this time (µs), a leader without a majority answers no read any more."""
     return max(limits.LEASE, turn.state.config.leader_lease * 3 // 2)
 
 
@@ -263,7 +263,7 @@ def resolve_later(turn: Turn, replica: Replica) -> None:
 
 def on_resolve_timer(turn: Turn, replica: Replica) -> None:
     """Have a record written that aborts the drop. If this member lost its store, nobody would know
-    the outcome otherwise, and the drop would continue, whatever was written since (F344)."""
+    the outcome otherwise, and the drop would continue, whatever was written since."""
     if _unresolved(replica):
         resolve_later(turn, replica)
         if replica.steady:
@@ -272,7 +272,7 @@ def on_resolve_timer(turn: Turn, replica: Replica) -> None:
 
 def on_prepare(turn: Turn, sender: Peer, message: PrepareDrop) -> None:
     """Prepare, unless a newer epoch is promised, or this one to another node. First check that the
-    message is fresh: the drop may have failed long ago, and clients may have written since (F335).
+    message is fresh: the drop may have failed long ago, and clients may have written since.
     A member that is prepared already skips the check, because it has served nobody since."""
     replica = turn.state.replicas.get(message.incarnation)
     if turn.state.syncing:

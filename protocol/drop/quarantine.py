@@ -1,7 +1,7 @@
 """Stops a replica whose database has the same name as another one.
 
 That can happen after a cluster was split by hand, or restored from old disks. The members of the
-loser close its gate and stop its rqlited, but keep its directory (P15, F11).
+loser close its gate and stop its rqlited, but keep its directory (P15).
 
 ``protocol.cluster.directory`` chooses the winner from the facts of their creations, and clients are
 sent to it. The quarantine is in the record, so it outlasts the winner. Only an operator ends it."""

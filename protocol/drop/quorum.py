@@ -21,7 +21,7 @@ def prepared(replica: Replica, ballot: PromiseRound) -> set[Peer]:
 
 
 def _recorded(replica: Replica, ballot: PromiseRound) -> int:
-    """The epoch of the newest record. One that came with a response is not stored yet (F336)."""
+    """The epoch of the newest record. One that came with a response is not stored yet."""
     records = [
         replica.record,
         *(one.record for one in (ballot.statuses | ballot.abstaining).values()),
@@ -31,7 +31,7 @@ def _recorded(replica: Replica, ballot: PromiseRound) -> int:
 
 def _bound(ballot: PromiseRound) -> set[Peer]:
     """The members that have fenced all earlier epochs. That includes one that has rejected this
-    epoch because it has promised it to another node, or has promised a later one (F343)."""
+    epoch because it has promised it to another node, or has promised a later one."""
     return {peer for peer, one in ballot.statuses.items() if one.promised >= ballot.epoch}
 
 
@@ -45,14 +45,14 @@ def can_abort(replica: Replica, ballot: PromiseRound) -> bool:
 
 def _just_changed(record: Record) -> bool:
     """Whether the list of members may never have taken effect (P6). Then a majority of the former
-    list may have prepared, and only a majority of this one is sure to intersect it (F345)."""
+    list may have prepared, and only a majority of this one is sure to intersect it."""
     return record.stamp.epoch == record.version.epoch
 
 
 def outcome_known(turn: Turn, replica: Replica, ballot: PromiseRound) -> bool:
     """Whether the responses show how an interrupted drop has ended. If members that could know are
     down, it stays undecided until they are back, or an operator repeats the drop. No drop begins or
-    continues while the unreachable members could serve (F340)."""
+    continues while the unreachable members could serve."""
     done, ordered = prepared(replica, ballot), ballot.purpose == "drop"
     if not ordered and (not done or can_abort(replica, ballot)):
         return True
@@ -64,14 +64,14 @@ def outcome_known(turn: Turn, replica: Replica, ballot: PromiseRound) -> bool:
 
 def excluded(turn: Turn, ballot: PromiseRound) -> set[Peer]:
     """The nodes that run no rqlited, and will never say whether they have prepared. One that merely
-    had no data at some earlier time does not count: it may have served since (F336)."""
+    had no data at some earlier time does not count: it may have served since."""
     return turn.state.retired | ballot.abstaining.keys()
 
 
 def none_could_serve(record: Record, without: set[Peer]) -> bool:
     """Whether Raft has no quorum without these members. A member that waits for a copy may have no
     vote, but at least half of the members have one (P51). So the rest must be no majority of that
-    half. With up to four members, any majority of them is enough for this (F340)."""
+    half. With up to four members, any majority of them is enough for this."""
     rest = sum(one.peer not in without for one in record.joined)
     fewest_voters = (len(record.joined) + 1) // 2
     return rest <= fewest_voters // 2

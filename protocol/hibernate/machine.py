@@ -29,8 +29,8 @@ def reset(turn: Turn, replica: Replica) -> None:
 
 
 def end_round(turn: Turn, replica: Replica) -> None:
-    """End the sleep that this node coordinates. A deadline that outlived it would end the next one
-    (F111), and earlier reports of idleness must not count for that one either (F157)."""
+    """End the sleep that this node coordinates. A deadline that outlived it would end the next one,
+    and earlier reports of idleness must not count for that one either."""
     replica.sleep.round = None
     replica.sleep.idle.clear()
     turn.cancel("votes", replica.incarnation)
@@ -38,7 +38,7 @@ def end_round(turn: Turn, replica: Replica) -> None:
 
 
 def end_rest(turn: Turn, replica: Replica) -> None:
-    """It starts, or a newer record confirms that it hibernates (F130)."""
+    """It starts, or a newer record confirms that it hibernates."""
     reset(turn, replica)
     replica.sleep.resting = False
     turn.cancel("doubt", replica.incarnation)
@@ -46,7 +46,7 @@ def end_rest(turn: Turn, replica: Replica) -> None:
 
 def on_serving(turn: Turn, replica: Replica) -> None:
     """A start that no client has requested does not count as a use. Otherwise a new member would
-    keep an unused database awake (F176)."""
+    keep an unused database awake."""
     requested = replica.process.requested or replica.waiters
     unused = 0 if requested else replica.sleeps_after(turn.state.config)
     replica.sleep.last_used = max(replica.sleep.last_used, turn.now - unused)

@@ -32,7 +32,7 @@ from protocol.wire.messages import SealRequest, SealResponse
 
 
 def _reading_time(replica: Replica) -> int:
-    """How much longer a comparison may take because of the size of the database (µs, F393)."""
+    """How much longer a comparison may take because of the size of the database (µs)."""
     return replica.process.size // limits.SLOWEST_COPY
 
 
@@ -68,7 +68,7 @@ def on_strong_read(turn: Turn, replica: Replica, read: Probed) -> None:
 
 def _check_voters(turn: Turn, replica: Replica) -> None:
     """This read is the last view of the Raft group before the sleep. If a member has lost its Raft
-    vote since the database became idle, veto the sleep (F304)."""
+    vote since the database became idle, veto the sleep."""
     if observe.outvoted(turn, replica):
         voting.used(turn, replica, "a member has no vote in the Raft group")
 
@@ -140,7 +140,7 @@ def on_response(turn: Turn, sender: Peer, message: SealResponse) -> None:
 
 
 def _was_requested(attempt: SleepRound, member: Peer) -> bool:
-    """Nothing is requested before the votes suffice, so an early response is void (P31, F334)."""
+    """Nothing is requested before the votes suffice, so an early response is void (P31)."""
     return attempt.sealing and member in attempt.votes
 
 

@@ -46,7 +46,7 @@ def commit(turn: Turn, replica: Replica, index: int, conflict: bool = False) -> 
 
 
 def _note_comparison(turn: Turn, replica: Replica, message: SleepCommit) -> None:
-    """A difference is forgotten only when the replicas are found equal (F268)."""
+    """A difference is forgotten only when the replicas are found equal."""
     if message.index >= 0:
         replica.sleep.replayed, replica.sleep.conflict = False, ""
         observe.note_equal(replica)
@@ -85,7 +85,7 @@ def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
 
 def _serve_on(turn: Turn, replica: Replica, epoch: int) -> None:
     """A client arrived between this member's vote and the commit. The others are stopping, and the
-    client needs them for a quorum, so wake them (F113)."""
+    client needs them for a quorum, so wake them."""
     if replica.serving and replica.process.state == "ready":
         wake.call(turn, replica, epoch)
 
@@ -179,7 +179,7 @@ def on_synced(turn: Turn) -> None:
 
 def record_rest(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
     """After a restart, a majority has promised an epoch. If none of them runs the database, record
-    that it hibernates. The replicas were not compared, so there is no seal (F130)."""
+    that it hibernates. The replicas were not compared, so there is no seal."""
     runs = any(ballot.statuses[peer].state in replica_status.RUNNING for peer in ballot.granted)
     record = promises.next_record(turn, replica, ballot.epoch, "hibernating")
     if runs or record is None or not unrecorded(replica):

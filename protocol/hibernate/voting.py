@@ -82,7 +82,7 @@ def on_idle_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
 
 
 def _become_idle(turn: Turn, replica: Replica) -> bool:
-    """A repair that may be impossible must not keep an unused database awake for ever (F68)."""
+    """A repair that may be impossible must not keep an unused database awake for ever."""
     if fire(turn, replica, "postpone"):
         turn.decide("replacing postponed", replica, "no client uses the database", "F68")
     return fire(turn, replica, "quiet")
@@ -106,7 +106,7 @@ def _send_idle(turn: Turn, replica: Replica, idle: bool) -> None:
 
 
 def used(turn: Turn, replica: Replica, because: str) -> None:
-    """The database is in use. If a sleep is being prepared, this member vetoes it (F41)."""
+    """The database is in use. If a sleep is being prepared, this member vetoes it."""
     replica.sleep.last_used = turn.now
     if replica.following:
         stay(turn, replica, because)
@@ -254,8 +254,8 @@ def on_vote_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
 
 
 def veto(turn: Turn, replica: Replica, because: str) -> None:
-    """Reopen the gate and fence the epoch, so that a late commit cannot stop this member (P3, P32,
-    F52). A veto is no use of the database, so the next try does not wait a whole timeout (F176)."""
+    """Reopen the gate and fence the epoch, so that a late commit cannot stop this member (P3, P32).
+    A veto is no use of the database, so the next try does not wait a whole timeout."""
     epoch, holder = replica.closing, replica.epochs.promise.holder
     machine.reset(turn, replica)
     promises.fence(turn, replica, epoch)
@@ -358,7 +358,7 @@ def on_abort(turn: Turn, sender: Peer, message: SleepAbort) -> None:
 
 def _overtaken(replica: Replica, epoch: int) -> bool:
     """Whether the gate is still closed for this epoch, although a newer one is promised. Waiting
-    for the deadline would hold up the next sleep (F323)."""
+    for the deadline would hold up the next sleep."""
     return 0 < replica.closing == epoch < replica.epochs.promise.epoch
 
 

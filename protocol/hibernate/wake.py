@@ -3,7 +3,7 @@
 - A wake intent names the sleep that it ends, so a late one cannot end a newer sleep (P40).
 - A member fences an epoch and starts at once. The next promised epoch records ``active`` (P41).
 - A member without a quorum wakes the others. One that sleeps while the others run starts (P33).
-- A wake respects ``max_databases`` (F49), and many waiting clients cause only one (F51)."""
+- A wake respects ``max_databases``, and many waiting clients cause only one."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from protocol.wire.records import enough
 
 def request(turn: Turn, replica: Replica) -> None:
     """Send a wake intent for a local client, unless this node has no room. The others would then
-    have woken for nobody (F158)."""
+    have woken for nobody."""
     if not _refused(
         turn, replica, admission.request_error(turn, replica.record.creation.app, replica.waiters)
     ):
@@ -62,7 +62,7 @@ def on_intent(turn: Turn, sender: Peer, message: WakeIntent) -> None:
         replica_status.send(turn, sender, message.incarnation)
         return
     # A member has checked for room before it sent this. If each of the others decided again, they
-    # would start different databases, and few of these would get a quorum (F158).
+    # would start different databases, and few of these would get a quorum.
     if replica.sleep.wake_pending or (
         replica.record.member(sender) is None
         and _refused(
@@ -126,7 +126,7 @@ def call_sleeper(turn: Turn, replica: Replica, peer: Peer, slept: int) -> None:
 
 def _futile(turn: Turn, replica: Replica, slept: int) -> bool:
     """Whether a start has already failed for lack of a quorum, too few members are live for one,
-    and no client waits. Two members that give up in turn would wake each other for ever (F350).
+    and no client waits. Two members that give up in turn would wake each other for ever.
     So would a member on an unhealthy node, which leaves its clients to the others (P78)."""
     if replica.membership.lost == "unhealthy":
         return True
@@ -136,7 +136,7 @@ def _futile(turn: Turn, replica: Replica, slept: int) -> bool:
 
 def _too_few(turn: Turn, replica: Replica) -> bool:
     """Members are woken as soon as enough are back. A start that waits for them keeps its slot, and
-    holds up the repair of its database, for up to hours (F352)."""
+    holds up the repair of its database, for up to hours."""
     return not enough(health.healthy(turn, replica.record.peers), replica.record)
 
 

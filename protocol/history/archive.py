@@ -6,7 +6,7 @@
 A member never stores that it owes an upload, because a crash can come before that row. It stores
 the opposite: a receipt that says that the bucket has every write of its stopped log. The receipt is
 withdrawn before rqlited starts. A stopped replica without one compares its log with the bucket,
-however it came to stop (F433). An acknowledged write is in the logs of a majority, and each of
+however it came to stop. An acknowledged write is in the logs of a majority, and each of
 these members does so. While rqlited runs, the node's journal sends what it applies.
 
 The first live member uploads at once. The others upload too if no notification arrives in time.

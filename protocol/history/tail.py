@@ -1,4 +1,4 @@
-"""Wakes a database whose stopped log ends with writes that are not known to be committed (F433).
+"""Wakes a database whose stopped log ends with writes that are not known to be committed.
 
 After a crash, no file says how far a log is committed. Its last writes may have been acknowledged,
 or a later leader may replace them, so they can neither be uploaded (H1) nor left alone. Only Raft

@@ -13,13 +13,13 @@ After a lost, late or repeated message, the next request continues from what is 
 has begun, the member keeps its node id: it may have voted under it, or hold entries that others
 lack. Until the copy is complete it counts as having no data: the others serve its clients, and a
 sleep waits for it only briefly. The second member of a database first copies without a vote, and
-outside the quorum. Then it stops, and requests a vote for the copy that it has (F185).
+outside the quorum. Then it stops, and requests a vote for the copy that it has.
 
-*Starting alone* (F305). Any other member gets its vote before its copy is complete. If another one
+*Starting alone*. Any other member gets its vote before its copy is complete. If another one
 fails then, there is no leader until this one runs. So it starts without an order, under its
 recorded node id and on the log that it has. That is as safe as the restart of any voter: it does
 not join, so it cannot re-enter a group that has removed it (P53); it bootstraps none, even with a
-blank log (F306); and its vote commits nothing that its log lacks. It may never have become a voter,
+blank log; and its vote commits nothing that its log lacks. It may never have become a voter,
 so it keeps sending join requests. An order shows that the others have a leader again, and ends the
 wait."""
 
@@ -43,7 +43,7 @@ from protocol.wire.records import Member, Record, enough
 from protocol.wire.rows import EpochPromise, Joining, RolledBack
 
 FOREIGN = "data_foreign"
-"""An exit cause: it cannot serve until an operator acts, so the others go on without it (F110)."""
+"""An exit cause: it cannot serve until an operator acts, so the others go on without it."""
 
 
 def set_lost(turn: Turn, replica: Replica, lost: Lost) -> None:
@@ -113,7 +113,7 @@ def _request(turn: Turn, replica: Replica) -> None:
     resume = replica.membership.set_aside_at + limits.SET_ASIDE_PAUSE
     pauses = replica.membership.copies_set_aside > 1 and turn.now < resume
     if _unable(turn, replica):
-        # Whoever leads next has to know it, so that another node gets the place (F342).
+        # Whoever leads next has to know it, so that another node gets the place.
         _send_status(turn, replica)
     elif not pauses and _copies(turn) + _recent_requests(turn, replica) < limits.REBUILDS:
         replica.membership.requests += 1
@@ -126,7 +126,7 @@ def _send_status(turn: Turn, replica: Replica) -> None:
 
 
 def too_large(turn: Turn, replica: Replica) -> bool:
-    """Whether this member waits for room on its disk. A copy that was begun goes on (F329)."""
+    """Whether this member waits for room on its disk. A copy that was begun goes on."""
     own = replica.membership
     return not own.joining and own.copy_size > turn.state.spare(replica.incarnation)
 
@@ -374,7 +374,7 @@ def _votes(turn: Turn, replica: Replica) -> bool:
 
 
 def may_start(turn: Turn, replica: Replica) -> bool:
-    """Whether it would start alone, on a copy that is incomplete or seemed damaged (F119)."""
+    """Whether it would start alone, on a copy that is incomplete or seemed damaged."""
     return replica.membership.lost == "damaged" or _votes(turn, replica)
 
 

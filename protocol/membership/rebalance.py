@@ -1,9 +1,9 @@
-"""Moves hibernating replicas from nodes with many to nodes with few, such as a new one (F431).
+"""Moves hibernating replicas from nodes with many to nodes with few, such as a new one.
 
 Every node has every record, so all compute the same next move, and the node that would give up the
 replica makes it. So one replica moves at a time in the whole cluster, about one a second. A move
 narrows the difference between two nodes' replica counts and never reverses it, so the moves end.
-Nothing moves until the same nodes have been healthy for ``rebalance_after`` (F432)."""
+Nothing moves until the same nodes have been healthy for ``rebalance_after``."""
 
 from __future__ import annotations
 

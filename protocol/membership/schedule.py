@@ -107,7 +107,7 @@ def _find_leaders(turn: Turn) -> None:
 
 def _poll_absent(turn: Turn) -> None:
     """No member leaves before the others have their copies. Each reports its completion only once,
-    and that may be lost, so the Raft leader's node polls (F318)."""
+    and that may be lost, so the Raft leader's node polls."""
     for replica in _awake(turn):
         record = replica.record
         if replica.process.leader and replica.steady and len(record.joined) > record.wanted:

@@ -4,7 +4,7 @@ Each change is one reconfiguration (:mod:`protocol.reconfigure`): the next gener
 contents and other members, and no rqlited starts. :func:`next_members` compares the members that a
 database has with those that it should have. Its coordinator queues the databases that differ, those
 with the fewest live members first, and runs a few reconfigurations at a time. After a failure it
-tries another node, or backs off (F68).
+tries another node, or backs off.
 
 The coordinator cannot see that a live member has lost its replica, so that member reports it.
 
@@ -62,7 +62,7 @@ def next_members(
     replaced = any(urgency(leaver)) and bool(free)
     if leaver not in live:
         leaves = replaced or len(members) > record.wanted
-    else:  # it has a good copy, so it stays while that is needed (F154, F429)
+    else:  # it has a good copy, so it stays while that is needed
         spare = len(members) + (len(free) if replaced else 0) > record.wanted
         leaves = spare and len(live) == len(members)
     if leaves:
@@ -89,7 +89,7 @@ def poll(turn: Turn) -> bool:
 
 def _candidates(turn: Turn) -> Iterator[str]:
     """All databases with the same members are judged at once, so that thousands of healthy ones
-    cost no more than one (F159). Those with a member that is absent are among the troubled."""
+    cost no more than one. Those with a member that is absent are among the troubled."""
     state = turn.state
     sets: list[tuple[int, Iterable[str]]] = []
     for incarnation in sorted(state.awake):  # their clients wait
@@ -137,7 +137,7 @@ def _goal(turn: Turn, replica: Replica) -> tuple[Peer, ...]:
 
 def advance(turn: Turn, _key: str = "") -> None:
     """Note which reconfigurations have ended, and begin the next. Clients go first, but a busy node
-    still repairs one at a time, as it may stay busy (F286)."""
+    still repairs one at a time, as it may stay busy."""
     state = turn.state
     for incarnation, work in sorted(state.repairs.items()):
         if state.reconfigurations.get(incarnation) is not work:
@@ -186,7 +186,7 @@ def _on_end(turn: Turn, work: ReconfigurationRound) -> None:
 
 def _wake(turn: Turn, replica: Replica) -> None:
     """No member's history reaches the sleep: their disks were full, or all died before they had
-    archived it. Only the Raft directories have the data, so it is repaired by joining (F430)."""
+    archived it. Only the Raft directories have the data, so it is repaired by joining."""
     if _sleeps(replica) and admission.has_slack(turn) and admission.start_error(turn) is None:
         turn.decide("woken for a repair", replica, "no member's history is complete", "F430")
         turn.broadcast(WakeIntent(replica.incarnation, replica.sleep_epoch))
@@ -197,7 +197,7 @@ def _wake(turn: Turn, replica: Replica) -> None:
 
 def _report_missing(turn: Turn) -> bool:
     """Notify the other members of the hibernating databases whose data this node lacks: it lost its
-    disk or a directory (F300), or its copy was not complete. A report may be lost, or its receiver
+    disk or a directory, or its copy was not complete. A report may be lost, or its receiver
     restart, so it is repeated with a backoff. Returns whether more are due."""
     state, reports = turn.state, 0
     for incarnation in sorted(state.incomplete | state.vanished):

@@ -1,4 +1,4 @@
-"""Protects the rows of a node's replicas when its data directory was rolled back (P71, F408).
+"""Protects the rows of a node's replicas when its data directory was rolled back (P71).
 
 Raft assumes that a voter never forgets an entry. One that has, and a member that was away, are a
 majority without writes that were acknowledged. They would elect a leader, which then cuts these

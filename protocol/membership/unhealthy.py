@@ -57,7 +57,7 @@ def _restart_if_cut_off(turn: Turn, replica: Replica) -> None:
 
 def promise_space(turn: Turn, record: Record, size: int) -> bool:
     """Keep ``size`` bytes for a replica of this database, if they are free. Leaders choose at the
-    same time, and would otherwise all count on the same space (F329)."""
+    same time, and would otherwise all count on the same space."""
     _release_space(turn)
     if max(1, size) > turn.state.spare(record.incarnation):
         return False

@@ -123,7 +123,7 @@ def survivors(turn: Turn, record: Record) -> tuple[Peer, ...]:
 
 
 def on_fenced_timeout(turn: Turn, incarnation: str) -> None:
-    """No coordinator has been heard of: finish the reconfiguration (F413)."""
+    """No coordinator has been heard of: finish the reconfiguration."""
     replica = turn.state.replicas.get(incarnation)
     if replica is None or not replica.record.fenced or not replica.ended:
         return
@@ -219,7 +219,7 @@ def on_response(turn: Turn, sender: Peer, message: Response) -> None:
 def _on_late_fence(
     turn: Turn, work: ReconfigurationRound, sender: Peer, message: FenceResponse
 ) -> None:
-    """A busy rqlited may stop only when it is killed (F132), after the successor was chosen. Once
+    """A busy rqlited may stop only when it is killed, after the successor was chosen. Once
     all have stopped, no lease has to expire."""
     if work.stage == "accepting" and not message.rejected:
         del work.unfenced[sender]
@@ -346,7 +346,7 @@ def _can_finish(turn: Turn, work: ReconfigurationRound, witnesses: set[Peer], as
 
 def _required(turn: Turn, record: Record, members: tuple[Peer, ...]) -> tuple[Peer, ...]:
     """Which of the next ``members`` must have their copy before the fence: the new ones, and the
-    live ones. A live member that leaves deletes its replica, so then it is all of them (F429)."""
+    live ones. A live member that leaves deletes its replica, so then it is all of them."""
     if epochs.live(turn, {one.peer for one in record.joined}.difference(members)):
         return members
     return (*epochs.live(turn, members), *(peer for peer in members if not record.counts(peer)))
@@ -450,7 +450,7 @@ def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
 
 
 def _lease_ends(turn: Turn) -> int:
-    """A leader that is not fenced may answer reads until then (F164)."""
+    """A leader that is not fenced may answer reads until then."""
     return turn.now + dropping.lease_wait(turn)
 
 

@@ -78,7 +78,7 @@ def _has_log(turn: Turn, replica: Replica | None) -> bool:
     own = replica.record.member(turn.me) if replica is not None else None
     if replica is None or own is None or not own.raft or replica.fence.unreadable:
         return False
-    if replica.incarnation in turn.state.vanished:  # or it would prevent a recovery (F298)
+    if replica.incarnation in turn.state.vanished:  # or it would prevent a recovery
         return False
     joins = replica.membership.lost == "missing" and 0 < replica.membership.joining == own.join
     return joins or replica.membership.lost in ("", "unhealthy")

@@ -1,9 +1,9 @@
 """Takes an operator's restore or recovery from any node to its coordinator, and answers it.
 
     the operator's node   repeats its request until the record has a receipt with the order's key
-    the coordinator       checks that the operator still waits, as for a drop (F264), and begins
+    the coordinator       checks that the operator still waits, as for a drop, and begins
 
-The receipt is part of the successor, so the key and the restore take effect together (F410)."""
+The receipt is part of the successor, so the key and the restore take effect together."""
 
 from __future__ import annotations
 
@@ -139,7 +139,7 @@ def on_timer(turn: Turn, name: str) -> None:
 
 def on_failed(turn: Turn, _sender: Peer, message: RestoreFailed) -> None:
     """Another coordinator may have a lease, or this one may still receive one. So answer only when
-    all have expired, and say that nothing was changed only if no other node had one (F411)."""
+    all have expired, and say that nothing was changed only if no other node had one."""
     name = f"{message.incarnation}/{message.key}"
     restoring = turn.state.restoring.get(name)
     if restoring is not None and restoring.failure is None:

@@ -47,7 +47,7 @@ def dormant(record: Record, end: LogEnd | None) -> bool:
 
 def stop_it(record: Record, peers: Collection[Peer], retired: Collection[Peer], idle: bool) -> bool:
     """Whether these members intersect every Raft quorum. With five members a majority may not,
-    because some may have lost their vote (F340), unless the database is ``idle``."""
+    because some may have lost their vote, unless the database is ``idle``."""
     return enough(peers, record) and (idle or quorum.none_could_serve(record, {*peers, *retired}))
 
 
@@ -73,7 +73,7 @@ def choose(
 
 def overtaken(expected: Position | None, end: Position) -> bool:
     """Whether a conditional restore would overwrite an entry that its requester has not seen. Only
-    after the fence can no further one commit, so this is decided here (F122)."""
+    after the fence can no further one commit, so this is decided here."""
     return expected is not None and end > expected
 
 
@@ -109,7 +109,7 @@ def recover(
 
 def unplaced(record: Record, generation: Generation, founder: Peer, replicas: int) -> Record:
     """The record with which a restored cluster begins: it has no members, until ``founder``
-    recovers it from the start of ``generation`` (F420). ``replicas``: the new cluster's replication
+    recovers it from the start of ``generation``. ``replicas``: the new cluster's replication
     factor, which applies unless an operator has chosen a number for this database."""
     preference = record.preference
     if not preference.replicas and replicas != record.wanted:

@@ -2,13 +2,13 @@
 
 A start is CPU-heavy. Hundreds at once would delay each other and the nodes' messages, so nothing
 could hibernate, and the load would never end. So only ``starts`` run at a time. Those that a client
-has requested go first (F129), beginning with the application that has the fewest queued (F277).
+has requested go first, beginning with the application that has the fewest queued.
 
 A node runs at most ``max_databases`` rqlited. To make room, it requests the sleep of the database
-that has been idle longest (F49). The members vote as usual, so one in use anywhere stays awake.
+that has been idle longest. The members vote as usual, so one in use anywhere stays awake.
 
 Even an unused rqlited costs CPU. So on a node that misses its deadlines, databases may sleep after
-a quarter of their timeout (F178). If it lags constantly, it evicts for each start (F274)."""
+a quarter of their timeout. If it lags constantly, it evicts for each start."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def strained(state: NodeState) -> bool:
 
 
 def overloaded(state: NodeState, app: str = "") -> bool:
-    """Whether this node lags so much that with more databases no sleep could be agreed (F284).
+    """Whether this node lags so much that with more databases no sleep could be agreed.
     False for ``app`` if most awake databases belong to another application."""
     if not state.overloaded or not strained(state):
         return False
@@ -69,7 +69,7 @@ def has_slack(turn: Turn) -> bool:
 
 def idle_timeout(turn: Turn, replica: Replica) -> int:
     """How long a database must be unused before it may sleep (µs). That grows with the cost of
-    its last wake, unless an operator has set its timeout (F394)."""
+    its last wake, unless an operator has set its timeout."""
     late = turn.state.late_at and turn.now < turn.state.late_at + limits.LATE_FOR
     timeout = replica.sleeps_after(turn.state.config)
     if replica.record.preference.sleep_after < 0:
@@ -143,7 +143,7 @@ def lacks_slot(state: NodeState, replica: Replica) -> bool:
 
 
 def _share(state: NodeState, app: str) -> int:
-    """How many of its databases may run. A tenth is reserved for other applications' (F277)."""
+    """How many of its databases may run. A tenth is reserved for other applications'."""
     limit = state.config.max_databases
     return limit - min(limit // limits.KEPT_PART, len(state.replicas) - state.of_app[app])
 
@@ -219,7 +219,7 @@ def _begin(turn: Turn, evict: bool) -> None:
 def _urgent(turn: Turn, replica: Replica) -> bool:
     """Whether a start goes first, and may evict an idle database. One that no client has requested
     does so after a delay: until it runs, its database cannot hibernate on the other members, so
-    starving it would fill them up (F363)."""
+    starving it would fill them up."""
     return replica.process.requested or turn.now >= replica.process.woken_at + limits.START_SHARE
 
 
@@ -297,11 +297,11 @@ def _make_room(turn: Turn, needed: int, app: str = "") -> None:
 
 
 def _preempt(turn: Turn, queued: list[Replica]) -> None:
-    """Break a deadlock between full nodes (F364). Two wakes at once can get the last slots in
+    """Break a deadlock between full nodes. Two wakes at once can get the last slots in
     different orders. Then one database serves without this node, and cannot hibernate until it has
     run here. The other has this node's slot, and gets no quorum until the first has hibernated. So
     the second one yields, and is queued again. A start that has timed out before may be replaying a
-    long log, and is left alone (F114)."""
+    long log, and is left alone."""
     if strained(turn.state) or not any(one.record.phase == "active" for one in queued):
         return
     waking = [one for one in _awake(turn) if one.starting and not one.needs_copy]

@@ -1,4 +1,4 @@
-"""Rebuilds a node's state from its stored rows, and resumes its replicas (F24).
+"""Rebuilds a node's state from its stored rows, and resumes its replicas.
 
 Votes have died with the process that cast them (P32), and each start fences an epoch (P41)."""
 
@@ -100,7 +100,7 @@ def on_boot(turn: Turn, boot: Boot) -> None:
 
 
 def _load_identity(turn: Turn, found: list[Identity], founds: bool) -> None:
-    """Load or mint the store's identity. Another peer's row means a copied directory (F32)."""
+    """Load or mint the store's identity. Another peer's row means a copied directory."""
     state = turn.state
     if found and found[0].peer == turn.me:
         own = found[0]

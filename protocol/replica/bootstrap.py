@@ -4,15 +4,15 @@ Each of a generation's first members writes the same first snapshot: the origin'
 list of voters. So nobody founds the group, nobody joins it, and any majority can begin to serve.
 
 A member may do that only once. With a blank log under its old node id it would vote for a member
-that lacks acknowledged writes (F400). So it needs a permission, which is a durable row:
+that lacks acknowledged writes. So it needs a permission, which is a durable row:
 
     the store that made the offer learns the generation's first record   → the row is written
     a start finds the row                                                → it writes the directory
     the directory is durable                                             → the row is erased
     a start finds no row                                                 → rqlited runs
 
-A crash before the row is erased repeats the bootstrap, which is safe because no rqlited has run
-(F401). A store that was lost or rolled back has no permission, and its member joins (P54)."""
+A crash before the row is erased repeats the bootstrap, which is safe because no rqlited has run.
+A store that was lost or rolled back has no permission, and its member joins (P54)."""
 
 from __future__ import annotations
 

@@ -2,10 +2,10 @@
 
 ``TimeoutNow`` (Raft dissertation, §3.10) makes a member campaign at once. It changes when an
 election begins, never who may win it, so no rule here protects data. But it skips Raft's pre-vote
-(§9.6), and would depose a live leader. So the nodes hold the pre-vote themselves (F361):
+(§9.6), and would depose a live leader. So the nodes hold the pre-vote themselves:
 
 1. A member becomes a candidate when its rqlited has started and knows no leader, or when a query
-   waits for a leader on another node (F362), or when its leader says that it no longer leads. It
+   waits for a leader on another node, or when its leader says that it no longer leads. It
    sends a request to all members.
 2. A member responds to one candidate at a time, and names the leader that it follows. If the
    candidate suspects that leader, the member checks it, and responds again if it is unreachable.

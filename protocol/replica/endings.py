@@ -1,4 +1,4 @@
-"""Ends the rounds that this node coordinates, together with their timers (F111)."""
+"""Ends the rounds that this node coordinates, together with their timers."""
 
 from __future__ import annotations
 

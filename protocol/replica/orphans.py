@@ -1,4 +1,4 @@
-"""Decides what happens to data on this node that belongs to none of its replicas (R51, F80).
+"""Decides what happens to data on this node that belongs to none of its replicas (R51).
 
 It is left when the store is lost or restored, or the power fails just before it is given up.
 The data directory is scanned after each start, and every hour.
@@ -9,7 +9,7 @@ The data directory is scanned after each start, and every hour.
     no node knows the database    the data stays, and the status says so: it may be the last replica
 
 Nothing is moved at the first scan or while this node syncs, except that a drop of a known database
-takes effect at once (F325). A node that has rejoined does not know earlier drops, so it requests
+takes effect at once. A node that has rejoined does not know earlier drops, so it requests
 the records of unknown databases.
 
 The scan also shows if a hibernating replica's data has vanished, and it is then repaired. If the

@@ -1,6 +1,6 @@
 """Dispatches the outcome of each effect to the phase that it concerns.
 
-An outcome names its effect's run or token. One of an older run is ignored (F22, F45)."""
+An outcome names its effect's run or token. One of an older run is ignored."""
 
 from __future__ import annotations
 
@@ -124,8 +124,7 @@ def on_removed(turn: Turn, removed: VotersRemoved) -> None:
 
 
 def on_exited(turn: Turn, exited: ProcessExited) -> None:
-    """An rqlited has exited, on request or not. What follows depends on the replica's state
-    (F60)."""
+    """An rqlited has exited, on request or not. What follows depends on the replica's state."""
     replica = _current(turn, exited)
     if replica is None:
         return

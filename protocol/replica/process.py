@@ -230,7 +230,7 @@ def stop(turn: Turn, replica: Replica) -> None:
 
 
 def end_join_requests(turn: Turn, replica: Replica) -> None:
-    """A member that has started alone sends join requests only during that start (F305)."""
+    """A member that has started alone sends join requests only during that start."""
     if replica.membership.joining:
         turn.cancel("rebuild", replica.incarnation)
 
@@ -246,13 +246,13 @@ def start_over(turn: Turn, replica: Replica) -> None:
 def kill_soon(turn: Turn, replica: Replica) -> None:
     """Shorten the stop timeout, because a client waits for the exit. A clean stop takes
     milliseconds, but rqlited may hang on a member whose machine is down. Killing it loses nothing:
-    all that it has acknowledged is on disk (F132)."""
+    all that it has acknowledged is on disk."""
     if replica.process.state == "stopping":
         turn.act(Terminate(replica.incarnation, replica.process.run, limits.HURRY))
 
 
 def retry_later(turn: Turn, replica: Replica) -> None:
-    """Restart after a backoff that doubles with each failure (F60)."""
+    """Restart after a backoff that doubles with each failure."""
     delay = min(
         limits.RESTART_BACKOFF << min(replica.process.failures, 16), limits.RESTART_BACKOFF_MAX
     )

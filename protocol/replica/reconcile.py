@@ -1,6 +1,6 @@
 """Brings the local replica in line with a record or another member's status.
 
-- A record learnt by anti-entropy starts and stops replicas just as a direct message would (F28).
+- A record learnt by anti-entropy starts and stops replicas just as a direct message would.
 - A member that is behind catches up from another one's status (P4).
 - A member that learns of a sleep without having voted drains and stops. One that sleeps starts if
   another runs in a newer epoch. One that runs without a quorum sends a wake intent (P33)."""
@@ -95,7 +95,7 @@ def _follow(turn: Turn, replica: Replica, before: Record) -> None:
         if replica.sleep.resting and record.version.epoch > replica.stopping:
             hibernation.end_rest(turn, replica)
     elif record.phase == "hibernating" and replica.starting:
-        # The sleep that this wake ends is no news. It may not end without this member (F347).
+        # The sleep that this wake ends is no news. It may not end without this member.
         needed = before.version == record.version and join.may_start(turn, replica)
         useless = (replica.needs_copy and not needed) or replica.membership.lost == "unhealthy"
         behind = useless or Subject(turn, replica).nothing_newer_promised
@@ -135,7 +135,7 @@ def on_store_members(turn: Turn, sender: Peer, message: StoreMembers) -> None:
 
 
 def on_status_request(turn: Turn, sender: Peer, message: ReplicaStatusRequest) -> None:
-    """Only a member with a replica sends this, so it is no longer absent (F112)."""
+    """Only a member with a replica sends this, so it is no longer absent."""
     replica = turn.state.replicas.get(message.incarnation)
     if replica is not None:
         observe.note_present(replica, sender)
@@ -155,7 +155,7 @@ def on_status(turn: Turn, sender: Peer, message: ReplicaStatus) -> None:
     epochs.note_reported(replica, message.promised)
     if message.state == replica_status.ABSENT:
         voting.on_absent(turn, replica, sender)
-        wake.call_sleeper(turn, replica, sender, message.slept)  # it may still have a vote (F348)
+        wake.call_sleeper(turn, replica, sender, message.slept)  # it may still have a vote
         return
     observe.note_present(replica, sender)
     change.on_joined(turn, replica, sender, message.promised)

@@ -1,8 +1,8 @@
 """The deadline of a start, and what follows a failed one, at a wake or after a crash.
 
 rqlited copies the whole database from its snapshot at each start. If the deadline ended that, the
-next start would repeat the same work. So it counts from the last progress of any member (F391): one
-that has finished still needs the others for a quorum. A start that hangs reports none (F46).
+next start would repeat the same work. So it counts from the last progress of any member: one
+that has finished still needs the others for a quorum. A start that hangs reports none.
 The same holds for a new replica, which has to receive the whole database first: every timeout of
 its copy, here and on the leader's node, counts from its last progress.
 """
@@ -32,7 +32,7 @@ LATE = "not awake after"
 
 
 def on_deadline(turn: Turn, replica: Replica) -> None:
-    """A start is overdue. A wake ends in ``active`` or in an error that names the cause (F46). A
+    """A start is overdue. A wake ends in ``active`` or in an error that names the cause. A
     crashed database is restarted indefinitely, but its waiting clients get their error now."""
     if replica.requests_copy:
         _keep_requesting(turn, replica)
@@ -42,7 +42,7 @@ def on_deadline(turn: Turn, replica: Replica) -> None:
             room.take_waiters(turn, replica, admission.all_in_use(turn.state))
         set_error(turn, replica, "busy", f"{len(turn.state.queued_starts)} {admission.CROWDED}")
         if replica.record.phase == "active":
-            # It keeps its place in the queue: the others cannot hibernate it until it runs (F363).
+            # It keeps its place in the queue: the others cannot hibernate it until it runs.
             reject_waiters(turn, replica)
             turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
             return
@@ -57,7 +57,7 @@ def on_deadline(turn: Turn, replica: Replica) -> None:
 
 def _keep_requesting(turn: Turn, replica: Replica) -> None:
     """A member without data requests a copy as long as the others are awake. If they have not
-    woken, it hibernates again, so that its repair is retried later (F349)."""
+    woken, it hibernates again, so that its repair is retried later."""
     if _nobody_woke(turn, replica) and fire(turn, replica, "wake_failed"):
         turn.decide("asleep after the others", replica, "they have not woken in time", "F349")
     else:
@@ -72,7 +72,7 @@ def _nobody_woke(turn: Turn, replica: Replica) -> bool:
 def _still_due(turn: Turn, replica: Replica) -> bool:
     """Whether an overdue start gets more time. rqlited replays its log before it responds, and slow
     statements take as long at every start. So each timeout doubles the next one, or no start would
-    ever finish (F114). Waiting clients get an error at each deadline."""
+    ever finish. Waiting clients get an error at each deadline."""
     replica.process.overdue += 1
     if replica.process.state != "starting":
         return False
@@ -132,7 +132,7 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, stopped: bool) 
         give_up(turn, replica)
         return
     if exited.cause in PERMANENT and replica.process.created_at:
-        reject_waiters(turn, replica)  # the database stays, and its next start may succeed (F9)
+        reject_waiters(turn, replica)  # the database stays, and its next start may succeed
     process.retry_later(turn, replica)
 
 

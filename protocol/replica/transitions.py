@@ -41,7 +41,7 @@ class Subject:
 
     @property
     def ready(self) -> bool:
-        """A quorum has answered a linearizable read on this very run of rqlited (F12)."""
+        """A quorum has answered a linearizable read on this very run of rqlited."""
         return self.replica.process.state == "ready"
 
     @property
@@ -71,7 +71,7 @@ class Subject:
 
     @property
     def exit_observed(self) -> bool:
-        """The previous process has exited, so the directory never has two (P41, F45)."""
+        """The previous process has exited, so the directory never has two (P41)."""
         return self.replica.process.state == "none"
 
     @property

@@ -103,7 +103,7 @@ def of_node(turn: Turn) -> list[Finding]:
 
 
 def _lost(state: NodeState) -> Iterator[Finding]:
-    """Databases that only a recovery can bring back (F67). A restored cluster runs it by itself."""
+    """Databases that only a recovery can bring back. A restored cluster runs it by itself."""
     lost = [group for group in state.catalog.groups() if quorum_lost(state, group.example)]
     if count := size_of(group for group in lost if not group.example.members):
         summary = f"The cluster is being restored: {_have(count)} no replicas yet"
@@ -241,7 +241,7 @@ def _replacement(turn: Turn, peer: Peer, groups: list[Group]) -> str:
 
 
 def _blocked(turn: Turn) -> Iterator[Finding]:
-    """Links that Raft cannot use, although neither of their nodes is to blame alone (F331)."""
+    """Links that Raft cannot use, although neither of their nodes is to blame alone."""
     nodes = health.healthy(turn, turn.state.known)
     for peer in nodes:
         if others := ", ".join(one for one in nodes if one in health.blocked(turn, peer)):
@@ -283,7 +283,7 @@ def _membership(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
 
 
 def _syncing(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
-    """This node is syncing, or so many others that the rest is no majority (F321)."""
+    """This node is syncing, or so many others that the rest is no majority."""
     state = turn.state
     live = [peer for peer in state.known if peer not in down and peer != turn.me]
     others = [peer for peer in live if state.peers[peer].syncing]
@@ -422,14 +422,14 @@ def _incomplete(turn: Turn) -> Iterator[Finding]:
         if group.example.only(turn.me) and not state.syncing
         for key in sorted(group.records.keys() - state.replicas.keys())
     ]
-    if alone:  # no other member could rebuild it (F326)
+    if alone:  # no other member could rebuild it
         summary = f"This node has lost its store, and is the only member of {len(alone)} databases"
         then = f"They are unavailable until: torpor recover {_name(alone[0])}"
         yield Finding("critical", "store-lost", summary, then, databases=len(alone))
 
 
 def _lost_promises(turn: Turn) -> Iterator[Finding]:
-    """Databases for which this node will never learn what it had promised (P62, F320). A live
+    """Databases for which this node will never learn what it had promised (P62). A live
     member that could report it does so at once."""
     state, stuck, fellows = turn.state, list[Record](), set[Peer]()
     for incarnation, reported in sorted(state.forgotten.items()):
@@ -475,7 +475,7 @@ def _capacity(turn: Turn, replicas: list[Replica]) -> Iterator[Finding]:
             [one for one in replicas if one.membership.lost and join.too_large(turn, one)],
             "this node's disk",
         ),
-    ):  # F68, F329
+    ):
         if waiting:
             largest = max(waiting, key=lambda one: (one.membership.copy_size, one.internal))
             size = f"{max(1, largest.membership.copy_size >> 20)} MiB beyond node.disk_reserve"
@@ -485,7 +485,7 @@ def _capacity(turn: Turn, replicas: list[Replica]) -> Iterator[Finding]:
 
 
 def _outnumbered(turn: Turn, replica: Replica) -> Finding | None:
-    """Most members have reported that they have no replica (F298)."""
+    """Most members have reported that they have no replica."""
     since, record = turn.now - 2 * limits.REBUILD_REPEAT_MAX, replica.record
     requesting = {peer for peer, at in replica.membership.requested_at.items() if at > since}
     without = tuple((replica.membership.absent | requesting) - {turn.me})
@@ -499,7 +499,7 @@ def _outnumbered(turn: Turn, replica: Replica) -> Finding | None:
 
 
 def _damaged(turn: Turn, replica: Replica) -> Finding | None:
-    """With one or two members no replica is given up automatically: no quorum is left (F330)."""
+    """With one or two members no replica is given up automatically: no quorum is left."""
     record, name = replica.record, _name(replica.record)
     crashes = (
         "crashed: " in replica.error and replica.process.failures > 1 and len(record.joined) <= 2
@@ -559,7 +559,7 @@ def _errors(replicas: list[Replica]) -> Iterator[Finding]:
 
 
 def _orphaned(state: NodeState) -> Iterator[Finding]:
-    """Data of a database that no node knows. Only a person can say if it is needed (F80)."""
+    """Data of a database that no node knows. Only a person can say if it is needed."""
     if unknown := [] if state.syncing else orphans.unknown(state):
         incarnation = min(unknown)
         internal = state.orphans[incarnation].internal

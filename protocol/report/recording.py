@@ -2,7 +2,7 @@
 
 A recording holds an engine's inputs and effects as bytes. Each segment begins with the engine's
 whole state, so that it can be replayed alone. A recording may come from another machine. So reading
-trusts nothing, and makes only classes of this protocol (F82).
+trusts nothing, and makes only classes of this protocol.
 
 A segment is :data:`MAGIC`, then frames. A frame has 4 bytes of length, their complement, 8 bytes
 that chain it to all frames before it, and the payload in CBOR (``protocol.wire.structure``). The

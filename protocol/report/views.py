@@ -47,8 +47,8 @@ class PeerStatus:
 
 @frozen
 class NodeView:
-    """One node. ``awake``: the databases that count against ``max_databases`` (F49). ``lacking``:
-    its missing or incomplete replicas. ``advice``: what is wrong, and what to do (R61, F33).
+    """One node. ``awake``: the databases that count against ``max_databases``. ``lacking``:
+    its missing or incomplete replicas. ``advice``: what is wrong, and what to do (R61).
     ``protocol``: the active protocol version, or 0 if it has not learned it yet."""
 
     peer: Peer
@@ -172,7 +172,7 @@ def _peer(turn: Turn, peer: Peer, databases: int) -> PeerStatus:
 
 def scarce(state: NodeState, now: int) -> frozenset[str]:
     """The databases without a live quorum. Replicas set aside may be all that is left of them,
-    so it is not deleted yet (F80)."""
+    so it is not deleted yet."""
     turn = Turn(state, now)
     without = (
         group.records

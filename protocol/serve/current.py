@@ -13,7 +13,7 @@ A write needs a running majority, each member of which has fenced a higher epoch
 A waking member says yes as well, until its first rqlited since the seal has restored its snapshot.
 Before that, the process takes no part in Raft, so the argument holds. The runtime checks this after
 the request has arrived, because the engine's view of a process always lags. So a large database is
-readable for most of its wake, but not once a majority could commit a write (F392).
+readable for most of its wake, but not once a majority could commit a write.
 
 A client that arrives during a round waits for the next: the responses may predate its request."""
 
@@ -145,7 +145,7 @@ def on_visited(turn: Turn, visited: SealedReadServed) -> None:
 
 
 def on_behind(turn: Turn, replica: Replica) -> None:
-    """No client waits for this wake, so skip it if it would delay another start (F275)."""
+    """No client waits for this wake, so skip it if it would delay another start."""
     if not admission.has_slack(turn):
         return
     turn.decide("woken behind a read", replica, "its clients have come back", "R39")

@@ -1,7 +1,7 @@
 """The gate that every query passes on its way to the local rqlited.
 
 Hibernation closes it. It is drained only when each worker has acknowledged its current generation
-with no query in flight (P30, F56)."""
+with no query in flight (P30)."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def idle_interval(timeout: int) -> int:
 
 def schedule_idle_check(turn: Turn, replica: Replica) -> None:
     """Read rqlite's counters four times per hibernation timeout, and once at its end. They also
-    show queries that bypass the gates (F40)."""
+    show queries that bypass the gates."""
     timeout = replica.sleeps_after(turn.state.config)
     if turn.now < replica.sleep.requested_until:
         turn.after("idle", replica.incarnation, limits.PROBE_RETRY)

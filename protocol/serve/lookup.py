@@ -1,6 +1,6 @@
 """Looks up a name, and confirms that it has no database before a client gets that error (R23).
 
-This node may have missed a creation, and would deny a database that others have written to (F203).
+This node may have missed a creation, and would deny a database that others have written to.
 A majority stores each creation before it begins (P11), so the name is unknown if a majority says
 so. A node that knows the database responds with its record, and the client is served."""
 

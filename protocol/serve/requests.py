@@ -120,7 +120,7 @@ def on_slot_poll(turn: Turn, _key: str) -> None:
 def _blocked(turn: Turn, one: RoomWait, full: dict[str, bool]) -> bool:
     """Whether a queued request still needs a slot, and would get none. Another client may have
     woken or created its database. If the CPU is the limit, it is not held back: admission control
-    rejects it (F129). ``full`` caches the answer for each application."""
+    rejects it. ``full`` caches the answer for each application."""
     state, internal = turn.state, DatabaseName.internal_of(one.app, one.name)
     if state.living(internal):
         record = directory.chosen(state, internal)
@@ -155,7 +155,7 @@ def _lost(replica: Replica) -> bool:
 
 
 def reroute_waiters(turn: Turn, replica: Replica) -> None:
-    """If this member has lost its data, route its waiting clients to the other members (F54)."""
+    """If this member has lost its data, route its waiting clients to the other members."""
     if _lost(replica):
         waiters, replica.waiters = replica.waiters, []
         for request in waiters:
@@ -204,7 +204,7 @@ def on_used(turn: Turn, report: Used) -> None:
 
 
 def on_gate_ack(turn: Turn, ack: GateAck) -> None:
-    """Only an acknowledgement of the current generation counts (P30, F56)."""
+    """Only an acknowledgement of the current generation counts (P30)."""
     replica = turn.state.replicas.get(ack.incarnation)
     if (
         replica is None

@@ -1,4 +1,4 @@
-"""Queues the requests that need a slot of ``max_databases`` while all are in use (F49).
+"""Queues the requests that need a slot of ``max_databases`` while all are in use.
 
 A database can be evicted a second after its last query, so a slot is usually free in a moment. Many
 clients never retry, so the request waits here, for at most ``Config.room_deadline``. Until its turn
@@ -19,7 +19,7 @@ from protocol.turn import Turn
 
 def full(waiting: Sequence[str], app: str, most: int) -> bool:
     """Whether a queue has no place for ``app``. ``waiting`` has the application of each entry.
-    Another ``most`` places are reserved for applications that have none (F277)."""
+    Another ``most`` places are reserved for applications that have none."""
     return len(waiting) >= most * (1 if app in waiting or not app else 2)
 
 
@@ -68,8 +68,8 @@ def expired(turn: Turn, one: RoomWait) -> bool:
 
 
 def queue(state: NodeState) -> list[tuple[int, RoomWait]]:
-    """The queued requests in order of arrival, beginning with the application that has the fewest
-    (F277)."""
+    """The queued requests in order of arrival, beginning with the application that has the
+    fewest."""
     queued = [(request, one) for request, one in state.room_waits.items() if one.queued]
     of_app = Counter(one.app for _, one in queued)
     return sorted(queued, key=lambda entry: (of_app[entry[1].app], entry[1].deadline, entry[0]))

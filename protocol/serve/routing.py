@@ -1,7 +1,7 @@
 """Routes clients to the members' gateways when this node has no usable replica.
 
-A forwarded query never gets a route (F93). A hibernating database is woken first, with one intent
-for all waiting clients (F51) that names the sleep that it ends (P40). A node that is no member only
+A forwarded query never gets a route. A hibernating database is woken first, with one intent
+for all waiting clients that names the sleep that it ends (P40). A node that is no member only
 sends intents, and never mints an epoch (P8)."""
 
 from __future__ import annotations
@@ -112,7 +112,7 @@ def _seek_on(turn: Turn, record: Record, seeking: Seeking) -> None:
 
 def on_seek(turn: Turn, incarnation: str) -> None:
     """The intent or its result may be lost: repeat it. At the deadline, reject the clients, unless
-    the members are full: then they wait on (F49)."""
+    the members are full: then they wait on."""
     seeking, record = turn.state.seeking[incarnation], turn.state.records[incarnation]
     if turn.now < seeking.deadline:
         _seek_on(turn, record, seeking)
@@ -149,7 +149,7 @@ def on_record(turn: Turn, record: Record) -> list[int]:
     if seeking is None:
         return []
     replica = turn.state.replicas.get(record.incarnation)
-    # A retry would send another intent, whose responses would bring this record again (F273).
+    # A retry would send another intent, whose responses would bring this record again.
     if record.phase == "hibernating" and (
         replica is None or replica.membership.lost or replica.discard
     ):

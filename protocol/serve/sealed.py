@@ -1,7 +1,7 @@
 """Permits gateway workers to read a hibernating database's file, without a wake.
 
 Only a sealed copy is read, and a start first revokes every reader (P34). Its reported age is
-correct, or nothing is read (F53). A node without one names the members, and wakes nothing (F93).
+correct, or nothing is read. A node without one names the members, and wakes nothing.
 
     clean stop → sealed by the record → a worker's request → permit
     start requested → permits revoked → acknowledged → Start
@@ -16,9 +16,9 @@ bounds the staleness. A later process of this node does not know the time of the
 read only after the members have confirmed that the copy is current (P35), and counts from then.
 
 *After a restart* the record still has the seal, but the file may have changed. Each permit names
-the seal, and the runtime honours it only for the very file that the clean stop left (F390).
+the seal, and the runtime honours it only for the very file that the clean stop left.
 
-*During a wake* the copy is readable again once the start has begun (F392). rqlited replaces the
+*During a wake* the copy is readable again once the start has begun. rqlited replaces the
 file, so the runtime keeps the old one under another name, until the run is ready or has ended."""
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Indexes of the directory, by name and by members, so that nothing has to walk all databases.
 
 They are derived from the records, kept up to date as those change, and never stored. Most databases
-have the same few sets of members, so health is judged once for each set (F159)."""
+have the same few sets of members, so health is judged once for each set."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Computes from a node's state the rows that must be on its disk (F24).
+"""Computes from a node's state the rows that must be on its disk.
 
 Handlers write each row where they change it. The simulator compares this independent list with the
 disk, and so finds a write that a handler forgot.
@@ -28,12 +28,12 @@ def violations(
     wanted = dict(_rows(state))
     for key, row in wanted.items():
         if key not in stored:
-            yield f"{key} is not on the disk (F24)"
+            yield f"{key} is not on the disk"
         elif decode(stored[key]) != row:
-            yield f"{key} is {row}, and on the disk {decode(stored[key])} (F24)"
+            yield f"{key} is {row}, and on the disk {decode(stored[key])}"
     for key in stored.keys() - wanted.keys():
         if not key.startswith("seen/"):  # the causal context, whose rows cover many dots each
-            yield f"{key} is on the disk, and stands for nothing (F24)"
+            yield f"{key} is on the disk, and stands for nothing"
 
 
 def _rows(state: NodeState) -> Iterator[tuple[str, Any]]:

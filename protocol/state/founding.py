@@ -1,7 +1,7 @@
 """The rows with which the store of a new cluster begins.
 
 They are written in the transaction that founds the cluster (P60). So a restored cluster knows all
-its names, keys and limits before its first client arrives (F420).
+its names, keys and limits before its first client arrives.
 """
 
 from __future__ import annotations

@@ -50,7 +50,7 @@ class Pending:
     name: str
     attempt: Attempt
     begun: int = -1
-    """When this node requested the creation. -1: it is queued (F129)."""
+    """When this node requested the creation. -1: it is queued."""
     waiters: list[int] = Factory(list[int])
     queued_at: int = 0
     """0: the node is still syncing."""
@@ -233,7 +233,7 @@ class NodeState:
     seeking: dict[str, Seeking] = Factory(dict[str, Seeking])
     """By incarnation: the databases of other nodes for which clients of this node wait."""
     room_waits: dict[int, RoomWait] = Factory(dict[int, RoomWait])
-    """By request, until it is answered (F49)."""
+    """By request, until it is answered."""
     dropping: dict[str, Dropping] = Factory(dict[str, Dropping])
     """By incarnation."""
     restoring: dict[str, Restoring] = Factory(dict[str, Restoring])
@@ -243,9 +243,9 @@ class NodeState:
     tasks: dict[int, Task] = Factory(dict[int, Task])
     """By the ``request`` of their effects."""
     orphans: dict[str, OrphanedData] = Factory(dict[str, OrphanedData])
-    """By incarnation (F80)."""
+    """By incarnation."""
     forwarded: set[int] = Factory(set[int])
-    """Open requests from other nodes' gateways. They are never forwarded again (F93)."""
+    """Open requests from other nodes' gateways. They are never forwarded again."""
     lookups: set[int] = Factory(set[int])
     """Unanswered requests for which no database is created (R23)."""
     inquiries: dict[str, Inquiry] = Factory(dict[str, Inquiry])
@@ -279,7 +279,7 @@ class NodeState:
     repair_queue: list[str] = Factory(list[str])
     """The hibernating databases that follow them. The last is the next."""
     rebalancing: Backoff = Factory(Backoff)
-    """It may begin at ``until``, if the nodes are still the same (F432)."""
+    """It may begin at ``until``, if the nodes are still the same."""
     unreplicated: dict[str, Backoff] = Factory(dict[str, Backoff])
     """Sleeping databases of which this node is a member without data → when it next says so."""
     uploads: dict[str, UploadRound] = Factory(dict[str, UploadRound])
@@ -290,17 +290,17 @@ class NodeState:
     evicting: set[str] = Factory(set[str])
     """The incarnations whose eviction this node has begun (H7)."""
     vanished: set[str] = Factory(set[str])
-    """Databases that sleep here, and whose data the last scan of the disk did not find (F300)."""
+    """Databases that sleep here, and whose data the last scan of the disk did not find."""
     unhealthy: dict[Peer, Unhealthy] = Factory(dict[Peer, Unhealthy])
     """The nodes that are unhealthy or on probation, this one included (P78)."""
     outbreak_at: int = 0
-    """When some nodes were last unhealthy, and the healthy ones were no majority (F487)."""
+    """When some nodes were last unhealthy, and the healthy ones were no majority."""
     rqlited_error: str = ""
     """Why rqlited cannot be started here, or empty."""
     blocked: set[Peer] = Factory(set[Peer])
     """The nodes to whose Raft port this one cannot connect."""
     offered: dict[str, OfferedSpace] = Factory(dict[str, OfferedSpace])
-    """By incarnation (F329)."""
+    """By incarnation."""
     disk_short: bool = False
     """The disk is below its reserve (P37)."""
     disk_spare: int = limits.BOUNDLESS
@@ -321,7 +321,7 @@ class NodeState:
     exchanges: dict[Peer, Exchange] = Factory(dict[Peer, Exchange])
     sync_rounds: int = 0
     dots: dict[Dot, list[str]] = Factory(dict[Dot, list[str]])
-    """Dot → living incarnations. There is more than one only if a store was cloned (P14, F32)."""
+    """Dot → living incarnations. There is more than one only if a store was cloned (P14)."""
     hashes: dict[str, int] = Factory(dict[str, int])
     in_leaf: dict[int, set[str]] = Factory(dict[int, set[str]])
     """Leaf → the incarnations in it."""
@@ -336,7 +336,7 @@ class NodeState:
     described: set[str] = Factory(set[str])
     """The living incarnations whose token generation a gateway worker may have cached (P24)."""
     history_grace: dict[str, int] = Factory(dict[str, int])
-    """Application → until when its new size limit does not apply to its histories (F308)."""
+    """Application → until when its new size limit does not apply to its histories."""
     key_leaves: dict[int, int] = Factory(dict[int, int])
     """The leaves of the digest tree of the API keys."""
     root: bytes = b""
@@ -347,11 +347,11 @@ class NodeState:
     queued_starts: set[str] = Factory(set[str])
     """The replicas with ``process.queued``."""
     late_at: int = 0
-    """When this node was last late with its own work, or 0 (F178)."""
+    """When this node was last late with its own work, or 0."""
     lag: int = 0
-    """How late it has been recently, on average (F274)."""
+    """How late it has been recently, on average."""
     overloaded: bool = False
-    """That average has been very high, and not yet low again (F284)."""
+    """That average has been very high, and not yet low again."""
     starting: set[str] = Factory(set[str])
     """The replicas whose start holds an admission slot."""
     awake: set[str] = field(init=False, eq=False, repr=False, factory=set[str])
@@ -367,8 +367,7 @@ class NodeState:
     alike: dict[Membership, SortedSet] = field(
         init=False, eq=False, repr=False, factory=dict[Membership, SortedSet]
     )
-    """The replicas by their members, so that a search for missing members need not walk all
-    (F159)."""
+    """The replicas by their members, so that a search for missing members need not walk all."""
     troubled: set[str] = field(init=False, eq=False, repr=False, factory=set[str])
     """With ``awake``, it covers every ``Replica.troubled``. Code that makes a hibernating replica
     troubled adds it here. Its next transition removes it if it is healthy."""
@@ -436,7 +435,7 @@ class NodeState:
 
     def spare(self, without: str = "") -> int:
         """Bytes for further replicas: what is free after the reserve, the headroom, the offers and
-        the copies in progress (F329). What was promised to the incarnation ``without`` is free."""
+        the copies in progress. What was promised to the incarnation ``without`` is free."""
         promised = {key: one.size for key, one in self.offered.items()}
         for key in self.incomplete:
             if self.replicas[key].membership.joining:
@@ -446,7 +445,7 @@ class NodeState:
         return max(0, self.disk_spare - headroom - sum(promised.values()))
 
     def load(self) -> int:
-        """What counts against ``max_databases``: replicas that run or are about to, and open offers
-        (F6). Sleeping ones cost only disk (F49). Every heartbeat needs this, so it must be
+        """What counts against ``max_databases``: replicas that run or are about to, and open
+        offers. Sleeping ones cost only disk. Every heartbeat needs this, so it must be
         cheap."""
         return len(self.awake) + len(self.leases)

@@ -53,7 +53,7 @@ class ProcessState:
     probe: tuple[int, ProbeFor] = (0, "idle")
     """The token and the purpose of the last probe."""
     queued: Start | None = None
-    """A start that waits for readers of the sealed copy (P34), or for admission (F129)."""
+    """A start that waits for readers of the sealed copy (P34), or for admission."""
     requested: bool = False
     """A client has requested the start, so it has priority."""
     runs_as: int = 0
@@ -64,9 +64,9 @@ class ProcessState:
     spawned_at: int = 0
     restore_time: int = 0
     """When its rqlited was spawned, and how long the last measured one took from then until it had
-    restored its snapshot (F394)."""
+    restored its snapshot."""
     progressed_at: int = 0
-    """When its rqlited was spawned, or a member last reported progress (F391)."""
+    """When its rqlited was spawned, or a member last reported progress."""
     woken_at: int = 0
     """When the last start began."""
     ready_at: int = 0
@@ -106,7 +106,7 @@ class Readers:
     clock). 0: unknown."""
     pristine: Seal | None = None
     """No rqlited has run here since the clean stop that this names, except one that is starting
-    now. It outlasts the closing for that start (F392)."""
+    now. It outlasts the closing for that start."""
     generation: int = 1
     closing: bool = False
     workers: set[int] = Factory(set[int])
@@ -165,11 +165,11 @@ class SleepState:
     """The epoch of the sleep that ``stage`` is about."""
     index: int = -1
     """The index at which it was to read its contents (P34), or -1. Each transition resets it, so
-    that a late reading never counts for the next vote (F334)."""
+    that a late reading never counts for the next vote."""
     last_used: int = 0
     used_since_sample: bool = False
     counter: int = 0
-    """rqlited's count of requests, which shows queries that bypass the gate (F40)."""
+    """rqlited's count of requests, which shows queries that bypass the gate."""
     requested_until: int = 0
     idle_after: int = 0
     """Until that time, this short idle time applies: for an eviction, or an operator's command."""
@@ -191,7 +191,7 @@ class SleepState:
     conflict: Literal["", "suspected", "found"] = ""
     """The last comparison was inconclusive, or found no majority of equal replicas (P38)."""
     resting: bool = False
-    """It was awake when the node stopped. It starts only for a client or another member (F130)."""
+    """It was awake when the node stopped. It starts only for a client or another member."""
     doubt: Literal["", "queried", "shared"] = ""
     """No record confirms its sleep: it has queried the others; they have none either (P33)."""
     round: rounds.SleepRound | None = None
@@ -206,13 +206,13 @@ class MembershipState:
     # As a member that needs a copy of the data.
     lost: Lost = ""
     """Why it cannot serve. ``missing``: no data, or an incomplete copy. ``damaged``: rqlited
-    crashes on it (P54). ``foreign``: from another major version (F110). ``stale``: its log may
+    crashes on it (P54). ``foreign``: from another major version. ``stale``: its log may
     have been rolled back, or hold a second past (P71). ``unhealthy``: its data is intact, but its
     node cannot run it (P78)."""
     joining: int = 0
     """The join stamp of an incomplete copy, or 0. Durable."""
     copied: bool = False
-    """The copy is complete, and waits for its vote (F185)."""
+    """The copy is complete, and waits for its vote."""
     awaited: int = -1
     """The index that the copy must reach: what the leader had applied at the join (P54)."""
     requests: int = 0
@@ -260,7 +260,7 @@ class DropState:
     timeouts: int = 0
     """How often the outcome of that drop was overdue."""
     unresolved: int = 0
-    """The last epoch that it may have promised to another member for a drop (F344)."""
+    """The last epoch that it may have promised to another member for a drop."""
 
 
 @define
@@ -386,7 +386,7 @@ class Replica:
 
     @property
     def drop_stored(self) -> bool:
-        """Only after the exit: if the node died before, its rqlited would go on serving (F339)."""
+        """Only after the exit: if the node died before, its rqlited would go on serving."""
         return self.drop.epoch > 0 and self.process.state == "none"
 
     @property
@@ -394,7 +394,7 @@ class Replica:
         """It has no usable data, and others may have. It starts only when the leader admits it
         (P54). If there is only one other member, that one cannot lead once this one has a vote,
         so this one continues the copy that it has begun. A candidate beside two members has no
-        vote, and cannot start without them (F185)."""
+        vote, and cannot start without them."""
         stamps, joining = [one.join for one in self.record.joined], self.membership.joining
         begun = joining != 0 and joining in stamps and not self.membership.copied
         alone = len(self.record.members) == 1 or (begun and len(stamps) == 2)

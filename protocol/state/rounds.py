@@ -21,7 +21,7 @@ from protocol.wire.records import Attempt, Creation, Member, Position, Record
 
 @define
 class Lease:
-    """A slot that is reserved for an offer, until the record, a failure, or a timeout (F2)."""
+    """A slot that is reserved for an offer, until the record, a failure, or a timeout."""
 
     attempt: Attempt
     internal: str
@@ -125,7 +125,7 @@ class CurrentRound:
 
 @define
 class Backoff:
-    """After a failed repair: no retry before ``until``, unless the ``live`` nodes change (F68)."""
+    """After a failed repair: no retry before ``until``, unless the ``live`` nodes change."""
 
     until: int = 0
     live: tuple[Peer, ...] = ()
@@ -134,7 +134,7 @@ class Backoff:
 
 @define
 class UploadRound:
-    """The comparison of one replica's log with the bucket (F433)."""
+    """The comparison of one replica's log with the bucket."""
 
     through: Position
     """This node's history reaches it, so it is committed."""
@@ -173,7 +173,7 @@ class Restoring:
     coordinators: set[Peer] = Factory(set[Peer])
     """The nodes that were given a lease to begin it."""
     failure: messages.RestoreFailed | None = None
-    """It is the answer once those leases have expired (F411)."""
+    """It is the answer once those leases have expired."""
 
 
 @define

@@ -1,7 +1,7 @@
 """All messages between nodes, one frozen class for each. Fields are positional on the wire.
 
 Each message names its attempt, incarnation or epoch, so a late, repeated or reordered one has no
-effect (F22). The sender is never a field: it is the peer that signed (F81). A *broadcast* goes to
+effect. The sender is never a field: it is the peer that signed. A *broadcast* goes to
 every node, a *direct* message to one. A node handles its messages to itself within the same step.
 """
 
@@ -83,7 +83,7 @@ class Heartbeat:
       replicas.
     - ``host``, ``raft``: its Raft address (P79). ``unhealthy``: its own verdict (P78). ``blocked``:
       the nodes to whose Raft port it cannot connect, as indexes into ``known``. ``spare``: the
-      bytes that it has for further replicas, after those that it has promised (F329).
+      bytes that it has for further replicas, after those that it has promised.
     """
 
     cluster: str
@@ -263,8 +263,7 @@ class SyncDone:
 @frozen
 class SyncWant:
     """Direct: one batch of the differences in a page. ``want``: records to send. ``have``: records
-    that only the sender has. ``dropped``: listed ones that it has seen and no longer has (P20,
-    F26)."""
+    that only the sender has. ``dropped``: listed ones that it has seen and no longer has (P20)."""
 
     number: int
     batch: int
@@ -356,7 +355,7 @@ class CreateResponse:
       name to attempt number ``higher``.
     - ``creation``: one that is already stored for the name, last under the attempt ``stored``.
     - ``room``: its free slots. Without an offer, ``shortage`` and ``error`` give the reason; an
-      unhealthy node has only the latter (F303).
+      unhealthy node has only the latter.
     - ``life``: the number of the sender's store. ``known``: the other nodes that it counts. The
       coordinator adds them to its own before it counts the response (P11).
     """
@@ -391,7 +390,7 @@ class CreateSuperseded:
 
 @frozen
 class CreateFailed:
-    """Direct, to the requesters: this attempt has failed, and the name is free again (F9)."""
+    """Direct, to the requesters: this attempt has failed, and the name is free again."""
 
     attempt: Attempt
     app: str
@@ -451,7 +450,7 @@ class LookupRequest:
 @frozen
 class LookupMiss:
     """Direct: the sender has no record of the name. It is not ``sure`` if it has stored a creation
-    of it, which may have been committed elsewhere (F203)."""
+    of it, which may have been committed elsewhere."""
 
     token: str
     sure: bool
@@ -471,7 +470,7 @@ class DropRequest:
 
 @frozen
 class DropCheck:
-    """Direct, to the node that requested a drop: is the operator still waiting? (F264)"""
+    """Direct, to the node that requested a drop: is the operator still waiting?"""
 
     incarnation: str
     until: int
@@ -490,7 +489,7 @@ class PrepareDrop:
 
 @frozen
 class PrepareDropCheck:
-    """Direct, in response to a `PrepareDrop`: is this drop still under way? (F335)"""
+    """Direct, in response to a `PrepareDrop`: is this drop still under way?"""
 
     incarnation: str
     epoch: int
@@ -584,7 +583,7 @@ class JoinRequest:
     token: str
     offer: Member
     stamp: int = 0
-    """The join stamp that the sender has in its own list of members (F337)."""
+    """The join stamp that the sender has in its own list of members."""
 
 
 @frozen
@@ -623,8 +622,7 @@ class CurrentResponse:
 
 @frozen
 class WakeProgress:
-    """Broadcast by a member whose slow start makes progress. It restarts all wake deadlines
-    (F391)."""
+    """Broadcast by a member whose slow start makes progress. It restarts all wake deadlines."""
 
     incarnation: str
 
@@ -800,7 +798,7 @@ class HistoryUploaded:
 @frozen
 class SleepRequest:
     """Direct, to each member: let this database sleep early, once nobody has used it for ``idle``
-    µs. The sender needs its room (F49), or an operator wants it."""
+    µs. The sender needs its room, or an operator wants it."""
 
     incarnation: str
     idle: int
@@ -839,7 +837,7 @@ class Goal:
     bucket: Position | None = None
     """For a recovery: the newest position that the bucket has."""
     unless_after: Position | None = None
-    """The origin is ignored if the newest log ends after this position (F122)."""
+    """The origin is ignored if the newest log ends after this position."""
 
 
 @frozen

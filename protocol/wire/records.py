@@ -1,7 +1,7 @@
 """The values of the directory (database records, API keys, limits), and how replicas of them merge.
 
 Only one node may write in each epoch, so the versions of a record are totally ordered (P5). A merge
-is a semilattice join: order and repetition do not matter, and no wall clock decides (F20, F21).
+is a semilattice join: order and repetition do not matter, and no wall clock decides.
 """
 
 from __future__ import annotations
@@ -139,7 +139,7 @@ class Seal(NamedTuple):
 
 class Preference(NamedTuple):
     """An operator's override of the settings for one database. It is a last-writer-wins register,
-    ordered by (``change``, ``store``), so nodes converge without a coordinator (F20)."""
+    ordered by (``change``, ``store``), so nodes converge without a coordinator."""
 
     change: int = 0
     store: str = ""
@@ -251,7 +251,7 @@ class Record:
     fenced: bool = False
     """That group has ended, and no member that knows this starts it again (H5)."""
     receipts: tuple[Receipt, ...] = ()
-    """Those of the last restores and recoveries, oldest first (F410)."""
+    """Those of the last restores and recoveries, oldest first."""
 
     @property
     def incarnation(self) -> str:
@@ -359,7 +359,7 @@ def by_creation(record: Record) -> tuple[Attempt, str]:
 
 def join(left: Record, right: Record) -> Record:
     """The join of two views of one incarnation: the facts of the later version, with the members of
-    the later stamp, the later preference and bookmarks (F20), and the higher token generation
+    the later stamp, the later preference and bookmarks, and the higher token generation
     (P24). A quarantine ends only in a later generation, whatever else is written (P15)."""
     assert left.incarnation == right.incarnation
     if left.version == right.version and (left.phase, left.seal) != (right.phase, right.seal):

@@ -1,6 +1,6 @@
 """What a node must remember over a restart, one class for each kind of row.
 
-The rows are durable (F24): a row is written before any message is sent that relies on it. The keys
+The rows are durable: a row is written before any message is sent that relies on it. The keys
 are ``identity``, ``name/<internal>``, ``promise/<incarnation>``, ``instance/<incarnation>``,
 ``record/<incarnation>`` (a :class:`protocol.wire.records.Record`), ``key/<sha256>`` (a
 :class:`protocol.wire.records.ApiKey`), ``limit/<app>/<kind>``, ``seen/<store id>``,
@@ -33,7 +33,7 @@ class Identity:
     peer: str
     store: str
     created: int
-    """How many creations it has begun. No (store id, number) is ever used twice (P14, F32)."""
+    """How many creations it has begun. No (store id, number) is ever used twice (P14)."""
     life: int
     """This is the n-th store of its peer."""
     process: str
@@ -79,7 +79,7 @@ class ReplicaDirectory:
 @frozen
 class Joining:
     """This replica began empty under this join stamp, and has not caught up. Its log may be blank,
-    so a start must join the others, or wait for them (P53, P54, F306)."""
+    so a start must join the others, or wait for them (P53, P54)."""
 
     incarnation: str
     join: int
@@ -130,7 +130,7 @@ class Known:
 @frozen
 class UploadReceipt:
     """What ``bucket`` is known to have of a replica: all writes up to ``through``, and if
-    ``complete``, every write of its log. That is withdrawn before rqlited starts (F433)."""
+    ``complete``, every write of its log. That is withdrawn before rqlited starts."""
 
     incarnation: str
     bucket: str

@@ -1,6 +1,6 @@
 """Turns values of our own classes into plain arrays, and back.
 
-The type hints of a class define its form; they are compiled once. Decoding trusts nothing (F82): it
+The type hints of a class define its form; they are compiled once. Decoding trusts nothing: it
 checks every length, type and literal, makes only classes that a hint names, and raises
 :class:`CodecError` for anything that does not fit.
 

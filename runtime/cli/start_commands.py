@@ -182,7 +182,7 @@ def start(config: Path | None, changes: Sequence[str], *, check: bool) -> None:
 
 def _become_node(config: Path | None, changes: Sequence[str], *arguments: str) -> NoReturn:
     """The node takes over this process, so it gets the signals of whoever has started it."""
-    # -P: no code is loaded from the working directory (F231).
+    # -P: no code is loaded from the working directory.
     command = [sys.executable, "-P", "-m", "runtime.node", *arguments]
     command += [f"--config={config}"] * bool(config) + [f"--set={one}" for one in changes]
     os.execv(sys.executable, command)  # noqa: S606

@@ -152,7 +152,7 @@ def _data_dir(config: Path | None) -> Path:
 
 
 def _is_of_a_node(directory: Path) -> bool:
-    """Many projects have a folder ``data`` of their own (F254)."""
+    """Many projects have a folder ``data`` of their own."""
     try:
         return (directory / STORE).exists()
     except PermissionError:  # as with the node of another user

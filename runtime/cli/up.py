@@ -101,7 +101,7 @@ async def _serve(directory: Path, count: int, say: Callable[[str], None], *, sta
 
 
 async def _until_all_ended(nodes: list[SpawnedNode], say: Callable[[str], None]) -> None:
-    """Whoever kills a node wants to see that the others go on (F256)."""
+    """Whoever kills a node wants to see that the others go on."""
     while True:
         node = nodes.pop(await first_ended(nodes))
         place, code = node.data.parent, node.process.returncode
@@ -113,7 +113,7 @@ async def _until_all_ended(nodes: list[SpawnedNode], say: Callable[[str], None])
 
 
 def _check_place(place: Path) -> None:
-    """The settings in a copy of the directory still lead to the original's data (F255)."""
+    """The settings in a copy of the directory still lead to the original's data."""
     named = load(place / "node.yaml").node.data_dir
     if named.resolve() != (place / "data").resolve():
         raise NodeDidNotStart(

@@ -1,4 +1,4 @@
-// The cluster's nodes and problems, worst first (F496).
+// The cluster's nodes and problems, worst first.
 import { admin, useLoad } from "./api.js";
 import { ago, Badge, Button, bytes, count, counted, Icon, List, Notice, Page, Pending, prompt, report, since, span, Stats, toast } from "./ui.js";
 import { html } from "./vendor/core.js";

@@ -1,4 +1,4 @@
-// The SQL that the console writes, and the values that come back (F495).
+// The SQL that the console writes, and the values that come back.
 // A name gets into a statement only through `quoted`, and a value only as an argument.
 import { LosslessNumber } from "./vendor/core.js";
 

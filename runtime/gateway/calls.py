@@ -1,7 +1,7 @@
 """What the gateway knows of a client's request besides its work: its caller, limits and fate.
 
 If any attempt may have written, the call's error says so, even if a later attempt certainly did
-nothing (F86).
+nothing.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class Caller(msgspec.Struct, frozen=True):
 
     def reaches(self, incarnation: str) -> bool:
         """Check this wherever a name has led to data. The first gateway may not know yet that the
-        token's database was dropped, and that another one has its name (F398)."""
+        token's database was dropped, and that another one has its name."""
         return not self.incarnation or self.incarnation == incarnation
 
     def opens(self, name: str) -> bool:
@@ -156,12 +156,12 @@ class Call(msgspec.Struct, frozen=True):
     @property
     def repeatable(self) -> bool:
         """It may be sent again even if rqlited may already have received it: it only reads, or its
-        key makes sure that it takes effect once (F86)."""
+        key makes sure that it takes effect once."""
         return not self.writes or self.once or self.idempotency_key != ""
 
     @property
     def may_be_forwarded(self) -> bool:
-        """It came from a client, or this node is to relay it (F93)."""
+        """It came from a client, or this node is to relay it."""
         return self.relay or not self.caller.forwarded
 
     @property
@@ -181,7 +181,7 @@ class Call(msgspec.Struct, frozen=True):
 
 
 def checked(call: Call, name: str) -> str:
-    """Return the database name if it is valid (R3, F82) and the caller's key opens it (R24), and
+    """Return the database name if it is valid (R3) and the caller's key opens it (R24), and
     charge the request to its rate, once. This precedes any other use of the name, so an error does
     not reveal whether the database exists. Raises :class:`ApiError`."""
     if not call.caller.opens(_valid(call.caller.app, name)):

@@ -119,7 +119,7 @@ class Gate:
 @frozen
 class NewLeader:
     """The Raft group of this database has another leader, or its rqlited here has lost the leader.
-    That may have passed queries on to the one before, which may never answer them (F50)."""
+    That may have passed queries on to the one before, which may never answer them."""
 
     incarnation: str
 
@@ -127,7 +127,7 @@ class NewLeader:
 @frozen
 class SnapshotPending:
     """A Raft snapshot is about to checkpoint this database, which destroys older states. The worker
-    responds with :class:`Unpinned` once no session reads one (F195)."""
+    responds with :class:`Unpinned` once no session reads one."""
 
     number: int
     file: str
@@ -137,7 +137,7 @@ class SnapshotPending:
 @frozen
 class Pause:
     """This run of rqlited is about to be restarted: new queries wait for the next run, but at most
-    ``seconds``. The worker responds with :class:`Unpinned` once none is in flight (F481)."""
+    ``seconds``. The worker responds with :class:`Unpinned` once none is in flight."""
 
     number: int
     incarnation: str
@@ -187,7 +187,7 @@ class Routed:
 @frozen
 class Trusted:
     """Accept queries only from those gateways of other nodes whose certificates have these
-    fingerprints (F93)."""
+    fingerprints."""
 
     fingerprints: tuple[bytes, ...]
 
@@ -200,7 +200,7 @@ class Keys:
     keys: tuple[Key, ...]
     complete: bool
     """The node has finished syncing (P61), so a key that the worker has not received does not exist
-    (R36, F87). The node reports every change of this."""
+    (R36). The node reports every change of this."""
 
 
 @frozen
@@ -227,13 +227,13 @@ class SealedReplica:
     proven: bool = False
     """It had the newest rows when the worker sent its request (P35)."""
     retry: bool = False
-    """It is closed only until the database's start has begun (F392)."""
+    """It is closed only until the database's start has begun."""
 
 
 @frozen
 class ExtendWake:
-    """The start of this database makes progress, so its queries go on waiting (F391). With ``full``
-    it waits for a slot of ``max_databases`` instead, for that reason (F49)."""
+    """The start of this database makes progress, so its queries go on waiting. With ``full``
+    it waits for a slot of ``max_databases`` instead, for that reason."""
 
     app: str
     name: str
@@ -384,7 +384,7 @@ class ReplicaDamaged:
 
 @frozen
 class LeaderSuspected:
-    """A call of this database has been waiting for a while, or has found no leader (F362)."""
+    """A call of this database has been waiting for a while, or has found no leader."""
 
     worker: int
     incarnation: str
@@ -401,17 +401,17 @@ class WorkerLeft:
 @frozen
 class DatabaseRequest:
     """A query waits for this database: wake it, or create it if necessary. A worker has one such
-    request at a time for each database (F51)."""
+    request at a time for each database."""
 
     worker: int
     request: Request
     app: str
     name: str
     forwarded: bool
-    """The query came from another node's gateway, so it is answered here and not forwarded again
-    (F93)."""
+    """The query came from another node's gateway, so it is answered here and not forwarded
+    again."""
     elsewhere: bool = False
-    """The rqlited of this node is stalled, so other members should answer if they can (F160)."""
+    """The rqlited of this node is stalled, so other members should answer if they can."""
     creates: bool = False
     """The database is created if there is none (R23)."""
     disk_short: bool = False
@@ -501,7 +501,7 @@ class SealedAck:
 class GateAck:
     """The worker has applied the :class:`Gate` of this generation. ``in_flight`` of its queries are
     still in flight. It is sent at once, and again when the last one behind a closed gate has ended
-    (P30, F56)."""
+    (P30)."""
 
     worker: int
     incarnation: str

@@ -2,7 +2,7 @@
 
 Errors are problem documents (RFC 9457), with a stable ``type``, a title, a status fixed by the
 type, and a detail that says what happened and what to do. ``may_have_committed`` is true exactly
-when the failed request may have written (F86); such a request must not be repeated blindly.
+when the failed request may have written; such a request must not be repeated blindly.
 """
 
 from __future__ import annotations

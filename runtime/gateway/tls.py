@@ -1,7 +1,7 @@
 """TLS between gateways.
 
 Both sides show a certificate of the cluster, and each identifies the other by the fingerprint of
-this certificate alone (F93).
+this certificate alone.
 """
 
 from __future__ import annotations

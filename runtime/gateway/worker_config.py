@@ -59,7 +59,7 @@ class WorkerConfig:
     transaction_timeout_s: float = 60.0
     wait_timeout_s: float = 15.0
     """How long a query waits for a gate. This is longer than a creation (R40: 10 s) or a wake (R43:
-    8 s) may take. It counts from the last progress of a long start (F391)."""
+    8 s) may take. It counts from the last progress of a long start."""
     waiting_per_database: int = 2_000
     waiting: int = 10_000
     in_flight: int = 4_000

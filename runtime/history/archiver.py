@@ -93,7 +93,7 @@ class Archiver:
         """Gets an incarnation whose snapshot is damaged, and how."""
 
     def history(self, history: str) -> History:
-        """Raises ValueError for an id that could leave the directory (F82)."""
+        """Raises ValueError for an id that could leave the directory."""
         if not HISTORY_ID.fullmatch(history):
             raise ValueError(f"{history[:64]!r} cannot be the id of a history")
         return History(self._directories.histories / history)

@@ -28,7 +28,7 @@ class NotJoined(Exception):
 
 
 def request(url: str, token: Token) -> tuple[Welcome, str]:
-    """Prove ``token`` to the node at ``url``, once it has shown the CA that the token pins (F473).
+    """Prove ``token`` to the node at ``url``, once it has shown the CA that the token pins.
 
     Returns:
         Its response, and the address from which this machine has reached it.

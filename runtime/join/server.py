@@ -39,7 +39,7 @@ _CONNECTIONS: Final = 32
 _WITHIN_S: Final = 10.0
 _PAUSE_S: Final = 0.05
 """Between two connections. Each handshake takes some milliseconds of the engine's event loop, and
-anybody can request one (F475)."""
+anybody can request one."""
 
 log = structlog.stdlib.get_logger("join")
 

@@ -4,7 +4,7 @@ The token's secret is an HMAC of its expiry under the cluster's current secret. 
 stored, every node accepts it, and a rotation of the cluster's secret ends all tokens.
 
 That secret is never sent. Each side proves it by an HMAC over the certificate of this one
-connection. A retired machine still has the CA's key, and could otherwise collect tokens (F474).
+connection. A retired machine still has the CA's key, and could otherwise collect tokens.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The clock that measures the age of a sealed replica.
 
 It keeps running while the machine is suspended, is the same in all processes, and cannot be set, so
-a stale replica never appears fresh (F53)."""
+a stale replica never appears fresh."""
 
 from __future__ import annotations
 

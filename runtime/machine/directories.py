@@ -2,10 +2,10 @@
 
 Each replica has ``<data_dir>/<internal name>/<incarnation>/`` (R50); see :class:`ReplicaFiles`.
 
-- Names are validated here again, so none can escape the data directory (F82).
+- Names are validated here again, so none can escape the data directory.
 - A directory is *intact* if it has its own marker and Raft state. Otherwise it is never restarted,
-  because an empty member could displace the real data (P54, F54).
-- A directory is deleted only if history has its log. Otherwise it is set aside for days (F80)."""
+  because an empty member could displace the real data (P54).
+- A directory is deleted only if history has its log. Otherwise it is set aside for days."""
 
 from __future__ import annotations
 
@@ -131,7 +131,7 @@ class ReplicaFiles:
 
     def drop_database(self) -> None:
         """Free the space of a killed rqlited's database file now. The next start would delete it
-        anyway, and rebuild it from snapshot and log (F146)."""
+        anyway, and rebuild it from snapshot and log."""
         for file in (self.wal, self.wal_index, self.database):
             with contextlib.suppress(OSError):
                 file.unlink()
@@ -169,7 +169,7 @@ class Directories:
 
     def prepare(self) -> None:
         """Make the data directory, and check that it can be written. No other user of the machine
-        may enter it, whatever it allowed before (F126). Raises :class:`DirectoryUnusable`."""
+        may enter it, whatever it allowed before. Raises :class:`DirectoryUnusable`."""
         probe = self.data_dir / f".writable-{os.getpid()}"
         try:
             self.data_dir.mkdir(parents=True, exist_ok=True)
@@ -187,7 +187,7 @@ class Directories:
 
     def replica(self, name: str, incarnation: str) -> ReplicaFiles:
         """Return the paths of a replica, without touching the disk. Raises ValueError unless both
-        names match ``[a-z0-9_-]{1,255}`` (F82)."""
+        names match ``[a-z0-9_-]{1,255}``."""
         for part in (name, incarnation):
             if not _PART.fullmatch(part):
                 raise ValueError(f"{part[:64]!r} cannot be the name of a directory")
@@ -249,8 +249,8 @@ class Directories:
         ]
 
     def marked(self, with_raft_log: Container[str] = ()) -> list[tuple[str, str]]:
-        """Name and incarnation of the replicas whose marker names them. Only these are surely ours
-        (F80). The incarnations in ``with_raft_log`` count only if they have Raft's log too."""
+        """Name and incarnation of the replicas whose marker names them. Only these are surely ours.
+        The incarnations in ``with_raft_log`` count only if they have Raft's log too."""
         return [
             (name, incarnation)
             for name, incarnation, path in self._walk()
@@ -282,7 +282,7 @@ class Directories:
 
     def delete(self, files: ReplicaFiles) -> None:
         """Durably delete a stopped replica's directory, if it is there. The marker goes last, so
-        that what a crash leaves is still found (F80)."""
+        that what a crash leaves is still found."""
         if files.path.exists():
             with suppress(FileNotFoundError):
                 shutil.rmtree(files.rqlite)

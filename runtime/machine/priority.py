@@ -1,8 +1,7 @@
 """CPU priorities: databases run at a lower priority than the node and its gateway workers.
 
 Those two need little CPU time, but need it promptly. Behind a hundred rqlited processes every
-message would be seconds late, no hibernation vote would finish, and overload would persist
-(F175)."""
+message would be seconds late, no hibernation vote would finish, and overload would persist."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Identifies processes safely, signals them, and measures what they use.
 
 A process is identified by its pid *and* its start time. A zombie does not count as alive, and a
-recycled pid does not match. So a signal never reaches a process of somebody else (F91).
+recycled pid does not match. So a signal never reaches a process of somebody else.
 
 On Linux the start time is the kernel's own tick count (``/proc/<pid>/stat`` field 22) together with
 the id of the boot. This is an exact integer, and setting the clock does not change it, as it would

@@ -1,11 +1,11 @@
 """Size limits for databases and applications, and the writes that are still allowed at a limit.
 
-Without limits one application could fill all disks (F144). Writes are rejected before they enter
+Without limits one application could fill all disks. Writes are rejected before they enter
 Raft, because a limit in SQLite could fail a statement on some replicas only (P37).
 
 A full database accepts writes that take no further pages, so that the application can recover by
 itself. Their idempotency keys take space too. Those are accepted as long as the database does not
-grow by more than :data:`SLACK` (F151)."""
+grow by more than :data:`SLACK`."""
 
 from __future__ import annotations
 

@@ -46,7 +46,7 @@ class DiskReserve:
     @contextmanager
     def guard(self, tasks: trio.Nursery) -> Generator[None]:
         """Interrupt a transfer of unknown size before it reaches the reserve: when less than twice
-        that is free (F491). Raises OSError then."""
+        that is free. Raises OSError then."""
         transfer, watching = trio.CancelScope(), trio.CancelScope()
 
         async def watch() -> None:

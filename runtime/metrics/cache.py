@@ -1,6 +1,6 @@
 """Shares the node's responses among all who request its metrics.
 
-However many there are, the node spends only a small part of its time on them (F200). A response is
+However many there are, the node spends only a small part of its time on them. A response is
 reused while it is fresh, and one that took longer stays fresh for longer.
 """
 

@@ -235,7 +235,7 @@ class Monitor:
 
     async def problems_elsewhere(self) -> list[Finding]:
         """What only other nodes know to be wrong. A node stays live for some time after its last
-        heartbeat, so it counts as healthy only if it responds now (F252)."""
+        heartbeat, so it counts as healthy only if it responds now."""
         others = self.live() - {self._state.config.peer}
         reported = await self._problems.send(others)
         unresponsive = [Finding("warning", "unresponsive", "does not respond just now")]
@@ -292,7 +292,7 @@ class Monitor:
         }
 
     async def log_ends(self, internal: str, incarnation: str) -> dict[str, tuple[int, int]]:
-        """The (term, index) at which each responding node's log ends (F324)."""
+        """The (term, index) at which each responding node's log ends."""
         return await self._log_end.send(self.live(), f"{internal}/{incarnation}")
 
     async def lacking(self, record: Record) -> tuple[str, ...]:
@@ -301,7 +301,7 @@ class Monitor:
         return tuple(one["peer"] for one in members if one["lacking"] or one["forgotten"])
 
     async def sole_writes(self, peer: str) -> tuple[str, ...] | None:
-        """The first database, as APP/NAME, whose newest log only this node has (F324); None if the
+        """The first database, as APP/NAME, whose newest log only this node has; None if the
         node does not respond. A member that was down may stay behind for long, because a
         hibernating database is not woken to update it."""
         for record in list(self._state.records.values()):

@@ -1,4 +1,4 @@
-"""Finds the nodes whose Raft port does not respond to this one (P78, F331).
+"""Finds the nodes whose Raft port does not respond to this one (P78).
 
 A firewall may pass the nodes' own traffic and block that of their rqlited. A node counts as blocked
 only if it responds over libp2p before and after a failed try: one that has just died, or restarted,

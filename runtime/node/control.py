@@ -503,7 +503,7 @@ class Control:
         )
 
     async def _drop(self, request: _Request[operations.OneDatabase]) -> Any:
-        """An operator can also drop data that belongs to no database, by its incarnation (F80)."""
+        """An operator can also drop data that belongs to no database, by its incarnation."""
         named, state = request.given.incarnation, self._engine.state
         is_orphan = named in state.orphans and request.caller.scope == "operator"
         chosen = named if is_orphan else self._chosen(request.given)
@@ -621,7 +621,7 @@ class Control:
         return [status.of(view) for view in found if request.given.app in ("", view.app)]
 
     async def _key_create(self, request: _Request[operations.CreateKey]) -> Any:
-        """The engine gets only the key's digest, so no recording has its text (F87). A caller never
+        """The engine gets only the key's digest, so no recording has its text. A caller never
         chooses the digest: with that of another key, it could change what that one may do."""
         given = request.given
         if request.caller.scope != "operator":

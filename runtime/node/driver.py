@@ -3,7 +3,7 @@
 Only ``step`` changes the engine's state, and only this file calls it. Whatever a message says was
 made durable before it is sent: a write that fails ends the process before any effect of its step
 happens (P1, P3). Time is this machine's monotonic clock, read once for each input, never the wall
-clock (F43).
+clock.
 
 Inputs from the whole process wait in one queue. The driver takes all that wait (group commit): it
 steps each one, commits all their writes in one transaction, and only then runs the other
@@ -100,7 +100,7 @@ class Driver:
 
     def offer(self, input: Input) -> bool:
         """Queue an input from another node, if fewer than half of :data:`QUEUE` wait. So messages
-        of peers never keep out what this machine reports (F92). The protocol copes with a message
+        of peers never keep out what this machine reports. The protocol copes with a message
         that is lost. Never waits."""
         if len(self._waiting) >= QUEUE // 2:
             return False

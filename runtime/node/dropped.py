@@ -5,7 +5,7 @@ that says what the database was. The directory has no record of it any more, so 
 nodes are the list of what can be undropped.
 
 Every acknowledged write is in the logs of a majority. So an undrop takes the newest log among a
-majority of the members, as an election does (Raft, section 5.4.1; F263).
+majority of the members, as an election does (Raft, section 5.4.1).
 """
 
 from __future__ import annotations
@@ -292,7 +292,7 @@ class Dropped:
         return {"detail": detail}
 
     async def _chosen(self, given: operations.Undrop) -> Notes:
-        """Another database of the name never comes back by default (F263), unless all others have
+        """Another database of the name never comes back by default, unless all others have
         been brought back before."""
         internal, began = internal_of(given.app, given.name), trio.current_time()
         state = self._origins.state

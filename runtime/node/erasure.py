@@ -1,4 +1,4 @@
-"""Erases dropped databases on all nodes and in the bucket (``torpor drop --erase``, F425).
+"""Erases dropped databases on all nodes and in the bucket (``torpor drop --erase``).
 
 Any node may have some of a database, since members change. So an erasure is done only when every
 node of the cluster has confirmed it. All live nodes store the order, and each repeats it to those

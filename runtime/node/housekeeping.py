@@ -1,5 +1,5 @@
 """Reports to the engine which databases have data in the data directory, every hour. The engine
-decides what is set aside (R51, F80), and :mod:`runtime.node.leftovers` deletes that later."""
+decides what is set aside (R51), and :mod:`runtime.node.leftovers` deletes that later."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ async def run(directories: Directories, engine: Node, feed: Callable[[Input], No
     """Until cancelled. The engine is only read; ``feed`` gives it an input."""
     while True:
         try:
-            # Without Raft's log, what a member has is no replica any more (F300).
+            # Without Raft's log, what a member has is no replica any more.
             members = frozenset(engine.state.replicas)
             feed(DataFound(0, tuple(await trio.to_thread.run_sync(directories.marked, members))))
             await trio.to_thread.run_sync(uploads.sweep, directories.data_dir / uploads.DIRECTORY)

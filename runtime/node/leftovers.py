@@ -1,13 +1,13 @@
 """Deletes what an application no longer uses, after the retention or when it is too much.
 
 That is the histories of its dropped databases, and its replicas that were set aside. Both are kept
-for days (R8), so repeatedly filling and dropping databases could fill the disk (F186). Together
+for days (R8), so repeatedly filling and dropping databases could fill the disk. Together
 they get the same limit as the application's live databases; beyond that, the oldest is deleted
 early. So dropping all databases at once can be undone, and neither later writes nor other
 applications evict anything.
 
 While the disk is short, a replica that has moved to another node goes at once. Otherwise no move
-would make room, and an unhealthy node would give up every replica instead of a few (F490)."""
+would make room, and an unhealthy node would give up every replica instead of a few."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from runtime.rqlited.monitors.sizes import MIN_BYTES
 FILES: Final = 4
 """A database's files usually take twice its size. Beyond this multiple, the files count instead."""
 _ASIDE_S: Final = 86400.0
-"""A replica that was set aside is kept at least so long, whatever the retention (F80)."""
+"""A replica that was set aside is kept at least so long, whatever the retention."""
 _POLL_S: Final = 2.0
 _AGAIN_S: Final = 60.0
 """Within this time a changed limit holds, and what has expired is deleted."""

@@ -1,7 +1,7 @@
 """The life of a node's process, from its first clean-up to its ordered end.
 
 No rqlited of this node may run when the engine boots, so those that an earlier process left are
-ended first (F61). The end is in order and bounded: the node takes no new request, those in flight
+ended first. The end is in order and bounded: the node takes no new request, those in flight
 end, then every rqlited is stopped, and nothing is left behind.
 
     processes (nursery: rqlited tasks, which outlive everything else)

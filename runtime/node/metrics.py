@@ -1,7 +1,7 @@
 """Starts the process that serves the metrics, when somebody first connects.
 
 Whoever reaches this port never talks to the node's own process. So no flood and no fault there
-holds up a database (F200), and metrics that nobody requests cost nothing.
+holds up a database, and metrics that nobody requests cost nothing.
 """
 
 from __future__ import annotations

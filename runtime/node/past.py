@@ -202,7 +202,7 @@ class Past:
 
     async def restore(self, record: Record, given: operations.Restore) -> operations.Restored:
         """A repeated request is answered from its receipt before its point is resolved: by now,
-        ``10m`` or a bookmark may mean another position (F439)."""
+        ``10m`` or a bookmark may mean another position."""
         incarnation = record.incarnation
         client = _digest(given.key or secrets.token_hex())
         key = f"{client}/{_digest(f'{given.at}/{given.before}')}"

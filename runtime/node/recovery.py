@@ -1,4 +1,4 @@
-"""Finds the databases that have lost half of their replicas or more, and has them recovered (F67).
+"""Finds the databases that have lost half of their replicas or more, and has them recovered.
 
 The engine decides whether a database needs it, and from which copy it continues (P68). This module
 only collects what the engine cannot see: which members lack their data, and what the bucket has.
@@ -102,7 +102,7 @@ class Recovery:
             return await self._bucket.catalog(0 if given.all or given.dry_run else _CATALOG_S)
 
     def _missed(self, given: operations.Recover, catalog: Catalog) -> list[Record]:
-        """The databases in the bucket of which this node has never heard (F422)."""
+        """The databases in the bucket of which this node has never heard."""
         return [
             one.latest
             for key, one in sorted(catalog.databases.items())

@@ -7,7 +7,7 @@ keyring, on every node, so a rotation needs no coordinator and outlives any rest
 - Its gateway stops trusting the gateways of all other peers. It gets a new token key only if the
   operator has chosen to end the tokens.
 - Each rqlited that has started with an older secret is restarted, with all members of its database.
-  Their gates pause before that, so no query is cut off (F481).
+  Their gates pause before that, so no query is cut off.
 """
 
 from __future__ import annotations
@@ -275,7 +275,7 @@ class Rotation:
 
     def trusted(self, fingerprints: tuple[bytes, ...]) -> tuple[bytes, ...]:
         """Of the gateways that the engine trusts, those of admitted nodes. A node may have become
-        known with an older secret (F480)."""
+        known with an older secret."""
         self._gateways, views = fingerprints, self._state.peers
         admitted = {view.fingerprint for peer, view in views.items() if self._keyring.admits(peer)}
         return tuple(one for one in fingerprints if one in admitted)
@@ -339,7 +339,7 @@ class Rotation:
     def _note(self, sender: str, report: _Report) -> None:
         if report.secret == self._keyring.current.id:
             self._keyring.holders |= report.holders
-            if sender in self._trusted:  # every node trusts itself (F484)
+            if sender in self._trusted:  # every node trusts itself
                 self._trusted |= report.trusted
 
     async def _merge(self, rotations: tuple[Secret, ...]) -> None:

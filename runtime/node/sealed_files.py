@@ -2,19 +2,19 @@
 
 A sealed replica is read only from that very file: whoever has written, replaced or restored it
 since has changed its stamp (P34). The stamp is stored with the seal in ``seal.json``, and a later
-process of the node loads it at the first read (F390). rqlited never syncs the file, and after a
+process of the node loads it at the first read. rqlited never syncs the file, and after a
 power loss it could have its old stamp and lack pages. So the file is synced before ``seal.json`` is
 written. That one needs no sync: if it is lost or torn, a read wakes the database.
 
 A large database needs seconds to wake, and to be compared. For it the note has two more uses:
 
 - rqlited deletes the database file at its start, and never writes to it. So a hard link keeps the
-  sealed replica readable until the run is ready (F392).
+  sealed replica readable until the run is ready.
 - A run that has restored the snapshot of the last stop, and has written nothing, has the contents
-  that were compared then. So it reports the same digests, and reads nothing (F393).
+  that were compared then. So it reports the same digests, and reads nothing.
 
 Time in which the machine was suspended counts towards the age of a replica. Where this time is not
-known exactly, the replica is taken to be older (F53)."""
+known exactly, the replica is taken to be older."""
 
 from __future__ import annotations
 

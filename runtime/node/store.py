@@ -8,7 +8,7 @@ It is one SQLite file, ``<data_dir>/torpor.db``: WAL with ``synchronous=FULL`` (
 commit, measured 0.45 ms), opened exclusively. Table ``rows`` belongs to the engine (key to blob,
 :mod:`protocol.wire.rows`). Table ``facts`` was written once, at founding: the cluster's id and the
 peer id that the store belongs to. One process owns a data directory. It holds an ``flock`` on
-``node.lock``, which the kernel releases if the process is killed (F61)."""
+``node.lock``, which the kernel releases if the process is killed."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ class StoreUnusable(Exception):
 
 
 class DirectoryLock:
-    """The exclusive claim of one process on a data directory (F61). Raises :class:`StoreUnusable`
+    """The exclusive claim of one process on a data directory. Raises :class:`StoreUnusable`
     if the directory cannot be made or written, or if another living process has it; the text names
     its pid."""
 
@@ -188,7 +188,7 @@ class Store:
     async def commit(self, writes: Iterable[Write]) -> None:
         """Run :meth:`write` in a thread. The thread costs 0.1 ms, next to an fsync of 0.45 ms.
         Without it a disk that stalls for a second would stop heartbeats and worker leases for that
-        second, and a slow disk would look like a dead node (F66). A cancelled caller still waits
+        second, and a slow disk would look like a dead node. A cancelled caller still waits
         for the whole transaction."""
         await trio.to_thread.run_sync(self.write, tuple(writes))
 

@@ -38,7 +38,7 @@ async def restore_before(
     """Take back these migrations, which are the last ones of a set.
 
     Without ``force`` no other write is lost: the engine restores only if the log still ends where
-    it did when the history was searched (F122).
+    it did when the history was searched.
 
     Returns:
         Why the database is not restored, or None.

@@ -10,7 +10,7 @@ These facts about rqlited 8.26 shape it:
   snapshots as older than one with a higher term.
 - rqlited changes the snapshot's file in place, so it is never a hard link into a history.
 - The log has the snapshot's last entry. Without it, a member that has an uncommitted entry after
-  the snapshot would reject each new leader's entries, and be sent the snapshot for ever (F404).
+  the snapshot would reject each new leader's entries, and be sent the snapshot for ever.
 - That index is at least 2. From a log that begins at 1, a new member would get no snapshot."""
 
 from __future__ import annotations

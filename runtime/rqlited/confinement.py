@@ -1,6 +1,6 @@
 """The files and ports that an rqlited may use: a second defence behind SQL validation.
 
-Whatever SQL reaches it, the process cannot read another database or the node's secrets (F85). It
+Whatever SQL reaches it, the process cannot read another database or the node's secrets. It
 writes only in its own ``rqlite/`` and ``tmp/``, reads its credentials and the system files that Go
 and libc need, and listens on its two ports. It may connect anywhere, since only Raft knows the
 other members' addresses."""

@@ -98,7 +98,7 @@ def digest(files: ReplicaFiles, scratch: Path, *, thorough: bool) -> bytes:
         try:
             return _of_rows(database, scratch) if thorough else _of_bytes(database)
         except _Damaged:
-            return os.urandom(32)  # unique, so the other replicas outvote it (F272)
+            return os.urandom(32)  # unique, so the other replicas outvote it
 
 
 def digest_of_file(path: Path, scratch: Path) -> bytes:

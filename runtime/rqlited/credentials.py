@@ -1,5 +1,5 @@
 """The password of rqlited's HTTP port, without which any local process could bypass the gateway and
-its API keys (F126).
+its API keys.
 
 All members of a database need the same password, because followers forward it to the leader. It is
 derived from the database's TLS identity, which all members have, so it needs no storage,

@@ -1,4 +1,4 @@
-"""Notices, from a leader's log lines, a follower that is sent the same snapshot for ever (F403).
+"""Notices, from a leader's log lines, a follower that is sent the same snapshot for ever.
 
 hashicorp/raft 1.7 compares an AppendEntries request with the follower's snapshot only while no
 entry follows that. So if the first entries after an InstallSnapshot arrive twice, the follower

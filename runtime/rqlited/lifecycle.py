@@ -1,13 +1,13 @@
 """Runs one rqlited process, from preparing its files to reaping it.
 
-- It is ready only after a strong read has passed (F12), and its marker is durable.
+- It is ready only after a strong read has passed, and its marker is durable.
 - Cancellation kills and reaps the process before it propagates.
 - No rqlited starts without its database's TLS identity (:mod:`runtime.rqlited.tls`).
 
 Starts are event-driven: rqlited logs on stderr when it knows a leader, and that line triggers the
 strong read. Slow polling is the fallback; fast polling would compete with rqlited for the CPU.
 
-An rqlited ends with its node (F492): its stdin is a pipe whose closing makes the kernel kill it.
+An rqlited ends with its node: its stdin is a pipe whose closing makes the kernel kill it.
 Unmonitored, it could miss statements on a full disk, and go on leading."""
 
 from __future__ import annotations
@@ -127,7 +127,7 @@ async def write_directory(
     on_progress: Callable[[], None],
 ) -> Exit:
     """Run a ``bootstrap``, which has no process. A stop interrupts only the wait for the origin.
-    ``on_progress`` is called while a large origin is fetched and written (F391)."""
+    ``on_progress`` is called while a large origin is fetched and written."""
     places = run.files.path, config.directories.histories / run.spec.incarnation
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_monitor_progress, run, on_progress, partial(_last_change, places))
@@ -289,7 +289,7 @@ async def _spawn(run: Run, config: ProcessConfig, stack: ExitStack) -> trio.lowl
 
 def _record_pid(run: Run, config: ProcessConfig) -> None:
     """Write down which process runs on the directory, so that a later process of this node can end
-    it (F61)."""
+    it."""
     assert run.process is not None
     try:
         identity = processes.identity(run.process.pid)
@@ -401,7 +401,7 @@ async def _monitor_progress(
     run: Run, on_progress: Callable[[], None], measure: Callable[[], int]
 ) -> None:
     """Rqlited prints nothing while it receives or restores a snapshot, or applies its log, but its
-    files grow (F391)."""
+    files grow."""
     before = 0
     while True:
         await trio.sleep(_PROGRESS)
@@ -425,7 +425,7 @@ async def _sync_files(run: Run) -> None:
 async def _bound_join(run: Run) -> None:
     """Bound the time of a join (P52). rqlited bounds only the number of its attempts, and one
     attempt at an unresponsive peer takes half a minute. A member that has data joins only after it
-    has restored its snapshot, so its time counts from then (F391)."""
+    has restored its snapshot, so its time counts from then."""
     while (deadline := max(run.began, run.progressed) + JOIN_WITHIN) > trio.current_time():
         with trio.move_on_at(deadline):
             await run.joined.wait()

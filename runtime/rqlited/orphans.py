@@ -1,9 +1,9 @@
 """Finds and ends rqlited processes that an earlier node process left behind.
 
-An rqlited is killed when its node ends (F492), unless the node dies during the spawn. It may also
-take long to exit. So the node looks before it starts any (F61): there is one rqlited for a
-directory, ever (F45). A process is stopped only if its pid, start time and program are those in the
-record (F91), or if it runs our program below our own data directory, where nobody else starts one.
+An rqlited is killed when its node ends, unless the node dies during the spawn. It may also
+take long to exit. So the node looks before it starts any: there is one rqlited for a
+directory, ever. A process is stopped only if its pid, start time and program are those in the
+record, or if it runs our program below our own data directory, where nobody else starts one.
 
 ``run.json`` is written twice: the intent before the process is started, and the process right after
 it. If the node is killed between the two, only the intent remains. Then the process is found by its
@@ -105,8 +105,8 @@ def running(files: ReplicaFiles) -> tuple[Identity, ...]:
 def _unrecorded(
     directories: Directories, executable: str, known: set[int]
 ) -> Iterator[tuple[ReplicaFiles, Identity]]:
-    """Processes on a directory of ours that was deleted while they ran, so that no record is left
-    (F120)."""
+    """Processes on a directory of ours that was deleted while they ran, so that no record is
+    left."""
     for who, argv in processes.find(executable):
         path = Path(argv[-1])
         if who.pid not in known and len(path.parts) > 3 and path.parents[2] == directories.data_dir:
@@ -120,7 +120,7 @@ async def sweep(directories: Directories, executable: str = "") -> tuple[Orphan,
 
     SIGTERM would make rqlited take a snapshot. But it ran unmonitored, so a statement may have
     failed on a full disk. After SIGKILL the next start applies its log again, and has everything
-    (P37, F134)."""
+    (P37)."""
     places = directories.with_run_record()
     found = [(files, who) for files in places for who in running(files)]
     found += _unrecorded(directories, executable, {who.pid for _place, who in found})

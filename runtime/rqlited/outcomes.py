@@ -39,7 +39,7 @@ class Probe:
     counter: int = 0
     """Client requests that rqlited counted, without our own probes. A restart sets it back. A probe
     of ours that timed out may count as a client's request, so that an error makes the database look
-    busy, never idle (F40)."""
+    busy, never idle."""
     applied_index: int = 0
     leader: bool = False
     voters: tuple[str, ...] = ()

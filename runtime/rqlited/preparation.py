@@ -1,11 +1,11 @@
 """Prepares the files, the command line and the environment for one start of rqlited.
 
-- A directory without marker and Raft state never starts by itself (P54, F54), and one that another
-  major of rqlite has written is not touched (F110).
+- A directory without marker and Raft state never starts by itself (P54), and one that another
+  major of rqlite has written is not touched.
 - No rqlited founds a group. It would whenever its log is blank and it has nobody to
-  join, and that empty group may displace the real one (F306).
+  join, and that empty group may displace the real one.
 - The Raft port always uses TLS with the database's own identity, and the HTTP port requires
-  the database's own password (F126).
+  the database's own password.
 
 The flags follow facts that were measured on 8.26. The node id is always given, so that a new
 address does not make a new identity. Both ports bind only to loopback. Step-down at shutdown is
@@ -61,7 +61,7 @@ class DataMissing(Exception):
 
 class DataForeign(DataMissing):
     """Another major of rqlite has written this directory. Ours would not notice, and would continue
-    from an older state (F110)."""
+    from an older state."""
 
     cause = "data_foreign"
 
@@ -189,9 +189,9 @@ def arguments(
 ) -> list[str]:
     """The whole command line. ``secrets`` has the files with the TLS identity and the password;
     None, without either, is for benchmarks and salvage. ``join_within`` is in seconds. The
-    directory comes last, since an orphan without a record is recognised by it (F61)."""
+    directory comes last, since an orphan without a record is recognised by it."""
     http, raft = f"{LOOPBACK}:{spec.http_port}", spec.raft_address
-    # Nobody connects to this one. Answers name it, and so tell which member gave them (F123): on
+    # Nobody connects to this one. Answers name it, and so tell which member gave them: on
     # loopback, members on different machines could have the same address.
     named = f"{raft.rpartition(':')[0]}:{spec.http_port}"
     timeout = _duration(timers.heartbeat)

@@ -5,11 +5,11 @@ otherwise the group might never elect a leader again (P51). Reachable means that
 rqlited responds to a request. A handshake would show only that its node's relay runs.
 
 A dead member is removed before its replacement joins. So are voters that no record names (P52), and
-a non-voter that has caught up, since rqlite does not promote a known member (F185).
+a non-voter that has caught up, since rqlite does not promote a known member.
 
 rqlited has no API for elections, but accepts Raft's ``TimeoutNow`` RPC. That interface is private
 to rqlite 8 and hashicorp/raft 1.7, so a conformance script tests it. If it fails, Raft's own timer
-starts the election (F361)."""
+starts the election."""
 
 from __future__ import annotations
 

@@ -15,11 +15,11 @@ KEPT: Final = 10_000
 ones gets the whole database."""
 LARGE_LOG: Final = 64 << 20
 """Bytes that these entries may have. Each has whole statements, so without this a small database
-could take ten gigabytes (F144)."""
+could take ten gigabytes."""
 BATCH: Final = 64
 LARGE_BATCH: Final = 8 << 20
 """A leader sends so many entries at once, whatever their size, and begins again if that takes more
-than ten seconds. A snapshot gets time by its size. So no larger batch is kept (F310)."""
+than ten seconds. A snapshot gets time by its size. So no larger batch is kept."""
 
 
 def end_of(files: ReplicaFiles) -> tuple[int, int]:

@@ -1,7 +1,7 @@
 """The state of one rqlited process, with the requests and signals that the node sends to it.
 
 Snapshots run one at a time, and a failed one is followed by a full one (P36). A reaped process is
-never signalled, since its pid may have been reused (F91)."""
+never signalled, since its pid may have been reused."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class Run:
     ready: bool = False
     quiet: bool = False
     """Its gate is closed for a hibernation. A strong read now would add an entry to the log, and
-    the database would get no seal (F393)."""
+    the database would get no seal."""
     progressed: float = -math.inf
     """When its start was last seen to make progress."""
     leader: str | None = None
@@ -123,7 +123,7 @@ class Run:
     async def snapshot(self, within: float) -> Snapshot:
         """Fold the WAL into the database file, and read the applied index. A large database gets
         more than ``within`` seconds: after a timeout the next snapshot copies all of it (P36), and
-        would time out as well (F393)."""
+        would time out as well."""
         within += self.snapshot_extra_s
         deadline = trio.current_time() + within
         try:
@@ -161,7 +161,7 @@ class Run:
     @property
     def unsnapshotted_bytes(self) -> int:
         """Bytes of log since the last snapshot: of SQLite's, or of Raft's if that has grown by
-        more. Statements that change nothing, or that SQLite rejects, are in Raft's alone (F173)."""
+        more. Statements that change nothing, or that SQLite rejects, are in Raft's alone."""
         return max(self.files.wal_bytes, self.files.raft_log_bytes - self.raft_bytes_at_snapshot)
 
     async def no_failed_statements(self, within: float) -> bool:

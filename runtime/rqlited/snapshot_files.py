@@ -1,4 +1,4 @@
-"""Repairs what a failed or interrupted rqlited snapshot leaves on disk (P36, F46).
+"""Repairs what a failed or interrupted rqlited snapshot leaves on disk (P36).
 
 **A failed snapshot loses rows, unless the next one is full.** Snapshots are incremental: rqlited
 appends the WAL to the last one, and truncates the WAL. If a long read or a full disk makes that
@@ -11,8 +11,8 @@ lost yet, since the previous snapshot and the log still exist:
 
 - A first snapshot is set aside. The log has all its data, and rqlited takes it again.
 - Otherwise the file is rebuilt. Index and term are in the snapshot's name. The voters are those of
-  the previous snapshot, unless the log changed them; wrong voters could make a second leader
-  (F309). A snapshot that the log does not reach came from the leader, and the replica is rebuilt
+  the previous snapshot, unless the log changed them; wrong voters could make a second leader.
+  A snapshot that the log does not reach came from the leader, and the replica is rebuilt
   instead."""
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The node's interface to its rqlited processes, addressed by incarnation.
 
-All starts pass through one table, so a directory never has two processes (F45, F61). Each run
-returns exactly one :class:`Exit`, after its process is reaped (F60)."""
+All starts pass through one table, so a directory never has two processes. Each run
+returns exactly one :class:`Exit`, after its process is reaped."""
 
 from __future__ import annotations
 
@@ -200,7 +200,7 @@ class Supervisor:
 
     def no_snapshot(self, incarnation: str) -> AbstractAsyncContextManager[object]:
         """Waits for a snapshot that is under way, and keeps others from beginning. A snapshot moves
-        pages from the WAL to the database file, so a digest would be of neither state (F393)."""
+        pages from the WAL to the database file, so a digest would be of neither state."""
         one = self._runs.get(incarnation)
         return nullcontext() if one is None else one.snapshot_lock
 

@@ -3,7 +3,7 @@
 Raft has no cluster id, so without TLS a leader that remembers an old address could overwrite
 the database that listens there now. The members of one generation share a key and a self-signed
 certificate, and trust no other. So members of an earlier generation that return cannot reach them
-either (F402).
+either.
 
 The key comes from the cluster secret by HKDF (RFC 5869), and Ed25519 signs deterministically
 (RFC 8032). So all members compute the same bytes, and nothing is exchanged. The certificate is

@@ -22,7 +22,7 @@ _OF_MACHINE: Final = (
 
 def inherited(settings: Settings) -> list[str]:
     """What a node that joins through this one takes over, as ``--set`` takes it. Otherwise it
-    might, for example, not back up the databases that it leads (F477)."""
+    might, for example, not back up the databases that it leads."""
     return [
         f"{section}.{name}={kind.write(value)}"
         for section, name, kind, value in _changed(settings)

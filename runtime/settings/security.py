@@ -1,6 +1,6 @@
 """The settings for authentication (R36): API key digests, and issuers of JSON Web Tokens.
 
-A settings file never contains a secret, and errors do not echo what might be one (F87)."""
+A settings file never contains a secret, and errors do not echo what might be one."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _ALGORITHMS: Final = ("EdDSA", "HS256")
 
 @frozen
 class ApiKey:
-    """An accepted API key, identified by its SHA-256 in hex. The key itself is not stored (F87)."""
+    """An accepted API key, identified by its SHA-256 in hex. The key itself is not stored."""
 
     application: str
     sha256: str

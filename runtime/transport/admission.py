@@ -1,4 +1,4 @@
-"""Connection limits, so that neither idle sockets nor one peer can lock others out (F92).
+"""Connection limits, so that neither idle sockets nor one peer can lock others out.
 
 Unauthenticated connections have a pool of their own. Each peer gets a few slots, and most are
 reserved for known peers. Connections are opaque handles, so this does not depend on libp2p."""

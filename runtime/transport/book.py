@@ -1,6 +1,6 @@
 """The address book, stored so that a node can rejoin without its bootstrap peers.
 
-A peer is trusted only about its own addresses (F81), and the size is bounded. ``peers.json`` is
+A peer is trusted only about its own addresses, and the size is bounded. ``peers.json`` is
 only a cache of what peers send, so it is not synced to disk."""
 
 from __future__ import annotations

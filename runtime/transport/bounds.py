@@ -1,6 +1,6 @@
 """All limits of the transport in one place; they are checked against each other at import.
 
-One peer that has the cluster's secret never takes what the others need, whatever it does (F92).
+One peer that has the cluster's secret never takes what the others need, whatever it does.
 Without the secret it never gets as far as a message.
 
 Times are in seconds, sizes in bytes. :mod:`protocol.limits` has more bounds for messages.

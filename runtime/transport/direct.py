@@ -1,7 +1,7 @@
 """Messages to one peer, over one persistent stream in each direction.
 
-The sender is the authenticated peer at the other end (F81). When a peer sends more than its share,
-its stream is read more slowly, so that it waits and not the others (F92).
+The sender is the authenticated peer at the other end. When a peer sends more than its share,
+its stream is read more slowly, so that it waits and not the others.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Detects duplicate broadcasts of any age, with a sliding window per author (F351).
+"""Detects duplicate broadcasts of any age, with a sliding window per author.
 
 libp2p forgets a broadcast after two minutes. In an overloaded cluster a duplicate can be in flight
 for longer, so old broadcasts would circulate for ever and sustain the overload.

@@ -1,8 +1,7 @@
 """Broadcasts to all nodes, over gossipsub.
 
-The sender of a broadcast is the peer that signed it, never the one that passed it on (F81). Each
-peer's limit is checked before work is done for it, and before anything is passed on in its name
-(F92).
+The sender of a broadcast is the peer that signed it, never the one that passed it on. Each
+peer's limit is checked before work is done for it, and before anything is passed on in its name.
 
 This imports libp2p. Only :mod:`runtime.transport.session` may import it, which is itself loaded in
 a thread.
@@ -136,7 +135,7 @@ class Gossip(libp2p_pubsub.Pubsub):
         if not self._forwarders.take(by, now):
             inbox.rate_limited(by)
             return False
-        # libp2p's short memory holds where an author draws more series than are remembered (F353).
+        # libp2p's short memory holds where an author draws more series than are remembered.
         if self._seen_broadcasts.has(msg.from_id, int.from_bytes(msg.seqno)) or self._is_msg_seen(
             msg
         ):

@@ -1,7 +1,7 @@
 """A libp2p host, with guards against the faults that were measured in libp2p.
 
 Connections only use Noise within the cluster's private network, and only peers that the keyring
-admits get past a handshake (F92, P77). Nothing that a peer does raises an exception in one of
+admits get past a handshake (P77). Nothing that a peer does raises an exception in one of
 libp2p's own tasks, where it would end the process. The connections and streams of one peer are
 bounded.
 

@@ -1,7 +1,7 @@
 """Passes received messages to the engine, and bans peers that flood.
 
 The network never blocks on the engine's queue: what does not fit is dropped and counted. A peer
-that keeps exceeding its rate is disconnected, for twice as long each time (F92)."""
+that keeps exceeding its rate is disconnected, for twice as long each time."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Patches libp2p's frame I/O, so that a frame that has arrived is read without yielding.
 
 libp2p yields to the scheduler for every lock, even a free one, and for every few bytes. On a busy
-event loop that delayed messages by seconds, and nodes could no longer agree on anything (F150)."""
+event loop that delayed messages by seconds, and nodes could no longer agree on anything."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ class Socket(TrioTCPStream):
 
 
 class Stream(yamux.YamuxStream):
-    """Lets others have their turn after some messages, so that a flood keeps nobody waiting (F92).
+    """Lets others have their turn after some messages, so that a flood keeps nobody waiting.
 
     It allows the peer more data once half of the window was read. libp2p does so after each read,
     so each message would cause others in return."""
@@ -95,7 +95,7 @@ class Wrapped(net_stream.NetStream):
 
 
 class Muxer(yamux.Yamux):
-    """Sends each frame as a whole, or ends the connection (F131).
+    """Sends each frame as a whole, or ends the connection.
 
     libp2p encrypts a frame and then waits until it is sent. A caller that gives up between the two
     leaves the ciphers of both sides apart for good: the peer reads noise, and everything that is

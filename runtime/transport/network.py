@@ -81,7 +81,7 @@ class Network:
         Gossip alone is not enough. It is slower, because it signs, and it silently loses messages
         while its mesh forms. And a node's direct answer must not overtake the request that the node
         broadcast a moment before. Where everybody is connected, gossip would only bring everything
-        a second time, and on a busy node a minute later (F177). Heartbeats always go both ways:
+        a second time, and on a busy node a minute later. Heartbeats always go both ways:
         nodes that this one does not know yet receive them, too.
         """
         now, connected = trio.current_time(), self.connected()

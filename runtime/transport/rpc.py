@@ -1,7 +1,7 @@
 """Request and response between two peers, for what bypasses the engine, such as TLS identities.
 
-Each request has its own stream, whose authenticated peer is the sender (F81). Sizes, times and
-concurrency are limited per peer (F92). A request is the frame ``[length of kind][kind][payload]``;
+Each request has its own stream, whose authenticated peer is the sender. Sizes, times and
+concurrency are limited per peer. A request is the frame ``[length of kind][kind][payload]``;
 a response is ``[0][payload]`` or ``[1][reason]``."""
 
 from __future__ import annotations

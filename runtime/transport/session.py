@@ -1,7 +1,7 @@
 """One run of libp2p: it dials peers, publishes broadcasts and serves the streams.
 
 A peer that comes back is reached within a second or two, however it went away. Our code never
-raises inside libp2p (F92).
+raises inside libp2p.
 
 This imports libp2p, which takes 0.5-0.9 s, so :mod:`runtime.transport.network` loads it in a
 thread.

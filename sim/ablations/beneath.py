@@ -1,7 +1,7 @@
 """Ablations of the engine's second lines of defence, which no scenario reaches.
 
 Some are behind other guards of promises, records, names and votes. Some cover what the simulator
-does not model: the loss of one replica without its disk (F54). Others need a
+does not model: the loss of one replica without its disk. Others need a
 message or disk to be lost at one exact moment. So the proof of each is a unit test.
 """
 

@@ -178,4 +178,5 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
     ),
 )
 """P66: the response to a promise carries the fence, so only a majority in one step gets that far.
-F411 needs one message to be delayed. The simulator's operators order no conditional restore."""
+A lease that outlives a failed restore needs one message to be delayed. The simulator's operators
+order no conditional restore."""

@@ -1,7 +1,7 @@
 """Checks that writes and strong reads are linearizable.
 
 Every acknowledged write appears exactly once in every read that began after its acknowledgement,
-and no read shows a value that nobody wrote (F41, F86). A strong read shows, in the same order,
+and no read shows a value that nobody wrote. A strong read shows, in the same order,
 everything that an earlier strong read showed.
 
 This needs no search, because the table only grows by unique values (Wing and Gong, 1993): the order
@@ -9,7 +9,7 @@ of the rows is the order of the writes. A read passes an append-only list and a 
 is checked once, not once for each read.
 
 A database that is created after a drop has a table of its own. A query that begins after a drop was
-confirmed must not see the old one (F164), and a failed drop must not take effect later (F165).
+confirmed must not see the old one, and a failed drop must not take effect later.
 A restore or recovery begins a new table too, with exactly the rows of its position (H3).
 """
 

@@ -4,7 +4,7 @@ There are only two exemptions. Both need a lost or rolled-back disk, and neither
 
 - A cluster's directory, if its syncing nodes can never reach a majority of intact stores (P61).
 - A database, if a majority of its members have lost their replicas (P54). In a fenced generation,
-  a member that has lost its promises counts as one of them (F412).
+  a member that has lost its promises counts as one of them.
 """
 
 from __future__ import annotations

@@ -396,7 +396,7 @@ class Checks:
                 )
 
     def agreed(self, cluster: list[Machine]) -> None:
-        """At rest, all nodes of a cluster have the same directory (F20), and each name has one
+        """At rest, all nodes of a cluster have the same directory, and each name has one
         living incarnation (P10, P15)."""
         nodes = {
             one.name: one.node.engine.state

@@ -60,7 +60,7 @@ def repairing(world: World) -> bool:
 
 def waiting_for_sleepers(world: World) -> set[tuple[str, str]]:
     """The (node, database) pairs whose rqlited waits for a quorum that hibernating members with
-    intact replicas could provide (F352)."""
+    intact replicas could provide."""
     found: set[tuple[str, str]] = set()
     states = _states(list(world.machines.values()))
     for state in states:
@@ -201,7 +201,7 @@ def check_dropped(world: World, cluster: list[Machine]) -> None:
         running = {one.start.incarnation for one in machine.processes.values()}
         left = dropped & machine.disk.directories.keys()
         if state is not None:
-            left -= state.orphans.keys()  # they go to the trash later (F80)
+            left -= state.orphans.keys()  # they go to the trash later
         for what, those in (("knows", known), ("runs", dropped & running), ("has data of", left)):
             if those:
                 raise Violation("R8", f"{machine.name} still {what} {sorted(those)}, dropped")

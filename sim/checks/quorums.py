@@ -229,7 +229,7 @@ class Quorums:
 
     def _promise(self, machine: Site, state: NodeState, answer: PromiseResponse) -> None:
         """A member that promises an epoch while it sleeps has stopped: the epoch may be for a
-        record of that (F130)."""
+        record of that."""
         self._not_syncing(machine, state, answer)
         if answer.granted and answer.status.state not in replica_status.RUNNING:
             self._stopped[answer.incarnation, answer.epoch].add(state.config.peer)
@@ -333,7 +333,7 @@ class Quorums:
 
     def _prepared_last(self, machine: Site, state: NodeState, record: Record) -> None:
         """If the rqlited of a drop's coordinator exits last, the coordinator prepares and commits
-        in one step, and stores only the drop (F339)."""
+        in one step, and stores only the drop."""
         me, incarnation = state.config.peer, record.incarnation
         if machine.running(record.creation.internal) is None and incarnation not in state.records:
             for begun, epoch, holder in self._drops:
@@ -341,7 +341,7 @@ class Quorums:
                     self._prepared[incarnation, epoch].add(me)
 
     def _drop_created(self, state: NodeState, record: Record) -> None:
-        """A majority of the members has prepared the drop, or can never agree again (R8, F67). A
+        """A majority of the members has prepared the drop, or can never agree again (R8). A
         majority of an older list counts if it did not know the newer one, which then never took
         effect (P6)."""
         prepared = [peers for key, peers in self._prepared.items() if key[0] == record.incarnation]

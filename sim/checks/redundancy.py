@@ -81,7 +81,7 @@ def _holds(world: World, machine: Machine, state: NodeState, record: Record) -> 
 
 def _hosts(states: dict[str, NodeState], record: Record) -> list[str]:
     """The nodes that could host a replica. All faults are over, so each that runs is healthy. Only
-    an awake database counts against ``max_databases`` (F49)."""
+    an awake database counts against ``max_databases``."""
     return [
         name
         for name, state in states.items()

@@ -3,13 +3,13 @@
 They depend on earlier events that no node has to remember, so the history is part of the state.
 
 - P1: only one node acts in an epoch.
-- P10, P11, F14: a name has one creation, and so has an attempt.
+- P10, P11, no-empty-twin: a name has one creation, and so has an attempt.
 - R8: only an operator drops a database.
 - P31: there is no commit after a veto.
 - P34: a seal describes all replicas correctly.
 - P35: a copy that is declared current has every write acknowledged before the read.
 - P51: a list of members omits no voter.
-- F164: no write is acknowledged after a drop was announced.
+- final-drop: no write is acknowledged after a drop was announced.
 - H4: a generation has one successor, and its end has every acknowledged write.
 - H5: a member that has reported its end starts it no more.
 """
@@ -137,7 +137,7 @@ def written(history: History, peer: str, group: Group) -> None:
 
 def called_current(history: History, node: int, peers: tuple[str, ...], group: Group) -> None:
     """Check a sealed copy that this node has declared current (P35)."""
-    # During a start the copy is the one that the start began with (F392).
+    # During a start the copy is the one that the start began with.
     has = group.applied[node] if group.rested[node] == AWAKE else group.rested[node]
     for one, generation, log in history.wanted:
         if one == node and group.generation < generation:

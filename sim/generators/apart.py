@@ -1,6 +1,6 @@
 """Scenarios with long one-way partitions: one node can only send, or only receive.
 
-Peers that still receive its heartbeats must not wait for it as a coordinator (F75). Their databases
+Peers that still receive its heartbeats must not wait for it as a coordinator. Their databases
 must be created, woken and hibernated as usual.
 """
 

@@ -1,7 +1,7 @@
 """Scenarios without faults, in which no retry, restart or long wait is allowed.
 
 An unused database must hibernate soon, and only a client may abort a sleep (``sim.checks.quiet``).
-Every query must succeed, even one that races with the commit of a sleep (F113).
+Every query must succeed, even one that races with the commit of a sleep.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Scenarios in which a drop is interrupted, and clients keep writing long after it has failed.
 
 Faults hit the few milliseconds of the drop and outlast the operator's timeout, so delayed messages
-arrive after new writes. In other generators faults end too soon for that (F165).
+arrive after new writes. In other generators faults end too soon for that.
 """
 
 from __future__ import annotations

@@ -3,9 +3,9 @@
 The database is created, written, hibernated and woken. Each seed has one of these problems:
 
 - Faults, lost messages and a lost disk during the creation (P10–P13).
-- Nodes join inside a partition, and both sides create the name (F104).
-- Long reads overlap snapshots and process exits (F100).
-- Statements fail in SQLite on one member only (F103).
+- Nodes join inside a partition, and both sides create the name.
+- Long reads overlap snapshots and process exits.
+- Statements fail in SQLite on one member only.
 """
 
 from __future__ import annotations

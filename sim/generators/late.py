@@ -1,7 +1,7 @@
 """Scenarios in which delayed messages arrive during a later operation on the same database.
 
 Between short sleeps, one member's messages are held for seconds while Raft continues. A message of
-an earlier epoch must not count in a later one (F22), and other generators rarely test that.
+an earlier epoch must not count in a later one, and other generators rarely test that.
 """
 
 from __future__ import annotations

@@ -288,7 +288,7 @@ class Disk:
         return found
 
     def move_to_trash(self, incarnation: str) -> None:
-        """Move the directory to the trash. Nothing is ever removed at once (F80). History
+        """Move the directory to the trash. Nothing is ever removed at once. History
         keeps the tail of its log."""
         found = self.directories.pop(incarnation, None)
         if found is not None:

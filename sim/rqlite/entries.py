@@ -26,7 +26,7 @@ class StateRow:
 
 @define(eq=False)
 class Entry:
-    """Rows that a client inserts directly at rqlited (F40). They bypass the state row."""
+    """Rows that a client inserts directly at rqlited. They bypass the state row."""
 
     rows: tuple[int, ...] = ()
     result: StateRow = StateRow()

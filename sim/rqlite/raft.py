@@ -34,7 +34,7 @@ CATCH_UP: Final = 5 * MILLISECOND
 """A follower that was not needed for a commit gets the entry so much later."""
 
 STABLE: Final = 2 * SECOND
-"""A leader that has had a majority for so long must not be deposed by ``TimeoutNow`` (F361). No
+"""A leader that has had a majority for so long must not be deposed by ``TimeoutNow``. No
 pre-vote can exclude that for a leader that is elected, or comes back, while it is held."""
 
 
@@ -516,7 +516,7 @@ def forward(
     group: Group | None, member: Member, number: int, ordered: bool, lasts: int, entry: Entry | None
 ) -> None:
     """Forward request ``number`` of ``member`` to the leader, which may be ``member`` itself. If
-    the leader is lost during a write, its outcome is unknown, never a failure (F86).
+    the leader is lost during a write, its outcome is unknown, never a failure.
 
     Args:
         ordered: The request goes through the log.

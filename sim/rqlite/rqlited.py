@@ -122,7 +122,7 @@ class Rqlited(Member):
         return found or Directory(start.internal, start.incarnation)
 
     def _may_restart(self, found: Directory) -> bool:
-        """The supervisor's checks (P54, F306)."""
+        """The supervisor's checks (P54)."""
         start = self.start
         blank = found.group is None and not start.join and not start.incomplete
         return found.raft and found.marker == start.node_id and not blank

@@ -288,7 +288,7 @@ def _heal(world: World, scenario: Scenario, faults: Faults) -> None:
     bound = RECOVERY + (_convergence_time(scenario) if scenario.machines.count else 0)
     _run(world, world.schedule.now + bound, quiescence.settled)
     # A start that still hangs is a fault that has not ended. Its deadline has doubled with each
-    # one before it (F114), so it ends within the time that has passed.
+    # one before it, so it ends within the time that has passed.
     _run(world, world.schedule.now + scenario.end, quiescence.none_hangs)
     _check_no_waiters(world)
 
@@ -421,7 +421,7 @@ def _check_redundancy(world: World, scenario: Scenario) -> None:
 
 
 def _check_eligible(world: World) -> None:
-    """In a healthy cluster, each node must consider all peers eligible to coordinate (F75, P2)."""
+    """In a healthy cluster, each node must consider all peers eligible to coordinate (P2)."""
     for machine in world.machines.values():
         assert machine.node is not None
         state = machine.node.engine.state

@@ -132,7 +132,7 @@ class Traffic:
     takes: int = 0
     """How long a statement takes."""
     direct: bool = False
-    """The queries go straight to rqlited, past the gateway (F40)."""
+    """The queries go straight to rqlited, past the gateway."""
     cold: bool = False
     """While the database sleeps, its sealed copy may answer the reads, if it has the newest
     rows."""

@@ -1,7 +1,7 @@
 """The clients of one database on one machine.
 
 Like the real client, they retry a query that was never sent, on the same node or the next. A query
-that may have run is never repeated (F86).
+that may have run is never repeated.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class Client:
         return query
 
     def send_directly(self, writes: bool) -> Query:
-        """Send one query straight to rqlited's HTTP port, bypassing the gate (F40)."""
+        """Send one query straight to rqlited's HTTP port, bypassing the gate."""
         query = self._query(writes, False, 0)
         rqlited = self.gateway.running(self.internal)
         if rqlited is None:

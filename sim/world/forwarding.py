@@ -5,9 +5,9 @@ none responds as the leader for ``DETOUR_AFTER``, the followers are asked to rel
 because only the link to the leader may be broken. If none can, the follower with the lowest peer id
 stands in, because the leader's rqlited may be healthy while its gateway is not.
 
-A query makes at most two hops, and only between gateways that trust each other (F93). It goes to
-the next member only if it has not run; after a broken connection its outcome is unknown (F86). If
-it reaches a node without a replica, the worker requests the route once more (F14).
+A query makes at most two hops, and only between gateways that trust each other. It goes to
+the next member only if it has not run; after a broken connection its outcome is unknown. If
+it reaches a node without a replica, the worker requests the route once more.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class ForwardedQuery(Query):
         self.stand_in, self.followers = original.stand_in, original.followers
         self.relays = original.relay
         """This member is to forward it. ``relay`` stays unset, so the next one does not."""
-        assert not (original.forwarded and self.relays), "a query is relayed twice (F93)"
+        assert not (original.forwarded and self.relays), "a query is relayed twice"
         self.original = original
         self.origin = origin
         self.member = member

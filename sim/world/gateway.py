@@ -74,7 +74,7 @@ class Gateway(ABC):
 
     @abstractmethod
     def arm_timeout(self, query: Query) -> None:
-        """The answer may never come, so end the query after its own timeout (R37, F89)."""
+        """The answer may never come, so end the query after its own timeout (R37)."""
 
     @abstractmethod
     def request_members(self, database: tuple[str, str]) -> None:

@@ -1,7 +1,7 @@
 """A simulated machine: decides which of its processes fail together.
 
-A power loss ends everything. A killed node takes its workers and its rqlited processes with it
-(F61). A worker or an rqlited fails alone.
+A power loss ends everything. A killed node takes its workers and its rqlited processes with it.
+A worker or an rqlited fails alone.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class Machine(Site):
 
     def start_node(self) -> None:
         """Start the node. It first stops the rqlited processes that an earlier node process left
-        behind, then boots its engine (F61)."""
+        behind, then boots its engine."""
         if self.halted or (self.node is not None and self.node.alive):
             return
         if (row := self.disk.rows.get(upgrade.KEY)) is not None:

@@ -2,7 +2,7 @@
 
 Every message passes through ``protocol.wire.codec``, so the codec is tested too. A direct stream is
 FIFO, but gossip may be reordered. A cut link affects both the nodes and their rqlited processes.
-Held messages arrive when the hold ends, however late (F30, F52). Machines with different swarm keys
+Held messages arrive when the hold ends, however late. Machines with different swarm keys
 never reach each other.
 """
 

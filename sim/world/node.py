@@ -117,7 +117,7 @@ class NodeProcess:
     def _scan_data(self) -> None:
         """Report to the engine which databases have data here, now and every hour."""
         if self.alive:
-            # Without Raft's log, what a member has is no replica (F300).
+            # Without Raft's log, what a member has is no replica.
             members, present = self.engine.state.replicas, self.machine.disk.directories.values()
             found = [
                 it for it in present if it.marker and (it.raft or it.incarnation not in members)
@@ -240,7 +240,7 @@ class NodeProcess:
                     return
                 HANDLERS[type(action)](self.executor, action)
             # The process was paused after its actions and before its messages. These leave when it
-            # resumes, however late that is (F30).
+            # resumes, however late that is.
             if self.paused:
                 self._held = [evolve(step, actions=()), *batch[number + 1 :]]
                 return

@@ -7,7 +7,7 @@ from typing import Literal, Protocol
 
 Verdict = Literal["ok", "problem", "unknown", "timeout"]
 """``ok``: answered; a write is acknowledged. ``problem``: rejected, nothing happened. ``unknown``:
-the connection broke, and a write may have happened (F86). ``timeout``: no answer came within the 30
+the connection broke, and a write may have happened. ``timeout``: no answer came within the 30
 s of R37, and a write may have happened."""
 
 

@@ -1,7 +1,7 @@
 """Tracks which file each hibernating database left at its clean stop, as the real node does.
 
 The node remembers the seal and the file's stamp, and stores them beside the file once it is synced,
-for later processes (F390). The next start keeps the file readable under another name (F392); the
+for later processes. The next start keeps the file readable under another name; the
 real node does so only for large databases.
 """
 

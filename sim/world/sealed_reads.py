@@ -2,7 +2,7 @@
 
 A worker reads a copy only while it has the node's permit. When that is revoked, it interrupts all
 readers and acknowledges once none is left (P34). If the copy has changed or is too stale, the query
-takes the ordinary path (F53). On a node without a replica, that path leads to a member's copy.
+takes the ordinary path. On a node without a replica, that path leads to a member's copy.
 """
 
 from __future__ import annotations
@@ -140,7 +140,7 @@ class SealedReads:
                 self._retry(query, permit)
 
     def _retry(self, query: Query, closed: SealedCopy) -> None:
-        """Retry a query for current data while a start is imminent (F392)."""
+        """Retry a query for current data while a start is imminent."""
         waited = self._schedule.now - query.begun
         if closed.retry and query.cold and waited < timings.SEALED_RETRY[1]:
             self._retrying.append(query)

@@ -167,7 +167,7 @@ class Writer:
             self._finish("ok")
 
     def _resolve(self, batch: Batch, deadline: int) -> None:
-        """The outcome of a batch is unknown, and it is never sent again (F86). End its epoch, so
+        """The outcome of a batch is unknown, and it is never sent again. End its epoch, so
         that it cannot be applied later. The next epoch may be another writer's, so this writer
         takes over again before its next batch."""
         self._own = None

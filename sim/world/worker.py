@@ -1,8 +1,8 @@
 """A gateway worker: keeps the gates, and runs or forwards queries as the real one does.
 
 A closed gate admits nothing, and its acknowledgement gives the number of queries still in flight
-(P30, F56). All queries that wait for one database share one request (F51). Use is reported at most
-once a second (R41). A statement that may have run is never sent again (F86).
+(P30). All queries that wait for one database share one request. Use is reported at most
+once a second (R41). A statement that may have run is never sent again.
 
 Past the gate, a query runs in ``sim.world.sessions`` if the local rqlited leads. Otherwise it
 leaves the gate again, and ``sim.world.forwarding`` searches for the leader.
@@ -28,7 +28,7 @@ from sim.world.site import NodeHandle, Site
 Database = tuple[str, str]
 Key = tuple[Database, bool]
 """The database that queries wait for, and whether they came from another node's gateway: such
-queries get no route (F93)."""
+queries get no route."""
 
 # Every query takes this path, so it draws its times without a function call.
 _LOOP_FROM: Final = timings.LOOPBACK[0]
@@ -79,8 +79,8 @@ class Worker(Gateway):
         self._after = machine.schedule.after
         self._random = self._rng.random
         self._extended: dict[Database, tuple[int, str]] = {}
-        """Until then queries wait for a database whose start makes progress (F391), or which
-        waits for a slot, with the reason (F49)."""
+        """Until then queries wait for a database whose start makes progress, or which
+        waits for a slot, with the reason."""
         self._gates: dict[str, WorkerGate] = {}
         self._named: dict[Database, WorkerGate] = {}
         self._waiting: dict[Key, list[Query]] = {}
@@ -156,7 +156,7 @@ class Worker(Gateway):
             return
         key = self._requests.pop(route.request)
         self._requested.discard(key)
-        assert not key[1], "what came from a gateway gets no route (F93)"
+        assert not key[1], "what came from a gateway gets no route"
         self.hops.learn(key[0], route.hops)
         for query in self._waiting.pop(key, ()):
             self.hops.take(query)
@@ -333,7 +333,7 @@ class Worker(Gateway):
             else:
                 self.hops.search(query, follows)
         elif self.retry(query, query.begun + timings.QUERY_TIMEOUT):
-            pass  # it has not run, and the next try may find another leader (F50)
+            pass  # it has not run, and the next try may find another leader
         elif outcome == "error":
             self.reject(query, "problem", "rqlited returned an error")
         else:

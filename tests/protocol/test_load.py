@@ -21,9 +21,9 @@ def test_F49_R63_what_is_awake_is_known_without_counting_and_counted_in_every_in
     (incarnation,) = state.replicas
     assert (state.load(), state.awake) == (0, set())
     state.awake.add(incarnation)
-    assert any("counted as awake" in each and "F49" in each for each in violations(state))
+    assert any("counted as awake" in each for each in violations(state))
     state.awake = {"another"}
-    assert "a database without a replica here counts against max_databases (F49)" in list(
+    assert "a database without a replica here counts against max_databases" in list(
         violations(state)
     )
 

@@ -1,5 +1,5 @@
 title: Requests are counted, probes are not, and a restart counts from zero
-story: What clients ask shows in the counter, reads and writes alike; what the node itself asks does not (F40).
+story: What clients ask shows in the counter, reads and writes alike; what the node itself asks does not.
 steps:
   - [start bootstrap, ready]
   - [count, "0"]

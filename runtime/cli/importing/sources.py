@@ -1,7 +1,7 @@
 """Opens what shall be imported as a SQLite database, and never changes it.
 
 SQLite writes beside a file that has a log, even to read it, and rqlited rewrites its directory when
-it starts. So both work on a temporary copy. What is only in a log is never left out (F233).
+it starts. So both work on a temporary copy. What is only in a log is never left out.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _NOT_DUMPED: Final = """SELECT t.name FROM pragma_table_list t, pragma_table_inf
     WHERE t.type = 'table' GROUP BY t.name
     HAVING count(*) >= 500 OR instr(t.name, char(39)) OR max(instr(c.name, char(34)))"""
 """Of tables that are so wide, or have quotes in names, a dump of rqlite 8.26.7 has no rows. It does
-not say so (F319)."""
+not say so."""
 _BINARY: Final = "import the SQLite file itself, or rqlite's backup without fmt=sql"
 
 Trust = Literal["log", "file"]
@@ -140,8 +140,8 @@ def _with_its_log(path: Path, copy: Path) -> Path:
 
 def _of_directory(directory: Path, place: Path, trust: Trust | None) -> Path:
     """Raft's log may lead to other rows than rqlited had. It is applied without foreign keys,
-    random values come out anew, and a snapshot that failed has lost rows (F100). So rqlited's own
-    file has to agree, or the user chooses one of the two (F267)."""
+    random values come out anew, and a snapshot that failed has lost rows. So rqlited's own
+    file has to agree, or the user chooses one of the two."""
     own, replayed = directory / _RQLITES, place / "replayed.sqlite"
     if trust != "log" and not own.exists():
         raise Failed(

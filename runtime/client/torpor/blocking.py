@@ -701,7 +701,7 @@ class Client:
 
     Args:
         app: The application's name. A key of another application is rejected, so that a program
-            never works on the wrong databases (F142). None accepts the key of any application.
+            never works on the wrong databases. None accepts the key of any application.
         peers: The addresses of one or more gateways, as ``http://host:port`` or
             ``https://host:port``. Any gateway can serve any database.
         key: An API key of the application.

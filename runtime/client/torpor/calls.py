@@ -221,7 +221,7 @@ def info(database: str) -> Call[Info]:
 
 
 def drop(database: str, id: str) -> Call[bool]:
-    """The id makes it safe to repeat: it never drops a newer database of this name (F399)."""
+    """The id makes it safe to repeat: it never drops a newer database of this name."""
     body = orjson.dumps({"database": database, "id": id})
     return Call("POST", f"{_BASE}drop", _success, body, writes=True, once=True)
 

@@ -1,7 +1,7 @@
 """The client's exceptions. They are grouped by what the caller can do next.
 
 If a write may have happened although its call failed, the exception is always
-:class:`MayHaveCommitted` (F86). After any other, nothing was written.
+:class:`MayHaveCommitted`. After any other, nothing was written.
 """
 
 from __future__ import annotations

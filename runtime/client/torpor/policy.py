@@ -5,7 +5,7 @@ do next (:class:`Send`, :class:`Pause`) and receives the outcome (:class:`Answer
 :class:`Failed`, :class:`Rested`). Its return value is the result of the call. The two clients
 perform these steps, and decide nothing.
 
-A write must not happen twice when it was requested once (F86). So a request is sent again only in
+A write must not happen twice when it was requested once. So a request is sent again only in
 these cases:
 
 - No byte of it was sent, because the connection was not made.

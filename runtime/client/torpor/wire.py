@@ -1,7 +1,7 @@
 """Sets up httpx for both clients, and interprets its failures.
 
 The kind of a failure shows whether a byte of the request may have been sent. When that is
-uncertain, the client assumes that it was (F86).
+uncertain, the client assumes that it was.
 
 The key is only sent to the gateways that the caller has named. So proxies from the environment and
 redirects are not used.

@@ -1,8 +1,8 @@
 """The requests of a worker: authenticates, admits, dispatches and logs each one (R30–R37).
 
 - Everything under ``/v1`` needs a key. The key alone decides the application (R36), and a request
-  that names another one is rejected (F142). A call from another node's gateway names its
-  application; that gateway has checked the key, and was itself authenticated by TLS (F93).
+  that names another one is rejected. A call from another node's gateway names its
+  application; that gateway has checked the key, and was itself authenticated by TLS.
 - Every failure becomes an error response in the client's dialect, never a traceback.
 - The access log never contains arguments, statements or keys.
 

@@ -1,7 +1,7 @@
 """The JSON bodies of requests and answers, as types.
 
 The same types decode the bodies and describe them in the OpenAPI document (``openapi``), which also
-shows the docstrings of the classes. A body must match its type exactly (F85). Unknown members are
+shows the docstrings of the classes. A body must match its type exactly. Unknown members are
 rejected, so that a misspelled option is not silently ignored. Numbers and texts are taken
 unchanged, and bytes as ``{"base64": "…"}``.
 """

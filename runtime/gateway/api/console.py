@@ -1,8 +1,8 @@
 """Serves the files of the web console, ``runtime/console/``, below ``/console/`` (R67).
 
 They need no key, and hold no data. The page calls the same API as any client, with the viewer's own
-key, so it has no rights of its own (F201). Names and values from a database are hostile input to
-it. Its policy lets no string become markup or code, and nothing be sent to another site (F494).
+key, so it has no rights of its own. Names and values from a database are hostile input to
+it. Its policy lets no string become markup or code, and nothing be sent to another site.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """An HTTP endpoint, described once for both the router and the OpenAPI document.
 
 A request that the key's scope does not allow is rejected before any of its body is read (R36). No
-body larger than the endpoint's limit is held in memory (F85).
+body larger than the endpoint's limit is held in memory.
 """
 
 from __future__ import annotations

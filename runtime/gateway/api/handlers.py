@@ -184,7 +184,7 @@ class Handlers:
         )
 
     async def drop(self, call: Call) -> bytes:
-        """With an id, drops only that incarnation, and nothing if it is already dropped (F399)."""
+        """With an id, drops only that incarnation, and nothing if it is already dropped."""
         body = bodies.decode(call.body, bodies.Drop)
         name, incarnation = checked(call, body.database), body.id or ""
         call.audit("drop", name=name, **({"incarnation": incarnation} if incarnation else {}))

@@ -5,7 +5,7 @@
 
 Nothing changes before the last step, which is atomic. Without ``replace``, an existing database
 must be empty at some position, and is restored only if its log still ends there. The engine decides
-that after the fence, so no write is overwritten, whatever happens to this worker (F122).
+that after the fence, so no write is overwritten, whatever happens to this worker.
 
 Turso's upload needs only the scope ``write``. So it creates no database, and leaves the settings
 and the record of migrations as they are.
@@ -39,7 +39,7 @@ _CONTENTS: Final = "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB 'sq
 _FREE_PAGES: Final = 4
 """An upload may be this many times the size of a database, since its free pages are not copied."""
 _ROOM: Final = 4
-"""A file may have this fraction of the free disk space. History and replica copy it (F146)."""
+"""A file may have this fraction of the free disk space. History and replica copy it."""
 _PIECE: Final = 1 << 20
 NODE_ITSELF: Final = Caller("", key_id=operations.LOCAL, operator=True)
 """The gateway has authorized and audited the request, so it calls the node's own operations."""

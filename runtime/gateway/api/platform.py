@@ -215,7 +215,7 @@ class Platform:
         return {"database": self._shown(request, name, orjson.loads(created)["id"], False)}
 
     async def _delete(self, request: _Request) -> object:
-        """By its id, so that a delayed request drops nothing newer than what it found (F399)."""
+        """By its id, so that a delayed request drops nothing newer than what it found."""
         info = await self._run(request, "info", database=request.name)
         await self._run(request, "drop", database=request.name, id=info["id"])
         return {"database": request.name}

@@ -3,7 +3,7 @@
 - In basic authentication, the user names the database and the password is the API key. The key
   alone decides the application (R36).
 - A failed statement is an error among the results. So is a write with an unknown outcome: rqlite
-  clients retry after a 5xx, and could write twice (F86). What certainly did not happen gets an HTTP
+  clients retry after a 5xx, and could write twice. What certainly did not happen gets an HTTP
   error status, with the cause as text.
 
 Some clients first discover the leader (``/status``, ``/nodes``, ``/readyz``). The gateway presents
@@ -209,7 +209,7 @@ def _results(parsed: list[Statement], outcome: Outcome, atomic: bool) -> dict[in
 
 def _errors(count: int, detail: str) -> bytes:
     """An error for each text, sent with HTTP 200. This is also used for an unknown outcome, because
-    rqlite clients would repeat the request after any other status (F86)."""
+    rqlite clients would repeat the request after any other status."""
     return orjson.dumps({"results": [{"error": shortened(detail)}] * count})
 
 

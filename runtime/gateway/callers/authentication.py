@@ -1,10 +1,10 @@
 """Finds the application and scope of a request from its API key or token (R36).
 
 - A request has exactly one credential, which alone decides the application. If the client names
-  another application, the request is rejected, so that databases are never mixed up (F142).
+  another application, the request is rejected, so that databases are never mixed up.
 - Each cause of rejection has its own message, which never repeats the credential.
 - Only an operator key lets the request choose the application. It could create a key for any (R70).
-- A key or a token is rejected as soon as its revocation arrives (F87). A worker requests the token
+- A key or a token is rejected as soon as its revocation arrives. A worker requests the token
   generation of a database once, and the node reports every later change (P24).
 - In a worker that has just started, a request with an unknown key waits until the node has sent all
   keys, so that its client need not retry.

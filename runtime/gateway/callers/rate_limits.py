@@ -1,7 +1,7 @@
 """Rate and concurrency limits for each API key and application, in one worker.
 
 A key's limits are checked before any work is done. A rejected request costs other keys nothing, and
-gets ``Retry-After`` (F92). Tokens with the same database claim count as one key.
+gets ``Retry-After``. Tokens with the same database claim count as one key.
 
 An application may also have a rate for all its keys together (R69). Its databases share it fairly,
 so a request is charged only once its database name has been validated.

@@ -1,4 +1,4 @@
-"""Schedules one worker fairly among applications, so that none delays the others (F276).
+"""Schedules one worker fairly among applications, so that none delays the others.
 
 Requests begin at once, unless the worker is saturated: one iteration of its event loop takes more
 than a millisecond. Then each application that sends a request gets a queue, until that is empty:
@@ -10,7 +10,7 @@ than a millisecond. Then each application that sends a request gets a queue, unt
 
 While the CPU is saturated and other applications are active, an application's import files are
 checked one at a time, for a tenth of the time. Even alone, it never gets all slots for requests in
-flight (F277), and its large requests get only a few milliseconds of each iteration (F281).
+flight, and its large requests get only a few milliseconds of each iteration.
 """
 
 from __future__ import annotations
@@ -286,7 +286,7 @@ class Scheduler:
 @define
 class Slots:
     """``limit`` slots for long requests, such as exports. As many again are reserved for
-    applications that hold none (F277)."""
+    applications that hold none."""
 
     limit: int
     _taken: Counter[str] = Factory(Counter[str])

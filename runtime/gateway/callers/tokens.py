@@ -6,7 +6,7 @@
 - The cluster is an issuer too, with a key derived from its secret. Its tokens name an incarnation
   and a token generation, by which they are revoked (P24). Nothing revokes those of other issuers,
   so they must have an expiry.
-- The cluster's tokens name their secret, and end only if a rotation says so (F482).
+- The cluster's tokens name their secret, and end only if a rotation says so.
 
 jwt and cryptography are loaded at the start only where the settings name an issuer. Without them a
 worker starts a tenth faster.

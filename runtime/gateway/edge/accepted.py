@@ -10,7 +10,7 @@ from runtime.gateway.edge.parse_budget import InputBuffer, ParseBudget
 RATE: Final = 32 << 10
 """The fewest bytes a second that a client must send or read, once its timeout has passed."""
 _LARGE: Final = 1 << 20
-"""With responses of this size, the next sweep would limit their memory too late (F288)."""
+"""With responses of this size, the next sweep would limit their memory too late."""
 
 
 class Owner(Protocol):

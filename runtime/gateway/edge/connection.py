@@ -1,15 +1,15 @@
 """One HTTP/1.1 connection of a client, with limits on time and size.
 
 - A slow client cannot hold a connection for ever. There are timeouts for the request head, for the
-  body (by its size), and for reading the response (F85).
+  body (by its size), and for reading the response.
 - The head is limited in bytes, and so is everything between two body chunks (extensions, trailers).
-  Headers and chunks are also limited in number, since each costs as much as kilobytes do (F283).
-- A connection that we close ends, even if the client never reads the last bytes (F282).
+  Headers and chunks are also limited in number, since each costs as much as kilobytes do.
+- A connection that we close ends, even if the client never reads the last bytes.
 - Invalid HTTP gets a problem document. Responses to earlier requests go first, and the last has
-  ``Connection: close``, so the client cannot mistake the error for one of them (F108).
+  ``Connection: close``, so the client cannot mistake the error for one of them.
 - A request for a WebSocket hands its connection over. Any other upgrade request is served as if it
-  were none (RFC 9110, 7.8). llhttp would parse its body as the next request (F108).
-- Only a few pipelined requests are parsed ahead: each takes 100 times its size in memory (F250).
+  were none (RFC 9110, 7.8). llhttp would parse its body as the next request.
+- Only a few pipelined requests are parsed ahead: each takes 100 times its size in memory.
 - A stopping worker sends ``Connection: close`` with every response, and closes only connections
   with nothing in flight. One that has sent nothing yet still gets its first response.
 
@@ -221,7 +221,7 @@ class Connection(Accepted):
     def _end(self) -> None:
         """Close after the last response. TLS discards undelivered data shortly after a close, and
         the kernel does so at once if input is unread. So after a large response, linger until the
-        client has read it (F293)."""
+        client has read it."""
         if self._sent > _AT_ONCE and not self.transport.is_closing():
             self._linger_until = self._loop.time() + self._client_timeout + self._sent / RATE
             self._input.discard()

@@ -33,7 +33,7 @@ HEADERS: Final[Headers] = (
 """Every response has these, unless it sets them itself."""
 PIECE: Final = 256 << 10
 """TLS passes a whole write to the layer below, and then reports an empty buffer. That would hide a
-large response from the limits for slow clients, so it gets this many bytes at a time (F293)."""
+large response from the limits for slow clients, so it gets this many bytes at a time."""
 _CONTROLS: Final = bytes(range(9)) + bytes(range(10, 32)) + b"\x7f"
 """The tab is missing here, because a header's value may contain one."""
 

@@ -3,11 +3,11 @@
 - Every accepted connection is counted, from its handshake on, and served. The others stay in the
   socket's backlog, which belongs to the node and outlives every worker.
 - At the connection limit, some are closed: first those stuck in their handshake or without a key,
-  then those longest without a complete request (F149), then those that do not read their responses
-  (F282). If all are busy, each ends with its next response, so no client can keep its connection by
-  always having a request in flight (F290).
+  then those longest without a complete request, then those that do not read their responses.
+  If all are busy, each ends with its next response, so no client can keep its connection by
+  always having a request in flight.
 - Unread responses are limited in bytes. Beyond the limit, the application with the most loses its
-  oldest one (F148, F277).
+  oldest one.
 - Each handshake uses the current certificate.
 
 asyncio's servers do not fit: they accept until closed, and do not report what they have accepted.

@@ -2,7 +2,7 @@
 
 They come to a listening socket of their own. It accepts only TLS, and only gateways whose
 certificates were signed by known nodes; it reads nothing from others. A call that arrives here is
-forwarded again only if it asks for a relay (F93).
+forwarded again only if it asks for a relay.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Bounds the time that parsing takes in each iteration of the event loop (F287).
+"""Bounds the time that parsing takes in each iteration of the event loop.
 
 Some bytes cost a thousand times as much as others: tiny chunks, headers, pipelined requests. Limits
 for one request do not help if thousands of connections send them at once. So the connections of a

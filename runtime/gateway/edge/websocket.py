@@ -107,7 +107,7 @@ class WebSocket(Accepted):
         text = message.decode()
         try:
             async with self._sending:
-                # In pieces, because TLS would hide a large write from the limits (F293).
+                # In pieces, because TLS would hide a large write from the limits.
                 for at in range(0, len(text), PIECE):
                     if self._input.write_paused:
                         await self._input.drain()

@@ -4,7 +4,7 @@ Every node derives the CA's key from the cluster's founding secret, or has inher
 cluster that this one was restored from. So it is the same on all, and it never expires.
 
 A gateway's certificate exists only in memory. It is issued at each start, and again after a month
-or when the machine's addresses change (F476).
+or when the machine's addresses change.
 """
 
 from __future__ import annotations

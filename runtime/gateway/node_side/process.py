@@ -79,7 +79,7 @@ class WorkerProcess:
 
     async def write(self) -> None:
         """Write all queued frames at once. A loop iteration of a busy node takes 0.1 s, so one by
-        one they would be seconds late (F279)."""
+        one they would be seconds late."""
         try:
             async for first in self.pending:
                 more = self.pending.statistics().current_buffer_used

@@ -2,7 +2,7 @@
 
 - A worker counts as dead only once it is reaped. Until then it may hold a gate open (P30).
 - A worker that does not read its channel is killed. Otherwise every vote to hibernate would wait
-  for its acknowledgement (F56), and every start for its readers (P34).
+  for its acknowledgement, and every start for its readers (P34).
 - Worker numbers are not reused within a node's process, so a late frame is never misattributed.
 - A restart stops a worker only once its successor serves. Otherwise the old one stays.
 - However :meth:`GatewayHost.run` ends, its workers get SIGTERM, then SIGKILL, and are reaped.
@@ -89,7 +89,7 @@ class _PendingSnapshot:
 @define(eq=False)
 class PendingSnapshots:
     """Delays Raft snapshots. A snapshot checkpoints the database, and a session that reads an older
-    state would lose it (F195)."""
+    state would lose it."""
 
     send: Callable[[SnapshotPending | Pause], Iterable[int]]
     """Sends a frame to all workers that serve, and returns their numbers."""
@@ -301,7 +301,7 @@ class GatewayHost:
         finish within the drain, so the node should keep responding to them. Then comes SIGKILL.
 
         The sockets are shut down first. Otherwise the kernel would still accept connections and
-        reset them later, and their clients would not know the outcome of a write (F302).
+        reset them later, and their clients would not know the outcome of a write.
         """
         self._stopping.set()
         for listener in self._sockets().values():

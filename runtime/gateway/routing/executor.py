@@ -128,7 +128,7 @@ class Executor:
         return None
 
     async def _require_awake(self, call: Call, name: str) -> None:
-        """Fail if routing the call would wake the database (F497). A call that goes on to a member
+        """Fail if routing the call would wake the database. A call that goes on to a member
         is checked there."""
         reader = self.sealed_reader
         if reader.gates.is_open(call.caller.app, name) or (

@@ -1,9 +1,9 @@
 """Forwards a call that this node cannot serve to a member's gateway, which is called a *hop*.
 
 - A call goes only to a gateway whose certificate its node has signed. It arrives on a separate
-  port, so it is not forwarded again, except once by a relay (F93).
+  port, so it is not forwarded again, except once by a relay.
 - A write is never sent twice without an idempotency key, because it may have committed when the
-  connection broke. It moves on to the next gateway only if it certainly had no effect (F86).
+  connection broke. It moves on to the next gateway only if it certainly had no effect.
 - A gateway that has failed is tried last for some seconds. Otherwise every call would wait for a
   dead machine, or for the one member that cannot start its replica.
 

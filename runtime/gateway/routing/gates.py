@@ -1,16 +1,16 @@
 """Gates admit queries to a database's rqlited, and count those in flight.
 
-A database may hibernate only when no query is in flight (P30, F41, F56). So:
+A database may hibernate only when no query is in flight (P30). So:
 
 - A query holds a permit while it is at rqlited, from :meth:`Gates.enter` to :meth:`Gates.leave`.
   Only an open gate issues permits.
 - When a gate closes, the worker acknowledges it with the number of queries in flight *for that
   incarnation*, including those of earlier generations. The node votes for sleep only at 0. After
   that, nothing enters until the gate opens with a higher generation.
-- Releasing a permit twice counts once. Otherwise a database could hibernate under a query (F107).
+- Releasing a permit twice counts once. Otherwise a database could hibernate under a query.
 - A frame with a lower generation than the known one is ignored, and not acknowledged.
-- Nothing enters a stalled rqlited while other members serve the database (F160).
-- Nothing enters a run of rqlited that is paused for its restart (F481).
+- Nothing enters a stalled rqlited while other members serve the database.
+- Nothing enters a run of rqlited that is paused for its restart.
 - Nothing enters without a lease from the node, or after :meth:`Gates.shut`. So no gate stays open
   when the node that would close it is dead.
 
@@ -125,7 +125,7 @@ class Gates:
         """Return a permit if the gate is open, or None if the query has to wait.
 
         The first query after a quiet second is reported at once, before any later acknowledgement
-        of a closed gate. So a busy database never hibernates (F40).
+        of a closed gate. So a busy database never hibernates.
         """
         incarnation = self._named.get((app, name))
         if incarnation is None:

@@ -4,11 +4,11 @@ Its frames are numbered, so any number of calls may be in flight.
 
 - The receiver greets first, and no call is sent before that. So a call that fails with
   :class:`NotSent` has certainly had no effect, even if the receiver was about to exit, or has
-  rejected a certificate after TLS 1.3 let the sender finish its handshake (F86).
+  rejected a certificate after TLS 1.3 let the sender finish its handshake.
 - The frames of one loop iteration leave in one write. A large message is cut into pieces, which
-  take turns with all other messages, so it delays nobody (F277).
+  take turns with all other messages, so it delays nobody.
 - A machine that lost power or is stalled closes no connection. So a link on which calls wait in
-  silence is pinged, and fails if that is not answered (F50).
+  silence is pinged, and fails if that is not answered.
 - Only the sender closes a link, because only it knows that no call is on its way. A receiver that
   stops asks it to, as HTTP/2 does with GOAWAY.
 """
@@ -347,7 +347,7 @@ class Link(_Frames):
 
 def interrupted(call: Call, link: Link, error: Broken | TimeoutError) -> ApiError:
     """The error of a call whose link has failed, if it may be sent elsewhere. Otherwise this raises
-    :class:`ApiError`: the call is late, or may have written and cannot be repeated (F86)."""
+    :class:`ApiError`: the call is late, or may have written and cannot be repeated."""
     if isinstance(error, TimeoutError):
         raise ApiError("query-timeout", call.too_late, call.writes and link.established) from None
     if not call.repeatable:

@@ -1,9 +1,9 @@
 """Queues for queries that wait until their database is available.
 
 However many queries wait for a database, the worker has one request to the node for those that may
-create it, and one for the rest (F51). Waits are bounded in number and time. Each ends with a
+create it, and one for the rest. Waits are bounded in number and time. Each ends with a
 permit, with the gateways of other nodes, or with an error. A forwarded query never gets gateways,
-so only a member with a replica can relay it (F93).
+so only a member with a replica can relay it.
 """
 
 from __future__ import annotations
@@ -193,8 +193,8 @@ class Queues:
             self._drop_if_over(key, queue)
 
     def progressed(self, app: str, name: str, full: str) -> None:
-        """The start of this database has advanced: its queries wait anew (F391). With ``full`` it
-        waits for a slot, and they wait until their deadlines (F49)."""
+        """The start of this database has advanced: its queries wait anew. With ``full`` it
+        waits for a slot, and they wait until their deadlines."""
         until = asyncio.get_running_loop().time() + self._config.wait_timeout_s
         for flags in product((False, True), repeat=2):
             if queue := self._queues.get((app, name, flags[0], flags[1])):

@@ -3,13 +3,13 @@
 Sessions read the replica's files directly, so these must have every acknowledged write:
 
 - The leader's files do, once it has applied its log. A new leader may not have, so it first passes
-  a *barrier*: a read that goes through the log (F147).
+  a *barrier*: a read that goes through the log.
 - rqlited confirms that it still leads, as for a weak read, and that holds for :data:`LEASE_S`.
   After a slow confirmation a barrier follows: the process may have been frozen during an election.
 - A strong read needs a barrier that was sent after it arrived. All reads that wait share one, as
   with ReadIndex (Ongaro 2014, section 6.4). This assumes nothing about clocks.
 - A follower does not notice that a batch has failed on it alone. So one that is elected compares
-  itself with another member before its first read (F464).
+  itself with another member before its first read.
 - A *stand-in* is a follower that serves because the leader's gateway cannot. It fetches the
   leader's batch count, and waits until it has caught up.
 """

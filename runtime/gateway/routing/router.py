@@ -2,16 +2,16 @@
 
 - A call is forwarded with its work. A member that does not lead rejects it, and the first gateway
   tries the next. The member that served it is cached.
-- A call is retried only if it certainly had no effect, or is repeatable (F86). So clients do not
-  notice a change of leader (F50).
+- A call is retried only if it certainly had no effect, or is repeatable. So clients do not
+  notice a change of leader.
 - If no leader responds for :data:`DETOUR_AFTER_S`, the link to it may be broken, so the other
   members are asked to *relay* the call. A relay sends it on without that flag, so a call makes at
-  most two hops, and never loops (F93).
+  most two hops, and never loops.
 - An rqlited may keep leading while its node or gateway is down. If no member reaches the leader's
   gateway, the reachable one with the lowest peer id stands in. That comes last, because beside a
   leader that others still reach, the two writers would keep fencing each other.
 - A call that is slow, or finds no leader, is reported to the node, which checks the leader and
-  starts an election if it is dead (F362).
+  starts an election if it is dead.
 - Every call ends by its deadline (R37).
 """
 
@@ -240,10 +240,10 @@ class Router:
                 raise ApiError("query-timeout", call.too_late)
             if call.caller.forwarded:
                 raise ApiError("not-leading", problem.detail)
-            # Counted from the first failure: that try may have waited long for a disk (F163).
+            # Counted from the first failure: that try may have waited long for a disk.
             until = min(until, self._clock() + self._config.wait_timeout_s)
             self._routes.drop(call.caller.app, name)
-            # While no member responds at all, request a new route only once (F14).
+            # While no member responds at all, request a new route only once.
             hopeless = tries and permit is None and problem.type != "not-leading"
             if hopeless or self._clock() >= until:
                 if problem.type == "not-leading":
@@ -416,7 +416,7 @@ class Router:
                 name,
                 min(call.deadline, self._clock() + _OPENS_S) if call.awake else call.deadline,
                 forwarded=call.caller.forwarded,
-                # A database takes room on several nodes for good (F128, F144).
+                # A database takes room on several nodes for good.
                 creates=wanted and call.caller.may("write") and room,
                 failed_tries=tries,
             )
@@ -435,7 +435,7 @@ class Router:
 
     def _if_reached(self, call: Call, permit: Permit) -> Permit:
         """Release the permit and raise :class:`ApiError`, if it is for another database of the name
-        than the caller's token (F398)."""
+        than the caller's token."""
         if call.caller.reaches(permit.incarnation):
             return permit
         self._gates.leave(permit)
@@ -449,6 +449,6 @@ class Router:
 
     def _room(self, app: str) -> bool:
         """Queries whose clients have left may stay for ever. They must not keep out an application
-        that has only a few of them (F289)."""
+        that has only a few of them."""
         limit = self._config.in_flight
         return self._in_flight < limit or self._gates.in_flight_of(app) < limit // 4

@@ -1,20 +1,20 @@
 """Reads hibernating databases from their sealed replicas, without waking them.
 
 A current read requires that the other members confirm, after it arrived, that the database still
-hibernates (P35). A stale read is allowed if the client accepts one; a wrong one never (P34, F53).
+hibernates (P35). A stale read is allowed if the client accepts one; a wrong one never (P34).
 
 - A replica is read only while the node allows it. When the node closes it, its readers are killed,
   their queries take the normal path, and the node learns how many have not exited yet.
 - A reader that survives :data:`GIVEN_UP_S` does not delay the start of the database. Its result is
   discarded, it holds no lock, and it writes nothing.
 - A replica that was closed for a start can be read again once that has begun. So a current read
-  retries briefly, rather than wait for the whole wake (F392).
+  retries briefly, rather than wait for the whole wake.
 - The age of a result is measured when the client gets it.
 - Nothing is read without a lease: the worker would not learn that the database is about to start.
-- A node without a replica names the members that may have one, and the query is forwarded (F93). If
-  none is reachable, the node itself tries to wake the database (F14).
+- A node without a replica names the members that may have one, and the query is forwarded. If
+  none is reachable, the node itself tries to wake the database.
 
-Everything else goes to the awake database, also after a damaged file has crashed a reader (F121).
+Everything else goes to the awake database, also after a damaged file has crashed a reader.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from runtime.machine import clock as since_boot
 
 READERS: Final = 200
 """Readers of one application in one worker, those that wait for a process included. Beyond it, a
-query fails with `busy` (F277)."""
+query fails with `busy`."""
 NODE_TIMEOUT_S: Final = 0.5
 """How long a query waits for the node's response before it goes the ordinary way."""
 NEWEST_S: Final = 1.0
@@ -53,7 +53,7 @@ RETRY_S: Final = (0.005, 0.01, 0.02, 0.04, 0.08, 0.16)
 """The backoff between requests for a replica whose start is about to begin."""
 OLDEST_S: Final = 7 * 86400.0
 """The greatest age of a stale read, whatever the client accepts. A partitioned machine never learns
-that a database was dropped, and would serve its rows for ever (F188)."""
+that a database was dropped, and would serve its rows for ever."""
 
 _Name = tuple[str, str]
 
@@ -246,8 +246,8 @@ class SealedReader:
     async def _newest(self, call: Call, name: str) -> SealedReplica | None:
         """The replica, if the node confirms that it has the newest rows (P35). A check that is
         already running was sent too early for this query. It is kept until its response comes, even
-        if nobody waits: otherwise a later check would take that response, and could miss a write
-        (F172)."""
+        if nobody waits: otherwise a later check would take that response, and could miss a
+        write."""
         key, clock = (call.app, name), asyncio.get_running_loop().time
         came, pauses = clock(), iter(RETRY_S)
         if not call.caller.forwarded and self.routes.get(*key):
@@ -298,7 +298,7 @@ async def _while_sealed(
 
 async def exported(replica: SealedReplica) -> BinaryIO | None:
     """A sealed replica for an export. None: the database has to wake, for example because it has
-    started meanwhile (F234). The start never waits for this."""
+    started meanwhile. The start never waits for this."""
     try:
         file = await files.exported([replica.path])
     except ApiError:

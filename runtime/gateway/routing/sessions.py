@@ -8,7 +8,7 @@
   for :data:`HOLDING_S` while others wait for the lock, it is rolled back.
 - Steps are idempotent: the last response is kept, and a commit stores a key in its batch. Before a
   session is reported as lost, that key is stored as failed, so a session that is only partitioned
-  cannot commit afterwards (F314).
+  cannot commit afterwards.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
 """Detects a stalled local rqlited, and sends its queries to other members.
 
 A stopped process, or one whose disk hangs, closes no connection. Its queries would time out,
-although other members could serve them in milliseconds (F160).
+although other members could serve them in milliseconds.
 
 - A long statement is not a stall. While a query waits, rqlited is probed on another connection,
   which it answers at once however many statements it runs.
 - Time in which this worker did not run does not count: the whole machine may have been paused.
 - Nothing is abandoned unless another member is live.
-- Then reads and keyed writes go to the others, and other writes are in doubt (F86). New queries go
+- Then reads and keyed writes go to the others, and other writes are in doubt. New queries go
   to the others until rqlited answers a probe or is restarted.
 """
 

@@ -26,7 +26,7 @@ def export(outer: OuterFile, into: Path) -> None:
     """Write the tenant's database to the new file ``into``. A second copy is beside it meanwhile.
     Raises apsw.Error, OSError, and what the reads of ``outer`` raise."""
     # From a file that it may not write, SQLite copies a table with a CHECK in another way: its rows
-    # get new ids, and a generated column is an error (F248).
+    # get new ids, and a generated column is an error.
     inner = into.with_name(f".{into.name}.inner")
     try:
         metadata = convert.unwrap(outer, inner)

@@ -19,7 +19,7 @@ _IMPORT: Final = "runtime.gateway.sandbox.import_build"
 _WRAP: Final = "runtime.gateway.sandbox.import_wrap"
 _EXPORT: Final = "runtime.gateway.sandbox.export"
 _ROOM: Final = 3
-"""An export writes two copies, and must not fill the disk with them (F146)."""
+"""An export writes two copies, and must not fill the disk with them."""
 _DETAIL: Final = 65536
 """Bytes for the reason of an error."""
 

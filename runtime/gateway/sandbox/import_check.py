@@ -1,6 +1,6 @@
 """Validates the schema and the pages of an untrusted SQLite file.
 
-A file must not bring in what a statement could not (F85), and nothing of a damaged file may come
+A file must not bring in what a statement could not, and nothing of a damaged file may come
 in. To find out, SQLite has to read the file, and to evaluate some of its definitions. So a gateway
 does this only in a confined process (:mod:`runtime.gateway.sandbox.import_build`).
 """
@@ -31,7 +31,7 @@ _FORMER_TABLES: Final = ("sqlite_torpor", "sqlite_torpor_keys")
 _ODD: Final = """SELECT quote(name) FROM sqlite_schema
     WHERE typeof(name) != 'text' OR typeof(sql) NOT IN ('text', 'null')
     OR coalesce(type, '') NOT IN ('table', 'index', 'view', 'trigger')"""
-"""SQLite accepts such entries, though it never writes them. They would be left out (F245)."""
+"""SQLite accepts such entries, though it never writes them. They would be left out."""
 _HARMLESS: Final = (
     "NUMERIC value in ",
     "NULL value in ",

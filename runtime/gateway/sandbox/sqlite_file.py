@@ -1,6 +1,6 @@
 """Opens SQLite files for import and export, and reads their headers.
 
-It uses apsw, as sessions do. Python's own SQLite may be too old to read a schema (F246, F265).
+It uses apsw, as sessions do. Python's own SQLite may be too old to read a schema.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Reads the results and the failures in rqlited's responses.
 
 A response with HTTP 200 can still be a failure. This module decides whether a failed write may have
-committed; in doubt, it may have (F86).
+committed; in doubt, it may have.
 """
 
 from __future__ import annotations

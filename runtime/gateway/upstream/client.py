@@ -1,8 +1,8 @@
 """Sends HTTP/1.1 requests to the local rqlited.
 
 Connections are kept alive, and carry one request at a time. Every failure shows whether any byte
-may have reached the server, and nothing is sent twice (F86). A caller that is cancelled before its
-first byte is written has sent nothing (F107).
+may have reached the server, and nothing is sent twice. A caller that is cancelled before its
+first byte is written has sent nothing.
 
 aiohttp is not used: it does not report whether a request was sent, it costs more for each query
 than rqlited does, and importing it takes longer than the rest of a worker's start. Deadlines are

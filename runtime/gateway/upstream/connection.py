@@ -1,9 +1,9 @@
 """One HTTP/1.1 connection to the local rqlited.
 
 - After :class:`NotSent` a request can be sent again. After :class:`Broken` a write may have
-  committed (F86).
+  committed.
 - A connection is in use until the server has finished its request, even if no caller waits any
-  more. The connection reports this itself, without a task (P30, F89).
+  more. The connection reports this itself, without a task (P30).
 - It buffers no more of a response than the caller allows.
 """
 

@@ -159,7 +159,7 @@ def survey(
         listings = (pool.map if parallel else map)(prefix.listing, named)
         for (key, database), listed in zip(named.items(), listings, strict=True):
             # A link is followed, never a number: after a recovery, the journal may also have
-            # writes of the lost majority that are no part of the present (F419).
+            # writes of the lost majority that are no part of the present.
             timeline = Timeline(key, (*listed, *History(scratch / key).segments()))
             name, head = f"{database.app}/{database.name}", timeline.head()
             own = [one for one in timeline.segments if one.history == key]

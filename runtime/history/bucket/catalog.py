@@ -47,7 +47,7 @@ class Database(msgspec.Struct, frozen=True):
     preference: Preference
     bookmarks: tuple[Bookmark, ...]
     record: Record
-    """As of its last change of members or tokens. A recovery needs it if no node has one (F422)."""
+    """As of its last change of members or tokens. A recovery needs it if no node has one."""
 
     @classmethod
     def of(cls, record: Record) -> Database:

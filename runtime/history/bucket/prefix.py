@@ -50,7 +50,7 @@ class Range(NamedTuple):
 
 
 class Serial(NamedTuple):
-    """Chains the journal objects of one node, so that a missing one is noticed (F418). ``number``
+    """Chains the journal objects of one node, so that a missing one is noticed. ``number``
     rises, and is about the time in Unix ns. ``previous`` is 0 for the first one of a process."""
 
     node: str

@@ -1,4 +1,4 @@
-"""Restores a database from the bucket alone, to see that it can be done (F421).
+"""Restores a database from the bucket alone, to see that it can be done.
 
 The newest position is materialized. The newest checkpoint is also built from what precedes it, by
 applying the writes, and both must have the same rows. So pages and writes check each other.

@@ -4,7 +4,7 @@ A limit must end a process, never a statement (P37): a statement that fails on o
 diverge, whereas a killed process replays its log and misses nothing.
 
 One statement can take gigabytes of disk. So when space is short, the processes that took it are
-killed first and their files removed, while the others keep serving (F146). If there are none, all
+killed first and their files removed, while the others keep serving. If there are none, all
 replicas of replicated databases are killed before the disk is full.
 
 Memory is limited only once a process is ready, since it must be able to replay its log."""

@@ -1,11 +1,11 @@
 """Lowers the priority of an application's databases while it uses the CPU heavily.
 
 The kernel shares CPU time between threads, not applications, so six endless reads would get six
-times the share of a neighbour's lookup (F278). A lowered application still gets all idle time, and
+times the share of a neighbour's lookup. A lowered application still gets all idle time, and
 is restored when its use falls, so it cannot starve. A node's only application is left alone.
 
 Fifty idle databases also outweigh their node. So while the node is overloaded all are lowered;
-otherwise it could never hibernate them (F284)."""
+otherwise it could never hibernate them."""
 
 from __future__ import annotations
 

@@ -5,7 +5,7 @@ reads a follower, so this monitor also checks the head of each replica that has 
 
 rqlited builds its database file from its snapshot and its log at each start, so a restart repairs
 most damage. It also makes another member the leader. If damage is found again, the snapshot has it,
-and the engine has the other members rebuild the replica (F119).
+and the engine has the other members rebuild the replica.
 """
 
 from __future__ import annotations

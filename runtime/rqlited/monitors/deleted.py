@@ -1,4 +1,4 @@
-"""Detects an rqlited whose files were deleted while it runs (F120).
+"""Detects an rqlited whose files were deleted while it runs.
 
 It keeps its open files, but cannot serve sessions or take snapshots, and loses everything when it
 exits. If enough other members can rebuild it (P54), it is killed. Otherwise it may hold the last

@@ -8,7 +8,7 @@ A snapshot also makes each statement's result permanent. If one has failed since
 possibly on this replica only, the log may grow longer, so that it can repair the replica after the
 next comparison (P38).
 
-A leader also takes one if a follower cannot continue from the last one (F403).
+A leader also takes one if a follower cannot continue from the last one.
 
 While rqlited applies a large transaction, that counts as a long read. So the log may grow as large
 as the transaction."""

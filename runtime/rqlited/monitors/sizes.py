@@ -140,7 +140,7 @@ class SizeMonitor:
 
     def _size_at_rest(self, record: Record, files: ReplicaFiles) -> int:
         """A fork counts from its creation. Otherwise an application could make any number of them,
-        and then wake them (F440)."""
+        and then wake them."""
         estimate = self._origin_size(record)
         return size(files) if estimate is None else estimate
 

@@ -1,8 +1,8 @@
 """Kills an rqlited that is frozen, or whose disk hangs.
 
-Other members serve its clients (F160), but the database is a replica short and cannot hibernate
-(F161). A leader with a hung disk is worse: it still sends heartbeats, so no election happens and no
-write completes (F163). Killing is safe, since all acknowledged writes are on disk.
+Other members serve its clients, but the database is a replica short and cannot hibernate.
+A leader with a hung disk is worse: it still sends heartbeats, so no election happens and no
+write completes. Killing is safe, since all acknowledged writes are on disk.
 
 A stall is a thread that stays in one and the same stop or disk wait. A long statement is runnable
 instead, and a slow disk causes many separate waits. As long as a strong read passes, the process is

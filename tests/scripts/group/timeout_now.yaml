@@ -1,4 +1,4 @@
-title: TimeoutNow starts an election, but does not decide it (F361)
+title: TimeoutNow starts an election, but does not decide it
 story: |
   Raft's timers are too long to start any election here. The member that is called wins only if its
   log is long enough. It deposes a live leader, which is why the nodes hold a pre-vote first. A
