@@ -10,7 +10,7 @@ class Violation(Exception):
     """An invariant does not hold.
 
     Args:
-        invariant: Its P, F or R number in ``specs/design/``, or the name of the check.
+        invariant: Its P, H or R number in ``specs/design/``, or the name of the check.
         what: The facts of this case.
     """
 

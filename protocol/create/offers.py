@@ -115,7 +115,7 @@ def on_lease_deadline(turn: Turn, internal: str) -> None:
 
 def _end_lease(turn: Turn, lease: Lease, because: str) -> None:
     _forget_lease(turn, lease)
-    turn.decide("offer released", None, because, "F2", database=lease.internal)
+    turn.decide("offer released", None, because, database=lease.internal)
 
 
 def _forget_lease(turn: Turn, lease: Lease) -> None:

@@ -160,7 +160,7 @@ def on_attempt_deadline(turn: Turn, internal: str) -> None:
         turn.after("attempt", internal, limits.COORDINATOR_TIMEOUT)
     else:
         because = f"attempt {pending.attempt.n} of {pending.attempt.coordinator} has timed out"
-        turn.decide("creation requested again", None, because, "F8", database=internal)
+        turn.decide("creation requested again", None, because, database=internal)
         _attempt(turn, pending)
 
 

@@ -159,7 +159,7 @@ def _unmerged(turn: Turn) -> list[Peer]:
 
 
 def _force_drop(turn: Turn, record: Record, because: str) -> None:
-    turn.decide("database dropped", None, because, "F67", database=record.creation.internal)
+    turn.decide("database dropped", None, because, database=record.creation.internal)
     turn.broadcast(Dropped(record.incarnation))
 
 
@@ -184,7 +184,7 @@ def _abort(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
     record = promises.next_record(turn, replica, ballot.epoch, phase, seal)
     if record is not None:
         because = "most of its members have never prepared the drop"
-        turn.decide("drop aborted", replica, because, "F165", epoch=ballot.epoch)
+        turn.decide("drop aborted", replica, because, epoch=ballot.epoch)
         turn.broadcast(RecordUpdate(record))
 
 

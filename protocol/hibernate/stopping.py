@@ -55,7 +55,7 @@ def _note_comparison(turn: Turn, replica: Replica, message: SleepCommit) -> None
     elif replica.sleep.thorough and not replica.sleep.conflict:
         replica.sleep.conflict = "suspected"
         because = "their bytes differ, and their rows could not be compared"
-        turn.decide("replicas may differ", replica, because, "F268")
+        turn.decide("replicas may differ", replica, because)
     replica.sleep.thorough = False
 
 
@@ -185,7 +185,7 @@ def record_rest(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
     if runs or record is None or not unrecorded(replica):
         return
     because = "its nodes were restarted, and no client has requested it since"
-    turn.decide("left asleep", replica, because, "F130", epoch=ballot.epoch)
+    turn.decide("left asleep", replica, because, epoch=ballot.epoch)
     turn.broadcast(RecordUpdate(record))
 
 

@@ -84,7 +84,7 @@ def on_idle_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
 def _become_idle(turn: Turn, replica: Replica) -> bool:
     """A repair that may be impossible must not keep an unused database awake for ever."""
     if fire(turn, replica, "postpone"):
-        turn.decide("replacing postponed", replica, "no client uses the database", "F68")
+        turn.decide("replacing postponed", replica, "no client uses the database")
     return fire(turn, replica, "quiet")
 
 

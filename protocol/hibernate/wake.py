@@ -36,7 +36,7 @@ def _refused(turn: Turn, replica: Replica, error: tuple[Shortage, str] | None) -
     a slot, or are rejected."""
     if error is None or replica.process.state != "none":
         return False
-    turn.decide("wake refused", replica, error[1], "F49")
+    turn.decide("wake refused", replica, error[1])
     if error[0] == "max-databases":
         room.take_waiters(turn, replica, error[1])
     else:

@@ -228,7 +228,7 @@ def on_uploaded(turn: Turn, uploaded: Uploaded) -> None:
     work.running = False
     if uploaded.error:
         if not work.backoff:
-            turn.decide("upload failed", replica, uploaded.error, "F433")
+            turn.decide("upload failed", replica, uploaded.error)
         retry(turn, replica)
         return
     reached = uploaded.reached or _NOTHING

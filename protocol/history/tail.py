@@ -31,7 +31,7 @@ def _settle(turn: Turn, replica: Replica) -> None:
     elif not admission.has_slack(turn) or admission.start_error(turn):
         turn.after("upload", replica.incarnation, limits.UPLOAD_BACKOFF)
     else:
-        turn.decide("woken for the bucket", replica, "it may lack the end of the log", "F433")
+        turn.decide("woken for the bucket", replica, "it may lack the end of the log")
         # The backoff keeps a start that fails from being repeated at once.
         archive.retry(turn, replica)
         backoff = turn.state.uploads[replica.incarnation].backoff

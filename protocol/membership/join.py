@@ -276,7 +276,7 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bo
     elif exited.cause == FOREIGN:
         set_lost(turn, replica, "foreign")
     elif exited.cause == "data_damaged" and len(replica.record.joined) > 2:
-        turn.decide("replica unusable", replica, exited.detail, "F119")
+        turn.decide("replica unusable", replica, exited.detail)
         forget_copy(turn, replica)
         set_lost(turn, replica, "damaged")
     elif (
@@ -286,9 +286,7 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bo
         and replica.process.failures + 1 >= limits.DAMAGED
         and len(replica.record.joined) > 2
     ):
-        turn.decide(
-            "replica unusable", replica, f"its rqlited dies at each start: {exited.detail}", "F119"
-        )
+        turn.decide("replica unusable", replica, f"its rqlited dies at each start: {exited.detail}")
         forget_copy(turn, replica)
         process.reset_backoff(replica)
         set_lost(turn, replica, "damaged")
@@ -390,7 +388,7 @@ def is_needed(turn: Turn, replica: Replica) -> bool:
 
 def start_alone(turn: Turn, replica: Replica) -> None:
     because = "the others are no quorum without this member"
-    turn.decide("copy resumed", replica, because, "F305", join=replica.membership.joining)
+    turn.decide("copy resumed", replica, because, join=replica.membership.joining)
     # The first entry that it applies is the leader's snapshot.
     replica.membership.awaited = max(replica.membership.awaited, 1)
     turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)

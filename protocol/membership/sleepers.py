@@ -188,7 +188,7 @@ def _wake(turn: Turn, replica: Replica) -> None:
     """No member's history reaches the sleep: their disks were full, or all died before they had
     archived it. Only the Raft directories have the data, so it is repaired by joining."""
     if _sleeps(replica) and admission.has_slack(turn) and admission.start_error(turn) is None:
-        turn.decide("woken for a repair", replica, "no member's history is complete", "F430")
+        turn.decide("woken for a repair", replica, "no member's history is complete")
         turn.broadcast(WakeIntent(replica.incarnation, replica.sleep_epoch))
 
 

@@ -32,7 +32,7 @@ def poll(turn: Turn) -> None:
             if not replica.awake and not health.dispensable(turn, replica.record):
                 join.set_lost(turn, replica, "")
         elif state.disk_short and _copy_cannot_finish(turn, replica):
-            turn.decide("copy paused", replica, "the disk is below its reserve", "F491")
+            turn.decide("copy paused", replica, "the disk is below its reserve")
             process.start_over(turn, replica)
     if condition is not None and condition.kind == "raft-ports":
         for incarnation in sorted(state.awake):
@@ -50,7 +50,7 @@ def _restart_if_cut_off(turn: Turn, replica: Replica) -> None:
     delays each sleep. After a restart it serves only if a strong read passes."""
     earlier = replica.process.ready_at < turn.state.unhealthy[turn.me].changed_at
     if earlier and replica.steady and health.dispensable(turn, replica.record):
-        turn.decide("replica restarted", replica, "it may be cut off from its group", "F331")
+        turn.decide("replica restarted", replica, "it may be cut off from its group")
         gates.close(turn, replica)
         process.stop(turn, replica)
 

@@ -290,7 +290,7 @@ def _may_sleep(turn: Turn, replica: Replica) -> bool:
 def _make_room(turn: Turn, needed: int, app: str = "") -> None:
     """Request the sleep of ``needed`` databases, less those that are already leaving."""
     for replica in _of(app, _idle(turn))[: max(0, needed - len(_of(app, _leaving(turn))))]:
-        turn.decide("eviction requested", replica, "it was idle for longest here", "F49")
+        turn.decide("eviction requested", replica, "it was idle for longest here")
         hibernation.request(turn, replica)
         for peer in replica.record.peers:
             turn.send(peer, SleepRequest(replica.incarnation, limits.LEAST_AWAKE))
@@ -314,7 +314,7 @@ def _preempt(turn: Turn, queued: list[Replica]) -> None:
     ]
     if stalled and not any(one.process.state == "stopping" for one in waking):
         last = max(stalled, key=lambda one: one.process.run)
-        turn.decide("start preempted", last, "one that other members serve needs its slot", "F364")
+        turn.decide("start preempted", last, "one that other members serve needs its slot")
         process.stop(turn, last)
 
 

@@ -211,7 +211,7 @@ def _has_majority(turn: Turn, replica: Replica, election: Election) -> bool:
 
 
 def _campaign(
-    turn: Turn, replica: Replica, election: Election, because: str, rule: str = "F361"
+    turn: Turn, replica: Replica, election: Election, because: str, rule: str = ""
 ) -> None:
     """The round keeps its deadline. So if this member loses, its round ends before those of its
     supporters, and it is free to respond when one of them runs."""

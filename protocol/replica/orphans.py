@@ -44,7 +44,7 @@ def on_found(turn: Turn, found: DataFound) -> None:
             continue
         if because := _useless(turn, incarnation):
             fields = {"database": orphan.internal, "incarnation": incarnation}
-            turn.decide("old data set aside", None, because, "F80", **fields)
+            turn.decide("old data set aside", None, because, **fields)
             remove(turn, incarnation)
     request_records(turn)
 

@@ -166,6 +166,6 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
 
 def _crashed(turn: Turn, replica: Replica, exited: ProcessExited, lived: int) -> None:
     """Restart at once. If it keeps dying soon after its start, back off as after a failed start."""
-    turn.decide("rqlited died", replica, f"{exited.cause}: {exited.detail}", "F60")
+    turn.decide("rqlited died", replica, f"{exited.cause}: {exited.detail}")
     replica.process.failures = replica.process.failures + 1 if lived < limits.YOUNG else 1
     fire(turn, replica, "exited")

@@ -59,7 +59,7 @@ def _keep_requesting(turn: Turn, replica: Replica) -> None:
     """A member without data requests a copy as long as the others are awake. If they have not
     woken, it hibernates again, so that its repair is retried later."""
     if _nobody_woke(turn, replica) and fire(turn, replica, "wake_failed"):
-        turn.decide("asleep after the others", replica, "they have not woken in time", "F349")
+        turn.decide("asleep after the others", replica, "they have not woken in time")
     else:
         turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
 
@@ -92,7 +92,7 @@ def _still_due(turn: Turn, replica: Replica) -> bool:
 
 
 def give_up(turn: Turn, replica: Replica) -> None:
-    turn.decide("wake failed", replica, replica.error, "F46")
+    turn.decide("wake failed", replica, replica.error)
     if not fire(turn, replica, "wake_failed"):
         reject_waiters(turn, replica)
         turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
@@ -115,9 +115,7 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, stopped: bool) 
         return
     if stopped:
         replica.process.failures, replica.error = 0, ""
-        turn.decide(
-            "started again", replica, "it got no quorum in time, and its exit is observed", "F46"
-        )
+        turn.decide("started again", replica, "it got no quorum in time, and its exit is observed")
         process.retry_later(turn, replica)
         return
     set_error(
@@ -127,7 +125,7 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, stopped: bool) 
         f"{exited.cause}: {exited.detail}" if exited.detail else exited.cause,
     )
     replica.process.failures += 1
-    turn.decide("rqlited failed", replica, replica.error, "F46", attempt=replica.process.failures)
+    turn.decide("rqlited failed", replica, replica.error, attempt=replica.process.failures)
     if exited.cause in PERMANENT and replica.record.phase == "hibernating":
         give_up(turn, replica)
         return

@@ -129,7 +129,7 @@ def on_seek(turn: Turn, incarnation: str) -> None:
     problem: Problem = "wake-timeout" if asleep else "members-unheard"
     what = "reported that it is awake" if asleep else "been reachable"
     detail = f"no member has {what} within {seconds:g} s; members: {_members(turn, record)}"
-    turn.decide("no member reachable", None, detail, "F51", database=record.creation.internal)
+    turn.decide("no member reachable", None, detail, database=record.creation.internal)
     for request in end_wait(turn, incarnation):
         turn.answer(request, problem, detail)
 

@@ -30,7 +30,7 @@ class Ablation:
     """One guard of the engine, and how to disable it."""
 
     invariant: str
-    """The number of the invariant that it protects."""
+    """The number of the rule that it protects, or a short name if that rule has no number."""
     off: str
     """What happens once it is off, in words."""
     switch: Callable[[], Switch]

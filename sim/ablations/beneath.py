@@ -154,7 +154,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         UnitTest("test_sealed", "test_P34_an_acknowledgement_of_an_earlier_closing_does_not_count"),
     ),
     Ablation(
-        "F392",
+        "read-during-wake",
         "a second start says that nothing was written since the seal",
         replaced(sealed, "revoke", sealed.suspend),
         UnitTest(
@@ -169,7 +169,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         UnitTest("test_quarantine", "test_P15_only_a_later_generation_ends_a_quarantine"),
     ),
     Ablation(
-        "F54",
+        "missing-data",
         "a client that waits at a member without data is rejected",
         replaced(requests, "reroute_waiters", nothing),
         UnitTest(
@@ -186,7 +186,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         ),
     ),
     Ablation(
-        "F112",
+        "returned-data",
         "a member that once had no data never counts again",
         handled_by(ReplicaStatusRequest, only_send_status),
         UnitTest(
@@ -194,7 +194,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         ),
     ),
     Ablation(
-        "F156",
+        "unjoined-member",
         "a member that has not joined yet is waited for",
         replaced(epochs, "present", all_members),
         UnitTest(
@@ -203,7 +203,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         ),
     ),
     Ablation(
-        "F28",
+        "late-record",
         "a creation that a response reports is only merged",
         replaced(coordinator, "_learn", directory.merge),
         UnitTest(

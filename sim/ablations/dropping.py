@@ -61,79 +61,79 @@ def no_time(_turn: Turn) -> int:
 
 DROPPING: Final[tuple[Ablation, ...]] = (
     Ablation(
-        "F164",
+        "final-drop",
         "a drop does not wait until the last leader has lost its lease",
         replaced(dropping, "lease_wait", no_time),
         "drop_partitioned",
     ),
     Ablation(
-        "F165",
+        "failed-drop",
         "a failed drop takes effect later",
         replaced(quorum, "can_abort", never),
         "drop_half_way",
     ),
     Ablation(
-        "F165",
+        "failed-drop",
         "no member takes over a drop whose coordinator is dead",
         replaced(quorum, "prepared", nobody),
         "drop_taken_over",
     ),
     Ablation(
-        "F264",
+        "late-drop-request",
         "a drop begins although its operator has long given up",
         lambda: patch.dict(MESSAGES, {DropRequest: whenever_it_comes}),
         "drop_comes_late",
     ),
     Ablation(
-        "F335",
+        "late-drop-order",
         "a member prepares a drop long after it has failed",
         lambda: patch.dict(MESSAGES, {PrepareDrop: however_late}),
         "prepare_drop_comes_late",
     ),
     Ablation(
-        "F336",
+        "drop-resolution",
         "a member that once had no data is left out when a drop is resolved",
         replaced(quorum, "excluded", ever_absent),
         "drop_with_a_full_disk",
     ),
     Ablation(
-        "F339",
+        "drop-after-exit",
         "a prepared drop is stored before its rqlited has ended",
         replaced(Replica, "drop_stored", property(has_prepared)),
         "killed_while_preparing_a_drop",
     ),
     Ablation(
-        "F343",
+        "rejected-drop-epoch",
         "a member that rejects an epoch counts as one that may have prepared the drop",
         lambda: patch.multiple(quorum, _bound=only_granted, excluded=all_that_answered),
         "drop_resolved_despite_a_rejection",
     ),
     Ablation(
-        "F344",
+        "abandoned-drop",
         "members that serve on leave a failed drop open",
         replaced(dropping, "note_promise", never),
         "drop_fails_then_a_member_dies",
     ),
     Ablation(
-        "F345",
+        "uncommitted-members",
         "a list that has never counted spares a dropped database",
         replaced(quorum, "_just_changed", never),
         "drop_while_it_grows",
     ),
     Ablation(
-        "F328",
+        "only-member-drop",
         "an only member that has lost its store never agrees to a drop",
         replaced(dropping, "_drop_alone", never),
         "only_member_wiped_is_dropped",
     ),
     Ablation(
-        "F80",
+        "old-data",
         "data goes to the trash that no node knows",
         replaced(orphans, "_useless", of_no_use),
         UnitTest("test_leftovers", "test_F80_what_no_node_knows_stays_until_an_operator_drops_it"),
     ),
     Ablation(
-        "F340",
+        "drop-needs-voters",
         "members without a vote drop what the others still serve",
         replaced(quorum, "none_could_serve", always),
         UnitTest(
@@ -142,7 +142,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
         ),
     ),
     Ablation(
-        "F346",
+        "running-nonvoter",
         "a member that runs without a vote counts as a voter",
         replaced(epochs, "voteless", nobody),
         UnitTest(
@@ -151,7 +151,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
         ),
     ),
     Ablation(
-        "F325",
+        "dropped-data",
         "data of a dropped database waits for the next scan",
         replaced(orphans, "on_dropped", never),
         UnitTest(
@@ -160,7 +160,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
         ),
     ),
     Ablation(
-        "F328",
+        "only-member-drop",
         "a member without its store believes an old record",
         replaced(dropping, "_unmerged", nobody),
         UnitTest("test_dropping", "test_F328_a_member_that_only_seems_to_be_alone_drops_nothing"),

@@ -32,31 +32,31 @@ def any_token(turn: Turn, state: Election, _response: PreVoteResponse) -> bool:
 
 ELECTION: Final[tuple[Ablation, ...]] = (
     Ablation(
-        "F361",
+        "election",
         "no node starts an election",
         replaced(election, "_campaign", nothing),
         "election_at_once",
     ),
     Ablation(
-        "F361",
+        "election",
         "a member campaigns without a pre-vote",
         replaced(election, "_request_votes", campaign_at_once),
         "election_spares_a_live_leader",
     ),
     Ablation(
-        "F361",
+        "election",
         "a response of an earlier round counts",
         replaced(election, "_is_current", any_token),
         "election_stale_response",
     ),
     Ablation(
-        "F362",
+        "failover",
         "a suspected leader counts as unreachable",
         given_to(LeaderChecked, never_reachable),
         "election_spares_a_live_leader",
     ),
     Ablation(
-        "F362",
+        "failover",
         "nobody checks the leader for a query that waits",
         given_to(LeaderSuspected, nothing),
         "failover_frozen",

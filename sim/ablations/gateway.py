@@ -24,37 +24,37 @@ def assume_not_applied(writer: Writer, _batch: Batch, _deadline: int) -> None:
 
 GATEWAY: Final[tuple[Ablation, ...]] = (
     Ablation(
-        "F86",
+        "write-once",
         "a batch of an earlier epoch is not fenced",
         replaced(Batch, "fenced", never),
         "stale_writer_is_fenced",
     ),
     Ablation(
-        "F86",
+        "write-once",
         "a writer does not wait for its local replica",
         replaced(Writer, "_copy_shows", always),
         "follower_stands_in",
     ),
     Ablation(
-        "F86",
+        "write-once",
         "writes with an unknown outcome are run again",
         replaced(Writer, "_resolve", assume_not_applied),
         "batch_in_doubt",
     ),
     Ablation(
-        "F61",
+        "stand-in",
         "no follower stands in for the leader's gateway",
         replaced(timings, "DETOUR_AFTER", timings.QUERY_TIMEOUT),
         "follower_stands_in",
     ),
     Ablation(
-        "F93",
+        "forwarding",
         "the search for the leader waits at a closed gate",
         replaced(Worker, "_may_wait", always),
         "former_leader_does_not_start",
     ),
     Ablation(
-        "F93",
+        "forwarding",
         "no member relays a query to the leader",
         replaced(Hops, "_possible_relays", nobody),
         "leader_and_follower_apart",

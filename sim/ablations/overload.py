@@ -24,31 +24,31 @@ def requested(_turn: Turn, replica: Replica) -> bool:
 
 OVERLOAD: Final[tuple[Ablation, ...]] = (
     Ablation(
-        "F129",
+        "start-limit",
         "everything that clients request starts at once",
         replaced(Config, "starts", property(many, nothing)),
         UnitTest("test_admission", "test_F129_only_a_few_databases_start_at_one_time"),
     ),
     Ablation(
-        "F363",
+        "rejoin-slot",
         "a start that no client has requested waits behind all others",
         replaced(admission, "_urgent", requested),
         "restart_of_a_full_node",
     ),
     Ablation(
-        "F364",
+        "crossed-wakes",
         "a start without a quorum keeps its slot",
         replaced(admission, "_preempt", nothing),
         "crossed_starts",
     ),
     Ablation(
-        "F394",
+        "wake-cost",
         "a database hibernates after one timeout, whatever its wake has cost",
         replaced(admission, "note_restored", nothing),
         "slow_wake_stays_awake",
     ),
     Ablation(
-        "F394",
+        "wake-cost",
         "a wake that was slow on a strained node keeps its database awake",
         replaced(admission, "strained", nothing),
         UnitTest("test_large", "test_F394_a_restore_on_a_strained_node_does_not_count"),

@@ -84,7 +84,7 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
         "restore_overtaken",
     ),
     Ablation(
-        "F413",
+        "reconfiguration-takeover",
         "nobody finishes a reconfiguration whose coordinator is dead",
         lambda: patch.dict(TIMERS, {"fenced": wait_on}),
         "restore_coordinator_dies",
@@ -135,19 +135,19 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
         ),
     ),
     Ablation(
-        "F410",
+        "restore-once",
         "a repeated key restores again",
         replaced(Record, "receipt", nothing),
         "restore",
     ),
     Ablation(
-        "F411",
+        "failed-restore",
         "a restore takes effect after its operator has got an error",
         replaced(coordinator, "_abandoned", never),
         "restore_comes_late",
     ),
     Ablation(
-        "F412",
+        "lost-acceptance",
         "a member that has forgotten its acceptance counts again",
         replaced(rollback, "_reports", always),
         Search("acceptor_served"),
@@ -159,7 +159,7 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
         UnitTest("test_reconfiguration", "test_P66_a_fenced_member_promises_no_epoch_for_a_drop"),
     ),
     Ablation(
-        "F411",
+        "failed-restore",
         "a failure is answered while a lease still runs",
         replaced(orders, "_await_leases", answer_at_once),
         UnitTest(
@@ -168,7 +168,7 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
         ),
     ),
     Ablation(
-        "F122",
+        "conditional-restore",
         "a conditional restore overwrites a later write",
         replaced(successor, "overtaken", never),
         UnitTest(

@@ -32,37 +32,37 @@ def any_zone(_turn: Turn, members: tuple[Peer, ...], source: Peer, target: Peer)
 
 SLEEPERS: Final[tuple[Ablation, ...]] = (
     Ablation(
-        "F428",
+        "copy-before-leaving",
         "a member leaves although the new one has no copy",
         replaced(coordinator, "_required", nobody),
         "sleeper_finds_no_room",
     ),
     Ablation(
-        "F429",
+        "stay-while-down",
         "a live member leaves while another is down",
         replaced(coordinator, "_required", only_live),
         "sleeper_leaves_as_another_dies",
     ),
     Ablation(
-        "F430",
+        "wake-for-repair",
         "a database without a complete history is never repaired",
         replaced(sleepers, "_wake", nothing),
         "sleeper_without_history",
     ),
     Ablation(
-        "F431",
+        "rebalancing",
         "replicas move back and forth",
         replaced(rebalance, "_uneven", has_more),
         "new_node_gets_its_share",
     ),
     Ablation(
-        "F431",
+        "rebalancing",
         "a move puts two replicas into one zone",
         replaced(rebalance, "_may_move", any_zone),
         "rebalancing_keeps_zones",
     ),
     Ablation(
-        "F432",
+        "rebalancing-delay",
         "replicas move while a node is down",
         replaced(rebalance, "_degraded", never),
         "new_node_gets_its_share",

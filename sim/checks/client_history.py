@@ -83,7 +83,8 @@ class Table:
             row = self._where.get(value)
             if row is None:
                 raise Violation(
-                    "F41", f"{self.database}: write {value}, acknowledged at {at} µs, is lost"
+                    "consistent-reads",
+                    f"{self.database}: write {value}, acknowledged at {at} µs, is lost",
                 )
             if not self._high or row > self._high[-1][1]:
                 self._high.append((at, row))
@@ -99,20 +100,21 @@ class Table:
         common = min(len(rows), self._checked)
         if rows[:common] != self._rows[:common]:
             raise Violation(
-                "F53",
+                "stale-reads",
                 f"{self.database}: a sealed copy is not a prefix of the table that "
                 "reads have shown",
             )
         held = set(rows)
         if not held <= self.sent or len(held) < len(rows):
             raise Violation(
-                "F53", f"{self.database}: a sealed copy shows what nobody wrote, or a write twice"
+                "stale-reads",
+                f"{self.database}: a sealed copy shows what nobody wrote, or a write twice",
             )
         for at, value in (*self._confirmed, *self._due):
             if at <= as_of and value not in held:
                 what = f"write {value}, acknowledged at {at} µs"
                 raise Violation(
-                    "F53",
+                    "stale-reads",
                     f"{self.database}: a sealed copy as of {as_of} µs lacks {what}",
                 )
 
@@ -132,7 +134,7 @@ class Table:
         if known and shown[known - 1][1] > count:
             at, rows = shown[known - 1]
             raise Violation(
-                "F41",
+                "consistent-reads",
                 f"{self.database}: a strong read begun at {begun} µs shows {count} "
                 f"rows, one ended at {at} µs {rows}",
             )
@@ -154,9 +156,11 @@ class Table:
         for row in range(self._checked, count):
             value = rows[row]
             if value not in sent:
-                raise Violation("F41", f"{self.database}: a read shows {value}, which nobody wrote")
+                raise Violation(
+                    "consistent-reads", f"{self.database}: a read shows {value}, which nobody wrote"
+                )
             if value in where:
-                raise Violation("F86", f"{self.database}: write {value} is there twice")
+                raise Violation("write-once", f"{self.database}: write {value} is there twice")
             where[value] = row
         self._checked = count
 
@@ -170,7 +174,7 @@ class Table:
             common = min(len(self._order), len(rows))
             if rows[:common] != self._order[:common]:
                 raise Violation(
-                    "F41",
+                    "consistent-reads",
                     f"{self.database}: the first {common} rows are not those that a "
                     "strong read showed",
                 )
@@ -185,7 +189,7 @@ class Table:
         if known and self._high[known - 1][1] >= count:
             at = self._high[known - 1][0]
             raise Violation(
-                "F41",
+                "consistent-reads",
                 f"{self.database}: a read begun at {begun} µs lacks a write "
                 f"acknowledged at {at} µs",
             )
@@ -302,7 +306,7 @@ class History(Answers):
         if former.dropped_at is not None and at > former.dropped_at:
             what = f"{source} answers a query of {at} µs"
             raise Violation(
-                "F164", f"{self.database}: {what}, and was dropped at {former.dropped_at}"
+                "final-drop", f"{self.database}: {what}, and was dropped at {former.dropped_at}"
             )
         self._exists = former.dropped_at is None
         return former.tables
@@ -315,4 +319,4 @@ class History(Answers):
             failed = former.failed_at
             if failed is not None and written > failed + DROP_GRACE:
                 what = f"{incarnation} was not dropped at {failed} µs, was written at {written}"
-                raise Violation("F165", f"{self.database}: {what}, and now {source} answers")
+                raise Violation("failed-drop", f"{self.database}: {what}, and now {source} answers")

@@ -199,7 +199,9 @@ class Generations:
             if order is not None and not order.proposed:
                 order.proposed = True
                 if not order.waiting:
-                    raise Violation("F411", f"{machine.name} proposes a restore that has failed")
+                    raise Violation(
+                        "failed-restore", f"{machine.name} proposes a restore that has failed"
+                    )
 
     def record(self, machine: Site, record: Record) -> None:
         """A generation is published when the first node has stored a record of it."""
@@ -241,7 +243,9 @@ class Generations:
         if (order := self._orders.get((incarnation, key))) is None:
             return
         if order.generation:
-            raise Violation("F410", f"restore {key} began {order.generation} and {generation}")
+            raise Violation(
+                "restore-once", f"restore {key} began {order.generation} and {generation}"
+            )
         if generation.origin != order.origin:
             raise Violation("H3", f"a restore to {order.origin} begins at {generation.origin}")
         order.generation = generation.number

@@ -380,19 +380,21 @@ class Checks:
             for violation in durable.violations(
                 node.engine.state, machine.disk.rows, wire.decode_row
             ):
-                raise Violation("F24", f"{machine.name}: {violation}")
+                raise Violation("durable-rows", f"{machine.name}: {violation}")
         directories = set[int]()
         for pid, rqlited in machine.processes.items():
             key = id(rqlited.directory)
             if key in directories:
                 raise Violation(
-                    "F45", f"two rqlited on {rqlited.start.internal}'s directory (pid {pid} is one)"
+                    "one-process",
+                    f"two rqlited on {rqlited.start.internal}'s directory (pid {pid} is one)",
                 )
             directories.add(key)
         for replica in node.engine.state.replicas.values():
             if replica.process.state == "none" and replica.incarnation in node.executor.runs:
                 raise Violation(
-                    "F61", f"{replica.internal}: a process runs that the engine does not know of"
+                    "known-processes",
+                    f"{replica.internal}: a process runs that the engine does not know of",
                 )
 
     def agreed(self, cluster: list[Machine]) -> None:
@@ -422,12 +424,12 @@ class Checks:
             )
             > 1
         ):
-            raise Violation("F87", f"{', '.join(nodes)} know other API keys at rest")
+            raise Violation("api-keys", f"{', '.join(nodes)} know other API keys at rest")
         if len({frozenset(state.quotas.values()) for state in nodes.values()}) > 1:
             raise Violation("R69", f"{', '.join(nodes)} have different limits at rest")
         if len(roots) > 1:
             raise Violation(
-                "F20",
+                "equal-directories",
                 f"the directories of {' and '.join(map(' '.join, roots.values()))} differ at rest",
             )
 
@@ -449,7 +451,7 @@ class Checks:
         for worker in machine.accepting:
             if worker.keys != keys:
                 raise Violation(
-                    "F87",
+                    "api-keys",
                     f"{machine.name}: worker {worker.number} knows other API keys than its node",
                 )
         for replica in node.engine.state.replicas.values():

@@ -246,7 +246,8 @@ class Quorums:
         me = state.config.peer
         if me not in self._seal_requested[answer.incarnation, answer.epoch]:
             raise Violation(
-                "F334", f"{me} answers for the seal of epoch {answer.epoch}, without a request"
+                "seal-request",
+                f"{me} answers for the seal of epoch {answer.epoch}, without a request",
             )
 
     def _commit(self, machine: Site, state: NodeState, commit: SleepCommit) -> None:

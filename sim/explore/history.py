@@ -77,7 +77,8 @@ def record_event(
                     made = f"{me} has a majority for {incarnation}"
                     if (name, other) in history.acknowledged:
                         raise Violation(
-                            "F14", f"{made}, an empty database, and {other} of that name lives"
+                            "no-empty-twin",
+                            f"{made}, an empty database, and {other} of that name lives",
                         )
                     raise Violation("P10", f"{made}, and {other} of that name has had one before")
             history = history._replace(chosen=history.chosen | {(event.name, incarnation)})
@@ -132,7 +133,9 @@ def written(history: History, peer: str, group: Group) -> None:
     if group.generation < newest(history, incarnation):
         raise Violation("H4", f"{peer} acknowledges a write after the end of its generation")
     if incarnation in history.dropped:
-        raise Violation("F164", f"{peer} acknowledges a write to {incarnation}, which was dropped")
+        raise Violation(
+            "final-drop", f"{peer} acknowledges a write to {incarnation}, which was dropped"
+        )
 
 
 def called_current(history: History, node: int, peers: tuple[str, ...], group: Group) -> None:

@@ -349,7 +349,9 @@ class World:
         if (node, start.incarnation, number) in outside.history.fenced:
             raise Violation("H5", f"{self.peers[node]} starts a generation that it has ended")
         if self.group_at(outside, start.incarnation, node).runs[node]:
-            raise Violation("F45", f"two rqlited of {start.incarnation} on {self.peers[node]}")
+            raise Violation(
+                "one-process", f"two rqlited of {start.incarnation} on {self.peers[node]}"
+            )
         if start.mode == "restart" and group.applied[node] == NOTHING:
             return self._owe(outside, Due(node, "missing", start.incarnation, start.run))
         history = outside.history

@@ -71,7 +71,7 @@ class Batch(Entry):
             return state, ()
         if self.base != state.batches:
             raise Violation(
-                "F86",
+                "write-once",
                 f"lost update: writes {list(self.rows)} were computed from a replica with "
                 f"{self.base} batches, and are applied after {state.batches}",
             )

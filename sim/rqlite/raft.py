@@ -326,7 +326,7 @@ class Group:
         followers = [one for one in self.quorum(leader) if one.known_leader == leader.start.node_id]
         if 2 * len(followers) > len(self.voters):
             what = f"{member.start.internal}, whose leader on {leader.host.name} has a majority"
-            raise Violation("F361", f"{member.host.name} starts an election for {what}")
+            raise Violation("election", f"{member.host.name} starts an election for {what}")
 
     def timeout_now(self, member: Member) -> None:
         """``member`` campaigns without a pre-vote. All that it reaches take its term and give up

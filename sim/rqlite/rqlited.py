@@ -32,7 +32,7 @@ def bootstrap(groups: Groups, host: Host, start: Start) -> tuple[Cause, str]:
     """Write the directory from which a member first starts. Returns how that run ends."""
     disk, found = host.disk, host.disk.directory(start.incarnation)
     if found is not None and found.pid:
-        raise Violation("F45", f"{start.internal} is bootstrapped under pid {found.pid}")
+        raise Violation("one-process", f"{start.internal} is bootstrapped under pid {found.pid}")
     if found is not None and found.raft and found.marker == start.node_id:
         return "bootstrapped", ""
     if disk.full or disk.short:
@@ -107,7 +107,7 @@ class Rqlited(Member):
             directory = host.disk.make(start.internal, start.incarnation)
             if directory.pid:
                 raise Violation(
-                    "F45",
+                    "one-process",
                     f"pids {directory.pid} and {self.pid} are both on {start.internal}'s directory",
                 )
             directory.pid = self.pid

@@ -302,7 +302,9 @@ def _check_no_waiters(world: World) -> None:
         waiting &= quiescence.waiting_for_sleepers(world)
     for node, database in sorted(waiting):
         if not data_loss.directory(world.clusters[world.machines[node].settings.config.cluster]):
-            raise Violation("F352", f"{node}: {database} waits for members that nobody wakes")
+            raise Violation(
+                "wake-after-outage", f"{node}: {database} waits for members that nobody wakes"
+            )
 
 
 def _convergence_time(scenario: Scenario) -> int:
@@ -432,7 +434,7 @@ def _check_eligible(world: World) -> None:
         ]
         if ineligible:
             raise Violation(
-                "F75", f"{machine.name} considers the live nodes {ineligible} ineligible"
+                "eligible-nodes", f"{machine.name} considers the live nodes {ineligible} ineligible"
             )
 
 

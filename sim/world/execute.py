@@ -339,7 +339,8 @@ class Executor:
         directory = self.machine.disk.directory(action.incarnation)
         if directory is not None and directory.pid:
             raise Violation(
-                "F80", f"{action.internal}'s directory goes to the trash under pid {directory.pid}"
+                "old-data",
+                f"{action.internal}'s directory goes to the trash under pid {directory.pid}",
             )
         self.machine.disk.move_to_trash(action.incarnation)
 
@@ -429,7 +430,7 @@ class Executor:
         """Remove a pending request, and return its worker."""
         entry = self.requests.pop(request, None)
         if entry is None:
-            raise Violation("F3", f"request {request} was answered twice, or never made")
+            raise Violation("one-response", f"request {request} was answered twice, or never made")
         return entry[0]
 
     def _arrival(self, worker: Worker, rng: Random | None = None) -> int:

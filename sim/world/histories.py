@@ -119,7 +119,7 @@ class Histories:
         if directory is not None and directory.generation < generation.number:
             if directory.pid:
                 what = f"{internal}'s directory of generation {directory.generation}"
-                raise Violation("F80", f"{what} is set aside under pid {directory.pid}")
+                raise Violation("old-data", f"{what} is set aside under pid {directory.pid}")
             self._disk.move_to_trash(incarnation)
         self._disk.history(incarnation).begin(generation)
 
@@ -165,7 +165,9 @@ class Histories:
         directory, end = self._disk.directory(action.incarnation), None
         if directory is not None and directory.generation == action.generation:
             if directory.pid:
-                raise Violation("F45", f"{action.internal}'s log is read under pid {directory.pid}")
+                raise Violation(
+                    "one-process", f"{action.internal}'s log is read under pid {directory.pid}"
+                )
             end = self._disk.keep_tail(directory)
         self._node.feed(inputs.LogEndRead, action.request, action.incarnation, end)
 

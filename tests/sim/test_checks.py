@@ -146,7 +146,7 @@ def test_F86_a_write_that_is_there_twice_is_noticed(monkeypatch: pytest.MonkeyPa
 
 def test_F61_an_orphan_that_nobody_stopped_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Machine, "_sweep", lambda self, node: self._boot(node))
-    assert "F45" in broken(story("node_killed"))
+    assert "one-process" in broken(story("node_killed"))
 
 
 def test_P3_a_promise_that_goes_back_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -167,7 +167,9 @@ def test_P41_a_start_before_the_observed_exit_is_noticed(monkeypatch: pytest.Mon
         self._feed(inputs.ProcessExited, start.incarnation, start.run, code, cause, detail, True)
 
     monkeypatch.setattr(Executor, "_exited", exited)
-    assert "P41" in broken(story("sleep_and_wake")) or "F61" in broken(story("sleep_and_wake"))
+    assert "P41" in broken(story("sleep_and_wake")) or "known-processes" in broken(
+        story("sleep_and_wake")
+    )
 
 
 def test_F3_a_request_that_is_answered_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -201,7 +203,7 @@ def test_liveness_a_database_that_never_comes_back_is_noticed(
 
 def test_F352_a_member_that_wakes_nobody_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wake, "call_sleeper", lambda *_: None)
-    assert "F352" in broken(story("wake_after_an_outage"))
+    assert "wake-after-outage" in broken(story("wake_after_an_outage"))
 
 
 def test_P12_a_group_that_is_bootstrapped_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -233,7 +235,7 @@ def test_F20_a_directory_that_stays_behind_is_noticed(monkeypatch: pytest.Monkey
     )
     assert play(scenario).held
     monkeypatch.setattr(Network, "_transmit", carry)
-    assert "F20" in broken(scenario)
+    assert "equal-directories" in broken(scenario)
 
 
 def test_an_engine_that_raises_is_a_finding_with_its_place(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -34,7 +34,9 @@ def test_disabled_guards_give_a_shortest_counterexample(invariant: str, story: S
     broken, lines = command.explore(story, (invariant,))
     assert broken, "\n".join(lines)
     # The invariant that says why, and the failure that comes of it.
-    found = {"P11": "F14", "P61": "F14", "F412": "H4"}.get(invariant, invariant)
+    found = {"P11": "no-empty-twin", "P61": "no-empty-twin", "lost-acceptance": "H4"}.get(
+        invariant, invariant
+    )
     assert lines[-1].startswith(f"     broken: {found}: "), lines[-1]
     assert any(line.startswith("  1. ") for line in lines)
 

@@ -142,7 +142,8 @@ def test_a_failing_example_prints_the_command_and_the_file_that_replay_it(
         "x", lasts=5 * SECOND, workload=written, faults=(Fault("crash", "machine", 2 * SECOND),)
     )
     with pytest.raises(
-        pytest.fail.Exception, match=r"F41: .*lost[\s\S]*replay: python -m sim scenario"
+        pytest.fail.Exception,
+        match=r"consistent-reads: .*lost[\s\S]*replay: python -m sim scenario",
     ) as raised:
         check(lost)
     assert "workload:" in str(raised.value)

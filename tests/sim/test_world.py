@@ -113,7 +113,7 @@ def test_P34_without_a_snapshot_after_the_last_write_the_WAL_may_stay_unfolded()
 def test_F45_a_second_rqlited_on_a_directory_is_a_violation() -> None:
     machine = host()
     rqlited(machine)
-    with pytest.raises(Violation, match="F45"):
+    with pytest.raises(Violation, match="one-process"):
         rqlited(machine, 2)
 
 
@@ -240,9 +240,9 @@ def test_F164_a_dropped_database_answers_no_query_that_began_later() -> None:
     history.saw([], 0, begun=40, source=("b", 1))
     assert history.exists
     assert history.dropped_incarnations == {"a"}
-    with pytest.raises(Violation, match="F164"):
+    with pytest.raises(Violation, match="final-drop"):
         history.saw([1], 1, begun=31, source=("a", 1))
-    with pytest.raises(Violation, match="F164"):
+    with pytest.raises(Violation, match="final-drop"):
         history.saw_sealed([1], 31, ("a", 1))
 
 
@@ -254,7 +254,7 @@ def test_F165_a_drop_that_failed_does_not_take_effect_later() -> None:
     history.acknowledge(1, 40, ("a", 1), 35)
     history.saw([], 0, begun=50, source=("b", 1))  # it may still have been under way
     history.acknowledge(2, 60 * SECOND, ("a", 1), 35)
-    with pytest.raises(Violation, match="F165"):
+    with pytest.raises(Violation, match="failed-drop"):
         history.saw([], 0, begun=61 * SECOND, source=("b", 1))
 
 

@@ -50,7 +50,6 @@ class DeletedFilesMonitor:
                     directory=str(run.files.path),
                     because="its process may have the only complete data, until it exits: copy "
                     "db.sqlite and db.sqlite-wal from its /proc/PID/fd now, and import them",
-                    invariant="F120",
                 )
 
 

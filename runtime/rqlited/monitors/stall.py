@@ -90,6 +90,5 @@ class StallMonitor:
                 "rqlited stalled",
                 database=run.files.name,
                 because=f"{because}; {error}",
-                invariant="F161",
             )
             run.abort("crashed", because)
