@@ -57,35 +57,31 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         "P10",
         "a drop that was overtaken by a request costs an answer",
         never_send(CreateRequest),
-        UnitTest("test_several", "test_F9_P10_a_request_that_overtakes_a_drop_is_made_again"),
+        UnitTest("test_several", "test_P10_creation_request_that_overtakes_a_drop_is_retried"),
     ),
     Ablation(
         "P33",
         "a member that runs without a quorum wakes no others",
         replaced(wake, "insist", nothing),
-        UnitTest("test_several_sleep", "test_P33_who_runs_without_a_quorum_calls_the_others"),
+        UnitTest("test_several_sleep", "test_P33_member_running_without_a_quorum_wakes_the_others"),
     ),
     Ablation(
         "P5",
         "a fenced epoch is written in",
         replaced(promises, "next_version", version_in),
-        UnitTest(
-            "test_promises", "test_P5_an_epoch_that_was_lost_while_it_was_asked_for_is_not_used"
-        ),
+        UnitTest("test_promises", "test_P5_epoch_superseded_during_its_promise_round_is_not_used"),
     ),
     Ablation(
         "P5",
         "an epoch below the record's is written in",
         version_below,
-        UnitTest("test_promises", "test_P5_an_epoch_below_that_of_the_record_is_not_used"),
+        UnitTest("test_promises", "test_P5_epoch_below_that_of_the_record_is_not_used"),
     ),
     Ablation(
         "P3",
         "no epoch is fenced",
         replaced(promises, "fence", nothing),
-        UnitTest(
-            "test_lifecycle", "test_F41_a_query_during_the_drain_vetoes_and_is_served_at_once"
-        ),
+        UnitTest("test_lifecycle", "test_query_during_the_drain_vetoes_and_is_served_at_once"),
     ),
     Ablation(
         "P11",
@@ -93,7 +89,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         replaced(coordinator, "living_other", nothing),
         UnitTest(
             "test_promises",
-            "test_P11_P10_a_node_that_knows_a_live_database_stores_no_other_creation_of_its_name",
+            "test_P11_P10_node_that_knows_a_live_database_stores_no_other_creation_of_its_name",
         ),
     ),
     Ablation(
@@ -102,23 +98,22 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         replaced(known_nodes, "counts", always),
         UnitTest(
             "test_creation",
-            "test_F104_P62_what_a_store_had_promised_before_it_was_lost_counts_no_more",
+            "test_P62_creation_stored_by_a_lost_store_no_longer_counts",
         ),
     ),
     Ablation(
         "P11",
         "a coordinator that lost its disk reuses an attempt",
         replaced(coordinator, "_unused", as_requested),
-        UnitTest(
-            "test_creation", "test_F105_P11_a_coordinator_that_lost_its_disk_uses_no_attempt_twice"
-        ),
+        UnitTest("test_creation", "test_P11_coordinator_that_lost_its_disk_reuses_no_attempt"),
     ),
     Ablation(
         "H6",
         "a creation is stored before a majority holds its origin",
         replaced(coordinator, "_origin_held", always),
         UnitTest(
-            "test_bootstrap", "test_H6_a_creation_whose_origin_only_a_minority_gets_leaves_nothing"
+            "test_bootstrap",
+            "test_H6_creation_leaves_nothing_if_only_a_minority_fetches_its_origin",
         ),
     ),
     Ablation(
@@ -127,7 +122,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         replaced(known_nodes, "may_join", nothing),
         UnitTest(
             "test_creation",
-            "test_F104_P61_who_joins_counts_those_that_may_have_joined_and_were_not_heard_to_say_so",
+            "test_P61_joining_node_counts_peers_that_may_have_joined_unnoticed",
         ),
     ),
     Ablation(
@@ -136,7 +131,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         handled_by(SyncDone, done_after_one_round),
         UnitTest(
             "test_many_databases",
-            "test_P61_a_directory_counts_after_its_last_round_and_only_whole_stores_move_the_cursor",
+            "test_P61_directory_counts_after_its_last_round_and_only_whole_stores_move_the_cursor",
         ),
     ),
     Ablation(
@@ -144,14 +139,14 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         "a coordinator that has promised above commits",
         replaced(voting, "commit", commit_with_any_promise),
         UnitTest(
-            "test_promises", "test_P32_P5_a_coordinator_that_has_promised_above_commits_nothing"
+            "test_promises", "test_P32_P5_coordinator_that_promised_a_higher_epoch_does_not_commit"
         ),
     ),
     Ablation(
         "P34",
         "an acknowledgement of an earlier closing counts",
         of_any_closing,
-        UnitTest("test_sealed", "test_P34_an_acknowledgement_of_an_earlier_closing_does_not_count"),
+        UnitTest("test_sealed", "test_P34_acknowledgement_of_an_earlier_closing_does_not_count"),
     ),
     Ablation(
         "read-during-wake",
@@ -159,7 +154,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         replaced(sealed, "revoke", sealed.suspend),
         UnitTest(
             "test_large",
-            "test_F392_a_member_whose_first_run_has_ended_does_not_say_that_nothing_was_written",
+            "test_member_stops_confirming_its_sleep_after_its_first_run_has_exited",
         ),
     ),
     Ablation(
@@ -173,7 +168,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         "a client that waits at a member without data is rejected",
         replaced(requests, "reroute_waiters", nothing),
         UnitTest(
-            "test_routing", "test_F54_P54_a_member_without_its_data_sends_its_clients_to_the_others"
+            "test_routing", "test_P54_member_without_its_data_sends_its_clients_to_the_others"
         ),
     ),
     Ablation(
@@ -182,7 +177,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         replaced(rollback, "on_record", never),
         UnitTest(
             "test_rollback",
-            "test_P62_P5_a_record_of_its_own_betrays_a_rollback_that_no_heartbeat_told_of",
+            "test_P62_P5_own_newer_record_reveals_a_rollback_that_heartbeats_missed",
         ),
     ),
     Ablation(
@@ -190,7 +185,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         "a member that once had no data never counts again",
         handled_by(ReplicaStatusRequest, only_send_status),
         UnitTest(
-            "test_absent", "test_F112_a_member_that_has_its_data_again_is_reckoned_with_again"
+            "test_absent", "test_database_sleeps_again_after_an_absent_member_regains_its_data"
         ),
     ),
     Ablation(
@@ -199,7 +194,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         replaced(epochs, "present", all_members),
         UnitTest(
             "rules/nodes/test_rules_of_epochs",
-            "test_P2_F156_the_lowest_eligible_member_with_a_copy_tries_first",
+            "test_P2_lowest_eligible_member_with_a_replica_coordinates_first",
         ),
     ),
     Ablation(
@@ -208,7 +203,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         replaced(coordinator, "_learn", directory.merge),
         UnitTest(
             "test_several",
-            "test_F28_F7_a_chosen_member_that_learns_of_its_creation_from_a_response_takes_part",
+            "test_chosen_member_that_learns_of_its_creation_from_a_response_takes_part",
         ),
     ),
 )

@@ -130,7 +130,9 @@ DROPPING: Final[tuple[Ablation, ...]] = (
         "old-data",
         "data goes to the trash that no node knows",
         replaced(orphans, "_useless", of_no_use),
-        UnitTest("test_leftovers", "test_F80_what_no_node_knows_stays_until_an_operator_drops_it"),
+        UnitTest(
+            "test_leftovers", "test_data_that_no_node_knows_is_kept_until_an_operator_drops_it"
+        ),
     ),
     Ablation(
         "drop-needs-voters",
@@ -138,7 +140,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
         replaced(quorum, "none_could_serve", always),
         UnitTest(
             "test_dropping_half_way",
-            "test_F340_no_drop_begins_while_the_silent_members_could_serve",
+            "test_drop_does_not_start_while_unreachable_members_could_serve",
         ),
     ),
     Ablation(
@@ -147,7 +149,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
         replaced(epochs, "voteless", nobody),
         UnitTest(
             "test_dropping_half_way",
-            "test_F346_a_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_leaves",
+            "test_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_leaves",
         ),
     ),
     Ablation(
@@ -156,14 +158,14 @@ DROPPING: Final[tuple[Ablation, ...]] = (
         replaced(orphans, "on_dropped", never),
         UnitTest(
             "test_leftovers",
-            "test_F325_data_goes_to_the_trash_at_once_when_its_database_is_dropped",
+            "test_orphaned_data_is_removed_at_once_when_its_database_is_dropped",
         ),
     ),
     Ablation(
         "only-member-drop",
         "a member without its store believes an old record",
         replaced(dropping, "_unmerged", nobody),
-        UnitTest("test_dropping", "test_F328_a_member_that_only_seems_to_be_alone_drops_nothing"),
+        UnitTest("test_dropping", "test_member_that_wrongly_believes_it_is_alone_cannot_drop"),
     ),
 )
 """No scenario has data that nobody knows, disks of a size, or most nodes with an old record."""

@@ -27,7 +27,7 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
         "start-limit",
         "everything that clients request starts at once",
         replaced(Config, "starts", property(many, nothing)),
-        UnitTest("test_admission", "test_F129_only_a_few_databases_start_at_one_time"),
+        UnitTest("test_admission", "test_concurrent_starts_are_limited"),
     ),
     Ablation(
         "rejoin-slot",
@@ -51,6 +51,6 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
         "wake-cost",
         "a wake that was slow on a strained node keeps its database awake",
         replaced(admission, "strained", nothing),
-        UnitTest("test_large", "test_F394_a_restore_on_a_strained_node_does_not_count"),
+        UnitTest("test_large", "test_restore_on_a_strained_node_does_not_extend_the_idle_time"),
     ),
 )

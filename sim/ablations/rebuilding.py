@@ -233,7 +233,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         "a replaced member keeps its replica",
         replaced(reconcile, "leave", no_waiters),
         UnitTest(
-            "test_replacement", "test_P53_who_comes_back_after_it_was_replaced_sets_its_copy_aside"
+            "test_replacement", "test_P53_replaced_member_sets_its_replica_aside_when_it_returns"
         ),
     ),
     Ablation(
@@ -366,7 +366,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         "failure-during-join",
         "a database stalls if a member fails while another one joins beside it",
         replaced(rollback, "_half", never),
-        UnitTest("test_maintenance", "test_F170_a_member_fails_while_another_one_joins_beside_it"),
+        UnitTest("test_maintenance", "test_decommission_survives_a_member_failure_during_the_join"),
     ),
     Ablation(
         "epoch-contention",
@@ -374,7 +374,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         replaced(epochs, "_lost", all_have_answered),
         UnitTest(
             "test_replacement",
-            "test_F187_two_members_that_want_the_same_epoch_do_not_wait_for_a_dead_third",
+            "test_rivals_for_one_epoch_do_not_wait_for_a_dead_third_member",
         ),
     ),
     Ablation(
@@ -383,36 +383,34 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         replaced(observe, "copy_due", never),
         UnitTest(
             "test_replacement",
-            "test_F189_a_database_does_not_fall_asleep_while_its_new_copy_is_due",
+            "test_database_stays_awake_while_a_replacement_replica_is_due",
         ),
     ),
     Ablation(
         "P53",
         "an incomplete replica starts by itself",
         write_nothing("joining/"),
-        UnitTest("test_rebuild", "test_F70_P53_a_copy_that_was_begun_never_starts_by_itself"),
+        UnitTest("test_rebuild", "test_P53_partial_copy_always_starts_with_join_addresses"),
     ),
     Ablation(
         "P53",
         "a member that was admitted twice follows the first order",
         replaced(join, "follow", nothing),
-        UnitTest(
-            "test_rebuild", "test_F70_P53_who_was_taken_in_twice_at_one_time_follows_the_record"
-        ),
+        UnitTest("test_rebuild", "test_P53_member_admitted_twice_concurrently_follows_the_record"),
     ),
     Ablation(
         "P6",
         "a member joins before a majority has stored the new list",
         replaced(change, "enough", always),
-        UnitTest(
-            "test_rebuild", "test_F70_P6_nobody_joins_before_a_majority_has_stored_the_new_members"
-        ),
+        UnitTest("test_rebuild", "test_P6_member_joins_only_after_a_majority_stored_the_new_list"),
     ),
     Ablation(
         "P54",
         "a replica serves before it has what the leader had",
         complete_at_once,
-        UnitTest("test_rebuild", "test_F70_a_copy_serves_once_it_has_what_the_leader_had"),
+        UnitTest(
+            "test_rebuild", "test_rebuilt_replica_serves_once_it_has_caught_up_with_the_leader"
+        ),
     ),
     Ablation(
         "P38",
@@ -420,7 +418,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         replaced(limits, "SET_ASIDE_PAUSE", 0),
         UnitTest(
             "test_seal",
-            "test_F103_P38_one_copy_after_the_other_differs_and_the_others_sleep_without_it",
+            "test_P38_database_sleeps_without_a_member_whose_replicas_keep_diverging",
         ),
     ),
     Ablation(
@@ -429,16 +427,14 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         replaced(unhealthy, "promise_space", always),
         UnitTest(
             "test_replacement",
-            "test_F329_a_node_offers_no_room_for_a_copy_that_would_fill_its_disk",
+            "test_node_offers_no_room_for_a_copy_that_would_fill_its_disk",
         ),
     ),
     Ablation(
         "replica-size",
         "a member begins to rebuild a replica of any size",
         replaced(join, "too_large", never),
-        UnitTest(
-            "test_replacement", "test_F329_a_member_whose_new_disk_is_too_small_waits_for_room"
-        ),
+        UnitTest("test_replacement", "test_member_whose_new_disk_is_too_small_waits_for_room"),
     ),
 )
 """Second lines of defence. No scenario gets to them, but a test of the engine alone notices

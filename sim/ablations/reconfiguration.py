@@ -156,7 +156,7 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
         "P66",
         "a fenced generation is dropped",
         replaced(epochs, "_admits", always),
-        UnitTest("test_reconfiguration", "test_P66_a_fenced_member_promises_no_epoch_for_a_drop"),
+        UnitTest("test_reconfiguration", "test_P66_fenced_member_promises_no_epoch_for_a_drop"),
     ),
     Ablation(
         "failed-restore",
@@ -164,7 +164,7 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
         replaced(orders, "_await_leases", answer_at_once),
         UnitTest(
             "test_reconfiguration",
-            "test_F411_a_lease_that_arrives_after_the_error_begins_no_restore",
+            "test_lease_that_arrives_after_a_failed_restore_starts_no_new_one",
         ),
     ),
     Ablation(
@@ -173,7 +173,7 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
         replaced(successor, "overtaken", never),
         UnitTest(
             "test_reconfiguration",
-            "test_F122_a_conditional_restore_keeps_an_entry_that_its_requester_has_not_seen",
+            "test_conditional_restore_keeps_an_entry_that_its_requester_has_not_seen",
         ),
     ),
 )

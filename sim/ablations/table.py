@@ -93,7 +93,9 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "P1",
         "a promise under older members counts",
         off.under_any_members,
-        UnitTest("test_promises", "test_P1_who_knows_newer_members_refuses"),
+        UnitTest(
+            "test_promises", "test_P1_member_with_a_newer_member_list_rejects_a_promise_request"
+        ),
     ),
     Ablation(
         "P4",
@@ -147,7 +149,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         off.replaced(known_nodes, "add_known", count_nobody),
         UnitTest(
             "test_creation",
-            "test_F104_P11_a_coordinator_counts_whom_an_answer_names_when_the_hint_beside_it_is_lost",
+            "test_P11_coordinator_counts_the_nodes_named_in_a_response_despite_a_lost_heartbeat",
         ),
     ),
     Ablation(
@@ -359,7 +361,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "offer-slots",
         "nothing counts against max_databases",
         off.replaced(NodeState, "load", off.zero),
-        UnitTest("test_lifecycle", "test_F6_offers_in_flight_count_against_max_databases"),
+        UnitTest("test_lifecycle", "test_offers_in_flight_count_against_max_databases"),
     ),
     Ablation(
         "direct-clients",
@@ -401,7 +403,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "forwarding",
         "a forwarded query is sent on",
         off.replaced(NodeState, "forwarded", property(off.not_forwarded, off.nothing)),
-        UnitTest("test_routing", "test_F93_one_hop_only_who_came_from_a_gateway_is_never_sent_on"),
+        UnitTest("test_routing", "test_forwarded_query_is_never_forwarded_again"),
     ),
     Ablation(
         "forwarding",
@@ -425,7 +427,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "R3",
         "underscores are not doubled",
         off.replaced(ids.DatabaseName, "internal", property(off.one_underscore)),
-        UnitTest("test_names", "test_R3_the_classic_collision"),
+        UnitTest("test_names", "test_R3_underscores_in_names_do_not_cause_a_collision"),
     ),
     Ablation(
         "sleep-deadlines",

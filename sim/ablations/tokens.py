@@ -53,7 +53,7 @@ TOKENS: Final[tuple[Ablation, ...]] = (
         "P24",
         "a revocation waits for no live node",
         replaced(tokens, "awaited", never),
-        UnitTest("test_tokens", "test_P24_the_response_waits_for_every_live_node"),
+        UnitTest("test_tokens", "test_P24_revocation_waits_for_every_live_node"),
     ),
     Ablation(
         "P24",
@@ -61,7 +61,7 @@ TOKENS: Final[tuple[Ablation, ...]] = (
         replaced(directory, "join", generation_of_later),
         UnitTest(
             "test_tokens",
-            "test_P24_a_later_record_of_nodes_that_missed_a_revocation_does_not_undo_it",
+            "test_P24_later_record_of_nodes_that_missed_a_revocation_does_not_undo_it",
         ),
     ),
     Ablation(
@@ -70,7 +70,7 @@ TOKENS: Final[tuple[Ablation, ...]] = (
         replaced(lookup, "may_be_behind", never),
         UnitTest(
             "test_tokens",
-            "test_P24_a_node_that_was_down_describes_nothing_until_it_knows_the_revocation",
+            "test_P24_restarted_node_describes_no_database_until_it_has_synced",
         ),
     ),
     Ablation(

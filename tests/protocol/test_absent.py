@@ -9,9 +9,10 @@ from tests.protocol.setups import all_asleep, asleep
 from tests.protocol.several import only
 
 
-def test_F112_a_member_that_has_its_data_again_is_reckoned_with_again() -> None:
-    """p1's disk was not mounted when its node started, and is after the next start. The others told
-    their idleness to p2, and p1 waited to be told: nobody ever asked for a sleep."""
+def test_database_sleeps_again_after_an_absent_member_regains_its_data() -> None:
+    """The disk of p1 is not mounted when its node starts, and is mounted at the next start. If the
+    others still took p1 for absent, they would report their idleness to p2 while p1 waited for
+    their reports, and no member would propose a sleep."""
     world = asleep()
     world.wiped.add("p1")
     world.lose = only(JoinRequest)

@@ -22,7 +22,7 @@ def starts(solo: Solo) -> int:
     return len(solo.actions(fx.Start))
 
 
-def test_F129_only_a_few_databases_start_at_one_time() -> None:
+def test_concurrent_starts_are_limited() -> None:
     solo = Solo(evolve(FEW, hibernation_timeout=0))
     for name in "abcde":
         solo.query(name)
@@ -35,7 +35,7 @@ def test_F129_only_a_few_databases_start_at_one_time() -> None:
     assert starts(solo) == 5, "a start that takes long does not keep the others waiting for ever"
 
 
-def test_F129_a_start_that_a_client_asked_for_goes_first() -> None:
+def test_start_requested_by_a_client_goes_first() -> None:
     solo = Solo(evolve(FEW, starts=1, hibernation_timeout=0))
     for name in "abc":
         solo.query(name)
@@ -47,7 +47,7 @@ def test_F129_a_start_that_a_client_asked_for_goes_first() -> None:
     assert solo.release(fx.Start).internal.endswith("_d")
 
 
-def test_F129_more_starts_than_clients_would_wait_for_are_refused_at_once() -> None:
+def test_wake_is_rejected_at_once_when_the_start_queue_is_full() -> None:
     solo = Solo(evolve(FEW, starts=1, hibernation_timeout=SECOND))
     names = [f"d{number}" for number in range(limits.STARTS_WAITING + 2)]
     for name in names:
@@ -72,7 +72,7 @@ def one_asleep_and_one_in_use(max_databases: int = 100) -> Several:
     return world
 
 
-def test_F158_a_node_without_room_does_not_let_the_others_wake_a_database_for_nobody() -> None:
+def test_full_node_sends_no_wake_intent_until_it_has_a_slot() -> None:
     world = one_asleep_and_one_in_use(max_databases=1)
     request = world.query("p2", "sleeper")
     assert request not in world.answers
@@ -81,7 +81,7 @@ def test_F158_a_node_without_room_does_not_let_the_others_wake_a_database_for_no
     assert world.problem(request) is None
 
 
-def test_F158_a_member_without_room_wakes_as_soon_as_it_can_what_another_one_wakes() -> None:
+def test_full_member_makes_room_for_a_wake_that_another_member_started() -> None:
     world = one_asleep_and_one_in_use()
     state = world.state("p3")
     state.config = evolve(state.config, max_databases=1)
@@ -91,7 +91,7 @@ def test_F158_a_member_without_room_wakes_as_soon_as_it_can_what_another_one_wak
     assert not world.events("wake refused")
 
 
-def test_F129_new_databases_are_created_a_few_at_a_time() -> None:
+def test_concurrent_creations_are_limited() -> None:
     solo = Solo(FEW, hold={fx.Start})
     requested = [solo.query(f"d{number}") for number in range(limits.CREATIONS_WAITING + 2)]
     assert starts(solo) == 1
@@ -101,7 +101,7 @@ def test_F129_new_databases_are_created_a_few_at_a_time() -> None:
     assert all(solo.answers[one].problem is None for one in requested[:-1])
 
 
-def test_F49_the_database_that_was_idle_for_longest_makes_room() -> None:
+def test_longest_idle_database_is_evicted_to_make_room() -> None:
     solo = Solo(evolve(FEW, max_databases=2))
     for name in "ab":
         assert solo.answers[solo.query(name)].problem is None
@@ -111,7 +111,7 @@ def test_F49_the_database_that_was_idle_for_longest_makes_room() -> None:
     assert states == {"a": "hibernating", "b": "active", "c": "active"}
 
 
-def test_F49_a_request_waits_for_a_slot_until_its_deadline() -> None:
+def test_request_waits_for_a_slot_until_its_deadline() -> None:
     solo = Solo(evolve(FEW, max_databases=1)).awake()
     solo.used(in_flight=1)
     first = solo.query("other")
@@ -128,7 +128,7 @@ def test_F49_a_request_waits_for_a_slot_until_its_deadline() -> None:
     assert solo.answers[second].problem is None
 
 
-def test_F49_wakes_and_creations_get_slots_in_order_of_arrival() -> None:
+def test_wakes_and_creations_get_slots_in_order_of_arrival() -> None:
     solo = Solo(evolve(FEW, max_databases=1, hibernation_timeout=2 * SECOND)).asleep()
     requests = [solo.query(name) for name in ("a", "b", "users", "c")]
     for name in ("d", "e"):  # these arrive when a slot is free, and the next poll is not due yet
@@ -141,7 +141,7 @@ def test_F49_wakes_and_creations_get_slots_in_order_of_arrival() -> None:
     assert {solo.answers[one].problem for one in requests} == {None}
 
 
-def test_F49_F277_the_queue_for_slots_is_bounded_and_other_applications_go_first() -> None:
+def test_slot_queue_is_bounded_and_other_applications_go_first() -> None:
     solo = Solo(evolve(FEW, max_databases=1)).awake()
     requests = [solo.query(f"d{number}") for number in range(limits.ROOM_WAITING + 1)]
     assert solo.answers[requests.pop()].problem == "busy"
@@ -151,7 +151,7 @@ def test_F49_F277_the_queue_for_slots_is_bounded_and_other_applications_go_first
     assert solo.answers.keys().isdisjoint(requests)
 
 
-def test_R4_a_database_that_never_sleeps_makes_no_room() -> None:
+def test_R4_always_awake_database_is_never_evicted() -> None:
     solo = Solo(evolve(FEW, max_databases=1, hibernation_timeout=0)).awake()
     solo.wait(60 * SECOND)
     assert solo.answers[solo.query("other")].problem == "max-databases"
@@ -160,7 +160,7 @@ def test_R4_a_database_that_never_sleeps_makes_no_room() -> None:
     assert solo.db.state == "active"
 
 
-def test_F129_an_operator_lets_a_database_sleep_at_once_but_not_under_a_query() -> None:
+def test_operator_sleep_is_immediate_unless_a_query_is_in_flight() -> None:
     solo = Solo(FEW).awake()
     solo.used(in_flight=1)
     solo.step(ip.PutToSleep, request=-1, incarnation=solo.db.incarnation)
@@ -175,7 +175,7 @@ def test_F129_an_operator_lets_a_database_sleep_at_once_but_not_under_a_query() 
     assert "0 databases are awake" in solo.answers[-3].detail
 
 
-def test_F130_after_a_restart_a_database_sleeps_until_somebody_asks_for_it() -> None:
+def test_database_sleeps_after_a_node_restart_until_it_is_requested() -> None:
     solo = Solo(FEW).awake()
     before = starts(solo)
     solo.boot()
@@ -192,7 +192,7 @@ def test_R4_after_a_restart_a_database_that_never_sleeps_starts_by_itself() -> N
     assert solo.db.state == "active"
 
 
-def test_R4_one_that_never_sleeps_and_waits_for_the_others_is_looked_at_in_peace() -> None:
+def test_R4_always_awake_member_waiting_for_the_others_is_not_probed_in_a_busy_loop() -> None:
     world = Several(3, hibernation_timeout=0)
     world.run(3 * SECOND)
     request = world.query("p1")

@@ -16,7 +16,7 @@ def findings(world: Several) -> tuple[advice.Finding, ...]:
     return views.node(world.state("p1"), world.now).advice
 
 
-def test_R61_the_worst_finding_comes_first_and_all_go_with_their_causes() -> None:
+def test_R61_findings_are_sorted_by_severity_and_vanish_with_their_causes() -> None:
     world = created(5, replace_after=600 * SECOND)
     world.command("p1", Decommission, peer="p4")
     for peer in ("p2", "p3"):
@@ -31,13 +31,13 @@ def test_R61_the_worst_finding_comes_first_and_all_go_with_their_causes() -> Non
     assert not message_with(world)
 
 
-def test_R61_a_node_that_does_not_respond_comes_before_other_warnings() -> None:
+def test_R61_unresponsive_node_is_listed_before_lesser_warnings() -> None:
     kinds = ["node-down", "unresponsive", "overloaded", "shared-zone"]
     found = [advice.Finding("warning", kind, "") for kind in reversed(kinds)]
     assert [one.kind for one in advice.worst_first(found)] == kinds
 
 
-def test_R61_the_cpu_warning_is_one_line_and_ends_with_the_overload() -> None:
+def test_R61_cpu_warning_is_one_line_and_ends_with_the_overload() -> None:
     solo = with_databases(40, starts=1)
     lag(solo, 14)
     assert [solo.answers[solo.query(name)].problem for name in ("d0", "d1")] == ["busy", "busy"]
@@ -47,7 +47,7 @@ def test_R61_the_cpu_warning_is_one_line_and_ends_with_the_overload() -> None:
     assert views.node(solo.node.state, solo.now).advice == ()
 
 
-def test_R61_the_status_asks_for_a_node_only_until_one_has_joined() -> None:
+def test_R61_status_advises_adding_a_node_only_until_one_has_joined() -> None:
     world = Several(4, up=("p1", "p2", "p3"), hibernation_timeout=0)
     world.run(2 * SECOND)
     world.query("p1")
@@ -68,7 +68,7 @@ def test_R61_the_status_asks_for_a_node_only_until_one_has_joined() -> None:
     assert not message_with(world)
 
 
-def test_R44_the_status_counts_down_to_the_replacement() -> None:
+def test_R44_status_counts_down_to_the_replacement() -> None:
     world = created(replace_after=600 * SECOND)
     world.crash("p3")
     world.run(10 * SECOND)
@@ -89,7 +89,7 @@ def test_R44_the_status_counts_down_to_the_replacement() -> None:
     assert not message_with(world)
 
 
-def test_R44_the_status_says_that_no_other_node_has_room() -> None:
+def test_R44_status_says_that_no_other_node_has_room() -> None:
     world = created()
     state = world.state("p4")
     state.config = evolve(state.config, max_databases=0)
@@ -101,12 +101,12 @@ def test_R44_the_status_says_that_no_other_node_has_room() -> None:
     assert "room" not in message_with(world)
 
 
-def test_times_are_said_as_people_do() -> None:
+def test_durations_are_rounded_to_readable_units() -> None:
     spans = [advice.roughly(seconds * SECOND) for seconds in (0, 119, 120, 7199, 7200)]
     assert spans == ["1 s", "119 s", "2 min", "120 min", "2 h"]
 
 
-def test_P64_the_status_asks_to_retire_a_machine_that_was_replaced() -> None:
+def test_P64_status_advises_retiring_a_node_whose_replicas_were_replaced() -> None:
     world = created()
     world.crash("p3")
     until(world, "replacement needed")
@@ -115,7 +115,7 @@ def test_P64_the_status_asks_to_retire_a_machine_that_was_replaced() -> None:
     assert "p3 is down. It has no replicas, but counts" in message_with(world)
 
 
-def test_F33_the_status_promises_no_repair_while_half_of_the_nodes_are_silent() -> None:
+def test_status_promises_no_repair_while_half_of_the_nodes_are_down() -> None:
     world = created(6)
     for peer in ("p3", "p5", "p6"):
         world.crash(peer)
@@ -123,7 +123,7 @@ def test_F33_the_status_promises_no_repair_while_half_of_the_nodes_are_silent() 
     assert "2 of 3 replicas. Nothing is replaced until a majority" in message_with(world)
 
 
-def test_F67_the_status_promises_no_repair_without_a_quorum() -> None:
+def test_status_promises_no_repair_without_a_quorum() -> None:
     world = created(5)
     for peer in ("p2", "p3"):
         world.crash(peer)
@@ -135,7 +135,7 @@ def test_F67_the_status_promises_no_repair_without_a_quorum() -> None:
     assert "torpor recover myapp/users" in message_with(world)
 
 
-def test_F298_the_status_of_the_last_copy_names_the_way_out() -> None:
+def test_status_of_the_last_replica_advises_a_recovery() -> None:
     world = created(3, hibernation_timeout=5 * SECOND)
     for peer in ("p2", "p3"):
         world.wiped.add(peer)
@@ -155,7 +155,7 @@ def lose_stores(world: Several, *peers: str) -> None:
     world.run(10 * SECOND)
 
 
-def test_F321_every_status_says_that_most_nodes_have_lost_their_stores() -> None:
+def test_every_status_says_that_most_nodes_have_lost_their_stores() -> None:
     world = created(3)
     lose_stores(world, "p2", "p3")
     assert "while these nodes sync: p2, p3" in message_with(world)
@@ -166,7 +166,7 @@ def test_F321_every_status_says_that_most_nodes_have_lost_their_stores() -> None
     assert "sync" not in message_with(world) + message_with(world, "p2")
 
 
-def test_F320_the_status_names_a_database_whose_members_cannot_promise() -> None:
+def test_status_names_a_database_whose_members_cannot_promise() -> None:
     world = created(5)
     lose_stores(world, "p2")
     assert "never sleep" not in message_with(world, "p2")
@@ -176,7 +176,7 @@ def test_F320_the_status_names_a_database_whose_members_cannot_promise() -> None
     )
 
 
-def test_F327_the_status_says_that_a_sleeper_needs_a_member_that_is_silent() -> None:
+def test_status_names_the_down_member_that_a_sleeping_database_needs() -> None:
     world = created(5, hibernation_timeout=5 * SECOND, replace_after=600 * SECOND)
     world.run(30 * SECOND)
     world.without_origin.update(("p2", "p4", "p5"))  # so that it is not repaired
@@ -188,7 +188,7 @@ def test_F327_the_status_says_that_a_sleeper_needs_a_member_that_is_silent() -> 
     assert advised in message_with(world, "p2")
 
 
-def test_R68_an_only_copy_that_has_moved_is_not_missed() -> None:
+def test_R68_status_advises_no_recovery_after_a_sole_replica_has_moved() -> None:
     world = Several(2, 1, hibernation_timeout=0)
     world.run(2 * SECOND)
     world.query("p1")
@@ -199,7 +199,7 @@ def test_R68_an_only_copy_that_has_moved_is_not_missed() -> None:
     assert "recover" not in message_with(world, "p2")
 
 
-def test_R9_a_second_copy_that_is_complete_is_not_missed() -> None:
+def test_R9_status_is_clean_once_the_second_replica_is_complete() -> None:
     world = created_with(2, 1)
     want(world, 2, inherited=True)
     until(world, "copy complete")
@@ -207,7 +207,7 @@ def test_R9_a_second_copy_that_is_complete_is_not_missed() -> None:
     assert not message_with(world)
 
 
-def test_F67_the_status_advises_a_recovery_if_anything_is_left() -> None:
+def test_status_advises_recovery_if_a_replica_is_left_and_a_drop_otherwise() -> None:
     world = Several(5, 1, hibernation_timeout=0)
     world.run(2 * SECOND)
     world.query("p1")
@@ -225,7 +225,7 @@ def test_F67_the_status_advises_a_recovery_if_anything_is_left() -> None:
     assert "torpor recover --all" in message_with(world, other)
 
 
-def test_F33_a_node_that_has_reached_nobody_blames_no_store() -> None:
+def test_status_of_an_isolated_node_points_to_the_bootstrap_peers() -> None:
     world = Several(2, up=("p2",))
     world.run(10 * SECOND)
     assert "reached no other node: see discovery.bootstrap_peers" in message_with(world, "p2")

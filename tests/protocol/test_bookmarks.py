@@ -16,7 +16,7 @@ def mark(world: Several, peer: str, name: str, index: int | None) -> str | None:
     return world.command(peer, ip.SetBookmark, **order).problem
 
 
-def test_F438_bookmarks_from_both_sides_of_a_split_are_kept_and_a_deleted_one_stays_away() -> None:
+def test_bookmark_changes_from_both_sides_of_a_partition_are_merged() -> None:
     world = created()
     mark(world, "p1", "old", 3)
     mark(world, "p1", "moved", 9)
@@ -37,7 +37,7 @@ def test_F438_bookmarks_from_both_sides_of_a_split_are_kept_and_a_deleted_one_st
     assert record(world).bookmarked == {"left": (1, 4), "moved": (1, 6), "right": (1, 5)}
 
 
-def test_F438_bookmarks_are_bounded_and_deleted_ones_never_push_out_another() -> None:
+def test_bookmarks_are_bounded_and_deleted_ones_never_displace_a_live_one() -> None:
     world = created()
     mark(world, "p1", "kept", 2)
     for n in range(3 * limits.BOOKMARKS):

@@ -49,7 +49,7 @@ def serves(world: Several, peer: str) -> bool:
 # --- the empty origin -----------------------------------------------------------------------------
 
 
-def test_P12_all_members_bootstrap_with_the_same_voters_and_nobody_joins() -> None:
+def test_P12_all_members_bootstrap_with_the_same_voters_and_none_joins() -> None:
     world = formed()
     starts = watch(world, fx.Start)
     assert serves(world, "p1")
@@ -60,7 +60,7 @@ def test_P12_all_members_bootstrap_with_the_same_voters_and_nobody_joins() -> No
 
 
 @pytest.mark.parametrize("dead", ALL)
-def test_P13_F16_any_majority_serves_a_new_database(dead: str) -> None:
+def test_P13_any_majority_serves_a_new_database(dead: str) -> None:
     world = formed()
     world.query("p1")
     until(world, "database created")
@@ -73,7 +73,7 @@ def test_P13_F16_any_majority_serves_a_new_database(dead: str) -> None:
 
 
 @pytest.mark.parametrize("rf", [1, 3])
-def test_F106_a_drop_frees_the_name_when_most_members_are_retired_before_they_ran(rf: int) -> None:
+def test_drop_frees_the_name_when_most_members_are_retired_before_they_ran(rf: int) -> None:
     world = formed(5, rf)
     world.query("p1")
     until(world, "database created")
@@ -93,7 +93,7 @@ def test_F106_a_drop_frees_the_name_when_most_members_are_retired_before_they_ra
     assert record(world).incarnation != first.incarnation
 
 
-def test_F400_a_member_that_has_lost_its_store_joins_instead() -> None:
+def test_member_that_lost_its_store_joins_instead_of_bootstrapping() -> None:
     world = formed()
     assert serves(world, "p1")
     starts = watch(world, fx.Start)
@@ -103,7 +103,7 @@ def test_F400_a_member_that_has_lost_its_store_joins_instead() -> None:
     assert "bootstrap" not in modes(starts, "p3")
 
 
-def test_F400_P62_a_store_that_is_put_back_loses_its_permission() -> None:
+def test_P62_rolled_back_store_may_not_bootstrap_again() -> None:
     world = formed()
     fork(world)
     copy = dict(world.machines["p3"].rows)
@@ -116,7 +116,7 @@ def test_F400_P62_a_store_that_is_put_back_loses_its_permission() -> None:
     assert "bootstrap" not in modes(starts, "p3")
 
 
-def test_F401_a_crash_during_the_bootstrap_repeats_it_and_a_later_one_does_not() -> None:
+def test_bootstrap_is_repeated_only_if_a_crash_interrupted_it() -> None:
     solo = Solo(hold={fx.Start}, bootstraps=False)
     solo.query()
     assert solo.release(fx.Start).mode == "bootstrap"
@@ -134,7 +134,7 @@ def test_F401_a_crash_during_the_bootstrap_repeats_it_and_a_later_one_does_not()
 # --- another origin -------------------------------------------------------------------------------
 
 
-def test_H6_a_fork_is_a_sleeper_that_bootstraps_at_its_first_wake() -> None:
+def test_H6_fork_is_created_asleep_and_bootstraps_at_its_first_wake() -> None:
     world = formed()
     starts, begun = watch(world, fx.Start), watch(world, fx.BeginGeneration)
     answer = fork(world, "p2", expires=99)
@@ -149,7 +149,7 @@ def test_H6_a_fork_is_a_sleeper_that_bootstraps_at_its_first_wake() -> None:
     assert {start.generation.origin for _, start in starts} == {ORIGIN}
 
 
-def test_H6_a_creation_whose_origin_only_a_minority_gets_leaves_nothing() -> None:
+def test_H6_creation_leaves_nothing_if_only_a_minority_fetches_its_origin() -> None:
     world = formed()
     world.without_origin = {"p2", "p3"}
     answer = fork(world)
@@ -161,7 +161,7 @@ def test_H6_a_creation_whose_origin_only_a_minority_gets_leaves_nothing() -> Non
     assert not record(world).generation.origin.history
 
 
-def test_H6_the_minority_fetches_the_origin_later_also_after_a_restart() -> None:
+def test_H6_minority_fetches_the_origin_later_also_after_a_restart() -> None:
     world = formed()
     world.without_origin = {"p3"}
     assert fork(world).problem is None
@@ -174,7 +174,7 @@ def test_H6_the_minority_fetches_the_origin_later_also_after_a_restart() -> None
     assert [peer for peer, _ in begun] == ["p3"]
 
 
-def test_H6_a_slow_fetch_outlasts_the_deadline_and_the_offers() -> None:
+def test_H6_slow_origin_fetch_outlasts_the_creation_deadline_and_the_offer_leases() -> None:
     world = formed()
     world.lose = only(FetchOrigin)
     request = order(world)
@@ -186,7 +186,7 @@ def test_H6_a_slow_fetch_outlasts_the_deadline_and_the_offers() -> None:
     assert serves(world, "p2")
 
 
-def test_H6_a_creation_fails_when_the_members_that_fetch_go_down() -> None:
+def test_H6_creation_fails_when_the_members_that_fetch_go_down() -> None:
     world = formed()
     world.lose = only(FetchOrigin)
     request = order(world)
@@ -209,7 +209,7 @@ def test_P11_another_node_finishes_a_stored_fork() -> None:
     assert record(world).generation.origin == ORIGIN
 
 
-def test_P10_a_name_that_exists_is_rejected_also_by_a_node_that_has_missed_it() -> None:
+def test_P10_fork_to_an_existing_name_is_rejected_even_by_a_node_that_missed_it() -> None:
     world = formed(5)
     world.partition("p5")
     world.query("p1")
@@ -229,8 +229,9 @@ def test_P10_of_two_forks_to_one_name_one_succeeds() -> None:
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_P10_of_competing_creations_the_one_that_takes_effect_is_acknowledged(seed: int) -> None:
-    """Also if it was outbid at its last attempt, and another coordinator has finished it."""
+def test_P10_only_the_winner_of_competing_creations_is_acknowledged(seed: int) -> None:
+    """This holds even if the winner's last attempt was superseded, and another coordinator finished
+    its creation."""
     world, chance = formed(), Random(seed)
     world.delays = lambda: (chance.choice((1, 5, 30, 150)) * MILLISECOND,)
     requests = {peer: order(world, peer, origin=EMPTY) for peer in ALL}
@@ -245,7 +246,9 @@ def test_P10_of_competing_creations_the_one_that_takes_effect_is_acknowledged(se
 @pytest.mark.parametrize(
     ("fields", "problem"), [({"name": "No"}, "invalid-name"), ({"replicas": 2}, "bad-request")]
 )
-def test_R3_an_invalid_order_is_rejected(fields: dict[str, Any], problem: str) -> None:
+def test_R3_fork_with_an_invalid_name_or_replica_count_is_rejected(
+    fields: dict[str, Any], problem: str
+) -> None:
     assert fork(formed(), **fields).problem == problem
 
 
@@ -257,13 +260,13 @@ def test_R69_forks_count_for_the_limit_of_their_application() -> None:
     assert [world.problem(request) for request in requests] == [None, "quota-reached"]
 
 
-def test_H6_the_nodes_that_have_the_origin_are_preferred() -> None:
+def test_H6_fork_prefers_the_nodes_that_have_its_origin() -> None:
     world = formed(5)
     fork(world, sources=("p3", "p4", "p5"))
     assert sorted(record(world).peers) == ["p3", "p4", "p5"]
 
 
-def test_H6_an_evicted_origin_is_not_fetched_before_its_first_use() -> None:
+def test_H6_evicted_origin_is_not_fetched_before_its_first_use() -> None:
     world = formed()
     fetches = watch(world, fx.Fetch)
     assert fork(world, evicted=True).problem is None
@@ -271,7 +274,7 @@ def test_H6_an_evicted_origin_is_not_fetched_before_its_first_use() -> None:
     assert all(bootstrap.pending(*world.state(peer).replicas.values()) for peer in ALL)
 
 
-def test_R8_a_fork_that_never_ran_is_dropped() -> None:
+def test_R8_fork_that_never_ran_is_dropped() -> None:
     world = formed()
     fork(world)
     assert drop(world, "p2") == ""

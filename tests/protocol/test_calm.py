@@ -49,9 +49,9 @@ def counted(world: Several) -> Counter[str]:
     return found
 
 
-def test_R40_R42_R43_the_messages_of_each_operation_are_counted() -> None:
-    """Three members among four nodes. Whoever changes the protocol changes these numbers, and sees
-    what it costs."""
+def test_R40_R42_R43_creation_sleep_and_wake_send_exactly_the_expected_messages() -> None:
+    """The database has three members among four nodes. A change of the protocol changes these
+    numbers, so its author sees what the change costs."""
     world = formed(4)
     counted(world)
     world.query("p4")
@@ -90,7 +90,7 @@ def test_R40_R42_R43_the_messages_of_each_operation_are_counted() -> None:
 
 
 @pytest.mark.parametrize("life", [formed, created, asleep])
-def test_R7_P21_who_has_nothing_to_do_is_silent(life: Any) -> None:
+def test_R7_P21_idle_cluster_sends_only_heartbeats_and_writes_and_logs_nothing(life: Any) -> None:
     world: Several = life()
     world.run(SECOND)
     counted(world)
@@ -102,7 +102,7 @@ def test_R7_P21_who_has_nothing_to_do_is_silent(life: Any) -> None:
     assert [decision.event for _now, _peer, decision in world.log[notified:]] == []
 
 
-def test_P4_nobody_asks_itself_what_only_others_know() -> None:
+def test_P4_node_never_sends_itself_messages_meant_for_its_peers() -> None:
     message_with = set[type]()
     send = Turn.send
 

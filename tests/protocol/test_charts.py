@@ -70,7 +70,7 @@ def test_guards_are_properties_of_the_subject_and_actions_are_its_methods() -> N
         ({}, {"unless": "a"}),
     ],
 )
-def test_the_compiler_rejects_what_it_does_not_model(state: Any, transition: Any) -> None:
+def test_compiler_rejects_what_it_does_not_model(state: Any, transition: Any) -> None:
     class Unsupported(StateMachine):
         first = State(initial=True)
         last = State(final=True, **state)

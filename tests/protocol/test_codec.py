@@ -23,23 +23,23 @@ ANY_ROW = st.one_of([values(kind) for tag, kind in codec.TAGS.items() if tag not
 
 
 @given(ANY_MESSAGE)
-def test_a_message_survives_the_wire(message: Any) -> None:
+def test_message_round_trips_through_the_codec(message: Any) -> None:
     assert codec.decode(codec.encode(message)) == message
 
 
 @given(ANY_ROW)
-def test_a_row_survives_the_store(row: Any) -> None:
+def test_row_round_trips_through_the_codec(row: Any) -> None:
     assert codec.decode_row(codec.encode(row)) == row
 
 
 @given(st.binary(max_size=200))
-def test_F92_garbage_is_refused_and_nothing_else_happens(data: bytes) -> None:
+def test_random_bytes_raise_a_codec_error(data: bytes) -> None:
     with pytest.raises(codec.CodecError):
         codec.decode(data)
 
 
 @given(ANY_MESSAGE, st.data())
-def test_F92_a_mutated_message_is_refused_or_is_a_message(
+def test_mutated_message_is_rejected_or_decodes_to_a_known_type(
     message: Any, data: st.DataObject
 ) -> None:
     raw = bytearray(codec.encode(message))
@@ -64,12 +64,12 @@ def test_F92_a_mutated_message_is_refused_or_is_a_message(
         ({"a": 1}, "[version, tag, fields]"),
     ],
 )
-def test_F82_each_error_says_what_was_expected(value: Any, expected: str) -> None:
+def test_decoding_error_says_what_was_expected(value: Any, expected: str) -> None:
     with pytest.raises(codec.CodecError, match=re.escape(expected)):
         codec.decode(cbor2.dumps(value))
 
 
-def test_messages_are_bounded_both_ways() -> None:
+def test_oversized_message_is_rejected_by_encoder_and_decoder() -> None:
     with pytest.raises(codec.CodecError, match="above the bound"):
         codec.encode(WakeIntent("x" * limits.MESSAGE_BYTES, 1))
     with pytest.raises(codec.CodecError, match="above the bound"):
@@ -142,12 +142,12 @@ GRAMMAR = Grammar((Path(__file__).parents[2] / "specs" / "reference" / "messages
 
 
 @given(ANY_MESSAGE)
-def test_the_grammar_accepts_what_the_codec_writes(message: Any) -> None:
+def test_grammar_accepts_what_the_codec_writes(message: Any) -> None:
     assert GRAMMAR.matches(cbor2.loads(codec.encode(message)), "message")
 
 
 @given(ANY_MESSAGE, st.data())
-def test_the_grammar_and_the_codec_refuse_alike(message: Any, data: st.DataObject) -> None:
+def test_grammar_and_codec_reject_the_same_messages(message: Any, data: st.DataObject) -> None:
     value = cbor2.loads(codec.encode(message))
     fields = value[2]
     assume(fields)
@@ -161,7 +161,7 @@ def test_the_grammar_and_the_codec_refuse_alike(message: Any, data: st.DataObjec
     assert GRAMMAR.matches(value, "message") == decoded
 
 
-def test_a_message_may_be_as_long_as_the_bound_says() -> None:
+def test_message_of_exactly_the_maximum_size_is_accepted() -> None:
     around = len(codec.encode(WakeIntent("x" * 50_000, 1))) - 50_000
     longest = codec.encode(WakeIntent("x" * (limits.MESSAGE_BYTES - around), 1))
     assert len(longest) == limits.MESSAGE_BYTES

@@ -60,9 +60,10 @@ def when(world: Several, holds: Callable[[], bool]) -> None:
 # --- who coordinates ------------------------------------------------------------------------------
 
 
-def test_F75_a_node_that_only_one_other_hears_coordinates_nothing() -> None:
-    """p1 hears everybody, and of the others only p2 hears p1: were it eligible for these two,
-    idleness would be told to two coordinators, and nothing would sleep."""
+def test_node_that_reaches_only_one_peer_is_not_the_coordinator() -> None:
+    """p1 receives from every node, but only p2 receives from p1. If these two took p1 for the
+    coordinator, the members would report their idleness to two coordinators, and the database would
+    never sleep."""
     world = created(5, 5)
     world.cut = {("p1", other) for other in ("p3", "p4", "p5")}
     world.run(40 * SECOND)
@@ -73,9 +74,9 @@ def test_F75_a_node_that_only_one_other_hears_coordinates_nothing() -> None:
 # --- listening ------------------------------------------------------------------------------------
 
 
-def test_P61_a_directory_is_merged_once_its_records_have_come() -> None:
-    """What is there is compared, and the records that p3 lacks are still on their way: until then
-    it denies no name."""
+def test_P61_node_keeps_syncing_until_the_missing_records_arrive() -> None:
+    """The directories have been compared, but the records that p3 lacks are still in transit. Until
+    they arrive, p3 must not report any name as unknown."""
     world = Several(3, 1, up=("p1", "p2"))
     world.run(2 * SECOND)
     world.query("p1")
@@ -89,7 +90,7 @@ def test_P61_a_directory_is_merged_once_its_records_have_come() -> None:
     assert world.syncing() == set()
 
 
-def test_P61_P10_P11_a_sync_adopts_the_highest_attempt_and_the_last_creation_of_each_name() -> None:
+def test_P61_P10_P11_sync_adopts_the_highest_attempt_and_the_last_creation_of_each_name() -> None:
     """Two nodes respond to the request for names: one has promised higher, the other has stored a
     creation under a higher attempt."""
     world = Several(3, 1, up=("p1", "p2"))
@@ -115,9 +116,9 @@ def test_P61_P10_P11_a_sync_adopts_the_highest_attempt_and_the_last_creation_of_
     assert world.state("p3").names["myapp_users"].attempt == Attempt(9, "p1"), "it is durable"
 
 
-def test_P61_names_that_come_last_end_an_exchange() -> None:
-    """Messages overtake each other: how many pages there are may be known before the last one is
-    there."""
+def test_P61_sync_ends_when_its_last_page_arrives_after_sync_done() -> None:
+    """Messages overtake each other, so the number of pages may be known before the last page
+    arrives."""
     world = Several(3, 1, up=("p1", "p2"))
     world.run(2 * SECOND)
     world.lose = only(SyncDone)
@@ -135,7 +136,9 @@ def test_P61_names_that_come_last_end_an_exchange() -> None:
 # --- promises that were forgotten -----------------------------------------------------------------
 
 
-def test_P62_every_other_member_has_to_tell_and_the_highest_that_is_told_is_spent() -> None:
+def test_P62_lost_promises_need_a_report_from_every_other_member_and_the_highest_is_fenced() -> (
+    None
+):
     world = created(5)
     copy = dict(world.machines["p3"].rows)
     slept_and_woken(world)
@@ -171,7 +174,7 @@ def test_P62_every_other_member_has_to_tell_and_the_highest_that_is_told_is_spen
 # --- votes and stops ------------------------------------------------------------------------------
 
 
-def test_P31_a_vote_for_an_earlier_epoch_counts_for_nothing_in_the_next() -> None:
+def test_P31_sleep_vote_of_an_earlier_epoch_is_ignored() -> None:
     world = created()
     world.lose = lambda sender, _to, message: sender == "p3" and isinstance(message, SleepVote)
     (incarnation,) = world.incarnations()
@@ -184,9 +187,9 @@ def test_P31_a_vote_for_an_earlier_epoch_counts_for_nothing_in_the_next() -> Non
     assert not world.events("sleep committed"), world.story()
 
 
-def test_F22_P33_news_of_an_earlier_epoch_wakes_nobody_who_has_stopped_since() -> None:
-    """The sleep is not recorded yet. What comes late tells that the database was awake before it;
-    what comes then, that it is awake again."""
+def test_P33_active_record_from_before_the_sleep_does_not_wake_a_stopped_member() -> None:
+    """The sleep is not recorded yet. The first record is late, and says that the database was awake
+    before the sleep. The second one says that it is awake again."""
     world = created()
     (incarnation,) = world.incarnations()
     lost = PromiseRequest(incarnation, 6, "sleep", Stamp(1, 0, 0))
@@ -205,8 +208,8 @@ def test_F22_P33_news_of_an_earlier_epoch_wakes_nobody_who_has_stopped_since() -
     assert replica.epochs.promise.epoch > asleep_in, "the sleep's epoch is spent (P41)"
 
 
-def test_P33_one_of_two_that_doubts_a_sleep_asks_the_other_before_it_starts() -> None:
-    """p1 has recorded the sleep, and p2 has not heard so."""
+def test_P33_member_of_two_does_not_start_on_doubt_while_the_other_is_unreachable() -> None:
+    """p1 has recorded the sleep, and p2 has not received the record."""
     world = created(2, 2)
     (incarnation,) = world.incarnations()
     world.lose = only(RecordUpdate, to="p2")
@@ -223,8 +226,8 @@ def test_P33_one_of_two_that_doubts_a_sleep_asks_the_other_before_it_starts() ->
     all_asleep(world)
 
 
-def test_P33_an_only_member_whose_sleep_could_not_be_recorded_starts_by_itself() -> None:
-    """Its epoch was spent after the commit."""
+def test_P33_sole_member_starts_again_if_its_sleep_could_not_be_recorded() -> None:
+    """The round of the sleep ends after the commit, so the record is never written."""
     world = created(1, 1)
     (incarnation,) = world.incarnations()
     until(world, "sleep committed")
@@ -236,9 +239,9 @@ def test_P33_an_only_member_whose_sleep_could_not_be_recorded_starts_by_itself()
 # --- how others stand -----------------------------------------------------------------------------
 
 
-def test_P33_P4_who_sleeps_since_before_its_restart_says_in_which_epoch() -> None:
-    """p1 and p2 were started again since they fell asleep, and p3's intent is lost: it runs alone,
-    asks how they stand, and calls them."""
+def test_P33_P4_restarted_sleeping_members_report_their_epoch_and_are_woken() -> None:
+    """p1 and p2 have restarted since they fell asleep, and the wake intent of p3 is lost. So p3
+    runs alone, requests their status, and sends them another intent."""
     world = asleep()
     for peer in ("p1", "p2"):
         world.crash(peer)
@@ -262,7 +265,7 @@ def test_P33_P4_who_sleeps_since_before_its_restart_says_in_which_epoch() -> Non
 # --- creations ------------------------------------------------------------------------------------
 
 
-def test_P11_the_creation_that_was_stored_under_the_highest_attempt_is_resumed() -> None:
+def test_P11_creation_that_was_stored_under_the_highest_attempt_is_resumed() -> None:
     """The third attempt resumed the creation of the first, and stored it on a majority. That of the
     second reached only p5."""
     world = formed(5, 1)
@@ -287,7 +290,7 @@ def test_P11_the_creation_that_was_stored_under_the_highest_attempt_is_resumed()
 # --- reports --------------------------------------------------------------------------------------
 
 
-def test_P33_a_stop_that_was_reported_for_another_sleep_counts_for_nothing() -> None:
+def test_P33_stop_report_of_another_sleep_is_ignored() -> None:
     world = created()
     world.lose = only(SleepReport, to="p1")
     until(world, "sleep committed", 3)
@@ -306,9 +309,9 @@ def test_P33_a_stop_that_was_reported_for_another_sleep_counts_for_nothing() -> 
     assert not world.events("hibernated"), world.story()
 
 
-def test_P33_an_answer_that_comes_after_the_record_of_a_sleep_wakes_nobody() -> None:
-    """p2 stopped, had heard of no record, and asked p1. The record comes first, then what p1 had
-    answered before it stopped itself."""
+def test_P33_late_status_does_not_wake_a_member_whose_sleep_is_recorded() -> None:
+    """p2 has stopped without receiving the record of the sleep, and has requested the status of p1.
+    The record arrives first, and then the response that p1 sent before it stopped."""
     world = created(2, 2)
     (incarnation,) = world.incarnations()
     world.lose = only(RecordUpdate, to="p2")

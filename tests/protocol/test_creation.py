@@ -42,11 +42,9 @@ def one_is_created(world: Several) -> None:
 # --- who joins meanwhile --------------------------------------------------------------------------
 
 
-def test_F104_P11_a_coordinator_counts_whom_an_answer_names_when_the_hint_beside_it_is_lost() -> (
-    None
-):
-    """p1 was away while p4 and p5 joined, and has a majority of the three that it knows. One
-    heartbeat is lost."""
+def test_P11_coordinator_counts_the_nodes_named_in_a_response_despite_a_lost_heartbeat() -> None:
+    """p1 was partitioned while p4 and p5 joined, and it reaches a majority of the three nodes that
+    it knows. The heartbeat that would tell it of the new nodes is lost."""
     world = Several(5, 1, up=("p1", "p2", "p3"))
     world.run(2100 * MILLISECOND)
     world.partition("p1")
@@ -71,9 +69,9 @@ def test_F104_P11_a_coordinator_counts_whom_an_answer_names_when_the_hint_beside
     one_is_created(world)
 
 
-def test_F104_P11_nodes_that_join_between_a_denial_and_the_creation_are_counted() -> None:
-    """Nothing is lost but what the partitions take: p2 knows three nodes when it denies the name,
-    and five when it stores the creation."""
+def test_P11_nodes_that_join_in_the_middle_of_a_creation_are_counted() -> None:
+    """Only the partitions lose messages. p2 knows three nodes when it reports the name as free, and
+    five when it stores the creation."""
     world = Several(5, 1, up=("p1", "p2", "p3"))
     world.run(2100 * MILLISECOND)
     away = between(("p1",), ("p3", "p4", "p5"))
@@ -96,11 +94,9 @@ def test_F104_P11_nodes_that_join_between_a_denial_and_the_creation_are_counted(
     one_is_created(world)
 
 
-def test_F104_P61_who_joins_counts_those_that_may_have_joined_and_were_not_heard_to_say_so() -> (
-    None
-):
-    """p4 and p5 have joined p1, and are cut off before it hears that. They are a majority of three;
-    p1 with two more nodes would be one of five."""
+def test_P61_joining_node_counts_peers_that_may_have_joined_unnoticed() -> None:
+    """p4 and p5 have joined p1, and are cut off before p1 learns that. They are a majority of three
+    nodes, while p1 and two new nodes would be a majority of five."""
     world = Several(5, 1, up=("p1",))
     world.run(SECOND)
     world.lose = lambda sender, to, message: (
@@ -122,8 +118,9 @@ def test_F104_P61_who_joins_counts_those_that_may_have_joined_and_were_not_heard
     assert not world.syncing()
 
 
-def test_P61_many_join_at_the_same_time_and_none_waits_for_another() -> None:
-    """Each is told that the others may have joined, and hears from them that they have not."""
+def test_P61_nodes_that_join_concurrently_do_not_wait_for_each_other() -> None:
+    """Each node is told that the others may have joined, and learns from them that they have
+    not."""
     world = Several(9, 3)
     world.run(SECOND // 2)
     assert not world.syncing()
@@ -132,7 +129,7 @@ def test_P61_many_join_at_the_same_time_and_none_waits_for_another() -> None:
 # --- who loses its disk meanwhile -----------------------------------------------------------------
 
 
-def test_F104_P62_what_a_store_had_promised_before_it_was_lost_counts_no_more() -> None:
+def test_P62_creation_stored_by_a_lost_store_no_longer_counts() -> None:
     """p2 stores a creation, loses its disk, and is back before p3 learns of that creation: p3 knows
     that p2 has forgotten it."""
     world = Several(5, 1)
@@ -167,7 +164,7 @@ def test_F104_P62_what_a_store_had_promised_before_it_was_lost_counts_no_more() 
     one_is_created(world)
 
 
-def test_F105_P11_a_coordinator_that_lost_its_disk_uses_no_attempt_twice() -> None:
+def test_P11_coordinator_that_lost_its_disk_reuses_no_attempt() -> None:
     """Only p3, which is away, has stored its first creation. p4 requests that creation's attempt
     again."""
     world = Several(5, 1, up=())
@@ -206,7 +203,7 @@ def test_F105_P11_a_coordinator_that_lost_its_disk_uses_no_attempt_twice() -> No
 # --- who stores a creation, and who does not ------------------------------------------------------
 
 
-def test_F26_no_node_stores_a_creation_that_was_dropped() -> None:
+def test_no_node_stores_a_creation_that_was_dropped() -> None:
     world = created()
     (incarnation,) = world.incarnations()
     creation = here(world, "p3", incarnation).record.creation
@@ -217,7 +214,7 @@ def test_F26_no_node_stores_a_creation_that_was_dropped() -> None:
     assert held is None or held.stored != Attempt(9, "p1")
 
 
-def test_P61_a_syncing_node_stores_no_creation() -> None:
+def test_P61_syncing_node_stores_no_creation() -> None:
     world = created()
     (incarnation,) = world.incarnations()
     creation = here(world, "p2", incarnation).record.creation
@@ -231,7 +228,7 @@ def test_P61_a_syncing_node_stores_no_creation() -> None:
     assert not world.state("p3").names
 
 
-def test_P11_only_a_node_that_does_not_store_a_creation_names_a_higher_attempt() -> None:
+def test_P11_higher_attempt_is_reported_only_by_a_node_that_rejects_the_creation() -> None:
     world = formed()
     notified: list[CreationStored] = []
     world.lose = lambda _s, _to, m: isinstance(m, CreationStored) and not notified.append(m)  # type: ignore[func-returns-value]
@@ -245,7 +242,7 @@ def test_P11_only_a_node_that_does_not_store_a_creation_names_a_higher_attempt()
     assert [(one.stored, one.higher) for one in notified] == [(True, 0), (True, 0), (False, 5)]
 
 
-def test_P61_a_node_that_listens_promises_no_epoch() -> None:
+def test_P61_syncing_node_promises_no_epoch() -> None:
     world = created()
     (incarnation,) = world.incarnations()
     world.crash("p3")
@@ -261,8 +258,8 @@ def test_P61_a_node_that_listens_promises_no_epoch() -> None:
     assert replica.epochs.promise == before
 
 
-def test_P61_a_node_that_listens_does_not_say_that_it_has_nothing_of_a_database() -> None:
-    """It may have been a member before its store was lost."""
+def test_P61_syncing_node_does_not_report_a_replica_as_absent() -> None:
+    """The node may have been a member before its store was lost."""
     world = created(4)
     (incarnation,) = world.incarnations()
     world.crash("p4")
@@ -277,7 +274,7 @@ def test_P61_a_node_that_listens_does_not_say_that_it_has_nothing_of_a_database(
     assert turn.sends
 
 
-def test_F156_a_member_that_has_no_copy_yet_is_not_waited_for() -> None:
+def test_sleep_does_not_wait_for_a_member_that_has_no_replica_yet() -> None:
     """p1 is away during the creation, and back before it has a copy."""
     world = formed()
     world.crash("p1")

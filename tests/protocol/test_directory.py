@@ -53,7 +53,9 @@ def records(draw: st.DrawFn) -> Record:
 
 
 @given(records(), records(), records())
-def test_F20_merging_is_a_join(a: Record, b: Record, c: Record) -> None:
+def test_record_merge_is_commutative_associative_and_idempotent(
+    a: Record, b: Record, c: Record
+) -> None:
     assert join(a, b) == join(b, a)
     assert join(a, join(b, c)) == join(join(a, b), c)
     assert join(a, a) == a
@@ -61,7 +63,7 @@ def test_F20_merging_is_a_join(a: Record, b: Record, c: Record) -> None:
     assert join(a, b).stamp >= a.stamp
 
 
-def test_P5_a_record_only_moves_forward() -> None:
+def test_P5_record_only_moves_forward() -> None:
     record = Record(CREATION, Version(1, 2, 0, "aa"), "active", CREATION.members, Stamp(1, 0, 0))
     with pytest.raises(AssertionError):
         record.at(Version(1, 1, 9, "zz"), "hibernating")
@@ -71,7 +73,7 @@ DOTS = st.lists(st.builds(Dot, st.sampled_from(["aa", "bb"]), st.integers(1, 12)
 
 
 @given(DOTS)
-def test_P20_a_context_covers_exactly_what_was_seen(dots: list[Dot]) -> None:
+def test_P20_context_covers_exactly_what_was_seen(dots: list[Dot]) -> None:
     context = Context()
     for dot in dots:
         context.add(dot)
@@ -88,7 +90,7 @@ def turn() -> Turn:
     return Turn(NodeState(Config("p1")), 0)
 
 
-def test_F26_F31_what_was_dropped_never_comes_back() -> None:
+def test_dropped_record_is_never_merged_again() -> None:
     here = turn()
     record = Record(CREATION, Version(1, 1, 0, "aa"), "active", CREATION.members, Stamp(1, 0, 0))
     assert directory.merge(here, record) == record
@@ -98,7 +100,7 @@ def test_F26_F31_what_was_dropped_never_comes_back() -> None:
     assert here.state.living("myapp_users") == []
 
 
-def test_F32_two_nonces_on_one_dot_are_two_incarnations() -> None:
+def test_two_nonces_on_one_dot_are_two_incarnations() -> None:
     here = turn()
     clone = evolve(CREATION, incarnation="aa-1-cc")
     record = Record(CREATION, Version(1, 1, 0, "aa"), "active", CREATION.members, Stamp(1, 0, 0))
@@ -107,7 +109,7 @@ def test_F32_two_nonces_on_one_dot_are_two_incarnations() -> None:
         join(record, evolve(record, creation=clone))
 
 
-def test_F20_repetition_writes_nothing() -> None:
+def test_merging_the_same_record_again_writes_nothing() -> None:
     here = turn()
     record = Record(CREATION, Version(1, 1, 0, "aa"), "active", CREATION.members, Stamp(1, 0, 0))
     directory.merge(here, record)
@@ -121,7 +123,7 @@ def test_F20_repetition_writes_nothing() -> None:
     assert all(isinstance(write, effects.Write) for write in here.writes)
 
 
-def test_P5_P11_the_first_two_records_of_a_creation_do_not_depend_on_their_writer() -> None:
+def test_P5_P11_first_two_records_of_a_creation_do_not_depend_on_their_writer() -> None:
     """Another version of Torpor may resume the creation, so these numbers may never change."""
     created = initial_record(CREATION)
     assert (created.version, created.stamp) == (Version(1, 1, 0, "aa"), Stamp(1, 0, 0))

@@ -185,7 +185,7 @@ def converges(history: list[tuple[Any, ...]]) -> None:
 
 @given(HISTORY)
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
-def test_F20_F21_F26_F31_P20_directories_converge_to_what_the_history_says(
+def test_P20_directories_converge_to_the_merge_of_their_history(
     history: list[tuple[Any, ...]],
 ) -> None:
     converges(history)
@@ -193,11 +193,11 @@ def test_F20_F21_F26_F31_P20_directories_converge_to_what_the_history_says(
 
 @given(HISTORY, st.randoms(use_true_random=False))
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
-def test_F20_the_order_and_the_number_of_news_change_nothing(
+def test_order_and_duplication_of_updates_do_not_change_the_directory(
     history: list[tuple[Any, ...]], chance: Any
 ) -> None:
-    """Commutative, associative, idempotent: the same records and drops, told to fresh directories
-    in two orders, some twice."""
+    """The merge is commutative, associative and idempotent. Fresh directories receive the same
+    records and drops in different orders, and some of them twice."""
     record_update: list[Any] = []
     source = happen(history)
     for written in source.facts.values():
@@ -217,7 +217,7 @@ def test_F20_the_order_and_the_number_of_news_change_nothing(
     assert len(contexts) == 1
 
 
-def test_P20_absence_in_a_list_drops_nothing_that_was_never_seen() -> None:
+def test_P20_record_that_a_peer_has_never_seen_is_not_taken_for_dropped() -> None:
     all_of = Directories()
     all_of.create("p1", "aa", 1)
     all_of.flying.clear()
@@ -234,7 +234,7 @@ def test_P20_gaps_of_aborted_creations_cost_one_run_each() -> None:
     assert (row.upto, row.beyond) == (999, (1001, 1999, 2001, 2999))
 
 
-def test_F32_two_databases_on_one_number_of_a_cloned_store_both_live() -> None:
+def test_two_databases_with_one_creation_number_of_a_cloned_store_both_survive() -> None:
     all_of = Directories()
     all_of.create("p1", "aa", 1)
     all_of.create("p2", "aa", 1)
@@ -242,7 +242,7 @@ def test_F32_two_databases_on_one_number_of_a_cloned_store_both_live() -> None:
     assert all(len(state.records) == 2 for state in all_of.states.values())
 
 
-def test_F25_the_tree_names_what_is_there_and_nothing_of_what_was() -> None:
+def test_digest_tree_keeps_no_trace_of_removed_records() -> None:
     all_of = Directories()
     all_of.create("p1", "aa", 1)
     all_of.create("p1", "aa", 2)
@@ -255,7 +255,7 @@ def test_F25_the_tree_names_what_is_there_and_nothing_of_what_was() -> None:
 
 
 @given(st.binary(max_size=2 * limits.BUCKETS * (1 + digest.SIZE)))
-def test_F82_leaves_that_no_tree_has_are_compared_all_the_same(theirs: bytes) -> None:
+def test_malformed_digest_leaves_are_compared_without_error(theirs: bytes) -> None:
     all_of = Directories()
     all_of.create("p1", "aa", 1)
     state = all_of.states["p1"]
@@ -264,9 +264,9 @@ def test_F82_leaves_that_no_tree_has_are_compared_all_the_same(theirs: bytes) ->
     assert digest.differing(state, digest.leaves(state)) == []
 
 
-def test_F25_a_day_away_costs_the_differences_only() -> None:
-    """A thousand databases; while p3 was away ten changed, ten were created, ten dropped: counted in
-    messages, and in bytes beside the tree's."""
+def test_sync_cost_depends_only_on_the_differences() -> None:
+    """There are a thousand databases. While p3 was away, ten changed, ten were created and ten were
+    dropped. The test counts the messages, and the bytes apart from the digest tree."""
     all_of = Directories()
     for n in range(1, 1001):
         all_of.create("p1", "aa", n)
@@ -297,7 +297,7 @@ def test_F25_a_day_away_costs_the_differences_only() -> None:
     )
 
 
-def test_F25_pages_and_answers_stay_below_the_bound_however_long_the_names() -> None:
+def test_sync_messages_fit_the_size_limit_with_the_longest_names() -> None:
     members = tuple(
         Member(f"12D3KooW{n:044d}", "a-host-name." * 20, 65535, 2**40)
         for n in range(limits.MEMBERS)
@@ -404,7 +404,7 @@ MISTAKES = (
 
 
 @pytest.mark.parametrize("mistake", MISTAKES, ids=[mistake.__name__ for mistake in MISTAKES])
-def test_F20_F21_P21_proof_the_same_properties_catch(
+def test_P21_convergence_property_detects_each_injected_merge_bug(
     mistake: Callable[[pytest.MonkeyPatch], None],
 ) -> None:
     with pytest.MonkeyPatch.context() as patch:
@@ -431,6 +431,6 @@ def test_F20_F21_P21_proof_the_same_properties_catch(
 
 
 @pytest.mark.parametrize("beyond", [(5, 4), (5, 6, 7, 8), (9, 9, 5, 6), (2, 3)])
-def test_F24_runs_that_are_in_no_order_are_not_taken_over(beyond: tuple[int, ...]) -> None:
+def test_context_row_with_unordered_runs_is_rejected(beyond: tuple[int, ...]) -> None:
     with pytest.raises(ValueError, match="no order"):
         clocks.Context().load(Seen("aa", 1, beyond))

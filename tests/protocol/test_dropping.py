@@ -28,7 +28,7 @@ from tests.protocol.setups import (
 from tests.protocol.several import Several, only
 
 
-def test_R8_F10_a_dropped_database_is_gone_everywhere_and_its_name_is_free() -> None:
+def test_R8_dropped_database_is_gone_everywhere_and_its_name_is_free() -> None:
     world = created(5)
     before = record(world)
     assert drop(world, "p5") == ""
@@ -42,7 +42,7 @@ def test_R8_F10_a_dropped_database_is_gone_everywhere_and_its_name_is_free() -> 
     assert record(world).incarnation != before.incarnation
 
 
-def test_R8_a_database_that_sleeps_is_dropped_without_a_start() -> None:
+def test_R8_sleeping_database_is_dropped_without_being_started() -> None:
     world = asleep()
     group = next(iter(world.groups.values()))
     assert drop(world, "p2") == ""
@@ -61,7 +61,7 @@ def test_R8_nothing_is_dropped_without_a_majority_of_the_members() -> None:
     agreed(world)
 
 
-def test_F67_what_no_majority_can_agree_on_any_more_is_dropped_by_the_operator() -> None:
+def test_database_without_a_quorum_can_be_dropped_once_its_lost_members_are_retired() -> None:
     world = created()
     world.crash("p1")
     world.crash("p2")
@@ -83,7 +83,7 @@ def wiped(world: Several, peer: str) -> None:
     assert peer not in world.syncing()
 
 
-def test_F328_an_only_member_without_its_store_agrees_once_it_has_asked_every_node() -> None:
+def test_sole_member_that_lost_its_store_drops_only_after_every_node_responded() -> None:
     world = created(5, rf=1)
     (alone,) = record(world).peers
     requested, away, *_ = sorted(world.machines.keys() - {alone})
@@ -98,7 +98,7 @@ def test_F328_an_only_member_without_its_store_agrees_once_it_has_asked_every_no
     assert not world.incarnations()
 
 
-def test_F328_a_member_that_only_seems_to_be_alone_drops_nothing() -> None:
+def test_member_that_wrongly_believes_it_is_alone_cannot_drop() -> None:
     world = formed(7, rf=1)
     world.query("p1")
     world.run(2 * SECOND)
@@ -118,7 +118,7 @@ def test_F328_a_member_that_only_seems_to_be_alone_drops_nothing() -> None:
     assert drop(world, first) == "members-unheard", "the two other members go on serving"
 
 
-def test_R8_who_missed_the_drop_learns_of_it() -> None:
+def test_R8_node_that_missed_a_drop_learns_of_it_later() -> None:
     world = created()
     world.lose = only(Dropped, "p3")
     assert drop(world, "p1") == ""
@@ -128,7 +128,7 @@ def test_R8_who_missed_the_drop_learns_of_it() -> None:
     agreed(world)
 
 
-def test_F164_nobody_hears_of_a_drop_before_most_members_have_ended_their_rqlited() -> None:
+def test_drop_is_announced_only_after_most_members_have_stopped_rqlited() -> None:
     world = created()
     group = next(iter(world.groups.values()))
     reachable: list[int] = []
@@ -148,7 +148,7 @@ def test_F164_nobody_hears_of_a_drop_before_most_members_have_ended_their_rqlite
     assert max(reachable) <= 1
 
 
-def test_F165_a_drop_of_which_most_members_never_heard_comes_to_nothing() -> None:
+def test_drop_prepared_by_only_a_minority_is_aborted() -> None:
     world = created()
     before = record(world).incarnation
     world.lose = only(PrepareDrop)
@@ -172,7 +172,7 @@ def test_F165_a_drop_of_which_most_members_never_heard_comes_to_nothing() -> Non
     agreed(world)
 
 
-def test_F165_a_drop_that_others_may_know_of_is_carried_on() -> None:
+def test_drop_completes_after_its_coordinator_crashes() -> None:
     world = created()
     world.lose = lambda sender, _to, message: sender == "p1" and isinstance(message, Dropped)
     order(world, "p1")
@@ -201,8 +201,8 @@ def only_p1_prepares(world: Several) -> None:
     world.cut.clear()
 
 
-def test_F336_a_member_that_has_lost_its_store_holds_no_drop_up() -> None:
-    """p1 has withdrawn it, p2 has not, and p3 will never know whether it had."""
+def test_member_that_lost_its_store_does_not_block_a_drop() -> None:
+    """p1 has prepared the drop, p2 has not, and p3 will never know whether it had."""
     world = asleep()
     only_p1_prepares(world)
     wiped(world, "p3")
@@ -210,8 +210,9 @@ def test_F336_a_member_that_has_lost_its_store_holds_no_drop_up() -> None:
     assert not world.incarnations()
 
 
-def test_F165_what_a_silent_member_may_know_is_waited_for_or_ordered_again() -> None:
-    """p1 has withdrawn it, p2 has not, and p3 is silent: perhaps p1 and p3 were a majority."""
+def test_drop_with_an_unknown_outcome_waits_until_it_is_repeated() -> None:
+    """p1 has prepared the drop, p2 has not, and p3 is down. So p1 and p3 may have been a
+    majority."""
     world = created()
     only_p1_prepares(world)
     world.run(20 * SECOND)
@@ -223,7 +224,7 @@ def test_F165_what_a_silent_member_may_know_is_waited_for_or_ordered_again() -> 
     assert not world.incarnations()
 
 
-def test_R8_R1_who_waits_for_a_database_that_is_dropped_gets_a_new_one() -> None:
+def test_R8_R1_client_waiting_during_a_drop_gets_a_new_database() -> None:
     world = asleep()
     before = record(world).incarnation
     world.lose = only(DropPrepared)
@@ -238,7 +239,7 @@ def test_R8_R1_who_waits_for_a_database_that_is_dropped_gets_a_new_one() -> None
     assert len(world.incarnations()) == 1
 
 
-def test_F335_F179_a_drop_that_has_begun_ends_although_messages_are_slow() -> None:
+def test_started_drop_finishes_despite_slow_messages() -> None:
     world = created()
     order(world, "p1")
     while world.states()["p1"] != "dropping":
@@ -248,7 +249,7 @@ def test_F335_F179_a_drop_that_has_begun_ends_although_messages_are_slow() -> No
     assert "dropping" not in world.states().values()
 
 
-def test_F328_a_candidate_beside_an_only_member_without_its_store_delays_no_drop() -> None:
+def test_candidate_does_not_delay_the_drop_of_a_sole_member_that_lost_its_store() -> None:
     world = created(3, rf=1)
     (alone,) = record(world).peers
     world.lose = only(JoinRequest)
@@ -262,7 +263,7 @@ def test_F328_a_candidate_beside_an_only_member_without_its_store_delays_no_drop
     assert drop(world, alone) == ""
 
 
-def test_F339_a_member_that_was_stopping_for_a_quarantine_stores_its_withdrawal() -> None:
+def test_member_stopping_for_a_quarantine_stores_its_prepared_drop() -> None:
     world = created()
     old = record(world)
     record_update = RecordUpdate(old.at(old.version._replace(sequence=9), "quarantined", None))

@@ -36,7 +36,7 @@ def without_room(world: Several, *peers: str, then: int = 20 * SECOND) -> None:
         world.run(then)
 
 
-def test_R8_a_database_of_which_most_copies_are_lost_can_be_dropped() -> None:
+def test_R8_database_of_which_most_copies_are_lost_can_be_dropped() -> None:
     world = sleepless(5)
     for peer in ("p3", "p4", "p5"):
         lose(world, peer)
@@ -44,7 +44,7 @@ def test_R8_a_database_of_which_most_copies_are_lost_can_be_dropped() -> None:
     assert drop(world, "p1") == ""
 
 
-def test_R8_a_drop_that_needs_members_without_a_copy_ends() -> None:
+def test_R8_drop_completes_when_it_needs_members_without_a_replica() -> None:
     world = sleepless(5)
     without_room(world, "p4", "p5")
     world.crash("p3")
@@ -53,7 +53,7 @@ def test_R8_a_drop_that_needs_members_without_a_copy_ends() -> None:
     assert drop(world, "p1") == ""
 
 
-def test_F340_no_drop_begins_while_the_silent_members_could_serve() -> None:
+def test_drop_does_not_start_while_unreachable_members_could_serve() -> None:
     world = sleepless(5)
     without_room(world, "p4", "p5")
     world.partition("p1", "p2")
@@ -67,7 +67,7 @@ def test_F340_no_drop_begins_while_the_silent_members_could_serve() -> None:
     assert "dropping" not in world.states().values()
 
 
-def test_F340_a_drop_that_has_begun_is_not_called_done_while_others_could_serve() -> None:
+def test_started_drop_does_not_complete_while_unreachable_members_could_serve() -> None:
     world = sleepless(5)
     without_room(world, "p4", "p5")
     world.lose = lambda _from, to, message: (
@@ -87,13 +87,13 @@ def test_F340_a_drop_that_has_begun_is_not_called_done_while_others_could_serve(
     assert world.events("database dropped")
 
 
-def test_F340_a_drop_does_without_one_of_five_members() -> None:
+def test_drop_succeeds_with_one_of_five_members_down() -> None:
     world = sleepless(5)
     world.crash("p5")
     assert drop(world, "p1") == ""
 
 
-def test_P71_two_of_five_that_were_rolled_back_are_rebuilt_and_hold_no_drop_up() -> None:
+def test_P71_two_rolled_back_members_of_five_are_rebuilt_and_do_not_block_a_drop() -> None:
     world = created(5, rf=5)
     earlier = {peer: dict(world.machines[peer].rows) for peer in ("p4", "p5")}
     slept_and_woken(world)
@@ -107,7 +107,7 @@ def test_P71_two_of_five_that_were_rolled_back_are_rebuilt_and_hold_no_drop_up()
     assert drop(world, "p1") == ""
 
 
-def test_F340_two_of_five_that_have_lost_their_promises_hold_a_drop_up_and_say_so() -> None:
+def test_two_of_five_members_with_lost_promises_block_a_drop_and_report_it() -> None:
     world = created(5, rf=5)
     slept_and_woken(world)
     for peer in ("p4", "p5"):
@@ -122,7 +122,7 @@ def test_F340_two_of_five_that_have_lost_their_promises_hold_a_drop_up_and_say_s
     assert drop(world, "p1") == ""
 
 
-def test_F346_a_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_leaves() -> None:
+def test_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_leaves() -> None:
     world = sleepless(7)
     (group,) = world.groups.values()
     fewer = {"incarnation": record(world).incarnation, "sleep_after": -1, "replicas": 6}
@@ -155,7 +155,7 @@ def is_ended_while_p2_serves(world: Several) -> bool:
     return serving.record.version.epoch > prepared.drop.epoch
 
 
-def test_F344_a_failed_drop_is_ended_by_members_that_were_restarted_after_a_failed_try() -> None:
+def test_failed_drop_is_aborted_by_members_that_restarted_after_a_failed_attempt() -> None:
     world = sleepless(3)
     world.lose = only(PrepareDrop)
     p1_prepares(world)
@@ -167,7 +167,7 @@ def test_F344_a_failed_drop_is_ended_by_members_that_were_restarted_after_a_fail
     assert is_ended_while_p2_serves(world)
 
 
-def test_F344_a_failed_drop_is_ended_if_it_has_overtaken_the_record_of_a_wake() -> None:
+def test_failed_drop_is_aborted_even_if_it_overtook_the_record_of_a_wake() -> None:
     world = asleep()
     held: list[tuple[str, str, RecordUpdate]] = []
 

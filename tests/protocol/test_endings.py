@@ -9,10 +9,11 @@ from protocol.wire.messages import RollbackNotice, SleepVote
 from tests.protocol.setups import created, until
 
 
-def test_F111_the_deadline_of_a_sleep_that_a_rollback_ended_ends_no_other_one() -> None:
-    """p1 coordinates a sleep, and is told right after its commit that its store went back. The next
-    sleep is being voted for when the stops of the first one would be overdue: that round was thrown
-    away, and its voters kept their gates closed until the drain ended."""
+def test_deadline_of_a_sleep_ended_by_a_rollback_does_not_end_the_next_sleep() -> None:
+    """p1 coordinates a sleep, and learns right after the commit that its store was rolled back. The
+    members are voting for the next sleep when the stops of the first one would be overdue. If that
+    deadline survived, it would discard the new round, and the voters would keep their gates closed
+    until their drains timed out."""
     world = created()
     until(world, "sleep committed", 3)
     world.step(
@@ -29,7 +30,7 @@ def test_F111_the_deadline_of_a_sleep_that_a_rollback_ended_ends_no_other_one() 
     assert not world.events("sleep incomplete"), world.story()
 
 
-def test_F111_a_vote_that_the_death_of_a_process_ended_leaves_no_deadline() -> None:
+def test_rqlited_exit_cancels_the_vote_deadline_of_a_sleep_round() -> None:
     """p1's rqlited dies while p1 counts the votes for a sleep."""
     world = created()
     world.lose = lambda _sender, to, message: to == "p1" and isinstance(message, SleepVote)

@@ -46,9 +46,9 @@ def creates(world: Several, peer: str, name: str = "new") -> bool:
 # --- fresh nodes ----------------------------------------------------------------------------------
 
 
-def test_P61_two_fresh_nodes_that_know_nobody_create_nothing() -> None:
-    """Each hears that the other's directory is as empty as its own: that is no majority of
-    anything."""
+def test_P61_two_fresh_nodes_without_a_founder_create_nothing() -> None:
+    """Each node learns that the other's directory is as empty as its own, which does not make them
+    a majority of any cluster."""
     world = Several(3, 1, up=("p2", "p3"))
     world.run(20 * SECOND)
     assert world.syncing() == {"p2", "p3"}
@@ -56,7 +56,7 @@ def test_P61_two_fresh_nodes_that_know_nobody_create_nothing() -> None:
     assert world.groups == {}
 
 
-def test_P61_the_founder_and_two_joiners_start_at_the_same_time() -> None:
+def test_P61_founder_and_two_joiners_can_start_concurrently() -> None:
     world = Several(3, 3)
     world.run(SECOND)
     assert world.syncing() == set()
@@ -64,9 +64,9 @@ def test_P61_the_founder_and_two_joiners_start_at_the_same_time() -> None:
     assert creates(world, "p3")
 
 
-def test_P61_a_joiner_counts_for_its_teachers_before_it_says_anything() -> None:
-    """Otherwise the founder could create alone what two joiners, which know of three nodes, create
-    together."""
+def test_P61_founder_counts_a_joiner_before_the_joiner_finishes_syncing() -> None:
+    """Otherwise the founder could create a name alone, while two joiners that know of three nodes
+    create the same name together."""
     world = Several(3, 1)
     seen: list[tuple[str, ...]] = []
 
@@ -83,7 +83,7 @@ def test_P61_a_joiner_counts_for_its_teachers_before_it_says_anything() -> None:
         assert peer in world.state("p1").nodes
 
 
-def test_P61_a_joiner_that_has_never_heard_the_founder_waits_for_it() -> None:
+def test_P61_joiner_that_has_never_heard_the_founder_waits_for_it() -> None:
     world = Several(3, 1)
     world.cut = {("p1", "p3"), ("p3", "p1"), ("p2", "p3")}
     world.run(10 * SECOND)
@@ -96,7 +96,7 @@ def test_P61_a_joiner_that_has_never_heard_the_founder_waits_for_it() -> None:
     assert world.syncing() == set()
 
 
-def test_P61_what_a_joiner_was_configured_with_does_not_spread() -> None:
+def test_P61_peers_configured_on_a_joiner_do_not_spread_to_other_nodes() -> None:
     world = Several(3, 1, up=())
     machine = world.machines["p2"]
     machine.config = evolve(machine.config, known=("p2", "typo"))
@@ -108,7 +108,7 @@ def test_P61_what_a_joiner_was_configured_with_does_not_spread() -> None:
     assert "typo" in world.state("p2").known, "its own majorities count it, since it was told to"
 
 
-def test_P61_a_joiner_that_restarts_before_it_has_joined_is_still_fresh() -> None:
+def test_P61_joiner_that_restarts_before_it_has_joined_is_still_fresh() -> None:
     world = Several(3, 1, up=("p2", "p3"))
     world.run(3 * SECOND)
     restart(world, "p2", "p3")
@@ -119,9 +119,9 @@ def test_P61_a_joiner_that_restarts_before_it_has_joined_is_still_fresh() -> Non
     assert world.syncing() == set()
 
 
-def test_P11_P61_a_coordinator_that_missed_joiners_counts_them_before_it_counts_answers() -> None:
-    """p3 was away while two joined: by what it knows p1 and itself were a majority; p1 knows
-    better, and says so with its answer."""
+def test_P11_P61_coordinator_that_missed_joiners_learns_of_them_before_counting_responses() -> None:
+    """p3 was partitioned while two nodes joined, so it believes that it forms a majority with p1.
+    But p1 knows the new nodes, and names them in its response."""
     world = Several(5, 1, up=("p1", "p2", "p3"))
     world.run(2 * SECOND)
     world.partition("p3")
@@ -143,7 +143,7 @@ def test_P11_P61_a_coordinator_that_missed_joiners_counts_them_before_it_counts_
 # --- restarts -------------------------------------------------------------------------------------
 
 
-def test_P61_a_founder_alone_needs_nobody_also_after_a_restart() -> None:
+def test_P61_lone_founder_needs_no_sync_even_after_a_restart() -> None:
     world = Several(1, 1)
     assert world.syncing() == set()
     assert creates(world, "p1", "one")
@@ -152,7 +152,7 @@ def test_P61_a_founder_alone_needs_nobody_also_after_a_restart() -> None:
     assert creates(world, "p1", "two")
 
 
-def test_P61_the_founder_restarts_beside_two_that_have_joined() -> None:
+def test_P61_restarted_founder_syncs_with_the_nodes_that_joined() -> None:
     world = formed()
     restart(world, "p1")
     assert world.syncing() == {"p1"}
@@ -161,8 +161,8 @@ def test_P61_the_founder_restarts_beside_two_that_have_joined() -> None:
 
 
 @pytest.mark.parametrize("count", [2, 3, 4, 5])
-def test_F33_all_restart_at_once_and_serve_again(count: int) -> None:
-    """All listen, all remember what they had: they count each other."""
+def test_all_nodes_restart_at_once_and_serve_again(count: int) -> None:
+    """All nodes are syncing, but all have kept their stores, so they count each other."""
     world = formed(count)
     restart(world, *world.machines)
     assert world.syncing() == set(world.machines)
@@ -171,7 +171,7 @@ def test_F33_all_restart_at_once_and_serve_again(count: int) -> None:
     assert creates(world, "p1")
 
 
-def test_F33_a_majority_that_comes_back_is_enough_and_a_minority_is_not() -> None:
+def test_sync_after_a_full_outage_needs_a_majority_of_nodes() -> None:
     world = formed(5)
     for peer in world.machines:
         world.crash(peer)
@@ -198,7 +198,7 @@ def test_F33_a_majority_that_comes_back_is_enough_and_a_minority_is_not() -> Non
     assert creates(world, "p2")
 
 
-def test_F33_who_listens_serves_and_starts_what_is_intact() -> None:
+def test_syncing_node_starts_and_serves_its_intact_replicas() -> None:
     world = formed(3, 1)
     request = world.query("p1")
     world.run(2 * SECOND)
@@ -220,7 +220,7 @@ def test_F33_who_listens_serves_and_starts_what_is_intact() -> None:
 # --- lost stores ----------------------------------------------------------------------------------
 
 
-def test_P61_one_of_two_is_wiped_and_needs_the_other() -> None:
+def test_P61_wiped_node_of_two_needs_the_other_to_sync() -> None:
     world = formed(2)
     world.crash("p1")
     restart(world, "p2", wiped=("p2",))
@@ -232,7 +232,7 @@ def test_P61_one_of_two_is_wiped_and_needs_the_other() -> None:
     assert creates(world, "p1")
 
 
-def test_F34_a_wiped_founder_founds_nothing_and_joins_its_own_cluster() -> None:
+def test_wiped_founder_rejoins_its_cluster_instead_of_founding_another() -> None:
     world = formed()
     assert creates(world, "p2", "before")
     restart(world, "p1", wiped=("p1",))
@@ -247,7 +247,7 @@ def test_F34_a_wiped_founder_founds_nothing_and_joins_its_own_cluster() -> None:
     )
 
 
-def test_P61_a_wiped_node_counts_only_the_others_and_needs_both_of_two() -> None:
+def test_P61_wiped_node_of_three_needs_both_others_to_sync() -> None:
     world = formed(3)
     world.crash("p2")
     restart(world, "p3", wiped=("p3",))
@@ -261,9 +261,9 @@ def test_P61_a_wiped_node_counts_only_the_others_and_needs_both_of_two() -> None
     assert world.syncing() == set()
 
 
-def test_P61_P10_a_denial_that_was_forgotten_with_the_store_is_remembered_by_others() -> None:
-    """p3 denied a name to the fifth attempt, and lost its disk. Without its promise a lower attempt
-    would get its denial too."""
+def test_P61_P10_wiped_node_recovers_its_name_promises_from_the_others() -> None:
+    """p3 has promised a name to the fifth attempt, and then lost its disk. Without that promise, it
+    would also report the name as free to a lower attempt."""
     world = formed()
     fifth = CreateRequest(Attempt(5, "p1"), "myapp", "users", 1)
     for peer in ("p2", "p3"):
@@ -274,9 +274,9 @@ def test_P61_P10_a_denial_that_was_forgotten_with_the_store_is_remembered_by_oth
     assert world.state("p3").names["myapp_users"].attempt == fifth.attempt
 
 
-def test_P61_who_listens_creates_nothing_and_is_not_waited_for() -> None:
-    """p1, the lowest, is up and listens for ever, since nobody hears it: the next candidate
-    coordinates at once."""
+def test_P61_syncing_node_is_excluded_from_creation() -> None:
+    """p1 would coordinate, because it has the lowest id, but its sync never ends. The next
+    candidate has to coordinate at once, without waiting for a timeout."""
     world = formed(4, 1)
     world.lose = lambda _s, to, m: to == "p1" and isinstance(m, SyncDone)
     restart(world, "p1")
@@ -287,9 +287,9 @@ def test_P61_who_listens_creates_nothing_and_is_not_waited_for() -> None:
     assert world.problem(request) in (None, "not-a-member"), world.story()
 
 
-def test_P10_P61_who_still_listens_is_asked_again_within_the_same_request() -> None:
-    """Three replicas, three nodes, one of which has just started: it cannot deny the name, but soon
-    can."""
+def test_P10_P61_creation_retries_a_syncing_node_within_the_same_request() -> None:
+    """Three replicas need all three nodes, of which one has just started. That node cannot yet
+    report the name as free, but soon can."""
     world = formed(3, 3)
     world.lose = lambda _s, to, m: to == "p3" and isinstance(m, SyncDone)
     restart(world, "p3")
@@ -304,7 +304,7 @@ def test_P10_P61_who_still_listens_is_asked_again_within_the_same_request() -> N
     assert "creation waits" in [entry.event for _, _, entry in world.log if hasattr(entry, "event")]
 
 
-def test_P10_R38_who_listens_for_ever_is_not_waited_for_longer_than_the_request() -> None:
+def test_P10_R38_creation_fails_at_its_deadline_if_a_needed_node_keeps_syncing() -> None:
     world = formed(3, 3)
     world.lose = lambda _s, to, m: to == "p3" and isinstance(m, SyncDone)
     restart(world, "p3")
@@ -315,7 +315,7 @@ def test_P10_R38_who_listens_for_ever_is_not_waited_for_longer_than_the_request(
     assert world.answers[request].detail == "insufficient nodes responded: got 2, need 3"
 
 
-def test_F33_the_known_nodes_and_the_cluster_survive_restarts() -> None:
+def test_known_nodes_and_the_cluster_survive_restarts() -> None:
     world = formed()
     for peer in world.machines:
         world.crash(peer)
@@ -323,7 +323,7 @@ def test_F33_the_known_nodes_and_the_cluster_survive_restarts() -> None:
     assert world.state("p2").known == ("p1", "p2", "p3")
 
 
-def test_P60_a_heartbeat_of_another_cluster_changes_nothing() -> None:
+def test_P60_heartbeat_of_another_cluster_changes_nothing() -> None:
     world = formed()
     before = dict(world.machines["p2"].rows)
     outsider = Heartbeat("other", "ff", 1, ("q1", "q2"), ("q1",), 9, b"", False)
@@ -336,7 +336,7 @@ def test_P60_a_heartbeat_of_another_cluster_changes_nothing() -> None:
 # --- the guards, disabled --------------------------------------------------------------------------
 
 
-def test_P61_proof_a_fresh_store_that_calls_itself_whole_is_caught(
+def test_P61_injected_bug_is_detected_when_a_fresh_store_claims_to_be_whole(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     know = boot._load_identity
@@ -344,10 +344,10 @@ def test_P61_proof_a_fresh_store_that_calls_itself_whole_is_caught(
         boot, "_load_identity", lambda turn, found, _founds: know(turn, found, True)
     )
     with pytest.raises(AssertionError):
-        test_P61_two_fresh_nodes_that_know_nobody_create_nothing()
+        test_P61_two_fresh_nodes_without_a_founder_create_nothing()
 
 
-def test_P61_proof_a_wiped_store_that_counts_itself_is_caught(
+def test_P61_injected_bug_is_detected_when_a_wiped_store_counts_itself(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def generous(turn: Turn) -> bool:
@@ -356,20 +356,23 @@ def test_P61_proof_a_wiped_store_that_counts_itself_is_caught(
 
     monkeypatch.setattr(directory_sync, "enough", generous)
     with pytest.raises(AssertionError):
-        test_P61_a_wiped_node_counts_only_the_others_and_needs_both_of_two()
+        test_P61_wiped_node_of_three_needs_both_others_to_sync()
 
 
-def test_P11_proof_a_coordinator_that_is_not_told_of_joiners_is_caught(
+def test_P11_injected_bug_is_detected_when_a_coordinator_never_learns_of_joiners(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """By the answer itself, and by the heartbeat before it: either is enough here."""
+    """The coordinator learns of joiners from the response and from the heartbeat before it. Either
+    is enough here, so both are disabled."""
     monkeypatch.setattr(liveness, "introduce", lambda *_: None)
     monkeypatch.setattr(known_nodes, "add_known", lambda *_: ())
     with pytest.raises(AssertionError):
-        test_P11_P61_a_coordinator_that_missed_joiners_counts_them_before_it_counts_answers()
+        test_P11_P61_coordinator_that_missed_joiners_learns_of_them_before_counting_responses()
 
 
-def test_P61_proof_names_that_are_not_told_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_P61_injected_bug_is_detected_when_sync_ignores_name_promises(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     def count_only(turn: Turn, sender: str, message: SyncNames) -> None:
         exchange = turn.state.exchanges.get(sender)
         if exchange is not None:
@@ -377,11 +380,11 @@ def test_P61_proof_names_that_are_not_told_are_caught(monkeypatch: pytest.Monkey
 
     monkeypatch.setitem(_MESSAGES, SyncNames, count_only)
     with pytest.raises((AssertionError, KeyError)):
-        test_P61_P10_a_denial_that_was_forgotten_with_the_store_is_remembered_by_others()
+        test_P61_P10_wiped_node_recovers_its_name_promises_from_the_others()
 
 
-def test_F81_P61_who_is_named_in_the_settings_counts_before_it_was_heard() -> None:
-    """A message from an unknown peer does not, nor one under this node's own name."""
+def test_P61_configured_peer_is_known_before_its_first_heartbeat() -> None:
+    """Messages from an unknown peer are ignored, as are those under this node's own id."""
     node = Node(Config("p1", known=("p1", "p2"), replication_factor=1))
     node.step(ip.Boot(0, b"e" * 32, found=True))
     reachable = []
@@ -398,8 +401,8 @@ def test_F81_P61_who_is_named_in_the_settings_counts_before_it_was_heard() -> No
     assert "these nodes are down, and will learn of it when they are back: p2" in answer.detail
 
 
-def test_P61_a_node_that_joins_is_asked_by_nobody() -> None:
-    """It has nothing to tell yet, and asks by itself."""
+def test_P61_joining_node_receives_no_sync_requests() -> None:
+    """The joining node has nothing to send yet, and requests the directories itself."""
     world = formed(3)
     world.crash("p3")
     world.machines["p3"].rows.clear()

@@ -23,7 +23,7 @@ from tests.protocol.setups import record
         ({}, []),
     ],
 )
-def test_F301_the_newest_replica_has_the_highest_term_and_then_index(
+def test_newest_replica_has_the_highest_term_and_then_index(
     ends: dict[str, Any], expected: list[str]
 ) -> None:
     assert newest(ends) == expected
@@ -40,7 +40,7 @@ def test_F301_the_newest_replica_has_the_highest_term_and_then_index(
         ("p3", {"responds": True, "force": "running", "sole_writes": ("a/b",)}, "recover a/b"),
     ],
 )
-def test_F299_F324_a_node_is_retired_only_if_that_loses_nothing_or_is_forced(
+def test_node_is_retired_only_if_that_loses_nothing_or_is_forced(
     peer: str, observed: dict[str, Any], error: str
 ) -> None:
     world = created()
@@ -49,7 +49,7 @@ def test_F299_F324_a_node_is_retired_only_if_that_loses_nothing_or_is_forced(
 
 
 @pytest.mark.parametrize("late", [0, 1])
-def test_F264_a_stale_drop_is_rejected(late: int) -> None:
+def test_stale_drop_is_rejected(late: int) -> None:
     world = created()
     world.run(2 * limits.DROP_STALE)
     order = {"incarnation": record(world).incarnation, "sent": world.now - limits.DROP_STALE - late}
@@ -58,7 +58,7 @@ def test_F264_a_stale_drop_is_rejected(late: int) -> None:
     assert len(world.incarnations()) == late
 
 
-def test_F298_a_drop_needs_the_members_that_have_no_replica_too() -> None:
+def test_drop_needs_the_members_that_have_no_replica_too() -> None:
     world = created()
     incarnation = record(world).incarnation
     for peer in ("p2", "p3"):

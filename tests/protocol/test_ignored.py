@@ -91,7 +91,7 @@ def interfere(world: Several) -> set[str]:
     return seen
 
 
-def test_P8_who_is_no_member_counts_for_nothing_in_a_databases_life() -> None:
+def test_P8_non_member_messages_change_no_state_during_a_databases_lifecycle() -> None:
     world = formed(5)
     seen = interfere(world)
     world.query("p1")
@@ -113,7 +113,7 @@ def test_P8_who_is_no_member_counts_for_nothing_in_a_databases_life() -> None:
     assert seen >= wanted | {"MembersStored"}
 
 
-def test_P8_P54_nobody_but_a_member_is_taken_in_anew() -> None:
+def test_P8_P54_join_request_of_a_non_member_is_ignored() -> None:
     world = formed(5)
     world.query("p1")
     world.run(2 * SECOND)
@@ -127,9 +127,9 @@ def test_P8_P54_nobody_but_a_member_is_taken_in_anew() -> None:
 
 
 @pytest.mark.parametrize("run", [1, 2])
-def test_F22_F45_outcomes_of_runs_that_are_over_change_nothing(run: int) -> None:
-    """Of the first run, while the second one is being ended; and of the second, which has not been
-    ready in time."""
+def test_outcomes_of_finished_runs_change_no_state(run: int) -> None:
+    """The outcomes belong either to the first run, or to the second, which is being stopped because
+    it was not ready in time."""
     solo = Solo().awake()
     incarnation = solo.db.incarnation
     solo.hold |= {fx.Start, fx.Terminate}
@@ -153,7 +153,7 @@ def test_F22_F45_outcomes_of_runs_that_are_over_change_nothing(run: int) -> None
         assert kept(solo.node.state) == before
 
 
-def test_F22_what_is_said_of_an_unknown_database_changes_nothing() -> None:
+def test_inputs_about_an_unknown_database_change_no_state() -> None:
     solo = Solo().awake()
     of = {"incarnation": "aa-9-00", "run": 1}
     before = kept(solo.node.state)
@@ -166,7 +166,7 @@ def test_F22_what_is_said_of_an_unknown_database_changes_nothing() -> None:
     assert kept(solo.node.state) == before
 
 
-def test_what_is_said_about_a_database_that_nobody_knows_is_answered_by_nobody() -> None:
+def test_promise_request_for_an_unknown_database_gets_no_response() -> None:
     world = formed(3)
     before = len(world.sent)
     world.step(
@@ -179,7 +179,7 @@ def test_what_is_said_about_a_database_that_nobody_knows_is_answered_by_nobody()
     assert {kind for kind, _size in world.sent[before:]} <= {"Heartbeat"}
 
 
-def test_P64_who_is_not_admitted_is_told_of_once() -> None:
+def test_P64_rejected_peer_is_logged_only_once() -> None:
     """Heartbeats of a rejected peer must not fill the log."""
     world = formed(3)
     with patch.object(limits, "KNOWN_NODES", 3):
@@ -218,8 +218,9 @@ def capture(world: Several) -> list[tuple[str, str, Any]]:
 
 
 @pytest.mark.parametrize("again", ["asleep", "awake", "being voted for"])
-def test_F44_P4_a_whole_life_that_is_told_again_changes_nothing(again: str) -> None:
-    """Every message of a creation, a sleep and a wake comes once more, in its order."""
+def test_P4_replayed_messages_of_a_whole_lifecycle_change_no_state(again: str) -> None:
+    """Every message of a creation, a sleep and a wake is delivered once more, in its original
+    order."""
     world = formed(4)
     reachable = capture(world)
     world.query("p1")
@@ -240,8 +241,8 @@ def test_F44_P4_a_whole_life_that_is_told_again_changes_nothing(again: str) -> N
 
 
 @pytest.mark.parametrize("knows", [True, False])
-def test_P8_a_node_without_a_copy_takes_no_part_whatever_it_is_told(knows: bool) -> None:
-    """What members and coordinators say to each other comes to p5 too."""
+def test_P8_non_member_creates_no_state_from_messages_meant_for_members(knows: bool) -> None:
+    """The messages between members and coordinators are also delivered to p5."""
     world = formed(5)
     if not knows:
         world.partition("p5")

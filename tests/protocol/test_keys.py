@@ -49,7 +49,7 @@ def formed(count: int = 3, **settings: Any) -> Several:
 # --- among nodes ----------------------------------------------------------------------------------
 
 
-def test_R36_F87_a_key_of_one_node_is_known_and_revoked_by_all() -> None:
+def test_R36_key_creation_and_revocation_reach_all_nodes() -> None:
     world = formed()
     assert world.command("p1", ip.CreateKey, **fields()).problem is None
     world.run(SECOND // 10)
@@ -60,7 +60,7 @@ def test_R36_F87_a_key_of_one_node_is_known_and_revoked_by_all() -> None:
     assert len(world.roots()) == 1
 
 
-def test_F87_a_revocation_whose_news_was_lost_is_known_after_the_next_heartbeat() -> None:
+def test_lost_revocation_arrives_after_the_next_heartbeat() -> None:
     world = formed()
     world.command("p1", ip.CreateKey, **fields())
     world.run(2 * SECOND)
@@ -70,7 +70,7 @@ def test_F87_a_revocation_whose_news_was_lost_is_known_after_the_next_heartbeat(
     assert world.keys == {peer: {ID: False} for peer in ("p1", "p2", "p3")}
 
 
-def test_F87_the_operator_is_told_who_cannot_hear_it_now() -> None:
+def test_revocation_tells_the_operator_which_nodes_are_down() -> None:
     world = formed()
     world.command("p1", ip.CreateKey, **fields())
     world.run(SECOND)
@@ -86,7 +86,7 @@ def test_F87_the_operator_is_told_who_cannot_hear_it_now() -> None:
     assert world.keys["p3"] == {ID: False}
 
 
-def test_P23_two_halves_of_a_cluster_end_with_what_both_did() -> None:
+def test_P23_key_changes_from_both_sides_of_a_partition_are_merged() -> None:
     world = formed(4)
     world.command("p1", ip.CreateKey, **fields())
     world.run(SECOND)
@@ -101,7 +101,7 @@ def test_P23_two_halves_of_a_cluster_end_with_what_both_did() -> None:
     assert world.keys == {peer: {ID: False, "00000002": True} for peer in ("p1", "p2", "p3", "p4")}
 
 
-def test_P23_P61_a_new_node_has_all_keys_when_it_has_synced() -> None:
+def test_P23_P61_new_node_has_all_keys_when_it_has_synced() -> None:
     world = Several(3, 1, up=("p1", "p2"))
     world.run(2 * SECOND)
     for n in range(limits.KEYS_PAGE + 1):
@@ -114,7 +114,7 @@ def test_P23_P61_a_new_node_has_all_keys_when_it_has_synced() -> None:
     assert len(world.keys["p3"]) == limits.KEYS_PAGE + 1
 
 
-def test_P23_P62_a_store_that_went_back_does_not_take_its_keys_for_all() -> None:
+def test_P23_P62_rolled_back_store_reports_its_keys_as_incomplete_until_synced() -> None:
     world = formed()
     before = dict(world.machines["p3"].rows)
     world.query("p3")
@@ -142,7 +142,7 @@ def answer_to(solo: Solo, kind: Any, **fields: Any) -> fx.Answer:
     return solo.answers[-solo.requests]
 
 
-def test_P23_keys_outlive_their_process() -> None:
+def test_P23_keys_survive_a_node_restart() -> None:
     solo = Solo()
     assert answer_to(solo, ip.CreateKey, **fields()).problem is None
     assert answer_to(solo, ip.CreateKey, **fields("00000002")).problem is None
@@ -154,7 +154,7 @@ def test_P23_keys_outlive_their_process() -> None:
     }
 
 
-def test_R61_each_act_on_a_key_is_told_once() -> None:
+def test_R61_key_creation_and_revocation_are_each_logged_once() -> None:
     solo = Solo()
     answer_to(solo, ip.CreateKey, **fields())
     answer_to(solo, ip.RevokeKey, id=ID)
@@ -162,7 +162,7 @@ def test_R61_each_act_on_a_key_is_told_once() -> None:
     assert [one for one in solo.events() if "key" in one] == ["key created", "key revoked"]
 
 
-def test_R36_what_is_refused_says_why() -> None:
+def test_R36_rejected_key_command_states_its_reason() -> None:
     solo = Solo()
     answer_to(solo, ip.CreateKey, **fields())
     for refused, why in (
@@ -181,7 +181,7 @@ def test_R36_what_is_refused_says_why() -> None:
     assert answer_to(solo, ip.RevokeKey, id=ID).detail == f"key {ID} of myapp was revoked before"
 
 
-def test_R36_keys_are_bounded_and_revoking_is_not(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_R36_key_limit_includes_revoked_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "KEYS", 1)
     solo = Solo()
     answer_to(solo, ip.CreateKey, **fields())
@@ -191,7 +191,7 @@ def test_R36_keys_are_bounded_and_revoking_is_not(monkeypatch: pytest.MonkeyPatc
     assert "1 keys are known, revoked and expired ones too" in answer.detail
 
 
-def test_F87_a_worker_that_joins_is_told_of_every_key() -> None:
+def test_new_worker_receives_every_key() -> None:
     solo = Solo()
     for n in range(limits.KEYS_PAGE + 1):
         answer_to(solo, ip.CreateKey, **fields(f"{n:08x}"))
@@ -204,7 +204,7 @@ def test_F87_a_worker_that_joins_is_told_of_every_key() -> None:
     )
 
 
-def test_F87_the_row_is_in_the_step_that_answers() -> None:
+def test_key_is_stored_in_the_step_that_answers_the_operator() -> None:
     effects = Solo().step(ip.CreateKey, request=-1, **fields())
     assert [write.key for write in effects.writes] == [f"key/{fields()['sha256'].hex()}"]
     assert [type(action) for action in effects.actions] == [fx.Answer, fx.Keys]
@@ -226,9 +226,10 @@ ONE_DIGEST = st.builds(
 
 
 @given(ONE_DIGEST, ONE_DIGEST, ONE_DIGEST)
-def test_F20_F21_keys_join(one: ApiKey, two: ApiKey, three: ApiKey) -> None:
-    """Commutative, associative, idempotent, even where the immutable fields differ, which no two stores
-    ever made."""
+def test_key_merge_is_commutative_associative_and_idempotent(
+    one: ApiKey, two: ApiKey, three: ApiKey
+) -> None:
+    """This holds even if the immutable fields of the keys differ, which real stores never cause."""
     assert join_keys(one, two) == join_keys(two, one)
     assert join_keys(join_keys(one, two), three) == join_keys(one, join_keys(two, three))
     assert join_keys(one, one) == one
@@ -271,7 +272,7 @@ HISTORY = st.lists(
 
 @given(HISTORY)
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
-def test_F20_F87_P23_all_end_with_the_union_of_keys_and_of_revocations(
+def test_P23_nodes_converge_to_the_union_of_keys_and_revocations(
     history: list[tuple[Any, ...]],
 ) -> None:
     rings = Rings()
@@ -295,7 +296,7 @@ def test_F20_F87_P23_all_end_with_the_union_of_keys_and_of_revocations(
     assert len({digest.root(state) for state in rings.states.values()}) == 1
 
 
-def test_P23_a_revocation_never_comes_undone() -> None:
+def test_P23_late_key_update_does_not_undo_a_revocation() -> None:
     rings = Rings()
     rings.play(("create", "p1", 0))
     early = [one for one in rings.flying if one[1] == "p2"]
@@ -307,7 +308,7 @@ def test_P23_a_revocation_never_comes_undone() -> None:
     assert all(one.revoked for state in rings.states.values() for one in state.keys.values())
 
 
-def test_F25_a_page_of_keys_stays_below_the_bound_however_long_the_names() -> None:
+def test_page_of_keys_stays_below_the_bound_however_long_the_names() -> None:
     longest = key(app="a" * 63, name="\U00020000" * limits.KEY_NAME, expires=2**62, store="f" * 16)
     assert (
         len(codec.encode(SyncKeys(2**32, 2**32, (longest,) * limits.KEYS_PAGE)))
@@ -315,7 +316,7 @@ def test_F25_a_page_of_keys_stays_below_the_bound_however_long_the_names() -> No
     )
 
 
-def test_F25_who_misses_one_key_of_many_is_told_of_one_leaf() -> None:
+def test_sync_of_one_missing_key_sends_only_its_digest_leaf() -> None:
     rings = Rings()
     for n in range(1000):
         rings.play(("create", "p1", n))
@@ -331,21 +332,21 @@ def test_F25_who_misses_one_key_of_many_is_told_of_one_leaf() -> None:
     assert sum(len(one.keys) for one in sent if isinstance(one, SyncKeys)) < 20
 
 
-def test_P23_if_a_key_was_created_twice_every_version_of_torpor_takes_the_same() -> None:
-    """An older program and a newer one have to agree, so the rule itself may never change."""
+def test_P23_tie_break_between_duplicate_keys_is_fixed() -> None:
+    """An older and a newer release have to choose the same key, so this rule may never change."""
     one = ApiKey(ID, b"k" * 32, "myapp", "read", 0, "", "aa")
     other = ApiKey(ID, b"k" * 32, "myapp", "write", 0, "", "bb")
     assert join_keys(one, other) == join_keys(other, one) == other
 
 
-def test_R36_an_id_is_taken_whichever_key_has_it() -> None:
+def test_R36_duplicate_key_id_is_rejected_among_several_keys() -> None:
     solo = Solo()
     answer_to(solo, ip.CreateKey, **fields())
     assert answer_to(solo, ip.CreateKey, **fields("00000002")).problem is None
     assert answer_to(solo, ip.CreateKey, **fields()).problem == "key-refused"
 
 
-def test_R36_a_keys_name_may_be_as_long_as_the_bound_says() -> None:
+def test_R36_key_name_of_exactly_the_maximum_length_is_accepted() -> None:
     solo = Solo()
     longest = "x" * limits.KEY_NAME
     assert answer_to(solo, ip.CreateKey, **fields(name=longest)).problem is None

@@ -29,7 +29,7 @@ def newest(solo: Solo) -> tuple[fx.Action, ...]:
     return solo.step(ip.ReadSealed, worker=1, app="myapp", name="users", current=True).actions
 
 
-def test_F391_the_wake_deadline_counts_from_the_last_progress() -> None:
+def test_wake_deadline_counts_from_the_last_progress() -> None:
     solo, request, start = waking()
     for _ in range(5):
         solo.wait(CONFIG.wake_deadline - SECOND)
@@ -43,7 +43,9 @@ def test_F391_the_wake_deadline_counts_from_the_last_progress() -> None:
 
 
 @pytest.mark.parametrize("restoring", [True, False])
-def test_F392_the_runtime_says_whether_a_start_can_have_written(restoring: bool) -> None:
+def test_sealed_replica_is_read_during_a_start_only_while_rqlited_is_restoring(
+    restoring: bool,
+) -> None:
     solo, _request, start = waking()
     (check,) = newest(solo)
     assert isinstance(check, fx.CheckRestore)
@@ -55,7 +57,7 @@ def test_F392_the_runtime_says_whether_a_start_can_have_written(restoring: bool)
     assert not solo.actions(fx.SealedCopy)[-1].open
 
 
-def test_F392_a_reader_asks_again_until_the_first_start_has_begun_but_not_for_a_second() -> None:
+def test_sealed_read_is_retried_before_the_first_start_but_not_the_second() -> None:
     solo = Solo().asleep()
     solo.read()  # a reader holds the start back
     solo.hold |= {fx.SealedCopy, fx.Start}
@@ -70,7 +72,7 @@ def test_F392_a_reader_asks_again_until_the_first_start_has_begun_but_not_for_a_
     assert newest(solo) == (fx.SealedCopy(1, "myapp", "users"),)
 
 
-def test_F392_a_member_whose_first_run_has_ended_does_not_say_that_nothing_was_written() -> None:
+def test_member_stops_confirming_its_sleep_after_its_first_run_has_exited() -> None:
     solo = Solo(evolve(CONFIG, known=("p1", "p2"))).asleep()
     (record,) = solo.node.state.records.values()
     assert record.seal is not None
@@ -94,7 +96,7 @@ def test_F392_a_member_whose_first_run_has_ended_does_not_say_that_nothing_was_w
     assert not unwritten()
 
 
-def test_F393_a_large_database_gets_more_time_for_its_snapshot() -> None:
+def test_large_database_gets_more_time_for_its_snapshot() -> None:
     solo = Solo(hold={fx.Snapshot}, size=GIGABYTE).awake()
     solo.step(ip.PutToSleep, request=-1)
     taken = solo.release(fx.Snapshot)
@@ -137,7 +139,7 @@ def assert_hibernates_after(solo: Solo, timeouts: int) -> None:
         (GIGABYTE // 100, 40, 1),
     ],
 )
-def test_F394_the_idle_time_grows_with_the_restore_as_far_as_the_size_explains_it(
+def test_idle_time_grows_with_the_restore_as_far_as_the_size_explains_it(
     size: int, seconds: int, timeouts: int
 ) -> None:
     solo = hibernating(size)
@@ -146,7 +148,7 @@ def test_F394_the_idle_time_grows_with_the_restore_as_far_as_the_size_explains_i
     assert_hibernates_after(solo, timeouts)
 
 
-def test_F394_an_idle_time_that_an_operator_has_set_does_not_grow() -> None:
+def test_idle_time_that_an_operator_has_set_does_not_grow() -> None:
     solo = hibernating(GIGABYTE)
     wanted = {"sleep_after": CONFIG.hibernation_timeout, "replicas": 0}
     solo.step(ip.SetPreference, request=-1, incarnation=solo.db.incarnation, **wanted)
@@ -155,7 +157,7 @@ def test_F394_an_idle_time_that_an_operator_has_set_does_not_grow() -> None:
     assert_hibernates_after(solo, 1)
 
 
-def test_F394_waiting_for_a_slot_or_a_quorum_does_not_count() -> None:
+def test_waiting_for_a_slot_or_a_quorum_does_not_extend_the_idle_time() -> None:
     solo = hibernating(GIGABYTE)
     solo.node.state.starting |= {f"other-{n}" for n in range(CONFIG.starts)}
     solo.query()
@@ -167,7 +169,7 @@ def test_F394_waiting_for_a_slot_or_a_quorum_does_not_count() -> None:
     assert_hibernates_after(solo, 2)
 
 
-def test_F394_a_restore_on_a_strained_node_does_not_count() -> None:
+def test_restore_on_a_strained_node_does_not_extend_the_idle_time() -> None:
     solo = hibernating(GIGABYTE)
     solo.query()
     start, state = solo.release(fx.Start), solo.node.state

@@ -35,7 +35,7 @@ def forgetful(world: Several, peer: str) -> None:
     world.run(5 * SECOND)
 
 
-def test_F80_R51_data_of_a_dropped_database_goes_to_the_trash_at_the_second_look() -> None:
+def test_R51_orphaned_data_of_a_dropped_database_is_removed_at_the_second_scan() -> None:
     world = created()
     incarnation = record(world).incarnation
     world.crash("p3")
@@ -48,7 +48,7 @@ def test_F80_R51_data_of_a_dropped_database_goes_to_the_trash_at_the_second_look
     assert ("p3", incarnation) in world.trash
 
 
-def test_F325_data_goes_to_the_trash_at_once_when_its_database_is_dropped() -> None:
+def test_orphaned_data_is_removed_at_once_when_its_database_is_dropped() -> None:
     world = asleep()
     incarnation = record(world).incarnation
     world.without_origin.add("p3")  # so that it is not repaired
@@ -60,7 +60,7 @@ def test_F325_data_goes_to_the_trash_at_once_when_its_database_is_dropped() -> N
     assert ("p3", incarnation) in world.trash
 
 
-def test_F80_what_no_node_knows_stays_until_an_operator_drops_it() -> None:
+def test_data_that_no_node_knows_is_kept_until_an_operator_drops_it() -> None:
     world = created()
     for _ in range(3):
         poll(world, "p1", "ffff-7-00", "no incarnation")
@@ -72,7 +72,7 @@ def test_F80_what_no_node_knows_stays_until_an_operator_drops_it() -> None:
     assert len(world.incarnations()) == 1
 
 
-def test_F80_a_database_that_has_a_replica_here_or_needs_its_member_is_no_leftover() -> None:
+def test_data_of_a_current_replica_is_not_an_orphan() -> None:
     world = created()
     incarnation = record(world).incarnation
     for _ in range(3):
@@ -82,7 +82,7 @@ def test_F80_a_database_that_has_a_replica_here_or_needs_its_member_is_no_leftov
 
 
 @pytest.mark.parametrize("reachable", [True, False])
-def test_F80_the_copy_of_a_former_member_goes_only_while_the_members_are_there(
+def test_data_of_a_former_member_is_removed_only_while_the_members_are_live(
     reachable: bool,
 ) -> None:
     world = created(4)

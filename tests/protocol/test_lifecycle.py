@@ -48,7 +48,7 @@ def test_R1_R40_first_access_creates_and_opens_the_gate() -> None:
     assert solo.events().index("create request received") < solo.events().index("database created")
 
 
-def test_F12_nobody_is_answered_before_a_strong_read_passed() -> None:
+def test_client_is_answered_only_after_a_strong_read_succeeds() -> None:
     solo = Solo(hold={fx.Start})
     request = solo.query()
     assert request not in solo.answers
@@ -65,7 +65,7 @@ def test_P11_creation_promise_and_record_are_durable_before_rqlited_starts() -> 
     assert [type(action) for action in effects.actions] == [fx.Start]
 
 
-def test_F1_too_few_nodes_names_got_and_need_and_frees_the_offer() -> None:
+def test_creation_with_too_few_nodes_reports_the_counts_and_releases_its_offer() -> None:
     solo = Solo(Config("p1", replication_factor=3))
     answer = solo.answers[solo.query()]
     assert answer.problem == "insufficient-nodes"
@@ -78,7 +78,7 @@ def test_F1_too_few_nodes_names_got_and_need_and_frees_the_offer() -> None:
 BEHIND_ANOTHER = Config("p1", known=("p0", "p1"), replication_factor=1)
 
 
-def test_F2_an_offer_that_no_confirm_reaches_ends_by_its_lease() -> None:
+def test_unconfirmed_offer_expires_with_its_lease() -> None:
     solo = Solo(BEHIND_ANOTHER)
     request = CreateRequest(Attempt(1, "p0"), "myapp", "users", 1)
     effects = solo.step(ip.Received, sender="p0", message=request)
@@ -89,7 +89,7 @@ def test_F2_an_offer_that_no_confirm_reaches_ends_by_its_lease() -> None:
     assert "offer released" in solo.events()
 
 
-def test_F8_a_coordinator_that_is_silent_is_followed_by_the_next() -> None:
+def test_unresponsive_coordinator_is_replaced_by_the_next() -> None:
     solo = Solo(BEHIND_ANOTHER)
     request = solo.query()  # p0 is expected to coordinate, and says nothing
     solo.wait(COORDINATOR_TIMEOUT + SECOND)
@@ -104,7 +104,7 @@ def test_F8_a_coordinator_that_is_silent_is_followed_by_the_next() -> None:
 
 
 @pytest.mark.parametrize("cause", ["binary_missing", "disk", "crashed"])
-def test_F9_R38_a_failed_first_start_names_its_cause_and_the_database_serves_later(
+def test_R38_failed_first_start_names_its_cause_and_the_database_serves_later(
     cause: str,
 ) -> None:
     solo = Solo(hold={fx.Start})
@@ -127,7 +127,7 @@ def test_F9_R38_a_failed_first_start_names_its_cause_and_the_database_serves_lat
     assert solo.db.incarnation == incarnation
 
 
-def test_F9_a_first_start_that_fails_costs_no_request() -> None:
+def test_request_survives_a_failed_first_start() -> None:
     solo = Solo(hold={fx.Start})
     request = solo.query()
     first = solo.release(fx.Start)
@@ -137,7 +137,7 @@ def test_F9_a_first_start_that_fails_costs_no_request() -> None:
     assert solo.answers[request].problem is None
 
 
-def test_F6_offers_in_flight_count_against_max_databases() -> None:
+def test_offers_in_flight_count_against_max_databases() -> None:
     solo = Solo(evolve(BEHIND_ANOTHER, replication_factor=2, max_databases=2, starts=8))
     for name in ("one", "two"):
         solo.step(
@@ -148,7 +148,7 @@ def test_F6_offers_in_flight_count_against_max_databases() -> None:
     assert "max_databases (2) reached" in solo.actions(fx.ExtendWake)[0].full
 
 
-def test_F82_a_name_that_is_no_name_is_refused_with_the_rule() -> None:
+def test_invalid_name_is_rejected_before_any_creation() -> None:
     solo = Solo()
     for name in ("", "../etc", "a/b", "A", "x" * 64, "a\x00", "-a", "a_"):
         answer = solo.answers[solo.query(name)]
@@ -171,7 +171,7 @@ def test_R4_zero_timeout_never_sleeps() -> None:
     assert solo.db.state == "active"
 
 
-def test_F40_a_query_in_flight_keeps_it_awake() -> None:
+def test_query_in_flight_keeps_the_database_awake() -> None:
     solo = Solo().awake()
     solo.used(count=0, in_flight=1)
     solo.wait(10 * SECOND)
@@ -181,7 +181,7 @@ def test_F40_a_query_in_flight_keeps_it_awake() -> None:
     assert solo.db.state == "hibernating"
 
 
-def test_F40_requests_that_bypass_the_gates_keep_it_awake() -> None:
+def test_requests_that_bypass_the_gates_keep_the_database_awake() -> None:
     solo = Solo().awake()
     for _ in range(20):
         solo.counter[solo.db.incarnation] = solo.counter.get(solo.db.incarnation, 0) + 1
@@ -191,7 +191,7 @@ def test_F40_requests_that_bypass_the_gates_keep_it_awake() -> None:
     assert solo.db.state == "hibernating"
 
 
-def test_P30_F56_no_vote_before_every_worker_acknowledged_this_generation() -> None:
+def test_P30_sleep_vote_waits_until_every_worker_acknowledged_this_gate_generation() -> None:
     solo = Solo(workers=(1, 2), hold={fx.Gate})
     solo.query()
     solo.held.clear()
@@ -212,7 +212,7 @@ def test_P30_F56_no_vote_before_every_worker_acknowledged_this_generation() -> N
     assert solo.db.state == "hibernating"
 
 
-def test_F41_a_query_during_the_drain_vetoes_and_is_served_at_once() -> None:
+def test_query_during_the_drain_vetoes_and_is_served_at_once() -> None:
     solo = Solo(hold={fx.Gate})
     solo.query()
     solo.held.clear()
@@ -229,7 +229,7 @@ def test_F41_a_query_during_the_drain_vetoes_and_is_served_at_once() -> None:
     assert "sleep vetoed" in solo.events()
 
 
-def test_F41_a_drain_that_does_not_end_reopens_the_gate() -> None:
+def test_drain_that_does_not_end_reopens_the_gate() -> None:
     solo = Solo(hold={fx.Gate})
     solo.query()
     solo.held.clear()
@@ -240,7 +240,7 @@ def test_F41_a_drain_that_does_not_end_reopens_the_gate() -> None:
     assert solo.db.state == "active"
 
 
-def test_P31_a_request_counted_while_the_gate_was_closing_is_a_veto() -> None:
+def test_P31_request_counted_while_the_gate_was_closing_is_a_veto() -> None:
     solo = Solo(hold={fx.Gate})
     solo.query()
     solo.held.clear()
@@ -251,7 +251,7 @@ def test_P31_a_request_counted_while_the_gate_was_closing_is_a_veto() -> None:
     assert solo.db.state == "active"
 
 
-def test_P32_F52_a_commit_of_a_vetoed_epoch_stops_nobody() -> None:
+def test_P32_commit_of_a_vetoed_sleep_does_not_stop_the_member() -> None:
     solo = Solo(
         Config("p1", known=("p1", "p2"), replication_factor=1, hibernation_timeout=2 * SECOND),
         hold={fx.Gate},
@@ -267,7 +267,7 @@ def test_P32_F52_a_commit_of_a_vetoed_epoch_stops_nobody() -> None:
     assert "commit ignored" in solo.events()
 
 
-def test_F41_P32_a_query_before_sigterm_cancels_the_stop() -> None:
+def test_P32_query_before_sigterm_cancels_the_stop() -> None:
     solo = Solo(hold={fx.Snapshot}).awake()
     solo.wait(3 * SECOND)
     assert solo.db.process == "snapshotting"
@@ -284,7 +284,7 @@ def test_F41_P32_a_query_before_sigterm_cancels_the_stop() -> None:
     assert not solo.actions(fx.Terminate), "the late outcome of a cancelled stop does nothing"
 
 
-def test_F41_P32_P41_a_query_after_sigterm_starts_once_the_exit_is_observed() -> None:
+def test_P32_P41_query_after_sigterm_starts_once_the_exit_is_observed() -> None:
     solo = Solo(hold={fx.Terminate}).awake()
     solo.wait(3 * SECOND)
     request = solo.query()
@@ -297,7 +297,7 @@ def test_F41_P32_P41_a_query_after_sigterm_starts_once_the_exit_is_observed() ->
     assert solo.db.phase == "active"
 
 
-def test_P34_a_killed_stop_is_not_sealed() -> None:
+def test_P34_killed_stop_is_not_sealed() -> None:
     solo = Solo(hold={fx.Terminate}).awake()
     solo.wait(3 * SECOND)
     stop = solo.release(fx.Terminate)
@@ -308,7 +308,7 @@ def test_P34_a_killed_stop_is_not_sealed() -> None:
 # --- wake -----------------------------------------------------------------------------------------
 
 
-def test_R43_a_query_wakes_it_on_its_data() -> None:
+def test_R43_query_wakes_a_sleeping_database_on_its_existing_data() -> None:
     solo = Solo().asleep()
     request = solo.query()
     assert solo.answers[request].problem is None
@@ -317,7 +317,7 @@ def test_R43_a_query_wakes_it_on_its_data() -> None:
     assert (start.mode, start.join) == ("restart", ())
 
 
-def test_P40_P41_the_wake_spends_the_epoch_after_the_sleep_and_writes_under_the_next() -> None:
+def test_P40_P41_wake_fences_the_epoch_after_the_sleep_and_is_recorded_under_the_next() -> None:
     solo = Solo().asleep()
     solo.hold.add(fx.Start)
     solo.query()
@@ -326,7 +326,7 @@ def test_P40_P41_the_wake_spends_the_epoch_after_the_sleep_and_writes_under_the_
     assert (solo.db.epoch, solo.db.promised) == (4, 4)
 
 
-def test_F51_a_thousand_queries_cause_one_wake() -> None:
+def test_thousand_queries_cause_one_wake() -> None:
     solo = Solo().asleep()
     solo.hold.add(fx.Start)
     requests = [solo.query() for _ in range(1000)]
@@ -336,7 +336,7 @@ def test_F51_a_thousand_queries_cause_one_wake() -> None:
     assert solo.events().count("wakeup request received") == 1
 
 
-def test_F46_a_wake_that_cannot_start_is_retried_then_named_and_stays_asleep() -> None:
+def test_failing_wake_is_retried_then_reported_and_the_database_stays_asleep() -> None:
     solo = Solo().asleep()
     solo.hold.add(fx.Start)
     request = solo.query()
@@ -357,7 +357,7 @@ def test_F46_a_wake_that_cannot_start_is_retried_then_named_and_stays_asleep() -
     assert health.failing(solo.node.state) == set()
 
 
-def test_F46_a_missing_binary_is_said_at_once() -> None:
+def test_missing_rqlited_binary_is_reported_at_once() -> None:
     solo = Solo().asleep()
     solo.hold.add(fx.Start)
     request = solo.query()
@@ -367,7 +367,7 @@ def test_F46_a_missing_binary_is_said_at_once() -> None:
     assert solo.db.state == "hibernating"
 
 
-def test_F49_waking_respects_max_databases() -> None:
+def test_waking_respects_max_databases() -> None:
     solo = Solo(
         Config("p1", replication_factor=1, max_databases=1, hibernation_timeout=2 * SECOND)
     ).asleep()
@@ -379,7 +379,7 @@ def test_F49_waking_respects_max_databases() -> None:
     assert [view.state for view in solo.node.view()] == ["hibernating", "active"]
 
 
-def test_F44_P40_a_repeated_shutdown_does_nothing_to_a_woken_database() -> None:
+def test_P40_repeated_sleep_commit_does_not_stop_a_woken_database() -> None:
     solo = Solo(
         Config("p1", known=("p1", "p2"), replication_factor=1, hibernation_timeout=2 * SECOND)
     ).asleep()
@@ -392,7 +392,7 @@ def test_F44_P40_a_repeated_shutdown_does_nothing_to_a_woken_database() -> None:
 # --- crashes --------------------------------------------------------------------------------------
 
 
-def test_F60_a_crash_is_restarted_at_once_and_waiters_are_served() -> None:
+def test_crash_is_restarted_at_once_and_waiters_are_served() -> None:
     solo = Solo().awake()
     solo.hold.add(fx.Start)
     solo.exited(solo.db.incarnation, solo.db.run, "crashed", "signal 9")
@@ -403,7 +403,7 @@ def test_F60_a_crash_is_restarted_at_once_and_waiters_are_served() -> None:
     assert len(solo.actions(fx.Start)) == 2
 
 
-def test_F60_one_that_keeps_dying_waits_longer_each_time() -> None:
+def test_repeatedly_crashing_rqlited_is_restarted_with_growing_backoff() -> None:
     solo = Solo().awake()
     gaps: list[int] = []
     for _ in range(6):
@@ -419,7 +419,7 @@ def test_F60_one_that_keeps_dying_waits_longer_each_time() -> None:
     assert gaps == sorted(gaps)
 
 
-def test_F60_one_that_dies_once_a_while_is_restarted_at_once_each_time() -> None:
+def test_rarely_crashing_rqlited_is_restarted_at_once_each_time() -> None:
     solo = Solo(config=evolve(CONFIG, hibernation_timeout=0)).awake()
     for _ in range(6):
         solo.wait(10 * SECOND)
@@ -427,7 +427,7 @@ def test_F60_one_that_dies_once_a_while_is_restarted_at_once_each_time() -> None
         assert solo.db.process == "ready", "it was not made to wait for what happened long before"
 
 
-def test_F46_F60_a_restart_that_hangs_is_ended_and_tried_again() -> None:
+def test_restart_that_hangs_is_ended_and_tried_again() -> None:
     solo = Solo().awake()
     solo.hold |= {fx.Start, fx.Terminate}
     solo.exited(solo.db.incarnation, solo.db.run, "crashed", "signal 9")
@@ -443,9 +443,9 @@ def test_F46_F60_a_restart_that_hangs_is_ended_and_tried_again() -> None:
     assert solo.actions(fx.Start)[-1].run > hung.run, "tried again"
 
 
-def test_F114_a_start_that_takes_long_is_given_twice_the_time_at_each_try() -> None:
-    """rqlited applies its log before it answers. If it were ended after the same time again and
-    again, a long log would keep the database away for good."""
+def test_slow_start_gets_twice_the_time_at_each_retry() -> None:
+    """rqlited applies its log before it responds. If it were always stopped after the same time, a
+    long log would keep the database unavailable for good."""
     solo = Solo().awake()
     solo.hold |= {fx.Start, fx.Terminate}
     solo.exited(solo.db.incarnation, solo.db.run, "crashed", "signal 9")
@@ -466,7 +466,7 @@ def test_F114_a_start_that_takes_long_is_given_twice_the_time_at_each_try() -> N
     assert solo.answers[solo.query()].problem is None
 
 
-def test_F45_outcomes_of_an_older_run_change_nothing() -> None:
+def test_outcomes_of_an_older_run_change_nothing() -> None:
     solo = Solo().awake()
     incarnation = solo.db.incarnation
     solo.exited(incarnation, 1, "crashed")
@@ -479,7 +479,7 @@ def test_F45_outcomes_of_an_older_run_change_nothing() -> None:
 # --- restarts of the node -------------------------------------------------------------------------
 
 
-def test_F24_F61_a_new_process_restarts_what_was_awake() -> None:
+def test_node_restart_starts_an_always_awake_database() -> None:
     solo = Solo(evolve(CONFIG, hibernation_timeout=0)).awake()
     incarnation, epoch = solo.db.incarnation, solo.db.promised
     solo.boot()
@@ -487,7 +487,7 @@ def test_F24_F61_a_new_process_restarts_what_was_awake() -> None:
     assert solo.db.promised > epoch, "P3: a start spends an epoch"
 
 
-def test_F24_a_new_process_leaves_what_slept_asleep() -> None:
+def test_node_restart_leaves_a_sleeping_database_asleep() -> None:
     solo = Solo().asleep()
     starts = len(solo.actions(fx.Start))
     solo.boot()
@@ -496,7 +496,7 @@ def test_F24_a_new_process_leaves_what_slept_asleep() -> None:
     assert solo.answers[solo.query()].problem is None
 
 
-def test_P32_a_vote_dies_with_its_process() -> None:
+def test_P32_node_restart_during_a_stop_leaves_the_sleep_unsealed() -> None:
     solo = Solo(hold={fx.Snapshot}).awake()
     solo.wait(3 * SECOND)
     assert solo.db.process == "snapshotting"
@@ -508,7 +508,7 @@ def test_P32_a_vote_dies_with_its_process() -> None:
     assert solo.answers[solo.query()].problem is None
 
 
-def test_P7_deadlines_expire_before_the_input_is_looked_at() -> None:
+def test_P7_deadlines_expire_before_the_input_is_handled() -> None:
     solo = Solo(hold={fx.Gate})
     solo.query()
     solo.held.clear()
@@ -523,7 +523,7 @@ def test_P7_deadlines_expire_before_the_input_is_looked_at() -> None:
     )
 
 
-def test_F29_a_node_alone_hears_its_own_events() -> None:
+def test_single_node_receives_its_own_broadcasts() -> None:
     solo = Solo().asleep()
     kinds = {key.split("/")[0] for key in solo.rows}
     assert kinds >= {"identity", "name", "record", "promise", "instance", "seen"}, (
@@ -540,7 +540,7 @@ def test_R35_databases_are_listed_by_application() -> None:
     assert solo.node.databases("myapp") == ("books", "users")
 
 
-def test_R60_the_events_of_the_guide_are_there() -> None:
+def test_R60_events_named_in_the_guide_are_logged() -> None:
     solo = Solo().asleep()
     solo.query()
     wanted = {
@@ -561,13 +561,13 @@ def test_R60_the_events_of_the_guide_are_there() -> None:
 
 
 @pytest.mark.parametrize("applied", [0, 1])
-def test_P34_the_first_index_of_a_log_seals_like_any_other(applied: int) -> None:
+def test_P34_first_index_of_a_log_seals_like_any_other(applied: int) -> None:
     solo = Solo(applied=applied).asleep()
     assert solo.db.seal == (2, applied)
     assert solo.read().open
 
 
-def test_F40_the_counters_are_read_four_times_within_the_timeout() -> None:
+def test_counters_are_read_four_times_within_the_timeout() -> None:
     solo = Solo().awake()
     solo.wait(CONFIG.hibernation_timeout - SECOND // 100)
     assert len(solo.actions(fx.Probe)) == 3
@@ -575,7 +575,7 @@ def test_F40_the_counters_are_read_four_times_within_the_timeout() -> None:
     assert "database idle" in solo.events()
 
 
-def test_F114_a_start_that_hangs_is_ended_after_one_two_and_four_deadlines() -> None:
+def test_start_that_hangs_is_ended_after_one_two_and_four_deadlines() -> None:
     solo = Solo().awake()
     solo.hold |= {fx.Start, fx.Terminate}
     solo.exited(solo.db.incarnation, solo.db.run, "crashed", "signal 9")
@@ -591,7 +591,7 @@ def test_F114_a_start_that_hangs_is_ended_after_one_two_and_four_deadlines() -> 
     assert given == [1, 2, 4]
 
 
-def test_F8_P10_a_slow_creation_is_not_requested_again() -> None:
+def test_P10_slow_creation_is_not_requested_again() -> None:
     solo = Solo(hold={fx.Start})
     solo.query()
     solo.wait(2 * COORDINATOR_TIMEOUT)
@@ -599,7 +599,7 @@ def test_F8_P10_a_slow_creation_is_not_requested_again() -> None:
     assert solo.node.state.names["myapp_users"].attempt == Attempt(1, "p1")
 
 
-def test_P30_F56_a_worker_that_joins_before_the_vote_is_waited_for() -> None:
+def test_P30_sleep_vote_waits_for_a_worker_that_joins_during_the_drain() -> None:
     solo = Solo(hold={fx.Gate})
     solo.query()
     solo.held.clear()
@@ -612,7 +612,7 @@ def test_P30_F56_a_worker_that_joins_before_the_vote_is_waited_for() -> None:
     assert (replica.closing, replica.vote) == (2, 0)
 
 
-def test_P32_a_commit_that_comes_before_the_vote_stops_nobody() -> None:
+def test_P32_commit_that_precedes_the_vote_does_not_stop_the_member() -> None:
     solo = Solo(
         Config("p1", known=("p1", "p2"), replication_factor=1, hibernation_timeout=2 * SECOND),
         hold={fx.Gate},
@@ -627,8 +627,9 @@ def test_P32_a_commit_that_comes_before_the_vote_stops_nobody() -> None:
     assert solo.db.process == "ready"
 
 
-def test_F24_P20_what_a_drop_had_left_when_the_node_died_is_cleared_away() -> None:
-    """Its record is gone at once, its rows and its directory only with its process."""
+def test_P20_restart_removes_the_remains_of_an_interrupted_drop() -> None:
+    """A drop deletes the record at once, but the other rows and the directory only after rqlited
+    has exited."""
     solo = Solo(Config("p1", known=("p1", "p2"), replication_factor=1), hold={fx.Terminate}).awake()
     incarnation = solo.db.incarnation
     solo.step(ip.Received, sender="p2", message=Dropped(incarnation))
@@ -639,7 +640,7 @@ def test_F24_P20_what_a_drop_had_left_when_the_node_died_is_cleared_away() -> No
     assert solo.actions(fx.RemoveReplica) == [fx.RemoveReplica("myapp_users", incarnation)]
 
 
-def test_P30_what_a_worker_says_after_it_has_left_keeps_nothing_awake() -> None:
+def test_P30_reports_of_an_exited_worker_do_not_keep_the_database_awake() -> None:
     solo = Solo().awake()
     solo.step(ip.WorkerLeft, worker=1)
     solo.used(count=0, in_flight=1)
@@ -648,7 +649,7 @@ def test_P30_what_a_worker_says_after_it_has_left_keeps_nothing_awake() -> None:
     assert solo.db.state == "hibernating"
 
 
-def test_F51_who_is_wanted_by_many_while_it_stops_is_wanted_once() -> None:
+def test_repeated_wake_intents_during_a_stop_cause_one_wake() -> None:
     solo = Solo(
         Config("p1", known=("p1", "p2"), replication_factor=1, hibernation_timeout=2 * SECOND),
         hold={fx.Terminate},
@@ -662,7 +663,7 @@ def test_F51_who_is_wanted_by_many_while_it_stops_is_wanted_once() -> None:
     assert solo.events().count("wakeup request received") == 1
 
 
-def test_F132_who_is_wanted_while_it_stops_has_no_long_time_left() -> None:
+def test_query_during_a_stop_shortens_the_time_until_the_kill() -> None:
     solo = Solo(hold={fx.Terminate}).awake()
     solo.wait(3 * SECOND)
     solo.query()
@@ -671,7 +672,7 @@ def test_F132_who_is_wanted_while_it_stops_has_no_long_time_left() -> None:
     assert first.kill_after > 3 * SECOND > SECOND > second.kill_after > 0
 
 
-def test_F22_a_strong_read_that_is_reported_twice_wakes_once() -> None:
+def test_strong_read_that_is_reported_twice_wakes_once() -> None:
     solo = Solo(hold={fx.Snapshot}).awake()
     solo.wait(3 * SECOND)
     solo.hold.add(fx.Probe)
@@ -682,7 +683,7 @@ def test_F22_a_strong_read_that_is_reported_twice_wakes_once() -> None:
     assert solo.events().count("woken") == 1
 
 
-def test_R2_settings_that_make_no_sense_are_refused() -> None:
+def test_R2_invalid_settings_are_rejected() -> None:
     for factor in (0, MEMBERS + 1):
         with pytest.raises(ValueError, match="replication_factor"):
             Config("p1", replication_factor=factor)
@@ -691,13 +692,13 @@ def test_R2_settings_that_make_no_sense_are_refused() -> None:
     assert Config("p1", replication_factor=MEMBERS).known == ()
 
 
-def test_R45_a_full_node_says_that_it_has_no_room() -> None:
+def test_R45_full_node_says_that_it_has_no_room() -> None:
     solo = Solo(Config("p1", replication_factor=1, max_databases=1)).awake()
     assert liveness.heartbeat(Turn(solo.node.state, solo.now)).room == 0
 
 
 @pytest.mark.parametrize("waits", ["for its creation", "for its wake"])
-def test_F51_waiting_for_a_database_is_bounded_in_number(
+def test_number_of_clients_waiting_for_a_database_is_bounded(
     waits: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "WAITERS", 2)
@@ -707,7 +708,7 @@ def test_F51_waiting_for_a_database_is_bounded_in_number(
     assert [solo.answers[one].problem for one in requests if one in solo.answers] == ["busy"]
 
 
-def test_F24_R61_a_new_process_says_what_it_has_found() -> None:
+def test_R61_node_logs_the_databases_that_it_found_at_startup() -> None:
     solo = Solo().asleep()
     solo.query("books")
     solo.log.clear()

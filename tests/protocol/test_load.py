@@ -12,7 +12,7 @@ from tests.protocol.several import Several
 from tests.protocol.solo import Solo
 
 
-def test_F49_R63_what_is_awake_is_known_without_counting_and_counted_in_every_invariant() -> None:
+def test_R63_awake_set_tracks_the_load_and_is_checked_by_the_invariants() -> None:
     world = Solo().awake()
     state = world.node.state
     assert (state.load(), state.awake) == (1, set(state.replicas))
@@ -28,8 +28,8 @@ def test_F49_R63_what_is_awake_is_known_without_counting_and_counted_in_every_in
     )
 
 
-def test_F49_what_waits_for_its_next_start_counts_as_awake() -> None:
-    """Otherwise another database would take its place, and the node would have one too many."""
+def test_database_in_restart_backoff_counts_as_awake() -> None:
+    """Otherwise another database would take its slot, and the node would run one too many."""
     solo = Solo().awake()
     for _ in range(2):
         solo.exited(solo.db.incarnation, solo.db.run, "crashed", "signal 9")
@@ -53,5 +53,5 @@ def polls(databases: int) -> int:
     return poll.call_count
 
 
-def test_F159_a_look_for_missing_members_takes_no_longer_with_more_sleeping_databases() -> None:
+def test_repair_poll_cost_does_not_grow_with_sleeping_databases() -> None:
     assert polls(5) == polls(1) > 0

@@ -15,7 +15,7 @@ def look_up(world: Several) -> None:
     world.step("p2", DatabaseRequest, request=REQUEST, app="myapp", name="users", creates=False)
 
 
-def test_R23_a_read_that_waited_while_its_node_listened_creates_nothing() -> None:
+def test_R23_read_that_waited_for_the_sync_creates_no_database() -> None:
     world = Several(3)
     assert world.state("p2").syncing
     look_up(world)
@@ -25,7 +25,7 @@ def test_R23_a_read_that_waited_while_its_node_listened_creates_nothing() -> Non
     assert not world.state("p2").lookups
 
 
-def test_R23_a_read_waits_with_the_write_that_creates() -> None:
+def test_R23_read_waits_with_the_write_that_creates() -> None:
     world = Several(3)
     world.query("p2")
     look_up(world)
@@ -33,7 +33,7 @@ def test_R23_a_read_waits_with_the_write_that_creates() -> None:
     assert world.problem(REQUEST) is None
 
 
-def test_R23_a_node_that_is_cut_off_denies_no_database() -> None:
+def test_R23_partitioned_node_does_not_report_a_name_as_unknown() -> None:
     world = Several(3)
     world.run(5 * SECOND)
     world.partition("p2")
@@ -48,7 +48,7 @@ def formed() -> Several:
     return world
 
 
-def test_F203_a_node_that_has_missed_a_creation_finds_the_database() -> None:
+def test_node_that_has_missed_a_creation_finds_the_database() -> None:
     world = formed()
     world.lose = lambda _from, to, message: to == "p2" and type(message).__name__ != "Heartbeat"
     created = world.query("p1")
@@ -60,7 +60,7 @@ def test_F203_a_node_that_has_missed_a_creation_finds_the_database() -> None:
     assert world.hops(REQUEST)
 
 
-def test_F203_a_stored_creation_counts_until_all_have_responded() -> None:
+def test_lookup_waits_for_all_nodes_if_one_has_stored_a_creation() -> None:
     world = formed()
     creation = Creation(f"{'0' * 16}-1-{'0' * 8}", "myapp", "users", 1, (), Attempt(1, "p1"))
     world.step("p3", Received, sender="p1", message=StoreCreation(creation, creation.attempt))
@@ -73,7 +73,7 @@ def test_F203_a_stored_creation_counts_until_all_have_responded() -> None:
     assert world.problem(REQUEST) == "no-such-database"
 
 
-def test_F203_a_majority_is_enough() -> None:
+def test_majority_suffices_to_report_a_name_as_unknown() -> None:
     world = formed()
     world.crash("p1")
     look_up(world)
@@ -81,7 +81,7 @@ def test_F203_a_majority_is_enough() -> None:
     assert world.problem(REQUEST) == "no-such-database"
 
 
-def test_F203_lookups_without_answers_are_bounded_in_number_and_time() -> None:
+def test_lookups_without_answers_are_bounded_in_number_and_time() -> None:
     world = formed()
     world.lose = only(LookupMiss)
     for number in range(INQUIRIES + 1):

@@ -15,7 +15,7 @@ def decommission(world: Several, on: str, peer: str, *, begin: bool = True) -> f
     return world.command(on, ip.Decommission, peer=peer, begin=begin)
 
 
-def test_R68_another_node_takes_the_place_of_one_that_drains() -> None:
+def test_R68_decommissioning_member_is_replaced_by_another_node() -> None:
     world = created()
     assert decommission(world, "p2", "p3").problem is None
     until(world, "replaced here")
@@ -28,7 +28,7 @@ def test_R68_another_node_takes_the_place_of_one_that_drains() -> None:
     agreed(world)
 
 
-def test_R68_the_status_does_not_wait_for_a_machine_that_is_there() -> None:
+def test_R68_status_reports_that_the_replicas_of_a_decommissioning_node_are_moving() -> None:
     world = created()
     decommission(world, "p1", "p3")
     until(world, "candidate nominated")
@@ -36,7 +36,7 @@ def test_R68_the_status_does_not_wait_for_a_machine_that_is_there() -> None:
     assert "They move a few at a time" in line
 
 
-def test_R68_a_leader_first_leaves_the_lead_to_another_member() -> None:
+def test_R68_decommissioning_leader_steps_down_before_it_leaves() -> None:
     world = created()
     decommission(world, "p1", "p1")
     until(world, "leader stepped down")
@@ -48,7 +48,7 @@ def test_R68_a_leader_first_leaves_the_lead_to_another_member() -> None:
     agreed(world)
 
 
-def test_R68_what_sleeps_moves_too_without_a_wake() -> None:
+def test_R68_sleeping_database_moves_off_a_decommissioning_node_without_a_wake() -> None:
     world = created(hibernation_timeout=5 * SECOND)
     world.run(15 * SECOND)
     all_asleep(world)
@@ -60,7 +60,7 @@ def test_R68_what_sleeps_moves_too_without_a_wake() -> None:
     assert not world.events("woken")
 
 
-def test_R68_F68_without_another_machine_nothing_moves_and_nothing_is_woken() -> None:
+def test_R68_without_another_machine_nothing_moves_and_nothing_is_woken() -> None:
     world = created(3, hibernation_timeout=5 * SECOND)
     world.run(15 * SECOND)
     all_asleep(world)
@@ -74,8 +74,8 @@ def test_R68_F68_without_another_machine_nothing_moves_and_nothing_is_woken() ->
     assert world.problem(request) is None
 
 
-def test_R68_a_member_that_is_gone_is_replaced_before_one_that_drains() -> None:
-    """Without the two others, the one that is left would be no majority."""
+def test_R68_dead_member_is_replaced_before_a_decommissioning_one() -> None:
+    """Without both of them, the remaining member would not be a majority."""
     world = created(5)
     world.crash("p2")
     decommission(world, "p1", "p3")
@@ -86,7 +86,7 @@ def test_R68_a_member_that_is_gone_is_replaced_before_one_that_drains() -> None:
     assert sorted(record(world).peers) == ["p1", "p4", "p5"]
 
 
-def test_F170_a_member_fails_while_another_one_joins_beside_it() -> None:
+def test_decommission_survives_a_member_failure_during_the_join() -> None:
     """p1 and p3 have stored the list with p4. p2 has not, and never will."""
     world = created()
     decommission(world, "p1", "p3")
@@ -102,7 +102,7 @@ def test_F170_a_member_fails_while_another_one_joins_beside_it() -> None:
     assert world.problem(request) is None
 
 
-def test_R68_a_decommissioning_node_gets_nothing_new_and_a_new_database_lacks_a_replica() -> None:
+def test_R68_decommissioning_node_gets_nothing_new_and_a_new_database_lacks_a_replica() -> None:
     world = Several(3, 3, hibernation_timeout=0, replace_after=REPLACE_AFTER)
     world.run(2 * SECOND)
     decommission(world, "p1", "p2")
@@ -117,7 +117,7 @@ def test_R68_a_decommissioning_node_gets_nothing_new_and_a_new_database_lacks_a_
     assert sorted(one.peer for one in record(world).joined) == ["p1", "p2", "p3"]
 
 
-def test_R68_it_drains_on_after_a_restart_until_an_operator_wants_it_to_stay() -> None:
+def test_R68_decommission_survives_a_restart_until_it_is_cancelled() -> None:
     world = created(3)
     decommission(world, "p3", "p3")
     world.run(SECOND)
@@ -132,7 +132,7 @@ def test_R68_it_drains_on_after_a_restart_until_an_operator_wants_it_to_stay() -
     assert not world.state("p1").peers["p3"].decommissioning
 
 
-def test_R61_R68_a_node_that_is_not_heard_cannot_be_drained() -> None:
+def test_R61_R68_down_node_cannot_be_decommissioned() -> None:
     world = created()
     world.crash("p3")
     world.run(5 * SECOND)
@@ -141,7 +141,7 @@ def test_R61_R68_a_node_that_is_not_heard_cannot_be_drained() -> None:
     assert "torpor node retire p3" in answer.detail
 
 
-def test_R68_who_says_goodbye_is_not_replaced_before_its_time_is_over() -> None:
+def test_R68_node_that_announced_its_absence_is_not_replaced_before_that_time_ends() -> None:
     world = created(maintenance=60 * SECOND)
     world.step("p3", ip.Stopping)
     world.run(SECOND)
@@ -152,7 +152,7 @@ def test_R68_who_says_goodbye_is_not_replaced_before_its_time_is_over() -> None:
     assert record(world).peers == ("p1", "p2", "p4")
 
 
-def test_R68_the_goodbye_of_an_earlier_process_does_not_count() -> None:
+def test_R68_absence_announced_by_an_earlier_process_is_ignored() -> None:
     world = created(maintenance=600 * SECOND)
     world.step("p3", ip.Stopping)
     world.run(SECOND)

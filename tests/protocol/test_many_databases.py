@@ -56,10 +56,11 @@ def calls(work: Callable[[], object]) -> Counter[str]:
 @pytest.mark.parametrize(
     ("members", "reachable"), [("123", "2345"), ("123", "245"), ("123", ""), ("012", "0345")]
 )
-def test_F159_heartbeats_status_and_metrics_cost_the_same_with_many_databases(
+def test_heartbeats_status_and_metrics_cost_the_same_with_many_databases(
     members: str, reachable: str
 ) -> None:
-    """Also when a machine is gone, whether this node coordinates the repairs or another one."""
+    """The cost also stays the same when a node is down, whether this node or another one
+    coordinates the repairs."""
 
     def cost(databases: int) -> Counter[str]:
         stored = [
@@ -117,8 +118,10 @@ def test_R35_pages_have_every_name_with_the_prefix_once(
         )
     )
 )
-def test_F159_the_catalog_follows_its_records(changes: list[tuple[int, str, str]]) -> None:
-    """Two incarnations share each name. No members: it is dropped."""
+def test_catalog_indexes_stay_consistent_with_the_records(
+    changes: list[tuple[int, str, str]],
+) -> None:
+    """Two incarnations share each name. An empty member list stands for a drop."""
     catalog, records = Catalog(), dict[int, Record]()
     for number, members, phase in changes:
         if members:
@@ -136,7 +139,7 @@ def test_F159_the_catalog_follows_its_records(changes: list[tuple[int, str, str]
     assert all((a.phase, a.membership) == (b.phase, b.membership) for a, b in grouped)
 
 
-def test_R35_a_page_of_names_has_one_application() -> None:
+def test_R35_page_of_names_has_one_application() -> None:
     state = Bench(
         numbered(0, "234"),
         numbered(1, "234"),
@@ -196,7 +199,7 @@ def joined(world: Several, lose: Callable[[str, Any], bool], within: int) -> Cou
 @pytest.mark.parametrize(
     "delay", [MILLISECOND, pytest.param(500 * MILLISECOND, marks=pytest.mark.long)]
 )
-def test_P61_a_new_node_fetches_each_record_once_however_long_that_takes(
+def test_P61_new_node_fetches_each_record_once_however_long_that_takes(
     world: Several, delay: int
 ) -> None:
     world.delays = lambda: (delay,)
@@ -213,7 +216,7 @@ def test_P20_one_step_writes_the_seen_row_of_a_store_once() -> None:
     assert seen == [rows.Seen("s9", 0, (3, 3, 5, 5, 7, 7))]
 
 
-def test_P61_a_lost_message_costs_one_round(world: Several) -> None:
+def test_P61_lost_sync_message_repeats_only_one_round(world: Several) -> None:
     lost = list[Any]()
 
     def lose(_sender: str, message: Any) -> bool:
@@ -225,7 +228,7 @@ def test_P61_a_lost_message_costs_one_round(world: Several) -> None:
     assert counts["names"] <= 3 * MANY + ROUND
 
 
-def test_P61_a_peer_that_stops_answering_does_not_keep_the_others_queued(world: Several) -> None:
+def test_P61_peer_that_stops_answering_does_not_keep_the_others_queued(world: Several) -> None:
     first = list[str]()
 
     def lose(sender: str, message: Any) -> bool:
@@ -238,9 +241,7 @@ def test_P61_a_peer_that_stops_answering_does_not_keep_the_others_queued(world: 
     assert first[0] not in world.state("p4").synced
 
 
-def test_P61_a_directory_counts_after_its_last_round_and_only_whole_stores_move_the_cursor() -> (
-    None
-):
+def test_P61_directory_counts_after_its_last_round_and_only_whole_stores_move_the_cursor() -> None:
     bench, rest = Bench(JOINING, others="2"), ms.SyncCursor(7, "myapp_d")
     assert bench.merges("2", whole=False, life=2, rest=rest).state.syncing
     assert bench.heartbeats("2").first(ms.SyncRequest).cursor == ms.SyncCursor()

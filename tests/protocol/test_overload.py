@@ -26,7 +26,7 @@ def in_use() -> Several:
     return world
 
 
-def test_F176_a_sleep_that_nobody_prevented_is_tried_again_soon() -> None:
+def test_sleep_that_failed_without_any_use_is_retried_soon() -> None:
     world = in_use()
     world.lose = only(SleepVote)
     until(world, "sleep vetoed", 3)
@@ -35,7 +35,7 @@ def test_F176_a_sleep_that_nobody_prevented_is_tried_again_soon() -> None:
     all_asleep(world)
 
 
-def test_F176_a_member_that_gets_its_copy_does_not_keep_the_others_awake() -> None:
+def test_member_that_gets_its_copy_does_not_keep_the_others_awake() -> None:
     world = in_use()
     world.run(TIMEOUT // 2)
     lose(world, "p3")
@@ -44,7 +44,7 @@ def test_F176_a_member_that_gets_its_copy_does_not_keep_the_others_awake() -> No
     all_asleep(world)
 
 
-def test_F178_where_a_node_is_late_databases_sleep_after_a_quarter_of_their_time() -> None:
+def test_late_node_puts_databases_to_sleep_after_a_quarter_of_their_timeout() -> None:
     solo = Solo(Config("p1", replication_factor=1, hibernation_timeout=TIMEOUT))
     solo.query()
     solo.wait(TIMEOUT // 2)
@@ -57,7 +57,7 @@ def test_F178_where_a_node_is_late_databases_sleep_after_a_quarter_of_their_time
     assert solo.db.state == "hibernating"
 
 
-def test_F179_nodes_agree_although_messages_take_longer_than_they_first_wait() -> None:
+def test_database_sleeps_although_messages_outlast_the_initial_timeout() -> None:
     world = in_use()
     world.delays = lambda: (1200 * MILLISECOND,)
     world.run(3 * TIMEOUT)
@@ -73,7 +73,7 @@ def asleep(solo: Solo) -> list[str]:
     [(6, 6, 0, ["d0", "d1"]), (6, 1, 0, []), (limits.LIGHT, 6, 0, []), (6, 4, 200, [])],
     ids=["strained", "one pause", "few databases", "recovered"],
 )
-def test_F274_a_strained_node_makes_room_for_each_start(
+def test_strained_node_makes_room_for_each_start(
     awake: int, late: int, then: int, sleepers: list[str]
 ) -> None:
     solo = with_databases(awake, starts=1)
@@ -84,7 +84,7 @@ def test_F274_a_strained_node_makes_room_for_each_start(
     assert asleep(solo) == sleepers
 
 
-def test_F274_under_strain_creations_take_turns_and_none_begins_too_late() -> None:
+def test_strained_node_serializes_creations_and_rejects_those_that_waited_too_long() -> None:
     solo = with_databases(30, starts=4)
     lag(solo, 7)
     solo.hold, solo.log = {fx.Start}, []
@@ -95,7 +95,7 @@ def test_F274_under_strain_creations_take_turns_and_none_begins_too_late() -> No
     assert solo.answers[requested[-1]].problem == "busy"
 
 
-def test_F284_an_overloaded_node_starts_nothing_for_a_heavy_user_and_lets_idle_ones_sleep() -> None:
+def test_overloaded_node_rejects_starts_of_a_heavy_application_and_evicts_idle_databases() -> None:
     solo = with_databases(40, starts=1)
     lag(solo, 14)
     assert "d0" in asleep(solo), "although no client has asked for room"
@@ -107,7 +107,7 @@ def test_F284_an_overloaded_node_starts_nothing_for_a_heavy_user_and_lets_idle_o
     assert solo.answers[solo.query("new")].problem is None
 
 
-def test_F275_wakes_behind_reads_leave_room_for_one_that_a_client_waits_for() -> None:
+def test_background_wakes_leave_room_for_a_wake_that_a_client_waits_for() -> None:
     solo = with_databases(10, starts=4)
     solo.wait(700 * SECOND)
     solo.hold, solo.log = {fx.Start}, []
@@ -119,7 +119,7 @@ def test_F275_wakes_behind_reads_leave_room_for_one_that_a_client_waits_for() ->
 
 
 @pytest.mark.parametrize("exist", [True, False], ids=["wakes", "creations"])
-def test_F277_another_application_passes_a_full_queue(exist: bool) -> None:
+def test_another_application_passes_a_full_queue(exist: bool) -> None:
     solo = with_databases(12 * exist, starts=1)
     if exist:
         solo.query("users", "other")
@@ -132,7 +132,7 @@ def test_F277_another_application_passes_a_full_queue(exist: bool) -> None:
     assert solo.release(fx.Start).internal == "other_users"
 
 
-def test_F277_one_application_never_has_all_places_for_awake_databases() -> None:
+def test_one_application_never_gets_all_slots() -> None:
     solo = Solo(Config("p1", replication_factor=1, max_databases=10, hibernation_timeout=TIMEOUT))
     solo.query("users", "other")
     solo.wait(2 * TIMEOUT)

@@ -65,7 +65,7 @@ def digits(step: Step) -> str:
         ("12+45", {"wanted": 4}, "1245"),
     ],
 )
-def test_R44_a_joiner_gets_the_place_of_a_dead_member_or_a_free_one(
+def test_R44_joiner_gets_the_place_of_a_dead_member_or_a_free_one(
     members: str, facts: dict[str, Any], expected: str
 ) -> None:
     step = plan(group(members, **facts, request=Member("p4", "hp4", 7044)), EPOCH)
@@ -74,9 +74,7 @@ def test_R44_a_joiner_gets_the_place_of_a_dead_member_or_a_free_one(
 
 
 @pytest.mark.parametrize(("wanted", "expected"), [(3, "123"), (4, "1234")])
-def test_R44_candidates_that_are_down_stay_listed_only_for_free_places(
-    wanted: int, expected: str
-) -> None:
+def test_R44_down_candidates_stay_listed_only_for_free_places(wanted: int, expected: str) -> None:
     step = plan(group("123+45", wanted, down="45", offers=()))
     assert step is not None
     assert (step.kind, digits(step)) == ("nominate", expected)
@@ -93,7 +91,7 @@ def test_R44_candidates_that_are_down_stay_listed_only_for_free_places(
         ("321", {"wanted": 2}, "p2"),
     ],
 )
-def test_R9_a_dead_member_leaves_first_the_leader_last_and_no_candidate_counts(
+def test_R9_removal_prefers_a_dead_member_spares_the_leader_and_ignores_candidates(
     members: str, facts: dict[str, Any], expected: str
 ) -> None:
     step = plan(group(members, **facts))
@@ -115,7 +113,7 @@ def test_R9_a_dead_member_leaves_first_the_leader_last_and_no_candidate_counts(
         ("12345", "45", 5),
     ],
 )
-def test_R68_F153_a_decommissioned_member_stays_until_one_more_could_join(
+def test_R68_decommissioned_member_stays_until_one_more_could_join(
     members: str, down: str, expected: int
 ) -> None:
     assert staying(group(members, down=down, decommissioning="1"), ()) == expected
@@ -131,7 +129,7 @@ def test_R68_F153_a_decommissioned_member_stays_until_one_more_could_join(
         ("1+23", "", "4", "142"),
     ],
 )
-def test_R44_a_list_is_never_shorter_than_it_should_be(
+def test_R44_planned_member_list_is_never_shorter_than_wanted(
     members: str, dead: str, offer: str, expected: str | None
 ) -> None:
     offers = tuple(Member(peer, "host", 0) for peer in peers(offer))

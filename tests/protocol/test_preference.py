@@ -16,7 +16,7 @@ def prefer(world: Several, peer: str, sleep_after: int = -1, replicas: int = 0) 
     return answer.detail
 
 
-def test_R4_a_database_that_shall_never_sleep_stays_awake_also_after_a_restart() -> None:
+def test_R4_database_that_shall_never_sleep_stays_awake_also_after_a_restart() -> None:
     world = created()
     assert "never" in prefer(world, "p2", 0)
     world.run(60 * SECOND)
@@ -31,7 +31,7 @@ def test_R4_a_database_that_shall_never_sleep_stays_awake_also_after_a_restart()
     until(world, "hibernated")
 
 
-def test_R4_one_database_sleeps_later_than_the_others() -> None:
+def test_R4_preference_lengthens_the_sleep_timeout_of_a_database() -> None:
     world = created()
     prefer(world, "p1", 30 * SECOND)
     world.run(20 * SECOND)
@@ -40,7 +40,7 @@ def test_R4_one_database_sleeps_later_than_the_others() -> None:
     assert world.phases() == {"hibernating"}
 
 
-def test_F20_two_operators_on_two_sides_end_with_one_preference() -> None:
+def test_preferences_from_both_sides_of_a_partition_converge() -> None:
     world = created()
     world.partition("p3")
     prefer(world, "p1", 0)

@@ -59,7 +59,7 @@ def solicit(solo: Solo, epoch: int, sender: str = "p2", stamp: Stamp = STAMP) ->
     return answer
 
 
-def test_P1_an_epoch_is_promised_to_the_first_that_asks() -> None:
+def test_P1_epoch_is_promised_to_the_first_requester() -> None:
     solo = with_another_member("p3")
     assert solicit(solo, 5).granted
     assert solicit(solo, 5).granted, "asking again is answered alike"
@@ -74,7 +74,7 @@ def test_P1_an_epoch_is_promised_to_the_first_that_asks() -> None:
     ), "P4: what it rests on"
 
 
-def test_P1_who_knows_newer_members_refuses() -> None:
+def test_P1_member_with_a_newer_member_list_rejects_a_promise_request() -> None:
     solo = with_another_member()
     refused = solicit(solo, 5, stamp=Stamp(1, 0, 9))
     assert not refused.granted
@@ -84,7 +84,7 @@ def test_P1_who_knows_newer_members_refuses() -> None:
     assert solicit(solo, 5).granted
 
 
-def test_P1_a_promise_survives_its_process() -> None:
+def test_P1_promise_survives_a_node_restart() -> None:
     solo = with_another_member()
     assert solicit(solo, 5).granted
     solo.hold.add(fx.Start)  # the restart itself spends an epoch; look before it does
@@ -96,7 +96,7 @@ def test_P1_a_promise_survives_its_process() -> None:
     )
 
 
-def test_P2_a_coordinator_asks_for_one_more_than_it_was_told() -> None:
+def test_P2_coordinator_requests_one_above_the_highest_reported_epoch() -> None:
     solo = with_another_member()
     status = ReplicaStatus(solo.db.incarnation, 9, "idle")
     solo.step(ip.Received, sender="p2", message=status)
@@ -110,7 +110,7 @@ def test_P2_a_coordinator_asks_for_one_more_than_it_was_told() -> None:
     assert requested == [10]
 
 
-def test_P2_one_that_refuses_takes_no_epoch_from_a_majority() -> None:
+def test_P2_majority_wins_an_epoch_despite_one_rejection() -> None:
     solo = with_another_member("p3")
     solo.wait(2500 * MILLISECOND)
     replica = solo.node.state.replicas[solo.db.incarnation]
@@ -129,7 +129,7 @@ def test_P2_one_that_refuses_takes_no_epoch_from_a_majority() -> None:
     assert replica.sleep.round.epoch == epoch
 
 
-def test_P8_a_node_that_is_no_member_is_promised_nothing() -> None:
+def test_P8_node_that_is_no_member_is_promised_nothing() -> None:
     solo = Solo(TWO).awake()
     message = PromiseRequest(solo.db.incarnation, 5, "sleep", STAMP)
     effects = solo.step(ip.Received, sender="p2", message=message)
@@ -140,7 +140,7 @@ def test_P8_a_node_that_is_no_member_is_promised_nothing() -> None:
     assert solo.db.promised == 1
 
 
-def test_F81_a_node_that_is_not_known_is_not_heard() -> None:
+def test_message_of_an_unknown_node_is_ignored() -> None:
     solo = with_another_member()
     effects = solo.step(
         ip.Received, sender="p9", message=PromiseRequest(solo.db.incarnation, 5, "sleep", STAMP)
@@ -148,7 +148,7 @@ def test_F81_a_node_that_is_not_known_is_not_heard() -> None:
     assert effects == fx.NOTHING
 
 
-def test_P5_an_epoch_that_was_lost_while_it_was_asked_for_is_not_used() -> None:
+def test_P5_epoch_superseded_during_its_promise_round_is_not_used() -> None:
     solo = with_another_member()
     solo.wait(3 * SECOND)
     solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, 1, True))
@@ -161,9 +161,9 @@ def test_P5_an_epoch_that_was_lost_while_it_was_asked_for_is_not_used() -> None:
     assert answers(effects, SleepProposal) == []
 
 
-def test_P5_an_epoch_below_that_of_the_record_is_not_used() -> None:
-    """Others have promised above, to another one, which has written: the news comes first, and the
-    promises for the old epoch late."""
+def test_P5_epoch_below_that_of_the_record_is_not_used() -> None:
+    """The others have promised a higher epoch to another coordinator, which has written a record.
+    That record arrives first, and the promises for the old epoch arrive late."""
     solo = with_another_member()
     solo.wait(3 * SECOND)
     solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, 1, True))
@@ -179,7 +179,7 @@ def test_P5_an_epoch_below_that_of_the_record_is_not_used() -> None:
     assert solo.node.state.records[solo.db.incarnation] == written
 
 
-def test_P32_a_commit_without_this_processs_vote_stops_nobody() -> None:
+def test_P32_commit_does_not_stop_a_member_whose_process_has_not_voted() -> None:
     solo = with_another_member()
     solo.hold.add(fx.Gate)
     solo.wait(3 * SECOND)
@@ -191,9 +191,9 @@ def test_P32_a_commit_without_this_processs_vote_stops_nobody() -> None:
     assert "commit ignored" in solo.events()
 
 
-def test_P32_P5_a_coordinator_that_has_promised_above_commits_nothing() -> None:
-    """All have voted, and the leader has told its index; then p2 asks for a newer epoch. Nobody
-    could record that sleep."""
+def test_P32_P5_coordinator_that_promised_a_higher_epoch_does_not_commit() -> None:
+    """All members have voted, and the leader has reported its index. Then p2 requests a newer
+    epoch, so no member could record the sleep."""
     solo = with_another_member()
     solo.wait(3 * SECOND)
     solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, 1, True))
@@ -210,7 +210,7 @@ def test_P32_P5_a_coordinator_that_has_promised_above_commits_nothing() -> None:
     assert "commit ignored" not in solo.events()
 
 
-def test_P32_a_vote_of_a_node_that_is_no_member_counts_for_nothing() -> None:
+def test_P32_sleep_vote_of_a_non_member_is_ignored() -> None:
     solo = with_another_member()
     solo.heartbeat_from("p3")
     assert "p3" in solo.node.state.known
@@ -235,7 +235,7 @@ def test_P32_a_vote_of_a_node_that_is_no_member_counts_for_nothing() -> None:
     assert requested.votes.keys() == {"p1"}
 
 
-def test_P30_a_proposal_under_another_epoch_than_the_promised_is_refused() -> None:
+def test_P30_sleep_proposal_for_an_unpromised_epoch_is_rejected() -> None:
     solo = with_another_member()
     solo.wait(3 * SECOND)
     effects = solo.step(ip.Received, sender="p2", message=SleepProposal(solo.db.incarnation, 9))
@@ -244,7 +244,7 @@ def test_P30_a_proposal_under_another_epoch_than_the_promised_is_refused() -> No
     assert not vote.granted
 
 
-def test_P11_P10_a_node_that_knows_a_live_database_stores_no_other_creation_of_its_name() -> None:
+def test_P11_P10_node_that_knows_a_live_database_stores_no_other_creation_of_its_name() -> None:
     """The coordinator of that creation has sent it no request, or has not waited for its
     response."""
     solo = Solo(TWO).awake()
@@ -263,7 +263,7 @@ def slept_without_it(solo: Solo) -> None:
     solo.step(ip.Received, sender="p2", message=RecordUpdate(changed))
 
 
-def test_P33_P30_a_member_that_learns_of_a_sleep_drains_before_it_stops() -> None:
+def test_P33_P30_member_that_learns_of_a_sleep_drains_before_it_stops() -> None:
     solo = with_another_member()
     solo.hold.add(fx.Gate)
     slept_without_it(solo)
@@ -278,9 +278,10 @@ def test_P33_P30_a_member_that_learns_of_a_sleep_drains_before_it_stops() -> Non
 
 
 @pytest.mark.parametrize("vote", [True, False])
-def test_P30_P33_a_worker_that_joins_while_a_gate_closes_is_notified(vote: bool) -> None:
-    """Its word is waited for. Were it told nothing, the drain would last until its deadline, and
-    the others be kept awake, or woken, for nobody."""
+def test_P30_P33_worker_that_joins_while_a_gate_closes_is_notified(vote: bool) -> None:
+    """The node waits for the new worker's acknowledgement. Without the notification, the drain
+    would last until its deadline, and the other members would be kept awake or woken for no
+    client."""
     solo = with_another_member()
     solo.hold.add(fx.Gate)
     if vote:
@@ -299,7 +300,7 @@ def test_P30_P33_a_worker_that_joins_while_a_gate_closes_is_notified(vote: bool)
     assert solo.db.state == ("idle" if vote else "hibernating")
 
 
-def test_P33_what_comes_late_of_a_sleep_that_is_recorded_keeps_nobody_awake() -> None:
+def test_P33_late_messages_of_a_recorded_sleep_do_not_keep_a_member_awake() -> None:
     solo = with_another_member()
     solo.heartbeat_from("p2")
     solo.wait(3 * SECOND)
@@ -317,7 +318,7 @@ def test_P33_what_comes_late_of_a_sleep_that_is_recorded_keeps_nobody_awake() ->
     assert solo.db.state == "hibernating"
 
 
-def test_P33_P41_a_member_that_is_used_does_not_follow_a_sleep_and_calls_the_others() -> None:
+def test_P33_P41_member_in_use_does_not_follow_a_sleep_and_wakes_the_others() -> None:
     solo = with_another_member()
     solo.hold.add(fx.Gate)
     slept_without_it(solo)
@@ -329,7 +330,7 @@ def test_P33_P41_a_member_that_is_used_does_not_follow_a_sleep_and_calls_the_oth
     assert solo.held[-1].open
 
 
-def test_P40_an_intent_for_another_sleep_is_void() -> None:
+def test_P40_wake_intent_for_another_sleep_is_ignored() -> None:
     solo = Solo(TWO).asleep()
     solo.hold.add(fx.Start)
     solo.step(ip.Received, sender="p2", message=WakeIntent(solo.db.incarnation, solo.db.epoch - 1))
@@ -339,7 +340,7 @@ def test_P40_an_intent_for_another_sleep_is_void() -> None:
     assert solo.db.state == "waking"
 
 
-def test_P3_an_epoch_is_spent_once() -> None:
+def test_P3_fencing_an_epoch_twice_writes_once() -> None:
     solo = Solo(TWO).awake()
     (replica,) = solo.node.state.replicas.values()
     turn = Turn(solo.node.state, solo.now)

@@ -73,7 +73,7 @@ def phase(world: Several, incarnation: str) -> set[str]:
     }
 
 
-def test_F11_P15_of_two_databases_one_is_chosen_and_the_other_is_stopped_and_kept() -> None:
+def test_P15_name_conflict_keeps_one_database_serving_and_quarantines_the_other() -> None:
     world = created(4)
     (mine,) = world.incarnations()
     acts: list[tuple[str, object]] = []
@@ -113,7 +113,7 @@ def test_F11_P15_of_two_databases_one_is_chosen_and_the_other_is_stopped_and_kep
         assert (shown.phase, state.load()) == ("quarantined", 0)
 
 
-def test_P15_the_older_one_is_the_other_one_and_traffic_on_it_changes_nothing() -> None:
+def test_P15_older_database_loses_a_name_conflict_despite_a_higher_version() -> None:
     world = created(4)
     (mine,) = world.incarnations()
     notify(world, evolve(other(EARLY), version=Version(1, 99, 7, "zz")))
@@ -125,7 +125,7 @@ def test_P15_the_older_one_is_the_other_one_and_traffic_on_it_changes_nothing() 
     assert phase(world, mine) == {"hibernating"}, "it goes on as if nothing were"
 
 
-def test_P15_a_quarantine_outlives_restarts_and_the_chosen_one_and_nobody_makes_a_third() -> None:
+def test_P15_quarantine_survives_restarts_and_the_winners_drop_and_blocks_creation() -> None:
     world = created(4)
     (mine,) = world.incarnations()
     notify(world, other(LATE))
@@ -152,7 +152,7 @@ def test_P15_a_quarantine_outlives_restarts_and_the_chosen_one_and_nobody_makes_
     assert not world.groups[mine].running
 
 
-def test_P15_clients_that_wait_for_the_other_one_are_sent_to_the_chosen_one() -> None:
+def test_P15_clients_of_a_quarantined_database_are_routed_to_the_winner() -> None:
     world = asleep(4)
     (mine,) = world.incarnations()
     inside, outside = world.query("p1"), world.query("p4")
@@ -164,8 +164,9 @@ def test_P15_clients_that_wait_for_the_other_one_are_sent_to_the_chosen_one() ->
     assert [world.hops(one) for one in (inside, outside)] == [["p3"], ["p3"]], world.story()
 
 
-def test_P15_a_node_that_has_both_reopens_the_gate_of_the_chosen_one() -> None:
-    """A worker knows a name by the gate that opened last, which was that of the other one."""
+def test_P15_node_with_both_conflicting_databases_reopens_the_winners_gate() -> None:
+    """A worker maps a name to the gate that opened last, which was that of the quarantined
+    database."""
     world = formed(2, 1)
     world.query("p1")
     world.run(2 * SECOND)
@@ -219,7 +220,7 @@ def creations(draws: list[tuple[int, int, int]]) -> list[Record]:
     st.lists(st.integers(0, 9), min_size=2, max_size=4),
     st.randoms(use_true_random=False),
 )
-def test_P15_every_order_of_learning_chooses_the_same_one(
+def test_P15_name_conflict_has_the_same_winner_in_every_merge_order(
     draws: list[tuple[int, int, int]], nodes: list[int], chance: random.Random
 ) -> None:
     records = creations(draws)
@@ -276,7 +277,7 @@ def written(draw: tuple[int, int, str, bool, int]) -> Record:
 
 
 @given(WRITTEN, WRITTEN, WRITTEN)
-def test_F20_P15_joining_is_a_join_with_quarantines_too(
+def test_P15_record_merge_stays_a_semilattice_with_quarantines(
     one: tuple[int, int, str, bool, int],
     two: tuple[int, int, str, bool, int],
     three: tuple[int, int, str, bool, int],

@@ -22,7 +22,9 @@ RATES = st.builds(AppLimit, st.just("shop"), st.just("rate"), SMALL, st.sampled_
 
 
 @given(RATES, RATES, RATES)
-def test_F20_F21_the_join_is_a_semilattice(one: AppLimit, two: AppLimit, three: AppLimit) -> None:
+def test_limit_merge_is_commutative_associative_and_idempotent(
+    one: AppLimit, two: AppLimit, three: AppLimit
+) -> None:
     assert join_limits(one, two) == join_limits(two, one)
     assert join_limits(join_limits(one, two), three) == join_limits(one, join_limits(two, three))
     assert join_limits(one, one) == one
@@ -59,7 +61,7 @@ def test_R69_changes_on_both_sides_of_a_partition_are_merged_limit_by_limit() ->
     assert len(world.roots()) == 1
 
 
-def test_R69_a_node_with_a_lost_store_sets_no_limit_before_it_knows_them_all() -> None:
+def test_R69_node_with_a_lost_store_sets_no_limit_before_it_knows_them_all() -> None:
     world = formed()
     limit(world, "p1", rate=5)
     world.run(SECOND)
@@ -75,7 +77,7 @@ def test_R69_a_node_with_a_lost_store_sets_no_limit_before_it_knows_them_all() -
     assert (table(world, "p3"), world.syncing()) == ({"rate": 5}, set())
 
 
-def test_R69_an_invalid_name_and_too_many_limits_are_rejected() -> None:
+def test_R69_invalid_name_and_too_many_limits_are_rejected() -> None:
     world = formed()
     assert limit(world, "p1", "Shop!", rate=1).problem == "invalid-name"
     with patch.object(limits, "QUOTAS", 1):
@@ -83,7 +85,9 @@ def test_R69_an_invalid_name_and_too_many_limits_are_rejected() -> None:
     assert problems == [None, "busy", None]
 
 
-def test_F308_a_new_size_does_not_bound_the_trash_for_an_hour_even_across_a_restart() -> None:
+def test_new_size_limit_applies_to_history_only_after_a_grace_period_that_a_restart_renews() -> (
+    None
+):
     world = formed()
 
     def trash(app: str, after: int) -> int:
@@ -101,7 +105,7 @@ def test_F308_a_new_size_does_not_bound_the_trash_for_an_hour_even_across_a_rest
     assert (trash("shop", 0), trash("shop", limits.HISTORY_GRACE)) == (0, 9)
 
 
-def test_R69_creations_in_progress_count() -> None:
+def test_R69_creations_in_progress_count_towards_the_database_limit() -> None:
     solo = Solo()
     effects = solo.step(ip.SetLimits, request=-1, app="myapp", values=(("databases", 2),))
     (passed,) = [one for one in effects.actions if isinstance(one, fx.Limits)]

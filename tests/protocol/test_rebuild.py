@@ -38,7 +38,7 @@ def starts(world: Several, peer: str) -> list[fx.Start]:
 
 
 @pytest.mark.parametrize("peer", ["p1", "p2", "p3"])
-def test_F70_P54_a_member_without_a_copy_joins_anew_and_the_next_sleep_is_sealed(peer: str) -> None:
+def test_P54_member_without_data_rejoins_and_the_next_sleep_is_sealed(peer: str) -> None:
     world = created()
     (group,) = world.groups.values()
     before = set(group.voters)
@@ -54,7 +54,7 @@ def test_F70_P54_a_member_without_a_copy_joins_anew_and_the_next_sleep_is_sealed
     until(world, "sleep sealed")
 
 
-def test_F70_P6_nobody_joins_before_a_majority_has_stored_the_new_members() -> None:
+def test_P6_member_joins_only_after_a_majority_stored_the_new_list() -> None:
     world = created()
     (group,) = world.groups.values()
     world.lose = only(StoreMembers)
@@ -67,9 +67,9 @@ def test_F70_P6_nobody_joins_before_a_majority_has_stored_the_new_members() -> N
     until(world, "copy complete")
 
 
-def test_F70_P53_a_copy_that_was_begun_never_starts_by_itself() -> None:
-    """Without a Raft configuration of its own it would found a group, and acknowledge writes that
-    nobody else has."""
+def test_P53_partial_copy_always_starts_with_join_addresses() -> None:
+    """A partial copy has no Raft configuration. Without join addresses, it would bootstrap its own
+    group and acknowledge writes that no other member has."""
     world = created()
     lose(world, "p3")
     until(world, "copy begun")
@@ -81,7 +81,7 @@ def test_F70_P53_a_copy_that_was_begun_never_starts_by_itself() -> None:
     assert all(start.join for start in seen)
 
 
-def test_F70_a_copy_serves_once_it_has_what_the_leader_had() -> None:
+def test_rebuilt_replica_serves_once_it_has_caught_up_with_the_leader() -> None:
     remove = Group.remove
 
     def far_ahead(group: Group, peer: str, node_ids: tuple[str, ...]) -> tuple[bool, int]:
@@ -101,7 +101,7 @@ def test_F70_a_copy_serves_once_it_has_what_the_leader_had() -> None:
     assert world.states()["p3"] == "active"
 
 
-def test_F70_P52_an_order_that_was_lost_is_said_again() -> None:
+def test_P52_lost_join_order_is_sent_again() -> None:
     world = created()
     world.lose = only(JoinOrder)
     lose(world, "p3")
@@ -112,8 +112,9 @@ def test_F70_P52_an_order_that_was_lost_is_said_again() -> None:
     assert len(world.events("member readmitted")) == 1
 
 
-def test_F70_P53_who_was_taken_in_twice_at_one_time_follows_the_record() -> None:
-    """Another leader's word is the newer one: the group does not know this process any more."""
+def test_P53_member_admitted_twice_concurrently_follows_the_record() -> None:
+    """Another leader has admitted the member under a newer node id, so the Raft group no longer
+    knows the running process."""
     world = created()
     old = record(world)
     anew = tuple(evolve(one, join=9) if one.peer == "p3" else one for one in old.members)
@@ -129,8 +130,8 @@ def test_F70_P53_who_was_taken_in_twice_at_one_time_follows_the_record() -> None
     assert group.voters == {member.node_id(old.incarnation) for member in record(world).members}
 
 
-def test_F70_two_members_have_nothing_and_the_third_takes_in_nobody() -> None:
-    """It is no quorum, and nobody founds a second group."""
+def test_last_replica_of_three_admits_no_member() -> None:
+    """The remaining member is not a quorum, and no member may bootstrap a second group."""
     world = created()
     (group,) = world.groups.values()
     before = set(group.voters)
@@ -141,16 +142,16 @@ def test_F70_two_members_have_nothing_and_the_third_takes_in_nobody() -> None:
     assert not world.events("copy begun")
 
 
-def test_F70_P31_who_was_rebuilt_and_coordinates_is_not_taken_for_absent() -> None:
-    """A late word that p1 has nothing comes to p3, after p1 has everything again: p3 would tell p2
-    that it is idle, and p1 would wait for p3."""
+def test_P31_stale_absence_of_a_rebuilt_coordinator_does_not_block_the_sleep() -> None:
+    """A late report that p1 has no replica reaches p3 after p1 has been rebuilt. If p3 kept
+    believing it, p3 would report its idleness to p2, while p1 waited for p3."""
     world = created()
     for replica in world.state("p3").replicas.values():
         replica.membership.absent.add("p1")
     until(world, "sleep sealed")
 
 
-def test_F119_P54_a_copy_on_which_no_rqlited_lives_is_made_anew() -> None:
+def test_P54_replica_that_keeps_crashing_rqlited_is_rebuilt() -> None:
     world = created()
     world.damaged.add("p3")
     die(world, "p3")
@@ -161,9 +162,9 @@ def test_F119_P54_a_copy_on_which_no_rqlited_lives_is_made_anew() -> None:
     until(world, "sleep sealed")
 
 
-def test_F119_a_copy_that_the_others_need_is_tried_again() -> None:
-    """p2's machine is gone, so p1 can take in nobody; and what killed p3's rqlited three times is
-    over."""
+def test_unusable_replica_is_retried_if_the_quorum_needs_it() -> None:
+    """p2 is down, so p1 cannot admit a member. Meanwhile, the cause of the crashes on p3 has gone
+    away."""
     world = created()
     world.crash("p2")
     world.damaged.add("p3")
@@ -177,8 +178,8 @@ def test_F119_a_copy_that_the_others_need_is_tried_again() -> None:
     assert not world.events("member readmitted")
 
 
-def test_F70_voters_that_left_after_their_round_are_no_reason_to_take_anybody_in() -> None:
-    """The round took too long and was given up; then rqlited answered."""
+def test_late_voter_removal_does_not_resume_an_abandoned_join() -> None:
+    """The round took too long and was abandoned before rqlited responded."""
     world = created()
     (replica,) = world.state("p1").replicas.values()
     late = {"epoch": replica.epochs.promise.epoch, "ok": True, "applied": 9, "detail": ""}
@@ -189,7 +190,7 @@ def test_F70_voters_that_left_after_their_round_are_no_reason_to_take_anybody_in
     assert not world.events("copy begun")
 
 
-def test_F70_a_node_that_lost_many_copies_makes_two_at_a_time() -> None:
+def test_node_that_lost_many_replicas_copies_two_at_a_time() -> None:
     """Each copy is read from a leader that serves clients meanwhile."""
     world = Several(3, hibernation_timeout=300 * SECOND)
     world.run(2 * SECOND)
@@ -214,9 +215,9 @@ def test_F70_a_node_that_lost_many_copies_makes_two_at_a_time() -> None:
 
 
 @pytest.mark.parametrize("stage", ["awake", "closing", "voted", "following"])
-def test_F70_P30_nobody_is_taken_in_while_a_sleep_is_being_prepared(stage: str) -> None:
-    """The member asks again. To look at the voters now would replace the look at the counters
-    without which there is no vote."""
+def test_P30_join_request_is_ignored_while_a_sleep_is_being_prepared(stage: str) -> None:
+    """The member will repeat its request. A probe of the voters now would replace the probe of the
+    counters, which the vote needs."""
     world = created()
     (replica,) = world.state("p1").replicas.values()
     replica.sleep.stage, replica.sleep.epoch = stage, 7
@@ -227,7 +228,7 @@ def test_F70_P30_nobody_is_taken_in_while_a_sleep_is_being_prepared(stage: str) 
     assert (replica.membership.change is not None) == (stage == "awake")
 
 
-def test_P7_a_member_whose_join_has_failed_keeps_no_deadline_of_its_vote() -> None:
+def test_P7_superseded_join_cancels_the_drain_timer_of_a_vote() -> None:
     world = created()
     world.lose = only(SealRequest)
     (replica,) = world.state("p3").replicas.values()

@@ -80,7 +80,7 @@ class Disks:
 
 @pytest.mark.parametrize("begin", [created, asleep])
 @pytest.mark.parametrize("peer", ["p1", "p4"])
-def test_H4_a_restore_ends_the_generation_with_the_newest_log(begin: Any, peer: str) -> None:
+def test_H4_restore_ends_the_generation_with_the_newest_log(begin: Any, peer: str) -> None:
     world = begin(4)
     disks = Disks(world, p1=(2, 70), p2=(3, 60), p3=(3, 59))
     assert disks.problem(disks.restore(peer)) is None
@@ -93,7 +93,7 @@ def test_H4_a_restore_ends_the_generation_with_the_newest_log(begin: Any, peer: 
 
 
 @pytest.mark.parametrize(("seen", "restored"), [(60, True), (59, False)])
-def test_F122_a_conditional_restore_overwrites_no_entry_that_its_requester_has_not_seen(
+def test_conditional_restore_overwrites_no_entry_that_its_requester_has_not_seen(
     seen: int, restored: bool
 ) -> None:
     """Only one member has the last entry, and it is not the coordinator."""
@@ -106,14 +106,14 @@ def test_F122_a_conditional_restore_overwrites_no_entry_that_its_requester_has_n
     assert [one.undo for one in new.receipts] == [Position(1, 60)]
 
 
-def test_F410_a_repeated_key_does_not_restore_again_even_after_another_restore() -> None:
+def test_repeated_key_does_not_restore_again_even_after_another_restore() -> None:
     disks = Disks(created())
     for peer, key in (("p1", "a"), ("p2", "b"), ("p3", "a")):
         assert disks.problem(disks.restore(peer, key)) is None
     assert disks.record("p3").generation.number == 3
 
 
-def test_H4_an_origin_that_cannot_be_fetched_changes_nothing() -> None:
+def test_H4_origin_that_cannot_be_fetched_changes_nothing() -> None:
     world = created()
     disks = Disks(world)
     disks.error = "1.2 is missing"
@@ -122,7 +122,7 @@ def test_H4_an_origin_that_cannot_be_fetched_changes_nothing() -> None:
     assert set(world.states().values()) == {"active"}
 
 
-def test_H5_the_wait_for_a_lease_ends_when_the_last_member_has_stopped() -> None:
+def test_H5_wait_for_a_lease_ends_when_the_last_member_has_stopped() -> None:
     world, late = created(), list[tuple[str, FenceResponse]]()
 
     def keep(sender: str, to: str, message: object) -> bool:
@@ -156,7 +156,7 @@ def _delayed_leases(world: Several) -> list[RestoreRequest]:
     return leases
 
 
-def test_F411_a_lease_that_arrives_after_the_error_begins_no_restore() -> None:
+def test_lease_that_arrives_after_a_failed_restore_starts_no_new_one() -> None:
     world = created(4)
     disks, leases = Disks(world), _delayed_leases(world)
     disks.error = "1.2 is missing"
@@ -170,7 +170,7 @@ def test_F411_a_lease_that_arrives_after_the_error_begins_no_restore() -> None:
     assert not world.events("fenced")
 
 
-def test_F411_a_lease_that_arrives_late_is_not_extended() -> None:
+def test_lease_that_arrives_late_is_not_extended() -> None:
     world = created(4)
     disks, leases = Disks(world), _delayed_leases(world)
     disks.restore("p4")
@@ -180,7 +180,7 @@ def test_F411_a_lease_that_arrives_late_is_not_extended() -> None:
 
 
 @pytest.mark.parametrize(("seen", "origin"), [(60, EARLIER), (59, Position(1, 60))])
-def test_F122_a_conditional_restore_keeps_an_entry_that_its_requester_has_not_seen(
+def test_conditional_restore_keeps_an_entry_that_its_requester_has_not_seen(
     seen: int, origin: Position
 ) -> None:
     disks = Disks(created(), p2=(2, 60))
@@ -189,7 +189,7 @@ def test_F122_a_conditional_restore_keeps_an_entry_that_its_requester_has_not_se
     assert disks.record("p1").generation.origin.position == origin
 
 
-def test_H4_the_members_publish_what_a_dead_coordinator_had_chosen() -> None:
+def test_H4_members_finish_the_restore_that_a_dead_coordinator_had_chosen() -> None:
     world = created()
     disks = Disks(world)
     world.lose = only(AcceptResponse)
@@ -202,7 +202,7 @@ def test_H4_the_members_publish_what_a_dead_coordinator_had_chosen() -> None:
     assert disks.record("p3").generation.number == 2
 
 
-def test_H5_a_fence_outlasts_a_restart_of_all_and_is_finished_without_the_restore() -> None:
+def test_H5_fence_survives_a_restart_of_all_nodes_and_ends_without_the_restore() -> None:
     world = created()
     disks = Disks(world)
     disks.restore("p1")
@@ -218,7 +218,7 @@ def test_H5_a_fence_outlasts_a_restart_of_all_and_is_finished_without_the_restor
     assert disks.record("p1").generation.origin == Origin(disks.incarnation, Position(1, 50), 2)
 
 
-def test_H5_an_old_member_that_returns_learns_the_successor() -> None:
+def test_H5_old_member_that_returns_learns_the_successor() -> None:
     world = created()
     disks = Disks(world)
     world.partition("p3")
@@ -229,7 +229,7 @@ def test_H5_an_old_member_that_returns_learns_the_successor() -> None:
     assert "p3" in world.events("generation begun")
 
 
-def test_P66_a_drop_waits_for_the_reconfiguration() -> None:
+def test_P66_drop_waits_for_the_reconfiguration() -> None:
     world = created()
     disks = Disks(world)
     world.lose = only(AcceptRequest)
@@ -243,7 +243,7 @@ def test_P66_a_drop_waits_for_the_reconfiguration() -> None:
     assert world.events("reconfigured")
 
 
-def test_P66_a_fenced_member_promises_no_epoch_for_a_drop() -> None:
+def test_P66_fenced_member_promises_no_epoch_for_a_drop() -> None:
     world = created()
     disks = Disks(world)
     world.lose = only(AcceptRequest)
@@ -254,7 +254,7 @@ def test_P66_a_fenced_member_promises_no_epoch_for_a_drop() -> None:
     assert world.state("p3").replicas[disks.incarnation].epochs.promise.epoch < 99
 
 
-def test_P67_a_member_of_a_hibernating_database_is_replaced_without_a_start() -> None:
+def test_P67_member_of_a_hibernating_database_is_replaced_without_a_start() -> None:
     world = asleep(4)
     disks, old = Disks(world), record(world)
     (new,) = world.machines.keys() - {*old.peers}
@@ -266,7 +266,7 @@ def test_P67_a_member_of_a_hibernating_database_is_replaced_without_a_start() ->
 
 
 @pytest.mark.parametrize(("bucket", "index"), [(None, 50), (EARLIER, 50), (Position(1, 80), 80)])
-def test_P68_a_recovery_takes_the_newest_copy(bucket: Position | None, index: int) -> None:
+def test_P68_recovery_takes_the_newest_copy(bucket: Position | None, index: int) -> None:
     world = created(5)
     disks, (kept, *lost) = Disks(world), record(world).peers
     assert disks.problem(disks.order(kept, ip.Recover, key="r")) == "bad-request"

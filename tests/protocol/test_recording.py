@@ -45,7 +45,7 @@ LIFE, STEPS = recorded()
 BEGINNING = len(Writer().begin(HEADER, recording.checkpoint(Node(Solo().config))))
 
 
-def test_a_recording_reads_back() -> None:
+def test_recording_reads_back() -> None:
     segment = recording.read(LIFE)
     assert (segment.header, segment.torn, len(segment)) == (HEADER, 0, len(STEPS))
     for step, (fed, wanted) in zip(segment.steps(), STEPS, strict=True):
@@ -68,33 +68,35 @@ def test_every_input_can_be_recorded(input: Any) -> None:
 
 
 @pytest.mark.parametrize("cut", range(1, 60))
-def test_a_torn_end_is_told_and_the_whole_steps_before_it_count(cut: int) -> None:
+def test_torn_end_of_a_recording_is_reported_and_earlier_steps_are_kept(cut: int) -> None:
     segment = recording.read(LIFE[:-cut])
     assert len(segment) < len(STEPS)
     assert segment.torn > 0
     assert [step.input for step in segment.steps()] == [fed for fed, _ in STEPS[: len(segment)]]
 
 
-def test_zeros_at_the_end_are_a_file_that_lost_power() -> None:
+def test_trailing_zeros_count_as_a_torn_end() -> None:
+    """A file can end in zeros after a power failure."""
     segment = recording.read(LIFE + bytes(4096))
     assert (len(segment), segment.torn) == (len(STEPS), 4096)
 
 
 @pytest.mark.parametrize("lost", [1, 3, 7, 15, 16, 20])
-def test_zeros_that_begin_within_the_last_step_are_a_file_that_lost_power(lost: int) -> None:
+def test_zeros_within_the_last_step_count_as_a_torn_end(lost: int) -> None:
+    """A file can end in zeros after a power failure."""
     segment = recording.read(LIFE[:-lost] + bytes(lost))
     assert len(segment) == len(STEPS) - 1
     assert segment.torn > 0
 
 
 @given(st.integers(0, BEGINNING - 1))
-def test_what_ends_before_its_first_step_has_not_begun(length: int) -> None:
+def test_segment_cut_within_its_header_is_reported_as_empty(length: int) -> None:
     with pytest.raises(EmptySegment):
         recording.read(LIFE[:length])
 
 
 @given(st.integers(0, len(LIFE) - 1), st.integers(1, 255))
-def test_any_byte_that_changed_is_damage(at: int, flip: int) -> None:
+def test_any_changed_byte_is_reported_as_damage(at: int, flip: int) -> None:
     data = bytearray(LIFE)
     data[at] ^= flip
     assume(data[-1])  # else it looks as after a power failure
@@ -102,7 +104,7 @@ def test_any_byte_that_changed_is_damage(at: int, flip: int) -> None:
         recording.read(bytes(data))
 
 
-def test_a_step_that_was_taken_out_is_damage() -> None:
+def test_removed_step_is_reported_as_damage() -> None:
     writer = Writer()
     frames = [writer.begin(HEADER, b""), *(writer.step(inputs.Tick(n), NOTHING) for n in range(3))]
     assert len(recording.read(b"".join(frames))) == 3
@@ -110,7 +112,7 @@ def test_a_step_that_was_taken_out_is_damage() -> None:
         recording.read(b"".join([*frames[:2], frames[3]]))
 
 
-def test_another_shape_names_who_recorded_it() -> None:
+def test_recording_of_another_format_names_the_version_that_wrote_it() -> None:
     data = Writer().begin(Header(b"otherwise", "9.9.9", 0, 0, 0), b"")
     with pytest.raises(
         RecordingError,
@@ -134,7 +136,7 @@ HOSTILE = st.recursive(
 
 
 @given(HOSTILE)
-def test_F82_well_framed_nonsense_is_refused(payload: Any) -> None:
+def test_well_framed_garbage_is_rejected(payload: Any) -> None:
     writer = Writer()
     state = cbor2.dumps(payload)
     data = writer.begin(HEADER, state) + writer.frame(state)
@@ -147,7 +149,7 @@ def test_F82_well_framed_nonsense_is_refused(payload: Any) -> None:
         recording.effects_of(state)
 
 
-def test_a_restored_state_equals_the_one_taken_and_gives_the_same_bytes() -> None:
+def test_restored_checkpoint_has_the_same_state_and_the_same_bytes() -> None:
     solo = Solo(workers=(3, 1, 2)).awake()
     for name in ("orders", "stock"):
         solo.query(name)
@@ -159,7 +161,7 @@ def test_a_restored_state_equals_the_one_taken_and_gives_the_same_bytes() -> Non
     assert recording.checkpoint(again) == data
 
 
-def test_sets_are_sorted_so_that_their_order_of_insertion_is_in_no_checkpoint() -> None:
+def test_checkpoint_does_not_depend_on_the_insertion_order_of_sets() -> None:
     texts = [f"peer{n}" for n in range(50)]
     one, other = Node(Config("p1")), Node(Config("p1"))
     one.state.rejected_peers.update(texts)
@@ -177,7 +179,9 @@ def test_sets_are_sorted_so_that_their_order_of_insertion_is_in_no_checkpoint() 
         (inputs.Tick | inputs.PeerConnected, inputs.PeerConnected(1, "p"), [2, [1]]),
     ],
 )
-def test_structures_beyond_messages_read_back_and_refuse(kind: Any, value: Any, bad: Any) -> None:
+def test_generic_structures_round_trip_and_reject_wrong_types(
+    kind: Any, value: Any, bad: Any
+) -> None:
     encode, decode = encoder(kind), decoder(kind)
     assert decode(cbor2.loads(cbor2.dumps(value if encode is None else encode(value)))) == value
     with pytest.raises(CodecError):

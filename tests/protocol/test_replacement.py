@@ -26,7 +26,7 @@ from tests.protocol.setups import agreed, all_asleep, lose, message_with, nothin
 from tests.protocol.several import COPY_BYTES, Group, Several, only
 
 
-def test_R44_P51_who_is_silent_for_too_long_is_replaced() -> None:
+def test_R44_P51_member_that_is_down_for_too_long_is_replaced() -> None:
     world = created()
     world.crash("p3")
     world.run(REPLACE_AFTER - SECOND)
@@ -44,7 +44,7 @@ def test_R44_P51_who_is_silent_for_too_long_is_replaced() -> None:
     agreed(world)
 
 
-def test_F329_a_node_offers_no_room_for_a_copy_that_would_fill_its_disk() -> None:
+def test_node_offers_no_room_for_a_copy_that_would_fill_its_disk() -> None:
     world = created()
     world.step("p4", ip.DiskChanged, short=False, spare=COPY_BYTES - 1)
     world.crash("p3")
@@ -57,7 +57,7 @@ def test_F329_a_node_offers_no_room_for_a_copy_that_would_fill_its_disk() -> Non
     until(world, "copy complete")
 
 
-def test_F329_a_member_whose_new_disk_is_too_small_waits_for_room() -> None:
+def test_member_whose_new_disk_is_too_small_waits_for_room() -> None:
     world = created(3)
     world.step("p3", ip.DiskChanged, short=False, spare=COPY_BYTES - 1)
     lose(world, "p3")
@@ -78,7 +78,7 @@ def short_copy_window(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("short_copy_window")
 @pytest.mark.parametrize("timeout", [0, 5 * SECOND], ids=["awake", "asleep"])
-def test_F329_another_node_takes_the_place_of_a_member_without_room(timeout: int) -> None:
+def test_another_node_takes_the_place_of_a_member_without_room(timeout: int) -> None:
     world = created(hibernation_timeout=timeout)
     world.step("p3", ip.DiskChanged, short=False, spare=0)
     world.without_origin.add("p3")
@@ -87,14 +87,14 @@ def test_F329_another_node_takes_the_place_of_a_member_without_room(timeout: int
     assert record(world).peers == ("p1", "p2", "p4")
 
 
-def test_R44_nobody_is_replaced_where_that_is_switched_off() -> None:
+def test_R44_no_member_is_replaced_when_replacement_is_disabled() -> None:
     world = created(replace_after=0)
     world.crash("p3")
     world.run(10 * REPLACE_AFTER)
     assert not world.events("replacement needed")
 
 
-def test_P64_who_was_retired_is_replaced_at_once() -> None:
+def test_P64_retired_member_is_replaced_at_once() -> None:
     world = created(replace_after=0)
     world.crash("p3")
     world.run(5 * SECOND)
@@ -103,8 +103,8 @@ def test_P64_who_was_retired_is_replaced_at_once() -> None:
     assert record(world).peers == ("p1", "p2", "p4")
 
 
-def test_F73_P50_a_machine_that_the_others_hear_is_not_replaced() -> None:
-    """Only the leader's node does not hear it: the fault may be the leader's own."""
+def test_P50_member_that_only_the_leader_cannot_reach_is_not_replaced() -> None:
+    """The fault may be on the leader's own node."""
     world = created()
     world.cut = {("p1", "p3"), ("p3", "p1")}
     world.run(REPLACE_AFTER + 10 * SECOND)
@@ -113,7 +113,7 @@ def test_F73_P50_a_machine_that_the_others_hear_is_not_replaced() -> None:
     assert record(world).peers == ("p1", "p2", "p3")
 
 
-def test_F65_the_side_with_most_nodes_replaces_who_is_on_the_other() -> None:
+def test_majority_side_of_a_partition_replaces_the_member_on_the_other_side() -> None:
     world = created(5)
     world.partition("p3", "p5")
     world.run(30 * SECOND)
@@ -125,7 +125,7 @@ def test_F65_the_side_with_most_nodes_replaces_who_is_on_the_other() -> None:
     assert world.events("replaced here") == ["p3"]
 
 
-def test_P53_who_comes_back_after_it_was_replaced_sets_its_copy_aside() -> None:
+def test_P53_replaced_member_sets_its_replica_aside_when_it_returns() -> None:
     world = created()
     world.crash("p3")
     until(world, "copy complete")
@@ -139,9 +139,10 @@ def test_P53_who_comes_back_after_it_was_replaced_sets_its_copy_aside() -> None:
     agreed(world)
 
 
-def test_P5_P6_P22_a_change_that_nobody_else_stored_gives_no_epoch_a_second_writer() -> None:
-    """p1 alone has stored that p4 replaces p3, and dies. p3 comes back, and the two that know
-    nothing of the change go on. Later all agree on the members."""
+def test_P5_P6_P22_members_converge_after_a_change_that_only_its_dead_author_stored() -> None:
+    """Only p1 has stored that p4 replaces p3, and then it dies. p3 returns, and the two members
+    that know nothing of the change continue. No epoch may get a second writer, and in the end all
+    nodes agree on the members."""
     world = created()
     world.crash("p3")
     world.lose = only(StoreMembers)
@@ -158,8 +159,8 @@ def test_P5_P6_P22_a_change_that_nobody_else_stored_gives_no_epoch_a_second_writ
     assert voters(world) == members
 
 
-def test_P52_a_voter_that_no_record_names_is_removed() -> None:
-    """A member joined when another one had taken its place already."""
+def test_P52_stray_raft_voter_is_removed() -> None:
+    """The voter stands for a member that joined after another one had already taken its place."""
     world = created(hibernation_timeout=5 * SECOND)
     named = set(voters(world))
     voters(world).add("p4.late")
@@ -168,7 +169,7 @@ def test_P52_a_voter_that_no_record_names_is_removed() -> None:
     all_asleep(world)
 
 
-def test_R44_a_database_is_created_while_one_of_three_machines_is_down() -> None:
+def test_R44_database_is_created_while_one_of_three_machines_is_down() -> None:
     """It has two copies at first. The third node makes its own as soon as it is back."""
     world = Several(3, 3, hibernation_timeout=5 * SECOND)
     world.run(2 * SECOND)
@@ -193,16 +194,17 @@ def test_R44_a_database_is_created_while_one_of_three_machines_is_down() -> None
     assert len(voters(world)) == 3
 
 
-def test_R44_the_leader_of_a_database_that_never_sleeps_is_replaced_too() -> None:
-    """Nobody samples such a database, so nobody would notice that another member leads it."""
+def test_R44_leader_of_an_always_awake_database_is_replaced_too() -> None:
+    """Such a database is not polled for idleness, so those polls cannot reveal that another member
+    has become the leader."""
     world = created()
     world.crash("p1")
     until(world, "copy complete")
     assert set(record(world).peers) == {"p2", "p3", "p4"}
 
 
-def test_F68_no_repair_begins_that_is_not_possible() -> None:
-    """Two of three nodes are left, so there is no other node."""
+def test_repair_does_not_start_without_a_spare_node() -> None:
+    """Both remaining nodes are already members."""
     world = created(3, hibernation_timeout=5 * SECOND)
     world.run(15 * SECOND)
     all_asleep(world)
@@ -211,9 +213,9 @@ def test_F68_no_repair_begins_that_is_not_possible() -> None:
     assert not world.events("repair begun")
 
 
-def test_F5_a_node_that_became_a_member_since_it_offered_is_not_taken_twice() -> None:
-    """Two members are gone, and p4 led. It had p7 put in place of p5 before it died itself. p1 learns
-    that while it looks for a node in place of p4."""
+def test_node_that_became_a_member_after_its_offer_is_not_added_twice() -> None:
+    """Two members are down, and p4 was the leader. Before it died, it replaced p5 with p7. p1
+    learns that while it searches for a replacement for p4."""
     world = Several(7, 5, replace_after=REPLACE_AFTER, hibernation_timeout=0)
     world.run(2 * SECOND)
     world.query("p1")
@@ -242,7 +244,7 @@ def test_F5_a_node_that_became_a_member_since_it_offered_is_not_taken_twice() ->
     assert sorted(record(world).peers) == ["p1", "p2", "p3", "p6", "p7"]
 
 
-def test_P6_a_candidate_promises_nothing_before_it_is_ordered_to_join() -> None:
+def test_P6_candidate_promises_nothing_before_it_is_ordered_to_join() -> None:
     """The list that gives it a say may be known to its author alone."""
     world = created()
     world.crash("p3")
@@ -255,7 +257,7 @@ def test_P6_a_candidate_promises_nothing_before_it_is_ordered_to_join() -> None:
     assert not world.state("p4").forgotten
 
 
-def test_P53_F63_who_is_gone_stays_a_member_until_another_one_can_join() -> None:
+def test_P53_dead_member_stays_listed_until_its_replacement_can_join() -> None:
     """p4 waits beside the members when p1 dies. Only p2 and p3 have the data, and p3 is back. So p4
     gets the place of p1."""
     world = created()
@@ -278,8 +280,8 @@ def test_P53_F63_who_is_gone_stays_a_member_until_another_one_can_join() -> None
     agreed(world)
 
 
-def test_P53_no_list_leaves_a_member_out_whose_voter_is_still_in_the_group() -> None:
-    """The others may need its copy: the group has counted on it until now."""
+def test_P53_member_stays_listed_while_its_raft_voter_cannot_be_removed() -> None:
+    """The others may still need its replica, because the Raft group has counted on it until now."""
     world = created()
     world.crash("p3")
     with patch.object(Group, "remove", lambda *_: (False, 0)):
@@ -290,7 +292,7 @@ def test_P53_no_list_leaves_a_member_out_whose_voter_is_still_in_the_group() -> 
     assert record(world).peers == ("p1", "p2", "p4")
 
 
-def test_R44_a_candidate_is_removed_when_the_machine_is_back() -> None:
+def test_R44_candidate_is_removed_when_the_machine_is_back() -> None:
     world = created()
     world.crash("p3")
     until(world, "candidate nominated")
@@ -304,7 +306,7 @@ def test_R44_a_candidate_is_removed_when_the_machine_is_back() -> None:
     agreed(world)
 
 
-def test_F187_two_members_that_want_the_same_epoch_do_not_wait_for_a_dead_third() -> None:
+def test_rivals_for_one_epoch_do_not_wait_for_a_dead_third_member() -> None:
     world = created(3)
     incarnation = record(world).incarnation
     world.crash("p3")
@@ -320,9 +322,9 @@ def test_F187_two_members_that_want_the_same_epoch_do_not_wait_for_a_dead_third(
     assert world.states() == {"p1": "dropping", "p2": "dropping"}
 
 
-def test_F189_a_database_does_not_fall_asleep_while_its_new_copy_is_due() -> None:
-    """Its repair takes longer than it would stay awake without clients. Where no other node could
-    make a copy, it sleeps as always."""
+def test_database_stays_awake_while_a_replacement_replica_is_due() -> None:
+    """The repair takes longer than the database would stay awake without clients. If no other node
+    could hold a replica, the database sleeps as usual."""
     for nodes, slept in ((3, True), (4, False)):
         world = created(nodes, replace_after=0, hibernation_timeout=8 * SECOND)
         world.lose = only(ReplacementOffer)
@@ -335,7 +337,7 @@ def test_F189_a_database_does_not_fall_asleep_while_its_new_copy_is_due() -> Non
 
 
 @pytest.mark.parametrize("leads", [False, True])
-def test_F338_the_time_without_a_vote_begins_anew_for_each_repair(leads: bool) -> None:
+def test_time_without_a_vote_begins_anew_for_each_repair(leads: bool) -> None:
     """A follower does not count that time. A leader stops when it sees that all members vote."""
     world = created()
     (replica,) = world.state("p1").replicas.values()
@@ -355,7 +357,7 @@ def test_F338_the_time_without_a_vote_begins_anew_for_each_repair(leads: bool) -
     assert observe.lost(later, replica) == ()
 
 
-def test_F341_a_second_member_that_gets_another_address_while_it_copies_gets_its_vote() -> None:
+def test_second_member_becomes_a_voter_despite_an_address_change_while_copying() -> None:
     world = Several(3, 1, hibernation_timeout=0)
     world.run(2 * SECOND)
     world.query("p1")
@@ -373,7 +375,7 @@ def test_F341_a_second_member_that_gets_another_address_while_it_copies_gets_its
 
 
 @pytest.mark.usefixtures("short_copy_window")
-def test_F342_a_member_without_room_is_replaced_although_another_one_leads_by_now() -> None:
+def test_member_without_disk_space_is_replaced_despite_a_leader_change() -> None:
     world = Several(4, 3, hibernation_timeout=0)
     world.run(2 * SECOND)
     world.query("p1")

@@ -28,14 +28,16 @@ def has(world: Several, replicas: int) -> None:
 @pytest.mark.parametrize(
     ("before", "after"), [(1, 3), (2, 1), (2, 3), (4, 3), (3, 5), (3, 1), (5, 3)]
 )
-def test_R9_a_database_gets_another_number_of_replicas(before: int, after: int) -> None:
+def test_R9_database_grows_or_shrinks_to_the_requested_replica_count(
+    before: int, after: int
+) -> None:
     world = created_with(5, before)
     assert want(world, after) is None
     world.run(30 * SECOND)
     has(world, after)
 
 
-def test_R9_a_sleeping_database_gets_its_new_replicas_without_a_wake() -> None:
+def test_R9_sleeping_database_gets_its_new_replicas_without_a_wake() -> None:
     world = created_with(3, 1, hibernation_timeout=5 * SECOND)
     world.run(15 * SECOND)
     assert world.phases() == {"hibernating"}
@@ -49,14 +51,14 @@ def test_R9_a_sleeping_database_gets_its_new_replicas_without_a_wake() -> None:
     has(world, 3)
 
 
-def test_R9_more_replicas_than_nodes_are_refused() -> None:
+def test_R9_replica_count_above_the_node_count_is_rejected() -> None:
     world = created_with(3, 3)
     assert want(world, 5) == "insufficient-nodes"
     assert record(world).wanted == 3
 
 
 @pytest.mark.parametrize("replicas", [2, 4, 7])
-def test_R2_a_number_that_is_not_offered_is_rejected_with_the_reason(replicas: int) -> None:
+def test_R2_unsupported_replica_count_is_rejected_with_the_reason(replicas: int) -> None:
     world = created_with(7, 3)
     order = {"incarnation": record(world).incarnation, "sleep_after": -1, "replicas": replicas}
     answer = world.command("p1", ip.SetPreference, **order)
@@ -64,7 +66,7 @@ def test_R2_a_number_that_is_not_offered_is_rejected_with_the_reason(replicas: i
     assert "1, 3 or 5 replicas: an even number survives no more failures" in answer.detail
 
 
-def test_R2_a_database_may_keep_the_even_number_that_it_has() -> None:
+def test_R2_database_may_keep_the_even_number_that_it_has() -> None:
     """A change of its hibernation timeout repeats that number."""
     world = created_with(3, 1)
     assert want(world, 2, inherited=True) is None
@@ -75,7 +77,9 @@ def test_R2_a_database_may_keep_the_even_number_that_it_has() -> None:
 
 
 @pytest.mark.parametrize("replicas", [1, 2])
-def test_R68_a_database_with_few_replicas_moves_too(replicas: int) -> None:
+def test_R68_database_with_one_or_two_replicas_moves_off_a_decommissioning_node(
+    replicas: int,
+) -> None:
     world = created_with(4, replicas)
     leaving = record(world).peers[0]
     world.command(leaving, ip.Decommission, peer=leaving, begin=True)
@@ -84,7 +88,7 @@ def test_R68_a_database_with_few_replicas_moves_too(replicas: int) -> None:
     has(world, replicas)
 
 
-def test_R9_F153_nobody_leaves_before_the_others_have_their_copies() -> None:
+def test_R9_sole_member_leaves_only_after_its_replacement_is_complete() -> None:
     """Otherwise the only copy could go while the new one is not complete."""
     world = created_with(2, 1)
     (only,) = record(world).peers
@@ -93,7 +97,7 @@ def test_R9_F153_nobody_leaves_before_the_others_have_their_copies() -> None:
     assert world.events("copy complete")
 
 
-def test_F171_a_node_that_has_room_again_gets_a_copy_at_once() -> None:
+def test_node_that_has_room_again_gets_a_copy_at_once() -> None:
     """Only one other node was there for two more replicas. Then it leaves, and could join again."""
     world = created_with(2, 2)
     world.command("p2", ip.Decommission, peer="p2", begin=True)

@@ -26,7 +26,7 @@ def formed(count: int = 3, rf: int = 1) -> Several:
     return world
 
 
-def test_P64_a_retired_node_counts_no_more_and_all_learn_of_it() -> None:
+def test_P64_retired_node_stops_counting_towards_majorities_on_all_nodes() -> None:
     world = formed(4)
     for peer in ("p3", "p4"):
         world.crash(peer)
@@ -44,7 +44,7 @@ def test_P64_a_retired_node_counts_no_more_and_all_learn_of_it() -> None:
     assert world.problem(request) in (None, "not-a-member")
 
 
-def test_P64_the_answer_names_the_databases_that_had_a_member_there() -> None:
+def test_P64_retirement_reports_how_many_databases_had_a_member_there() -> None:
     world = formed(3, 3)
     world.query("p1", "users")
     world.query("p1", "books")
@@ -53,7 +53,7 @@ def test_P64_the_answer_names_the_databases_that_had_a_member_there() -> None:
     assert world.retire("p2", "p3").detail.endswith("databases with a member there: 2")
 
 
-def test_P64_it_survives_restarts_and_is_final() -> None:
+def test_P64_retirement_survives_restarts_and_is_final() -> None:
     world = formed()
     world.crash("p3")
     assert world.retire("p1", "p3").problem is None
@@ -70,7 +70,7 @@ def test_P64_it_survives_restarts_and_is_final() -> None:
     assert "was retired before" in world.retire("p2", "p3").detail
 
 
-def test_P64_a_retired_node_stays_retired_with_an_empty_store() -> None:
+def test_P64_retired_node_stays_retired_with_an_empty_store() -> None:
     world = formed()
     world.crash("p3")
     world.retire("p1", "p3")
@@ -82,7 +82,7 @@ def test_P64_a_retired_node_stays_retired_with_an_empty_store() -> None:
     assert world.state("p2").known == ("p1", "p2")
 
 
-def test_P64_what_is_refused_and_why() -> None:
+def test_P64_retiring_oneself_or_an_unknown_node_is_rejected_with_the_reason() -> None:
     world = formed()
     itself, unknown = world.retire("p1", "p1"), world.retire("p1", "p9")
     assert (itself.problem, unknown.problem) == ("not-retired", "not-retired")
@@ -91,7 +91,7 @@ def test_P64_what_is_refused_and_why() -> None:
     assert world.state("p1").retired == set()
 
 
-def test_P64_two_operators_at_once_end_in_one_set() -> None:
+def test_P64_concurrent_retirements_converge() -> None:
     world = formed(5)
     for peer in ("p4", "p5"):
         world.crash(peer)
@@ -105,8 +105,9 @@ def test_P64_two_operators_at_once_end_in_one_set() -> None:
     assert {world.state(peer).known for peer in ("p1", "p2", "p3")} == {("p1", "p2", "p3")}
 
 
-def test_P64_a_member_that_has_not_heard_of_it_does_not_bring_the_retired_node_back() -> None:
-    """Its response to a creation names the nodes that it counts, and p4 is among them."""
+def test_P64_stale_peer_does_not_reintroduce_a_retired_node() -> None:
+    """The peer's response to a creation names the nodes that it counts, and p4 is still among
+    them."""
     world = formed(4)
     world.crash("p4")
     world.lose = only(Heartbeat, "p3")
@@ -118,7 +119,7 @@ def test_P64_a_member_that_has_not_heard_of_it_does_not_bring_the_retired_node_b
 
 
 @pytest.mark.parametrize("count", [2, 3])
-def test_P64_of_two_nodes_that_retire_each_other_at_most_one_goes_on(count: int) -> None:
+def test_P64_at_most_one_of_two_nodes_that_retire_each_other_keeps_running(count: int) -> None:
     world = formed(count)
     world.partition("p1")
     world.retire("p1", "p2")
@@ -131,7 +132,7 @@ def test_P64_of_two_nodes_that_retire_each_other_at_most_one_goes_on(count: int)
     assert {world.state(peer).known for peer in alive} <= {tuple(sorted(alive))}
 
 
-def test_F33_most_nodes_are_gone_for_good_and_an_operator_says_so_to_one_that_listens() -> None:
+def test_syncing_node_recovers_once_the_lost_majority_is_retired() -> None:
     world = formed(5)
     for peer in world.machines:
         world.crash(peer)
@@ -146,7 +147,7 @@ def test_F33_most_nodes_are_gone_for_good_and_an_operator_says_so_to_one_that_li
     assert world.problem(request) is None
 
 
-def test_P64_proof_retirements_that_do_not_spread_are_caught(
+def test_P64_injected_bug_is_detected_when_retirements_do_not_spread(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     admit = known_nodes.admit
@@ -156,8 +157,8 @@ def test_P64_proof_retirements_that_do_not_spread_are_caught(
         lambda turn, sender, beat: admit(turn, sender, evolve(beat, retired=())),
     )
     for proof in (
-        test_P64_a_retired_node_counts_no_more_and_all_learn_of_it,
-        test_P64_it_survives_restarts_and_is_final,
+        test_P64_retired_node_stops_counting_towards_majorities_on_all_nodes,
+        test_P64_retirement_survives_restarts_and_is_final,
     ):
         with pytest.raises((AssertionError, KeyError)):
             proof()
@@ -176,7 +177,7 @@ def record(n: int, store: str = "aa") -> Record:
     return Record(creation, Version(1, 1, 0, "aa"), "hibernating", (member,), Stamp(1, 0, 0))
 
 
-def test_R7_a_heartbeat_is_as_long_with_a_thousand_databases() -> None:
+def test_R7_heartbeat_size_is_the_same_with_a_thousand_databases() -> None:
     world = formed()
     before = len(beat_of(world, "p2"))
     for n in range(1, 1001):
@@ -185,7 +186,7 @@ def test_R7_a_heartbeat_is_as_long_with_a_thousand_databases() -> None:
     assert len(beat_of(world, "p2")) == before
 
 
-def test_P64_a_heartbeat_of_the_largest_cluster_fits_into_a_message() -> None:
+def test_P64_heartbeat_of_the_largest_cluster_fits_into_a_message() -> None:
     def name(n: int) -> str:
         return f"12D3KooW{n:044d}"
 
@@ -216,8 +217,9 @@ def test_P64_no_more_nodes_are_retired_than_a_heartbeat_can_name() -> None:
     assert world.retire("p1", "p3").problem == "not-retired"
 
 
-def test_F75_nothing_waits_for_the_lowest_peer_that_hears_nobody() -> None:
-    """Not once, and not at the tenth time either: a deaf node is no candidate."""
+def test_creation_never_waits_for_a_coordinator_that_receives_nothing() -> None:
+    """p1 has the lowest id, but a node that receives no messages is not eligible. This holds for
+    the tenth creation as for the first."""
     world = formed(4)
     world.cut = {(peer, "p1") for peer in ("p2", "p3", "p4")}
     world.run(6 * SECOND)
@@ -227,13 +229,15 @@ def test_F75_nothing_waits_for_the_lowest_peer_that_hears_nobody() -> None:
         assert world.problem(request) in (None, "not-a-member"), n
 
 
-def test_F75_proof_a_deaf_candidate_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_injected_bug_is_detected_when_an_unreachable_node_may_coordinate(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(liveness, "eligible", liveness.is_live)
     with pytest.raises((AssertionError, KeyError)):
-        test_F75_nothing_waits_for_the_lowest_peer_that_hears_nobody()
+        test_creation_never_waits_for_a_coordinator_that_receives_nothing()
 
 
-def test_P64_nothing_is_left_of_a_node_that_was_retired() -> None:
+def test_P64_retirement_removes_the_nodes_exchange_and_certificate() -> None:
     """An exchange with it was under way, and the workers had its certificate."""
     world = formed()
     directory_sync.request_round(Turn(world.state("p1"), world.now), "p3")

@@ -56,7 +56,7 @@ def promised(world: Several, peer: str) -> int:
 # --- what is noticed ------------------------------------------------------------------------------
 
 
-def test_F32_P62_a_restored_store_takes_a_new_id_and_promises_again_when_all_have_told() -> None:
+def test_P62_rolled_back_store_takes_a_new_id_and_recovers_its_promises() -> None:
     world = created()
     copy, before = dict(world.machines["p3"].rows), identity(world, "p3")
     slept_and_woken(world)
@@ -76,9 +76,9 @@ def test_F32_P62_a_restored_store_takes_a_new_id_and_promises_again_when_all_hav
     assert len(world.roots()) == 1
 
 
-def test_F32_P62_an_epoch_that_was_promised_before_the_rollback_is_not_promised_again() -> None:
-    """p1 holds an epoch by its own promise and p3's. p3's store is put back; p2, which never heard
-    of it, asks for the same epoch."""
+def test_P62_epoch_promised_before_a_rollback_is_not_promised_again() -> None:
+    """p1 holds an epoch by its own promise and that of p3. Then the store of p3 is rolled back, and
+    p2, which never learned of the epoch, requests it too."""
     world = created(count=5)
     assert set(world.states()) == {"p1", "p2", "p3"}
     world.run(SECOND)
@@ -123,10 +123,10 @@ def test_F32_P62_an_epoch_that_was_promised_before_the_rollback_is_not_promised_
     assert {answer.granted for answer in answers} == {False}
 
 
-def test_P62_P6_nothing_rests_on_a_promise_that_was_put_back() -> None:
-    """The copy says that p1 holds p3's highest promise; since then p3 has promised above it.
-    Neither a proposal of p1 nor new members that p1 would have stored get anything from p3 before
-    the others have told."""
+def test_P62_P6_promise_from_a_rolled_back_store_is_not_honoured() -> None:
+    """The backup says that p1 holds the highest promise of p3, but p3 has promised a higher epoch
+    since. Until the others have reported their promises, p3 must accept neither a proposal nor a
+    new member list."""
     world = created(count=5)
     slept_and_woken(world)
     copy = dict(world.machines["p3"].rows)
@@ -155,7 +155,7 @@ def test_P62_P6_nothing_rests_on_a_promise_that_was_put_back() -> None:
     assert answers == []
 
 
-def test_P62_what_is_forgotten_stays_forgotten_over_a_restart() -> None:
+def test_P62_promises_stay_marked_as_lost_across_a_restart() -> None:
     world = created()
     copy = dict(world.machines["p3"].rows)
     slept_and_woken(world)
@@ -172,7 +172,7 @@ def test_P62_what_is_forgotten_stays_forgotten_over_a_restart() -> None:
     assert world.state("p3").forgotten == {}
 
 
-def test_P62_two_members_that_both_forgot_do_not_tell_each_other() -> None:
+def test_P62_two_members_with_lost_promises_do_not_recover_from_each_other() -> None:
     world = created(count=5)
     _first, second, third = sorted(world.states())
     copies = {peer: dict(world.machines[peer].rows) for peer in (second, third)}
@@ -186,9 +186,8 @@ def test_P62_two_members_that_both_forgot_do_not_tell_each_other() -> None:
     assert world.events("promises recovered") == []
 
 
-def test_P62_two_of_three_lost_their_memory_and_wait_for_an_operator() -> None:
-    """What the two decided together is known to nobody any more: the one that is left cannot vouch
-    for it."""
+def test_P62_two_wiped_nodes_of_three_keep_syncing_until_one_is_retired() -> None:
+    """What the two nodes decided together is lost, and the remaining node cannot vouch for it."""
     world = created(rf=1)
     for peer in ("p2", "p3"):
         world.crash(peer)
@@ -204,7 +203,7 @@ def test_P62_two_of_three_lost_their_memory_and_wait_for_an_operator() -> None:
     assert set(world.halted) == {"p3"}
 
 
-def test_F32_a_database_of_one_replica_goes_on_after_its_store_was_put_back() -> None:
+def test_single_replica_database_serves_after_a_store_rollback() -> None:
     world = created(rf=1)
     (host,) = world.states()
     copy = dict(world.machines[host].rows)
@@ -222,9 +221,7 @@ def test_F32_a_database_of_one_replica_goes_on_after_its_store_was_put_back() ->
     assert len(world.roots()) == 1
 
 
-def test_P71_F409_an_only_replica_that_is_put_back_is_reported_also_if_it_was_awake_all_along() -> (
-    None
-):
+def test_P71_rollback_of_a_sole_replica_is_reported_even_if_it_never_slept() -> None:
     world = created(rf=1)
     (host,) = world.states()
     copy = dict(world.machines[host].rows)
@@ -239,11 +236,9 @@ def test_P71_F409_an_only_replica_that_is_put_back_is_reported_also_if_it_was_aw
     assert (found.severity, found.kind, found.databases) == ("critical", "writes-cut-off", 1)
 
 
-def test_P62_P5_an_only_member_that_was_put_back_writes_above_all_that_it_may_have_written() -> (
-    None
-):
-    """What p1 wrote since the copy is known to nobody: the same epochs come again, and must not be
-    taken for the old ones."""
+def test_P62_P5_rolled_back_sole_member_writes_above_any_version_that_it_lost() -> None:
+    """No node knows what the member wrote after the backup. The same epochs occur again, and must
+    not be confused with the old ones."""
     world = created(rf=1)
     (host,) = world.states()
     copy = dict(world.machines[host].rows)
@@ -265,7 +260,7 @@ def test_P62_P5_an_only_member_that_was_put_back_writes_above_all_that_it_may_ha
     assert record.version[:2] > lost.version[:2]  # whatever the stores are called
 
 
-def test_P62_P5_a_record_of_its_own_betrays_a_rollback_that_no_heartbeat_told_of() -> None:
+def test_P62_P5_own_newer_record_reveals_a_rollback_that_heartbeats_missed() -> None:
     world = created(rf=1)
     (host,) = world.states()
     copy = dict(world.machines[host].rows)
@@ -283,7 +278,7 @@ def test_P62_P5_a_record_of_its_own_betrays_a_rollback_that_no_heartbeat_told_of
     assert world.events("store rolled back") == [host]
 
 
-def test_F27_a_wiped_node_returns_and_its_clock_does_not_run_backwards() -> None:
+def test_wiped_node_returns_with_a_higher_life_and_a_new_store_id() -> None:
     world = created(rf=1)
     for name in ("one", "two", "three"):
         world.query("p1", name)
@@ -310,7 +305,7 @@ def test_F27_a_wiped_node_returns_and_its_clock_does_not_run_backwards() -> None
     assert not new.startswith(before.store)
 
 
-def test_F32_a_store_that_was_copied_to_another_peer_is_not_taken_for_its_own() -> None:
+def test_store_copied_from_another_peer_gets_a_new_id() -> None:
     world = created()
     world.crash("p3")
     world.machines["p3"].rows = dict(world.machines["p2"].rows)
@@ -320,7 +315,7 @@ def test_F32_a_store_that_was_copied_to_another_peer_is_not_taken_for_its_own() 
     assert world.syncing() == set()
 
 
-def test_P62_an_old_heartbeat_that_comes_late_rolls_nobody_back() -> None:
+def test_P62_late_heartbeat_does_not_trigger_a_rollback() -> None:
     world = created()
     old: list[Heartbeat] = []
 
@@ -336,7 +331,7 @@ def test_P62_an_old_heartbeat_that_comes_late_rolls_nobody_back() -> None:
     assert world.events("store rolled back") == []
 
 
-def test_P62_marks_are_remembered_by_peers_over_their_restarts() -> None:
+def test_P62_peers_detect_a_rollback_even_after_their_own_restarts() -> None:
     world = created()
     copy = dict(world.machines["p3"].rows)
     slept_and_woken(world)
@@ -356,7 +351,7 @@ def test_P62_marks_are_remembered_by_peers_over_their_restarts() -> None:
 
 @pytest.mark.parametrize("copied", [True, False])
 def test_P63_two_processes_under_one_peer_id_both_stop(copied: bool) -> None:
-    """Neither hears the other; their peers tell them."""
+    """Neither process receives messages from the other, so their peers have to notify them."""
     world = created()
     twin = world.twin("p2", copied)
     world.run(8 * SECOND)
@@ -366,7 +361,7 @@ def test_P63_two_processes_under_one_peer_id_both_stop(copied: bool) -> None:
     )
 
 
-def test_P63_a_fast_restart_is_no_twin_however_late_its_predecessors_heartbeats_are() -> None:
+def test_P63_restarted_node_is_not_taken_for_a_twin_despite_late_heartbeats() -> None:
     world = created()
     old: list[Heartbeat] = []
 
@@ -388,7 +383,7 @@ def test_P63_a_fast_restart_is_no_twin_however_late_its_predecessors_heartbeats_
     assert world.halted == {}
 
 
-def test_P63_a_process_that_was_stopped_while_its_successor_started_stops_with_it() -> None:
+def test_P63_resumed_process_halts_together_with_its_successor() -> None:
     world = created()
     world.run(SECOND)
     paused, world.machines["p2"].node = world.machines["p2"].node, None
@@ -404,31 +399,33 @@ def test_P63_a_process_that_was_stopped_while_its_successor_started_stops_with_i
 # --- the guards, disabled --------------------------------------------------------------------------
 
 
-def test_P62_proof_without_the_echo_a_rollback_is_not_noticed(
+def test_P62_injected_bug_is_detected_when_rollback_notices_are_ignored(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setitem(_MESSAGES, RollbackNotice, lambda *_: None)
     for proof in (
-        test_F32_P62_a_restored_store_takes_a_new_id_and_promises_again_when_all_have_told,
-        test_F27_a_wiped_node_returns_and_its_clock_does_not_run_backwards,
+        test_P62_rolled_back_store_takes_a_new_id_and_recovers_its_promises,
+        test_wiped_node_returns_with_a_higher_life_and_a_new_store_id,
     ):
         with pytest.raises((AssertionError, KeyError)):
             proof()
 
 
-def test_P62_proof_promising_before_all_have_told_is_caught(
+def test_P62_injected_bug_is_detected_when_a_member_promises_before_recovery(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(rollback, "may_promise", lambda *_: True)
     for proof in (
-        test_F32_P62_an_epoch_that_was_promised_before_the_rollback_is_not_promised_again,
-        test_P62_P6_nothing_rests_on_a_promise_that_was_put_back,
+        test_P62_epoch_promised_before_a_rollback_is_not_promised_again,
+        test_P62_P6_promise_from_a_rolled_back_store_is_not_honoured,
     ):
         with pytest.raises(AssertionError):
             proof()
 
 
-def test_P62_proof_members_that_forgot_and_tell_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_P62_injected_bug_is_detected_when_a_member_reports_promises_that_it_lost(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     recall = rollback.on_lost_promises_request
 
     def responds_anyway(turn: Turn, sender: str, message: LostPromisesRequest) -> None:
@@ -438,10 +435,12 @@ def test_P62_proof_members_that_forgot_and_tell_are_caught(monkeypatch: pytest.M
 
     monkeypatch.setitem(_MESSAGES, LostPromisesRequest, responds_anyway)
     with pytest.raises(AssertionError):
-        test_P62_two_members_that_both_forgot_do_not_tell_each_other()
+        test_P62_two_members_with_lost_promises_do_not_recover_from_each_other()
 
 
-def test_P62_proof_marks_that_are_not_durable_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_P62_injected_bug_is_detected_when_peer_progress_is_not_durable(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     write = Turn.write
     monkeypatch.setattr(
         Turn,
@@ -449,16 +448,18 @@ def test_P62_proof_marks_that_are_not_durable_are_caught(monkeypatch: pytest.Mon
         lambda turn, key, row: None if key.startswith("known/") else write(turn, key, row),
     )
     with pytest.raises(AssertionError):
-        test_P62_marks_are_remembered_by_peers_over_their_restarts()
+        test_P62_peers_detect_a_rollback_even_after_their_own_restarts()
 
 
-def test_P63_proof_without_their_peers_twins_live_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_P63_injected_bug_is_detected_when_twin_notices_are_ignored(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setitem(_MESSAGES, Twin, lambda *_: None)
     with pytest.raises(AssertionError):
         test_P63_two_processes_under_one_peer_id_both_stop(True)
 
 
-def test_P63_proof_a_process_that_stops_when_it_is_told_of_another_one_is_caught(
+def test_P63_injected_bug_is_detected_when_any_twin_notice_halts_a_process(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     hasty = twins.on_twin
@@ -468,19 +469,19 @@ def test_P63_proof_a_process_that_stops_when_it_is_told_of_another_one_is_caught
         lambda turn, sender, message: hasty(turn, sender, evolve(message, twin=turn.state.process)),
     )
     with pytest.raises(AssertionError):
-        test_P63_a_fast_restart_is_no_twin_however_late_its_predecessors_heartbeats_are()
+        test_P63_restarted_node_is_not_taken_for_a_twin_despite_late_heartbeats()
 
 
-def test_P62_F24_a_new_life_is_durable_where_there_is_no_database() -> None:
+def test_P62_new_store_life_is_durable_even_without_databases() -> None:
     world = Several(3, 1)
     world.run(2 * SECOND)
     world.step("p1", ip.Received, sender="p2", message=RollbackNotice("elsewhere", 2, "", 0))
     assert identity(world, "p1").life == 3
 
 
-def test_P62_F111_a_creation_ends_with_the_store_that_promised_it() -> None:
-    """p1 coordinates one when it learns that its store went back. Its deadlines end with it, and a
-    new store counts from the beginning."""
+def test_P62_rollback_aborts_the_creation_that_the_node_coordinates() -> None:
+    """The deadlines of the creation end with it, and the new store counts its creations from
+    zero."""
     world = created(1)
     world.lose = lambda _sender, _to, _message: True
     world.query("p1", "orders")

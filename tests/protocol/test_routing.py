@@ -51,7 +51,7 @@ def lose_intents(world: Several, count: int) -> list[str]:
     return sent
 
 
-def test_F93_who_is_no_member_names_the_members_that_it_hears_and_their_certificates() -> None:
+def test_non_member_routes_to_the_live_members_with_their_certificates() -> None:
     world = created()
     request = world.query(OUTSIDE)
     answer = world.answers[request]
@@ -62,7 +62,7 @@ def test_F93_who_is_no_member_names_the_members_that_it_hears_and_their_certific
         assert (hop.gateway, hop.fingerprint) == (config.gateway, config.fingerprint)
 
 
-def test_F93_a_member_that_missed_heartbeats_is_named_last_and_then_not_at_all() -> None:
+def test_member_that_misses_heartbeats_is_routed_to_last_and_then_not_at_all() -> None:
     world = created()
     first = world.hops(world.query(OUTSIDE))[0]
     world.crash(first)
@@ -74,7 +74,7 @@ def test_F93_a_member_that_missed_heartbeats_is_named_last_and_then_not_at_all()
     assert set(world.hops(world.query(OUTSIDE))) == members(world) - {first}
 
 
-def test_F93_nodes_that_are_no_members_do_not_all_crowd_before_one() -> None:
+def test_non_members_spread_their_routes_over_the_members() -> None:
     world = Several(9, 3)
     world.run(2 * SECOND)
     world.query("p1")
@@ -83,7 +83,7 @@ def test_F93_nodes_that_are_no_members_do_not_all_crowd_before_one() -> None:
     assert len({world.hops(world.query(peer))[0] for peer in outside}) > 1
 
 
-def test_F93_one_hop_only_who_came_from_a_gateway_is_never_sent_on() -> None:
+def test_forwarded_query_is_never_forwarded_again() -> None:
     world = asleep()
     request = world.query(OUTSIDE, forwarded=True)
     assert world.problem(request) == "not-a-member"
@@ -94,7 +94,7 @@ def test_F93_one_hop_only_who_came_from_a_gateway_is_never_sent_on() -> None:
     assert len(world.groups) == 1, "nor create"
 
 
-def test_F93_a_forwarded_query_is_not_sent_on_when_its_creation_moves_away() -> None:
+def test_forwarded_query_is_not_sent_on_when_its_creation_moves_away() -> None:
     """It waits at a chosen member while the database is being created. If other nodes then finish
     the creation, it is not sent on to them."""
     world = Several(4, 2)
@@ -111,7 +111,7 @@ def test_F93_a_forwarded_query_is_not_sent_on_when_its_creation_moves_away() -> 
     assert not node.state.forwarded
 
 
-def test_F160_a_member_whose_rqlited_stands_still_names_the_others() -> None:
+def test_member_with_a_stalled_rqlited_routes_to_the_others() -> None:
     world = created()
     still, *others = members(world)
     assert set(world.hops(world.query(still, elsewhere=True))) == set(others)
@@ -124,7 +124,7 @@ def test_F160_a_member_whose_rqlited_stands_still_names_the_others() -> None:
     assert not world.hops(request), "it waits for its own rqlited if nobody else is heard"
 
 
-def test_F51_many_who_wait_at_a_node_outside_make_one_intent_and_one_wake() -> None:
+def test_many_clients_of_a_non_member_cause_one_intent_and_one_wake() -> None:
     world = asleep()
     intents = lose_intents(world, 0)
     requests = [world.query(OUTSIDE) for _ in range(1000)]
@@ -135,7 +135,9 @@ def test_F51_many_who_wait_at_a_node_outside_make_one_intent_and_one_wake() -> N
     assert len(world.events("woken")) == 3, "each member once"
 
 
-def test_F51_waiting_outside_is_bounded_in_number(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_number_of_clients_waiting_at_a_non_member_is_bounded(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(limits, "WAITERS", 3)
     world = asleep()
     requests = [world.query(OUTSIDE) for _ in range(4)]
@@ -144,7 +146,7 @@ def test_F51_waiting_outside_is_bounded_in_number(monkeypatch: pytest.MonkeyPatc
     assert all(world.hops(one) for one in requests[:3])
 
 
-def test_F51_waiting_outside_is_bounded_in_time_and_its_end_names_the_members() -> None:
+def test_wait_at_a_non_member_times_out_and_names_the_members() -> None:
     world = asleep()
     lose_intents(world, 1000)
     request = world.query(OUTSIDE)
@@ -161,7 +163,7 @@ def test_F51_waiting_outside_is_bounded_in_time_and_its_end_names_the_members() 
     assert world.hops(again), "the next one asks anew"
 
 
-def test_F51_a_lost_intent_is_repeated() -> None:
+def test_lost_intent_is_repeated() -> None:
     world = asleep()
     intents = lose_intents(world, 1)
     request = world.query(OUTSIDE)
@@ -170,7 +172,7 @@ def test_F51_a_lost_intent_is_repeated() -> None:
     assert world.hops(request)
 
 
-def test_F93_when_no_member_is_heard_the_client_is_told_who_they_are() -> None:
+def test_error_names_the_members_when_all_are_down() -> None:
     world = created()
     for peer in members(world):
         world.crash(peer)
@@ -184,8 +186,8 @@ def test_F93_when_no_member_is_heard_the_client_is_told_who_they_are() -> None:
     assert all(f"{peer} (down)" in answer.detail for peer in hosts)
 
 
-def test_F93_a_client_waits_for_the_first_heartbeat_of_a_member() -> None:
-    """As after a restart, or at the end of a partition."""
+def test_client_waits_for_the_first_heartbeat_of_a_member() -> None:
+    """A node has no recent heartbeats after a restart, or at the end of a partition."""
     world = created()
     world.crash(OUTSIDE)
     world.lose = lambda _from, _to, message: isinstance(message, Heartbeat)
@@ -199,9 +201,9 @@ def test_F93_a_client_waits_for_the_first_heartbeat_of_a_member() -> None:
     assert world.hops(request)
 
 
-def test_F14_P4_an_intent_out_of_an_old_directory_is_answered_with_the_record() -> None:
-    """The node outside missed that the database has woken: the sleep that it names is over, and it
-    is told so at once."""
+def test_P4_stale_wake_intent_is_answered_with_the_current_record() -> None:
+    """The non-member has missed the wake. Its intent names a sleep that is over, and it is told so
+    at once."""
     world = asleep()
     world.partition(OUTSIDE)
     world.query("p1")
@@ -218,9 +220,10 @@ def test_F14_P4_an_intent_out_of_an_old_directory_is_answered_with_the_record() 
     assert sent
 
 
-def test_F14_a_sleep_that_was_missed_is_ended_too() -> None:
-    """Woken and asleep again while the node outside was away: its intent is void (P40), the answer
-    names the newer sleep, and that one it ends."""
+def test_non_member_wakes_a_database_whose_latest_sleep_it_missed() -> None:
+    """The database woke and fell asleep again while the non-member was partitioned. Its first
+    intent is ignored (P40), but the response names the newer sleep, and its next intent ends that
+    one."""
     world = asleep()
     world.partition(OUTSIDE)
     world.query("p1")
@@ -233,7 +236,7 @@ def test_F14_a_sleep_that_was_missed_is_ended_too() -> None:
     assert set(world.states().values()) == {"active"}
 
 
-def test_R41_a_route_given_just_before_the_sleep_leads_to_a_member_that_wakes() -> None:
+def test_R41_route_given_just_before_the_sleep_leads_to_a_member_that_wakes() -> None:
     world = created()
     request = world.query(OUTSIDE)
     first = world.hops(request)[0]
@@ -245,9 +248,7 @@ def test_R41_a_route_given_just_before_the_sleep_leads_to_a_member_that_wakes() 
     assert not world.hops(late)
 
 
-def test_F93_workers_are_told_the_certificates_that_heartbeats_carry_and_again_when_one_changes() -> (
-    None
-):
+def test_workers_receive_peer_certificates_once_and_again_on_a_change() -> None:
     world = created()
     others = {peer: machine.config.fingerprint for peer, machine in world.machines.items()}
     assert set(world.believed["p1"]) == set(others.values()) - {others["p1"]}
@@ -264,7 +265,7 @@ def test_F93_workers_are_told_the_certificates_that_heartbeats_carry_and_again_w
 
 
 @pytest.mark.parametrize("phase", ["hibernating", "active"])
-def test_F54_P54_a_member_without_its_data_sends_its_clients_to_the_others(phase: str) -> None:
+def test_P54_member_without_its_data_sends_its_clients_to_the_others(phase: str) -> None:
     world = asleep()
     lost, *others = sorted(members(world))
     world.wiped.add(lost)
@@ -280,7 +281,7 @@ def test_F54_P54_a_member_without_its_data_sends_its_clients_to_the_others(phase
     assert world.problem(forwarded) == "not-a-member"
 
 
-def test_F54_P54_a_lone_replica_without_its_data_says_so() -> None:
+def test_P54_sole_replica_without_its_data_fails_its_clients() -> None:
     world = Several(1, 1)
     world.query("p1")
     world.run(10 * SECOND)
@@ -292,8 +293,9 @@ def test_F54_P54_a_lone_replica_without_its_data_says_so() -> None:
         assert world.problem(request) == "instance-failed"
 
 
-def test_F54_P54_R61_one_of_two_without_its_data_names_the_other() -> None:
-    """The other one cannot serve alone; its client is told whom an operator has to look after."""
+def test_P54_R61_error_names_the_member_of_two_that_has_lost_its_data() -> None:
+    """The other member cannot serve alone, so the error tells the client which node an operator has
+    to repair."""
     world = Several(2, 2)
     world.run(2 * SECOND)
     world.query("p1")

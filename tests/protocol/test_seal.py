@@ -7,14 +7,14 @@ from protocol.limits import SECOND
 from tests.protocol.setups import created, message_with, until
 
 
-def test_P34_bytes_that_mean_nothing_are_no_difference() -> None:
+def test_P34_replicas_with_equal_rows_but_different_bytes_are_sealed() -> None:
     world = created()
     world.copies = lambda peer, thorough: b"alike" if thorough else peer.encode()
     until(world, "sleep sealed")
     assert not world.events("replicas differ")
 
 
-def test_F103_P38_a_copy_that_differs_applies_its_log_again_and_the_next_sleep_is_sealed() -> None:
+def test_P38_diverged_replica_replays_its_log_and_the_next_sleep_is_sealed() -> None:
     world = created()
     first = world.state("p2").runs
     world.copies = lambda peer, _thorough: (
@@ -30,9 +30,9 @@ def test_F103_P38_a_copy_that_differs_applies_its_log_again_and_the_next_sleep_i
     assert set(world.states().values()) == {"hibernating"}
 
 
-def test_F103_P38_one_copy_after_the_other_differs_and_the_others_sleep_without_it() -> None:
-    """The first one that is set aside is made anew at once. When that one differs as well, its
-    machine is to blame: the next one waits."""
+def test_P38_database_sleeps_without_a_member_whose_replicas_keep_diverging() -> None:
+    """The first replica that is set aside is rebuilt at once. When the new one differs too, the
+    machine is probably at fault, so the next rebuild waits."""
     world = created()
     world.copies = lambda peer, _thorough: b"less" if peer == "p3" else b"alike"
     until(world, "hibernated")
@@ -46,9 +46,9 @@ def test_F103_P38_one_copy_after_the_other_differs_and_the_others_sleep_without_
     assert world.hops(request)
 
 
-def test_F103_P38_where_no_majority_is_alike_nothing_is_set_aside_and_the_status_says_so() -> None:
-    """Any of them may be the right one. All apply their logs again; when that changes nothing the
-    database sleeps, without a seal."""
+def test_P38_divergence_without_a_majority_is_reported_and_sets_nothing_aside() -> None:
+    """Any of the replicas may be the correct one. All replay their logs, and when that changes
+    nothing, the database sleeps without a seal."""
     world = created(2, rf=2)
     world.copies = lambda peer, _thorough: peer.encode()
     until(world, "hibernated")
@@ -64,11 +64,9 @@ def test_F103_P38_where_no_majority_is_alike_nothing_is_set_aside_and_the_status
     assert not [line for line in message_with(world, "p1").splitlines() if "CONFLICT" in line]
 
 
-def test_F103_P38_where_no_majority_is_alike_nothing_is_set_aside_by_a_coordinator_that_has_restarted() -> (
-    None
-):
-    """p1 does not remember that all have applied their logs again, and tells them to once more: p2
-    and p3 do, and would throw away what is left."""
+def test_P38_restarted_coordinator_sets_nothing_aside_without_an_equal_majority() -> None:
+    """p1 has forgotten that all members replayed their logs, and requests another replay. p2 and p3
+    must not take the second request as a reason to discard their replicas."""
     world = created()
     world.copies = lambda peer, _thorough: peer.encode()
     until(world, "log replayed", 3)
@@ -81,7 +79,7 @@ def test_F103_P38_where_no_majority_is_alike_nothing_is_set_aside_by_a_coordinat
     assert not world.events("sleep sealed")
 
 
-def test_P34_what_was_written_since_the_leader_was_asked_ends_the_sleep() -> None:
+def test_P34_write_during_the_replica_comparison_aborts_the_sleep() -> None:
     """A client bypasses the gates and writes while the replicas are read."""
     world = created()
 

@@ -26,7 +26,7 @@ def starts(solo: Solo) -> int:
     return len(solo.actions(fx.Start))
 
 
-def test_P34_a_worker_that_asks_is_told_of_the_sealed_copy_and_since_when_it_is_current() -> None:
+def test_P34_worker_gets_the_sealed_replica_and_the_time_when_it_was_current() -> None:
     solo = Solo().asleep()
     assert solo.db.seal
     copy = solo.read()
@@ -39,7 +39,7 @@ def test_P34_a_worker_that_asks_is_told_of_the_sealed_copy_and_since_when_it_is_
     assert 0 < copy.current_at == voted_at(solo) < solo.now
 
 
-def test_P34_the_age_counts_from_before_the_snapshot_and_not_from_the_exit() -> None:
+def test_P34_staleness_counts_from_before_the_snapshot_and_not_from_the_exit() -> None:
     solo = Solo(hold={fx.Snapshot}).awake()
     solo.wait(3 * SECOND)
     begun = solo.now
@@ -51,7 +51,7 @@ def test_P34_the_age_counts_from_before_the_snapshot_and_not_from_the_exit() -> 
     assert solo.read().current_at <= begun
 
 
-def test_P34_nothing_else_is_told_of_while_it_is_awake_falling_asleep_or_unknown() -> None:
+def test_P34_no_sealed_replica_is_offered_for_an_unknown_awake_or_stopping_database() -> None:
     solo = Solo(hold={fx.Snapshot})
     assert solo.read() == NOTHING
     solo.awake()
@@ -61,7 +61,7 @@ def test_P34_nothing_else_is_told_of_while_it_is_awake_falling_asleep_or_unknown
     assert solo.read() == NOTHING, "its stop is not over"
 
 
-def test_F53_a_stop_that_was_not_clean_leaves_nothing_to_read() -> None:
+def test_stop_that_was_not_clean_leaves_nothing_to_read() -> None:
     solo = Solo(hold={fx.Terminate}).awake()
     solo.wait(3 * SECOND)
     requested = solo.release(fx.Terminate)
@@ -70,7 +70,7 @@ def test_F53_a_stop_that_was_not_clean_leaves_nothing_to_read() -> None:
     assert solo.read() == NOTHING
 
 
-def test_F53_a_copy_that_is_not_the_one_of_the_seal_is_not_read() -> None:
+def test_replica_that_does_not_match_the_seal_is_not_read() -> None:
     solo = Solo().asleep()
     replica = solo.node.state.replicas[solo.db.incarnation]
     assert replica.record.seal == Seal(replica.gate.readers.epoch, solo.applied)
@@ -78,7 +78,7 @@ def test_F53_a_copy_that_is_not_the_one_of_the_seal_is_not_read() -> None:
     assert solo.read() == NOTHING
 
 
-def test_F53_an_age_that_is_unknown_is_refused_a_new_process_reads_nothing() -> None:
+def test_restarted_node_offers_no_sealed_replica_of_unknown_age() -> None:
     solo = Solo().asleep()
     solo.boot(b"f" * 32)
     assert solo.db.state == "hibernating"
@@ -86,7 +86,7 @@ def test_F53_an_age_that_is_unknown_is_refused_a_new_process_reads_nothing() -> 
     assert solo.read() == NOTHING
 
 
-def test_F390_a_new_process_reads_the_copy_once_it_is_proven_current_and_knows_its_age() -> None:
+def test_restarted_node_offers_its_sealed_replica_once_proven_current() -> None:
     solo = Solo().asleep()
     solo.boot(b"f" * 32)
     effects = solo.step(ip.ReadSealed, worker=1, app="myapp", name="users", current=True)
@@ -98,7 +98,7 @@ def test_F390_a_new_process_reads_the_copy_once_it_is_proven_current_and_knows_i
     assert copy.current_at == solo.now == solo.read().current_at
 
 
-def test_F390_a_start_that_began_before_a_crash_leaves_nothing_to_read() -> None:
+def test_start_that_began_before_a_crash_leaves_nothing_to_read() -> None:
     solo = Solo().asleep()
     solo.hold.add(fx.Start)
     solo.query()
@@ -108,7 +108,7 @@ def test_F390_a_start_that_began_before_a_crash_leaves_nothing_to_read() -> None
     assert effects.actions == (NOTHING,)
 
 
-def test_P34_a_gate_is_sealed_only_for_the_first_run_after_a_seal() -> None:
+def test_P34_gate_is_sealed_only_for_the_first_run_after_a_seal() -> None:
     def is_sealed() -> bool:
         gate = solo.actions(fx.Gate)[-1]
         assert gate.open
@@ -124,7 +124,7 @@ def test_P34_a_gate_is_sealed_only_for_the_first_run_after_a_seal() -> None:
     assert not is_sealed()
 
 
-def test_P34_a_gate_is_not_sealed_after_a_run_that_was_never_ready() -> None:
+def test_P34_gate_is_not_sealed_after_a_run_that_was_never_ready() -> None:
     """That run may have applied writes, and taken a snapshot of them."""
     solo = Solo().asleep()
     solo.hold.add(fx.Start)
@@ -137,7 +137,7 @@ def test_P34_a_gate_is_not_sealed_after_a_run_that_was_never_ready() -> None:
     assert (gate.open, gate.sealed) == (True, False)
 
 
-def test_P34_a_read_neither_wakes_nor_vetoes() -> None:
+def test_P34_sealed_read_neither_wakes_the_database_nor_vetoes_its_sleep() -> None:
     solo = Solo(hold={fx.Probe}).awake()
     solo.wait(2 * SECOND)
     while solo.held:
@@ -149,7 +149,7 @@ def test_P34_a_read_neither_wakes_nor_vetoes() -> None:
     assert "sleep vetoed" not in solo.events()
 
 
-def test_P34_a_start_waits_until_the_last_reader_is_gone() -> None:
+def test_P34_start_waits_until_the_last_reader_is_gone() -> None:
     solo = Solo(workers=(1, 2), hold={fx.SealedCopy}).asleep()
     assert solo.read(1).open
     assert solo.read(2).open
@@ -169,7 +169,7 @@ def test_P34_a_start_waits_until_the_last_reader_is_gone() -> None:
     assert solo.answers[request].problem is None
 
 
-def test_P34_an_acknowledgement_of_an_earlier_closing_does_not_count() -> None:
+def test_P34_acknowledgement_of_an_earlier_closing_does_not_count() -> None:
     solo = Solo(hold={fx.SealedCopy}).asleep()
     solo.read()
     solo.query()
@@ -186,7 +186,7 @@ def test_P34_an_acknowledgement_of_an_earlier_closing_does_not_count() -> None:
     assert starts(solo) == before + 1
 
 
-def test_P34_who_reads_nothing_is_not_waited_for() -> None:
+def test_P34_start_does_not_wait_for_workers_without_sealed_reads() -> None:
     solo = Solo(workers=(1, 2), hold={fx.SealedCopy}).asleep()
     before = starts(solo)
     assert solo.answers[solo.query()].problem is None
@@ -194,7 +194,7 @@ def test_P34_who_reads_nothing_is_not_waited_for() -> None:
     assert not solo.held, "no worker was told, since none had asked"
 
 
-def test_P34_a_worker_that_left_reads_nothing_any_more() -> None:
+def test_P34_start_does_not_wait_for_a_reader_whose_worker_has_exited() -> None:
     solo = Solo(workers=(1, 2), hold={fx.SealedCopy}).asleep()
     solo.read(2)
     before = starts(solo)
@@ -205,7 +205,7 @@ def test_P34_a_worker_that_left_reads_nothing_any_more() -> None:
     assert solo.step(ip.ReadSealed, worker=2, app="myapp", name="users").actions == ()
 
 
-def test_P34_a_reader_that_does_not_end_makes_the_wake_fail_and_not_the_database() -> None:
+def test_P34_stuck_reader_fails_the_wake_but_not_the_database() -> None:
     solo = Solo(hold={fx.SealedCopy}).asleep()
     solo.read()
     before = starts(solo)
@@ -218,14 +218,14 @@ def test_P34_a_reader_that_does_not_end_makes_the_wake_fail_and_not_the_database
     assert solo.answers[solo.query()].problem is None
 
 
-def test_R1_a_name_that_is_none_has_no_copy() -> None:
+def test_R1_invalid_name_has_no_sealed_replica() -> None:
     solo = Solo()
     actions = solo.step(ip.ReadSealed, worker=1, app="my app", name="users").actions
     assert actions == (fx.SealedCopy(1, "my app", "users"),)
 
 
 @pytest.mark.parametrize("rf", [1, 2, 3])
-def test_P34_each_member_reads_its_own_copy_and_who_is_none_names_the_members(rf: int) -> None:
+def test_P34_member_reads_its_own_sealed_replica_and_a_non_member_routes(rf: int) -> None:
     world = asleep(4, rf)
     members = set(world.states())
     for peer in world.machines:
@@ -243,7 +243,7 @@ def test_P34_each_member_reads_its_own_copy_and_who_is_none_names_the_members(rf
     assert not any(world.read(peer).open or world.read(peer).hops for peer in world.machines)
 
 
-def test_F53_a_member_whose_copy_has_no_age_names_nobody_and_wakes_as_for_any_client() -> None:
+def test_restarted_member_neither_offers_nor_routes_a_sealed_read() -> None:
     world = asleep(4)
     member = next(iter(world.states()))
     world.crash(member)
@@ -255,7 +255,7 @@ def test_F53_a_member_whose_copy_has_no_age_names_nobody_and_wakes_as_for_any_cl
     assert set(world.states().values()) == {"hibernating"}
 
 
-def test_F93_only_members_that_are_heard_are_named() -> None:
+def test_sealed_read_is_routed_only_to_live_members() -> None:
     world = asleep(4)
     first, *others = world.states()
     (outside,) = set(world.machines) - {first, *others}
@@ -268,7 +268,7 @@ def test_F93_only_members_that_are_heard_are_named() -> None:
     assert world.read(outside).hops == ()
 
 
-def test_P15_nobody_is_sent_to_a_database_that_is_quarantined() -> None:
+def test_P15_sealed_read_is_not_routed_to_a_quarantined_database() -> None:
     world = asleep(4)
     (outside,) = set(world.machines) - set(world.states())
     (incarnation,) = world.incarnations()
@@ -283,7 +283,7 @@ def test_P15_nobody_is_sent_to_a_database_that_is_quarantined() -> None:
     assert world.read(outside).hops == ()
 
 
-def test_P54_a_member_without_its_data_names_the_others_and_not_itself() -> None:
+def test_P54_member_without_its_data_routes_sealed_reads_to_the_others() -> None:
     world = asleep()
     lost, *others = sorted(world.states())
     world.wiped.add(lost)
@@ -303,7 +303,7 @@ def test_P54_a_member_without_its_data_names_the_others_and_not_itself() -> None
     assert sorted(hop.peer for hop in world.read(lost).hops) == others
 
 
-def test_P34_a_sleep_that_one_member_missed_has_no_copy_to_read() -> None:
+def test_P34_sleep_that_one_member_missed_has_no_copy_to_read() -> None:
     world = created()
     world.crash("p3")
     world.run(40 * SECOND)
@@ -311,8 +311,8 @@ def test_P34_a_sleep_that_one_member_missed_has_no_copy_to_read() -> None:
     assert not any(world.read(peer).open for peer in ("p1", "p2"))
 
 
-def test_P34_a_worker_that_has_left_is_told_of_no_copy() -> None:
-    """A start would wait for it for ever."""
+def test_P34_exited_worker_is_offered_no_sealed_replica() -> None:
+    """Otherwise a start would wait forever for that worker to close the replica."""
     solo = Solo().asleep()
     solo.step(ip.WorkerLeft, worker=1)
     assert not solo.step(ip.ReadSealed, worker=1, app="myapp", name="users").actions

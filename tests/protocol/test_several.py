@@ -34,7 +34,7 @@ def test_R40_P13_creation_makes_all_chosen_members_voters_and_then_answers() -> 
 
 
 @pytest.mark.parametrize("rf", [1, 2, 3, 5])
-def test_F40_R2_each_replication_factor_sleeps_and_wakes(rf: int) -> None:
+def test_R2_each_replication_factor_sleeps_and_wakes(rf: int) -> None:
     world = asleep(5, rf)
     assert len(world.states()) == rf
     world.broadcasts = 0
@@ -47,7 +47,7 @@ def test_F40_R2_each_replication_factor_sleeps_and_wakes(rf: int) -> None:
 
 
 @pytest.mark.parametrize("rf", [1, 2, 3, 5])
-def test_P34_a_calm_sleep_is_sealed(rf: int) -> None:
+def test_P34_sleep_without_faults_is_sealed(rf: int) -> None:
     world = asleep(5, rf)
     seals = {
         r.seal for m in world.machines.values() if m.node for r in m.node.state.records.values()
@@ -56,7 +56,7 @@ def test_P34_a_calm_sleep_is_sealed(rf: int) -> None:
     assert len(seals) == 1
 
 
-def test_F3_two_clients_on_two_nodes_make_one_database() -> None:
+def test_two_clients_on_two_nodes_make_one_database() -> None:
     world = formed()
     requests = [world.query("p3"), world.query("p2")]
     world.run(3 * SECOND)
@@ -65,7 +65,7 @@ def test_F3_two_clients_on_two_nodes_make_one_database() -> None:
     assert len(world.groups) == 1
 
 
-def test_F7_a_lost_record_is_requested() -> None:
+def test_lost_record_is_requested() -> None:
     world = formed()
     lost = [0]
 
@@ -85,7 +85,7 @@ def test_F7_a_lost_record_is_requested() -> None:
     assert world.states()["p3"] == "active"
 
 
-def test_F28_F7_a_chosen_member_that_learns_of_its_creation_from_a_response_takes_part() -> None:
+def test_chosen_member_that_learns_of_its_creation_from_a_response_takes_part() -> None:
     """p2 is chosen, and receives neither the creation nor its confirm. The next attempt makes it
     the coordinator, and p1 responds that the name exists."""
     world = formed(rf=2)
@@ -103,8 +103,9 @@ def test_F28_F7_a_chosen_member_that_learns_of_its_creation_from_a_response_take
     assert creation.incarnation in world.state("p2").replicas, world.story()
 
 
-def test_F5_an_answer_that_overtakes_its_request_counts() -> None:
-    """p3 asks and answers; its broadcast reaches the coordinator after its direct answer."""
+def test_create_response_that_overtakes_its_request_counts() -> None:
+    """p3 sends both the request and a response, and its broadcast reaches the coordinator after its
+    direct response."""
     world = formed()
     held: list[CreateRequest] = []
 
@@ -122,7 +123,7 @@ def test_F5_an_answer_that_overtakes_its_request_counts() -> None:
     assert world.problem(request) is None, world.story()
 
 
-def test_F9_P10_a_request_that_overtakes_a_drop_is_made_again() -> None:
+def test_P10_creation_request_that_overtakes_a_drop_is_retried() -> None:
     """p1's creation is aborted, and p3 receives the next request before the drop: it knows a
     database that no longer exists."""
     world = formed()
@@ -143,9 +144,9 @@ def test_F9_P10_a_request_that_overtakes_a_drop_is_made_again() -> None:
 
 
 @pytest.mark.parametrize("after", [0, 1, 2, 3, 4, 30, 60, 95, 97, 100, 150])
-def test_F8_F15_the_coordinator_dies_in_a_creation(after: int) -> None:
-    """p1 coordinates and founds; it dies ``after`` milliseconds, and p2 and p3 make the database:
-    once, without it at RF 2."""
+def test_one_database_results_when_the_coordinator_dies_during_creation(after: int) -> None:
+    """The coordinator p1 dies after ``after`` milliseconds. The other nodes have to create the
+    database exactly once, with two replicas."""
     world = formed(4, 2)
     request = world.query("p3")
     world.run(after * MILLISECOND)
@@ -162,7 +163,7 @@ def test_F8_F15_the_coordinator_dies_in_a_creation(after: int) -> None:
     agreed(world)
 
 
-def test_P10_who_has_not_heard_of_a_drop_is_told_and_asked_again() -> None:
+def test_P10_node_that_missed_a_drop_is_notified_and_queried_again() -> None:
     """The request for the next creation overtook the notification that the last one was dropped."""
     world = created(3, 1)
     (incarnation,) = world.incarnations()
@@ -175,7 +176,7 @@ def test_P10_who_has_not_heard_of_a_drop_is_told_and_asked_again() -> None:
     agreed(world)
 
 
-def test_F11_a_minority_creates_nothing_and_says_why() -> None:
+def test_minority_creates_nothing_and_says_why() -> None:
     world = formed(5, 1)
     world.partition("p1", "p2")
     world.run(5 * SECOND)
@@ -193,7 +194,7 @@ def test_F11_a_minority_creates_nothing_and_says_why() -> None:
     assert len(world.incarnations()) == 1
 
 
-def test_F14_a_node_that_missed_the_record_finds_the_database() -> None:
+def test_node_that_missed_the_record_finds_the_database() -> None:
     world = formed(4, 3)
     world.partition("p4")
     request = world.query("p1")
@@ -207,7 +208,7 @@ def test_F14_a_node_that_missed_the_record_finds_the_database() -> None:
     agreed(world)
 
 
-def test_F25_F26_a_node_that_was_away_catches_up_and_drops_stay_dropped() -> None:
+def test_node_that_was_away_catches_up_and_drops_stay_dropped() -> None:
     world = formed(3, 1)
     for i in range(30):
         world.query("p1", f"db{i}")
@@ -222,7 +223,7 @@ def test_F25_F26_a_node_that_was_away_catches_up_and_drops_stay_dropped() -> Non
     assert len(world.incarnations()) == 40
 
 
-def test_F33_all_nodes_restart_at_once_and_all_databases_return() -> None:
+def test_all_nodes_restart_at_once_and_all_databases_return() -> None:
     world = created()
     for peer in world.machines:
         world.crash(peer)
@@ -239,7 +240,7 @@ def test_F33_all_nodes_restart_at_once_and_all_databases_return() -> None:
     agreed(world)
 
 
-def test_F130_a_client_wakes_at_once_what_all_nodes_left_running() -> None:
+def test_client_wakes_a_database_at_once_after_all_nodes_restart() -> None:
     world = created()
     for peer in world.machines:
         world.crash(peer)
@@ -252,7 +253,7 @@ def test_F130_a_client_wakes_at_once_what_all_nodes_left_running() -> None:
     assert world.problem(request) is None
 
 
-def test_F130_F24_a_member_that_returns_alone_follows_the_others() -> None:
+def test_member_that_returns_alone_follows_the_others() -> None:
     world = created()
     world.crash("p3")
     world.run(SECOND)
@@ -261,7 +262,7 @@ def test_F130_F24_a_member_that_returns_alone_follows_the_others() -> None:
     assert "hibernating" not in world.states().values()
 
 
-def test_F44_a_late_intent_for_an_earlier_sleep_is_void() -> None:
+def test_late_wake_intent_for_an_earlier_sleep_is_ignored() -> None:
     world = asleep()
     held: list[WakeIntent] = []
     incarnation = next(iter(world.incarnations()))
@@ -276,14 +277,14 @@ def test_F44_a_late_intent_for_an_earlier_sleep_is_void() -> None:
     assert set(world.states().values()) == {"hibernating"}
 
 
-def test_F45_two_wakes_at_once_start_one_process_each() -> None:
+def test_two_wakes_at_once_start_one_process_each() -> None:
     world = asleep()
     requests = [world.query("p1"), world.query("p3")]
     world.run(3 * SECOND)  # the world asserts that no directory ever has two processes
     assert [world.problem(request) for request in requests] == [None, None]
 
 
-def test_F48_P33_a_member_that_missed_the_wake_follows() -> None:
+def test_P33_member_that_missed_the_wake_follows() -> None:
     world = asleep()
     world.partition("p3")
     request = world.query("p1")
@@ -298,7 +299,7 @@ def test_F48_P33_a_member_that_missed_the_wake_follows() -> None:
     agreed(world)
 
 
-def test_F42_P33_a_member_that_missed_the_commit_follows() -> None:
+def test_P33_member_that_missed_the_commit_follows() -> None:
     world = created()
     world.lose = lambda _s, to, m: to == "p3" and isinstance(m, (SleepCommit, RecordUpdate))
     world.run(30 * SECOND)
@@ -308,7 +309,7 @@ def test_F42_P33_a_member_that_missed_the_commit_follows() -> None:
     agreed(world)
 
 
-def test_F42_a_dead_member_does_not_keep_the_others_awake() -> None:
+def test_dead_member_does_not_keep_the_others_awake() -> None:
     world = created()
     world.crash("p3")
     world.run(40 * SECOND)
@@ -321,7 +322,7 @@ def test_F42_a_dead_member_does_not_keep_the_others_awake() -> None:
     assert world.problem(request) is None, "F50: a quorum serves"
 
 
-def test_F52_a_lost_vote_reopens_the_gates() -> None:
+def test_lost_vote_reopens_the_gates() -> None:
     world = created()
     world.lose = lambda _s, _to, m: isinstance(m, SleepVote)
     world.run(25 * SECOND)
@@ -331,7 +332,7 @@ def test_F52_a_lost_vote_reopens_the_gates() -> None:
     assert set(world.states().values()) == {"hibernating"}, world.story()
 
 
-def test_F65_F75_a_deaf_node_is_not_waited_for() -> None:
+def test_creation_does_not_wait_for_a_node_that_receives_nothing() -> None:
     world = formed(3, 1)
     world.cut = {("p2", "p1"), ("p3", "p1")}  # p1 hears nobody
     world.run(8 * SECOND)
@@ -340,7 +341,7 @@ def test_F65_F75_a_deaf_node_is_not_waited_for() -> None:
     assert world.problem(request) is None, world.story()
 
 
-def test_P61_a_wiped_node_listens_until_it_has_merged_a_majority() -> None:
+def test_P61_wiped_node_syncs_with_a_majority_before_it_creates() -> None:
     world = formed(3, 1)
     request = world.query("p1")
     world.run(2 * SECOND)
@@ -444,8 +445,8 @@ def test_random_faults_end_in_agreement(seed: int) -> None:
     assert world.phases() == {"hibernating"}, (seed, world.story()[-9000:])
 
 
-def test_F14_P10_who_asks_for_a_name_that_exists_is_told_at_once() -> None:
-    """p4 has missed all news of the database, and its exchange of directories hangs."""
+def test_P10_request_for_an_existing_name_gets_the_record_at_once() -> None:
+    """p4 has missed every update about the database, and its directory sync hangs."""
     world = formed(4)
     world.lose = lambda _sender, to, message: to == "p4" and not isinstance(message, Heartbeat)
     world.query("p1")

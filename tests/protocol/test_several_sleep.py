@@ -54,7 +54,7 @@ def isolated(sender: str, to: str, message: Any) -> bool:
     )
 
 
-def test_P33_who_obeyed_a_commit_that_the_others_gave_up_starts_with_them() -> None:
+def test_P33_member_that_obeyed_an_abandoned_commit_starts_again_with_the_others() -> None:
     world = created()
     world.lose = only(SleepCommit, to="p3")
     until(world, "sleep committed", 2)
@@ -71,7 +71,7 @@ def test_P33_who_obeyed_a_commit_that_the_others_gave_up_starts_with_them() -> N
     all_asleep(world)
 
 
-def test_P33_a_sleep_that_nobody_recorded_is_over() -> None:
+def test_P33_members_wake_from_a_sleep_that_was_never_recorded() -> None:
     """The coordinator dies right after its commit: the others stopped for a sleep of which there is
     no record."""
     world = created()
@@ -88,7 +88,7 @@ def test_P33_a_sleep_that_nobody_recorded_is_over() -> None:
     all_asleep(world)
 
 
-def test_F157_who_was_idle_before_a_wake_does_not_count_as_idle_after_it() -> None:
+def test_idleness_reports_from_before_a_wake_are_discarded() -> None:
     """Otherwise the next sleep is proposed too early. Its veto costs a whole timeout."""
     world = created()
     until(world, "sleep committed", 3)
@@ -104,7 +104,7 @@ def record_phase(world: Several) -> str:
     return phase
 
 
-def test_P33_who_runs_without_a_quorum_calls_the_others() -> None:
+def test_P33_member_running_without_a_quorum_wakes_the_others() -> None:
     """p3 misses the commit, reopens, and promises itself a newer epoch while it is cut off; it may
     not follow the sleep then."""
     world = created()
@@ -122,9 +122,9 @@ def test_P33_who_runs_without_a_quorum_calls_the_others() -> None:
     all_asleep(world)
 
 
-def test_P33_a_member_that_wakes_alone_asks_and_calls_the_others() -> None:
-    """p3 comes back, its record says awake; the others stopped meanwhile, and nobody could record
-    it. Its client's wake reaches nobody but p3."""
+def test_P33_member_that_wakes_alone_queries_and_wakes_the_others() -> None:
+    """p3 returns with a record that says that the database is awake. The others have stopped
+    meanwhile, but could not record the sleep. The wake for the client of p3 reaches only p3."""
     world = created()
     world.crash("p3")
     world.lose = lambda _from, _to, message: isinstance(message, (SleepReport, WakeIntent))
@@ -139,7 +139,7 @@ def test_P33_a_member_that_wakes_alone_asks_and_calls_the_others() -> None:
     all_asleep(world)
 
 
-def test_P33_who_comes_back_while_the_others_sleep_goes_to_sleep() -> None:
+def test_P33_member_that_returns_while_the_others_sleep_goes_to_sleep() -> None:
     world = created()
     world.crash("p3")
     world.run(20 * SECOND)
@@ -156,7 +156,7 @@ def test_P33_who_comes_back_while_the_others_sleep_goes_to_sleep() -> None:
 @pytest.mark.parametrize(
     "stale", ["commit", "proposal", "abort", "intent", "record", "promise", "report", "seal"]
 )
-def test_P4_whatever_is_stale_is_answered_with_how_things_stand(stale: str) -> None:
+def test_P4_stale_message_is_answered_with_the_replica_status(stale: str) -> None:
     world = created()
     before = record(world)
     world.run(10 * SECOND)
@@ -195,9 +195,9 @@ def test_P4_whatever_is_stale_is_answered_with_how_things_stand(stale: str) -> N
 
 
 @pytest.mark.parametrize("wiped", ["p1", "p2", "p3"])
-def test_F54_P54_a_wiped_member_is_not_waited_for(wiped: str) -> None:
-    """It has nothing of the database, and cannot be rebuilt; the others wake without it, and sleep
-    again, unsealed."""
+def test_P54_wake_and_sleep_do_not_wait_for_a_wiped_member(wiped: str) -> None:
+    """The wiped member has no data and cannot be rebuilt. The others wake without it, and sleep
+    again without a seal."""
     world = asleep()
     world.crash(wiped)
     world.machines[wiped].rows.clear()
@@ -216,7 +216,7 @@ def test_F54_P54_a_wiped_member_is_not_waited_for(wiped: str) -> None:
     assert record(world).seal is None, "P34: not all members have stopped"
 
 
-def test_F110_a_member_with_another_majors_data_is_not_waited_for_until_it_is_put_right() -> None:
+def test_member_with_data_of_another_major_version_is_skipped_until_fixed() -> None:
     world = asleep()
     world.foreign.add("p3")
     request = world.query("p3")
@@ -234,7 +234,7 @@ def test_F110_a_member_with_another_majors_data_is_not_waited_for_until_it_is_pu
     assert world.states() == dict.fromkeys(("p1", "p2", "p3"), "active")
 
 
-def test_P31_a_heard_member_that_does_not_vote_keeps_the_others_awake() -> None:
+def test_P31_live_member_that_does_not_vote_keeps_the_others_awake() -> None:
     world = created()
     world.lose = only(SleepProposal, to="p3")
     world.run(40 * SECOND)
@@ -253,7 +253,7 @@ def test_P31_without_a_leader_among_the_voters_there_is_no_commit() -> None:
     assert not world.events("sleep committed"), world.story()
 
 
-def test_F50_the_others_do_not_wait_for_a_member_that_is_not_heard() -> None:
+def test_sleep_does_not_wait_for_a_down_member() -> None:
     world = created()
     world.crash("p3")
     world.run(4 * SECOND)  # it is not heard any more
@@ -262,9 +262,9 @@ def test_F50_the_others_do_not_wait_for_a_member_that_is_not_heard() -> None:
     assert world.now - proposed < SECOND, "no deadline was waited for"
 
 
-def test_P2_two_members_that_ask_at_one_moment_do_not_do_so_for_ever() -> None:
-    """Cut off from each other, each is the first that it hears: both ask for an epoch at once, and
-    again at once when they hear each other."""
+def test_P2_two_members_competing_for_an_epoch_do_not_livelock() -> None:
+    """While they are partitioned, each member takes itself for the coordinator. Both request an
+    epoch at the same time, and do so again when the partition ends."""
     world = asleep(3, 2)
     world.cut = {("p1", "p2"), ("p2", "p1")}
     world.run(8 * SECOND)
@@ -293,8 +293,8 @@ def test_P2_two_members_that_ask_at_one_moment_do_not_do_so_for_ever() -> None:
 
 @pytest.mark.parametrize("rf", [1, 2, 3, 5])
 def test_R40_R42_R43_broadcasts_of_each_operation_are_counted(rf: int) -> None:
-    """A create: request, record. A wake: intent, record. A sleep: record. An idle
-    database: none."""
+    """A creation broadcasts its request and its record, a wake its intent and its record, and a
+    sleep only its record. An idle database broadcasts nothing."""
     world = formed(5, rf)
     request = world.query("p1")
     world.run(2 * SECOND)
@@ -319,7 +319,7 @@ def test_R40_R42_R43_broadcasts_of_each_operation_are_counted(rf: int) -> None:
         assert world.broadcasts == 0, "idle, and kept from sleeping"
 
 
-def test_F51_F45_a_flood_on_three_nodes_is_one_wake_and_one_process_each() -> None:
+def test_flood_on_three_nodes_is_one_wake_and_one_process_each() -> None:
     world = asleep()
     world.broadcasts = 0
     started = len(world.events("instance started"))
@@ -332,9 +332,9 @@ def test_F51_F45_a_flood_on_three_nodes_is_one_wake_and_one_process_each() -> No
     )
 
 
-def test_F113_who_serves_on_when_a_commit_comes_calls_the_others_back() -> None:
-    """A client reaches p3 after its vote, and before the commit does. Without the others, which
-    obey it, nobody could serve that client."""
+def test_member_that_keeps_serving_despite_a_commit_wakes_the_others() -> None:
+    """A client reaches p3 after its vote, but before the commit. The others obey the commit, and
+    without them p3 could not serve that client."""
     world = created()
     until(world, "sleep committed")
     request = world.query("p3")
@@ -344,8 +344,8 @@ def test_F113_who_serves_on_when_a_commit_comes_calls_the_others_back() -> None:
     assert set(world.states().values()) == {"active"}
 
 
-def test_P33_a_member_that_does_not_follow_spends_the_epoch_after_that_sleep() -> None:
-    """Nobody is to record another sleep in it while this member serves its client."""
+def test_P33_member_that_does_not_follow_a_sleep_fences_the_next_epoch() -> None:
+    """No other sleep may be recorded in that epoch while this member serves its client."""
     world = created()
     world.partition("p3")
     until(world, "hibernated")
@@ -363,7 +363,7 @@ def test_P33_a_member_that_does_not_follow_spends_the_epoch_after_that_sleep() -
 
 
 @pytest.mark.parametrize("fenced", [False, True])
-def test_P41_who_does_not_serve_any_more_writes_no_awake_record(fenced: bool) -> None:
+def test_P41_member_that_stopped_serving_writes_no_active_record(fenced: bool) -> None:
     """Its rqlited died, or its epoch was fenced, before the members had promised it."""
     world = created()
     (replica,) = world.state("p1").replicas.values()
@@ -378,7 +378,7 @@ def test_P41_who_does_not_serve_any_more_writes_no_awake_record(fenced: bool) ->
     assert not turn.broadcasts
 
 
-def test_P41_who_serves_writes_that_the_database_is_awake() -> None:
+def test_P41_serving_member_writes_the_active_record() -> None:
     world = created()
     (replica,) = world.state("p1").replicas.values()
     turn = Turn(world.state("p1"), world.now)
@@ -391,9 +391,9 @@ def test_P41_who_serves_writes_that_the_database_is_awake() -> None:
 
 
 @pytest.mark.parametrize("rf", [1, 2, 3])
-def test_P32_who_cancels_its_stop_gives_the_others_time_to_end(rf: int) -> None:
-    """Their processes may be ending, and would still answer its strong read, but not the write after
-    it."""
+def test_P32_cancelled_stop_waits_for_other_members_to_exit(rf: int) -> None:
+    """The processes of the others may be exiting. They would still answer a strong read, but not
+    the write that follows it."""
     world = created(rf, rf)
     until(world, "sleep committed")
     world.cut = {("p1", peer) for peer in world.machines}
@@ -404,7 +404,7 @@ def test_P32_who_cancels_its_stop_gives_the_others_time_to_end(rf: int) -> None:
     assert world.state("p1").timers.is_set("reprobe", replica.incarnation) == (rf > 1)
 
 
-def test_P30_a_look_at_the_counters_from_before_the_proposal_ends_no_drain() -> None:
+def test_P30_counter_probe_from_before_the_proposal_does_not_end_the_drain() -> None:
     """p2's worker has a query in flight when the gate closes. The sleep waits for its end; only a
     client that comes after the proposal forbids the sleep."""
     world = created()
@@ -431,7 +431,7 @@ def test_P30_a_look_at_the_counters_from_before_the_proposal_ends_no_drain() -> 
 
 
 @pytest.mark.parametrize("stage", ["closing", "voted", "following"])
-def test_P30_F56_a_worker_that_joins_while_a_gate_is_closed_must_acknowledge_too(
+def test_P30_worker_that_joins_while_a_gate_is_closed_must_acknowledge_too(
     stage: str,
 ) -> None:
     """Otherwise its acknowledgement would never come."""
@@ -444,9 +444,9 @@ def test_P30_F56_a_worker_that_joins_while_a_gate_is_closed_must_acknowledge_too
     assert (gate.worker, gate.open) == (2, False)
 
 
-def test_P41_who_follows_a_wake_spends_the_epoch_after_its_sleep_and_no_other() -> None:
-    """p3 was started again since it fell asleep, and has missed how the others woke. An epoch that
-    it spent above theirs would keep it from following them into the next sleep."""
+def test_P41_member_following_a_wake_fences_only_the_epoch_after_its_sleep() -> None:
+    """p3 has restarted since it fell asleep, and has missed the wake of the others. If it fenced an
+    epoch above theirs, it could not follow them into the next sleep."""
     world = asleep()
     world.crash("p3")
     world.boot("p3")
@@ -461,7 +461,7 @@ def test_P41_who_follows_a_wake_spends_the_epoch_after_its_sleep_and_no_other() 
     assert replica.epochs.promise.epoch < replica.record.version.epoch
 
 
-def test_P33_who_was_about_to_follow_a_sleep_serves_on_when_the_others_have_woken() -> None:
+def test_P33_member_about_to_follow_a_sleep_reopens_its_gate_when_the_others_wake() -> None:
     """p3 has a query in flight, and closes its gate for the sleep that it missed."""
     world = created()
     world.partition("p3")
@@ -475,7 +475,7 @@ def test_P33_who_was_about_to_follow_a_sleep_serves_on_when_the_others_have_woke
     assert replica.gate.open, world.story()
 
 
-def test_P32_who_is_called_back_reads_again_at_once_if_nobody_else_may_be_ending() -> None:
+def test_P32_resumed_member_probes_at_once_only_if_no_other_may_be_exiting() -> None:
     world = created()
     (replica,) = world.state("p1").replicas.values()
     for state, at_once in (("creating", True), ("hibernating", False)):
@@ -485,7 +485,7 @@ def test_P32_who_is_called_back_reads_again_at_once_if_nobody_else_may_be_ending
         assert any(isinstance(one, Probe) for one in turn.actions) == at_once
 
 
-def test_P2_a_coordinator_asks_for_one_epoch_at_a_time() -> None:
+def test_P2_coordinator_asks_for_one_epoch_at_a_time() -> None:
     world = created()
     (replica,) = world.state("p1").replicas.values()
     turn = Turn(world.state("p1"), world.now)

@@ -28,7 +28,7 @@ def findings(solo: Solo) -> list[str]:
     return [one.summary for one in views.node(solo.node.state, solo.now).advice]
 
 
-def test_R62_it_counts_as_awake_in_the_status_and_the_metrics(state: str) -> None:
+def test_R62_starting_replica_counts_as_awake_in_status_and_metrics(state: str) -> None:
     solo, _, _ = starting(state)
     assert (solo.db.process, solo.db.waiting, solo.db.open) == ("starting", 1, False)
     gauges = health.of_cluster(solo.node.state, solo.now)
@@ -39,7 +39,7 @@ def test_R62_it_counts_as_awake_in_the_status_and_the_metrics(state: str) -> Non
     assert reported.state in replica_status.RUNNING
 
 
-def test_F12_its_clients_wait_until_it_serves(state: str) -> None:
+def test_clients_wait_until_a_starting_replica_serves(state: str) -> None:
     solo, first, start = starting(state)
     second = solo.query()
     assert not {first, second} & solo.answers.keys()
@@ -49,14 +49,14 @@ def test_F12_its_clients_wait_until_it_serves(state: str) -> None:
     assert ("woken" in solo.events()) == (state == "waking"), "the metrics time the two apart"
 
 
-def test_F46_the_client_and_the_status_get_the_cause_of_a_failure(state: str) -> None:
+def test_client_and_the_status_get_the_cause_of_a_failure(state: str) -> None:
     solo, request, start = starting(state)
     solo.exited(start.incarnation, start.run, "binary_missing", "no such file")
     assert "no such file" in solo.answers[request].detail
     assert findings(solo) == ["myapp/users: binary_missing: no such file"]
 
 
-def test_F46_a_start_that_hangs_ends_in_an_error_and_the_next_one_serves(state: str) -> None:
+def test_start_that_hangs_ends_in_an_error_and_the_next_one_serves(state: str) -> None:
     solo, request, _ = starting(state)
     solo.hold = set()
     solo.wait(solo.config.wake_deadline + SECOND)
@@ -65,7 +65,7 @@ def test_F46_a_start_that_hangs_ends_in_an_error_and_the_next_one_serves(state: 
     solo.awake()
 
 
-def test_R8_it_can_be_dropped_and_a_write_that_waits_creates_the_name_again(state: str) -> None:
+def test_R8_starting_replica_can_be_dropped_and_a_waiting_write_recreates_it(state: str) -> None:
     solo, request, start = starting(state)
     solo.hold = set()
     solo.step(ip.DropDatabase, request=-1, incarnation=start.incarnation)

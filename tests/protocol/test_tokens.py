@@ -50,7 +50,7 @@ def generations(world: Several, *peers: str) -> list[int]:
     return [one.token_generation for one in records]
 
 
-def test_P24_a_revocation_wakes_nothing_and_survives_sleeps_and_restarts() -> None:
+def test_P24_revocation_wakes_nothing_and_survives_sleeps_and_restarts() -> None:
     world = asleep(4)
     assert revoke(world, "p4").problem is None
     assert generations(world, *PEERS, "p4") == [1, 1, 1, 1]
@@ -67,7 +67,7 @@ def test_P24_a_revocation_wakes_nothing_and_survives_sleeps_and_restarts() -> No
     agreed(world)
 
 
-def test_P24_a_node_that_missed_a_revocation_still_revokes_the_tokens_issued_since() -> None:
+def test_P24_node_that_missed_a_revocation_still_revokes_the_tokens_issued_since() -> None:
     world = created()
     world.partition("p3")
     assert "p3" in revoke(world, "p1").detail
@@ -78,7 +78,7 @@ def test_P24_a_node_that_missed_a_revocation_still_revokes_the_tokens_issued_sin
     assert generations(world) == [2, 2, 2]
 
 
-def test_P24_a_later_record_of_nodes_that_missed_a_revocation_does_not_undo_it() -> None:
+def test_P24_later_record_of_nodes_that_missed_a_revocation_does_not_undo_it() -> None:
     world = created(5)
     missed = record(world)
     assert revoke(world, "p4").problem is None
@@ -87,7 +87,7 @@ def test_P24_a_later_record_of_nodes_that_missed_a_revocation_does_not_undo_it()
     assert generations(world, "p4") == [1]
 
 
-def test_P24_the_response_waits_for_every_live_node() -> None:
+def test_P24_revocation_waits_for_every_live_node() -> None:
     world = created()
     world.lose = lambda _sender, to, _message: to == "p3"
     world.later(600 * MILLISECOND, lambda: setattr(world, "lose", nothing))
@@ -104,7 +104,7 @@ def test_P24_without_a_majority_nothing_is_revoked() -> None:
     assert generations(world) == [0, 0, 0]
 
 
-def test_P24_a_revocation_that_only_a_minority_has_stored_is_not_acknowledged() -> None:
+def test_P24_revocation_that_only_a_minority_has_stored_is_not_acknowledged() -> None:
     world = created()
     world.lose = lambda _sender, _to, message: (
         isinstance(message, TokenGenerationRequest) and message.record.token_generation > 0
@@ -128,7 +128,7 @@ def test_P24_tokens_issued_after_a_failed_revocation_are_revoked_by_the_next() -
     assert generations(world, "p2", "p3") == [2, 2]
 
 
-def test_P24_a_node_that_was_down_describes_nothing_until_it_knows_the_revocation() -> None:
+def test_P24_restarted_node_describes_no_database_until_it_has_synced() -> None:
     world = created()
     world.crash("p3")
     assert revoke(world, "p1").problem is None
@@ -152,7 +152,7 @@ def test_P24_workers_are_notified_of_a_revocation_and_a_drop() -> None:
     ]
 
 
-def test_F399_a_dropped_database_is_not_confused_with_a_newer_one_of_its_name() -> None:
+def test_dropped_database_is_not_confused_with_a_newer_one_of_its_name() -> None:
     world = created()
     old = record(world).incarnation
     assert drop(world, "p1") == ""
@@ -164,7 +164,7 @@ def test_F399_a_dropped_database_is_not_confused_with_a_newer_one_of_its_name() 
     assert describe(world, "p3", "no id") == "bad-request"
 
 
-def test_R23_a_node_that_missed_a_creation_looks_it_up_and_creates_nothing() -> None:
+def test_R23_node_that_missed_a_creation_looks_it_up_and_creates_nothing() -> None:
     world = formed(4)
     assert describe(world, "p4") == "no-such-database"
     assert not world.incarnations()
@@ -180,7 +180,7 @@ def test_R23_a_node_that_missed_a_creation_looks_it_up_and_creates_nothing() -> 
 
 
 @pytest.mark.parametrize("dropped_first", [True, False])
-def test_P24_a_revocation_that_meets_a_drop_succeeds(dropped_first: bool) -> None:
+def test_P24_revocation_that_meets_a_drop_succeeds(dropped_first: bool) -> None:
     world = created()
     order = {"request": 99, "incarnation": record(world).incarnation}
     world.lose = only(TokenGenerationRequest)

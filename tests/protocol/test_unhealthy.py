@@ -32,7 +32,7 @@ def block(world: Several, *links: str) -> None:
     world.run(2 * SECOND)
 
 
-def test_P78_the_status_of_another_node_names_the_reason_and_what_follows() -> None:
+def test_P78_status_of_a_peer_explains_why_a_node_is_unhealthy() -> None:
     world = created()
     world.step("p3", ip.RqlitedChecked, error="/bin/rqlited: Permission denied")
     world.run(SECOND)
@@ -73,21 +73,21 @@ def test_node_below_its_reserve_campaigns_only_without_a_healthy_majority(
     assert any(isinstance(message, PreVoteRequest) for message in turn.inbox) == campaigns
 
 
-def test_F488_one_broken_link_is_named_and_makes_nobody_unhealthy() -> None:
+def test_one_broken_raft_link_is_reported_but_makes_no_node_unhealthy() -> None:
     world = created(3)
     block(world, "12", "21")
     assert unhealthy(world) == {}
     assert "p1 cannot connect to the Raft port of p2" in message_with(world, "p3")
 
 
-def test_F488_a_node_is_not_blamed_for_those_that_nobody_reaches() -> None:
+def test_node_is_not_unhealthy_for_failing_to_reach_unreachable_peers() -> None:
     world = created(3)
     block(world, "12", "13", "23", "32")
     assert unhealthy(world) == {"p2": "raft-ports", "p3": "raft-ports"}
     assert "until a majority of the nodes is healthy" in message_with(world, "p1")
 
 
-def test_P78_an_only_replica_needs_no_raft_ports() -> None:
+def test_P78_only_replica_needs_no_raft_ports() -> None:
     world = Several(3, 1, replace_after=REPLACE_AFTER)
     world.run(2 * SECOND)
     block(world, "12", "13", "21", "23", "31", "32")
@@ -95,7 +95,7 @@ def test_P78_an_only_replica_needs_no_raft_ports() -> None:
     until(world, "new database serves")
 
 
-def test_F329_a_node_promises_its_space_once() -> None:
+def test_node_does_not_offer_the_same_disk_space_twice() -> None:
     world = Several(4, 3, replace_after=REPLACE_AFTER, hibernation_timeout=0)
     world.run(2 * SECOND)
     world.step("p4", ip.DiskChanged, short=False, spare=0)
@@ -111,7 +111,7 @@ def test_F329_a_node_promises_its_space_once() -> None:
     assert not world.state("p4").offered, "the copy is complete, so the disk's figure has it"
 
 
-def test_F490_a_copy_leaves_room_for_the_growth_of_what_the_node_has() -> None:
+def test_replacement_needs_spare_room_for_the_growth_of_existing_replicas() -> None:
     world = created()
     world.step("p4", ip.DiskChanged, short=False, spare=COPY_BYTES, stored=COPY_BYTES)
     world.crash("p3")
@@ -120,7 +120,7 @@ def test_F490_a_copy_leaves_room_for_the_growth_of_what_the_node_has() -> None:
     assert not world.events("candidate nominated")
 
 
-def test_F490_a_replica_that_has_moved_is_spare_only_while_all_members_are_healthy() -> None:
+def test_replica_that_has_moved_is_spare_only_while_all_members_are_healthy() -> None:
     world = created()
     incarnation = record(world).incarnation
     world.step("p3", ip.DiskChanged, short=True, spare=0)
@@ -132,7 +132,7 @@ def test_F490_a_replica_that_has_moved_is_spare_only_while_all_members_are_healt
     assert not views.replicated_elsewhere(world.state("p3"), world.now, incarnation)
 
 
-def test_P78_a_member_does_not_rebuild_its_replica_while_its_node_is_unhealthy() -> None:
+def test_P78_member_does_not_rebuild_its_replica_while_its_node_is_unhealthy() -> None:
     world = created(3)
     world.step("p3", ip.RqlitedChecked, error="gone")
     lose(world, "p3")
@@ -142,7 +142,7 @@ def test_P78_a_member_does_not_rebuild_its_replica_while_its_node_is_unhealthy()
     until(world, "copy complete")
 
 
-def test_F333_the_status_counts_the_databases_that_have_an_earlier_address() -> None:
+def test_status_counts_the_databases_that_have_an_earlier_address() -> None:
     world = created(3)
     for peer in ("p2", "p3"):
         world.crash(peer)
@@ -157,7 +157,7 @@ def test_F333_the_status_counts_the_databases_that_have_an_earlier_address() -> 
     assert "new address" not in message_with(world, "p1")
 
 
-def test_P79_a_busy_database_waits_for_its_moved_member_to_fetch_what_it_has_missed() -> None:
+def test_P79_busy_database_waits_for_its_moved_member_to_fetch_what_it_has_missed() -> None:
     world = created(3)
     world.crash("p3")
     world.machines["p3"].config = evolve(world.machines["p3"].config, host="elsewhere")

@@ -42,7 +42,7 @@ def active(world: Several) -> list[int]:
     return [world.state(peer).versions.active for peer in ("p1", "p2", "p3")]
 
 
-def test_F465_the_status_leads_through_an_upgrade() -> None:
+def test_status_guides_the_operator_through_an_upgrade() -> None:
     world = cluster()
     assert status(world) == {}
     assert "already uses" in world.command("p1", ip.FinalizeUpgrade).detail
@@ -61,9 +61,7 @@ def test_F465_the_status_leads_through_an_upgrade() -> None:
     assert (active(world), status(world)) == ([NEW] * 3, {})
 
 
-def test_F466_a_node_that_dies_while_the_upgrade_is_finalized_delays_it_until_it_is_retired() -> (
-    None
-):
+def test_node_that_dies_while_the_upgrade_is_finalized_delays_it_until_it_is_retired() -> None:
     world = cluster()
     install(world, "new", "p1", "p2", "p3")
     world.crash("p3")
@@ -78,7 +76,7 @@ def test_F466_a_node_that_dies_while_the_upgrade_is_finalized_delays_it_until_it
 
 
 @pytest.mark.parametrize(("release", "word"), [("old", "old"), ("later", "new")])
-def test_F467_the_status_names_a_node_that_does_not_fit(release: str, word: str) -> None:
+def test_status_names_a_node_with_an_incompatible_version(release: str, word: str) -> None:
     world = cluster(4)
     if release == "old":
         install(world, "new", "p1", "p2", "p3")
@@ -94,7 +92,7 @@ def test_F467_the_status_names_a_node_that_does_not_fit(release: str, word: str)
     }
 
 
-def test_F468_a_member_whose_old_machine_image_comes_back_is_refused_until_it_is_upgraded() -> None:
+def test_member_restored_from_an_old_image_is_rejected_until_upgraded() -> None:
     world = cluster()
     image = dict(world.machines["p3"].rows)
     install(world, "new", "p1", "p2", "p3")
@@ -109,7 +107,7 @@ def test_F468_a_member_whose_old_machine_image_comes_back_is_refused_until_it_is
     assert (active(world), status(world)) == ([NEW] * 3, {})
 
 
-def test_P75_the_heartbeat_of_a_later_release_is_read() -> None:
+def test_P75_heartbeat_of_a_later_release_is_read() -> None:
     world = cluster()
     beat = liveness.heartbeat(Turn(world.state("p1"), world.now))
     envelope = cbor2.loads(codec.encode(beat))
@@ -132,7 +130,7 @@ def upgraded(monkeypatch: pytest.MonkeyPatch) -> Several:
     return world
 
 
-def test_P75_a_new_message_is_sent_only_once_its_version_is_active(upgraded: Several) -> None:
+def test_P75_new_message_is_sent_only_once_its_version_is_active(upgraded: Several) -> None:
     upgraded.command("p1", ip.Decommission, peer="p2")
     upgraded.command("p1", ip.FinalizeUpgrade)
     upgraded.run(SECOND)
@@ -142,7 +140,7 @@ def test_P75_a_new_message_is_sent_only_once_its_version_is_active(upgraded: Sev
     assert upgraded.state("p2").decommissioning
 
 
-def test_P75_a_new_message_counts_only_on_a_node_that_has_prepared_it(upgraded: Several) -> None:
+def test_P75_new_message_counts_only_on_a_node_that_has_prepared_it(upgraded: Several) -> None:
     order = messages.DecommissionOrder(True)
     upgraded.partition("p1")
     upgraded.step("p1", ip.Received, sender="p2", message=order)
@@ -154,7 +152,7 @@ def test_P75_a_new_message_counts_only_on_a_node_that_has_prepared_it(upgraded: 
     assert upgraded.state("p1").versions.active == NEW
 
 
-def test_P75_a_new_row_is_never_stored_before_its_version_is_active(upgraded: Several) -> None:
+def test_P75_new_row_is_never_stored_before_its_version_is_active(upgraded: Several) -> None:
     with pytest.raises(AssertionError, match="retired/p9 is newer than version"):
         Turn(upgraded.state("p1"), upgraded.now).write("retired/p9", rows.Retired("p9"))
 
@@ -187,7 +185,7 @@ def plain(value: Any) -> Any:
     return encode(value)
 
 
-def test_P75_a_value_that_uses_no_new_field_keeps_its_bytes() -> None:
+def test_P75_value_that_uses_no_new_field_keeps_its_bytes() -> None:
     assert plain(Third("a")) == plain(First("a")) == ["a"]
     assert plain(Third("a", 1)) == ["a", 1]
     assert plain(Third("a", 0, "z")) == ["a", 0, "z"]
@@ -198,7 +196,7 @@ def test_P75_a_value_that_uses_no_new_field_keeps_its_bytes() -> None:
             structure.decoder(Third)(wrong)
 
 
-def test_P75_an_older_version_has_neither_newer_fields_nor_newer_classes() -> None:
+def test_P75_older_version_has_neither_newer_fields_nor_newer_classes() -> None:
     full = Third("a", 1, "z")
     outer = Outer((full,), full)
     assert codec.as_of(outer, 3) == outer

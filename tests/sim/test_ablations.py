@@ -89,7 +89,7 @@ def test_disabled_guard_is_detected(ablation: Ablation) -> None:
 
 @pytest.mark.parametrize(
     "proof",
-    ["first_access", UnitTest("test_promises", "test_P1_a_promise_survives_its_process")],
+    ["first_access", UnitTest("test_promises", "test_P1_promise_survives_a_node_restart")],
     ids=["scenario", "unit test"],
 )
 @pytest.mark.parametrize("error", [KeyError, AssertionError])

@@ -71,7 +71,9 @@ FORGOTTEN = (
 
 
 @pytest.mark.parametrize("field", FORGOTTEN)
-def test_a_checkpoint_that_forgets_is_found(field: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_checkpoint_that_omits_a_field_is_detected(
+    field: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     twins = Twins(monkeypatch, 7, field)
     outcome = play(loader.load(loader.find("concurrent_create")))
     assert twins.restored > 0
@@ -87,7 +89,7 @@ def checked(scenario: Scenario, twins: Twins) -> Outcome:
 
 @pytest.mark.parametrize("every", [pytest.param(1, marks=pytest.mark.long), 50])
 @pytest.mark.parametrize("name", ["sleep_and_wake", "failover", "start_fails", "concurrent_create"])
-def test_a_restored_engine_behaves_like_the_original(
+def test_restored_engine_behaves_like_the_original(
     name: str, every: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     scenario = loader.load(loader.find(name))
@@ -97,5 +99,7 @@ def test_a_restored_engine_behaves_like_the_original(
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(1, 13))
-def test_in_generated_stories_too(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restored_engine_behaves_like_the_original_in_generated_scenarios(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     checked((together if seed % 2 else alone)(seed), Twins(monkeypatch, 13))

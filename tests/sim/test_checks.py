@@ -55,11 +55,11 @@ def broken(scenario: Scenario) -> str:
     return outcome.broken
 
 
-def test_the_runs_below_hold_while_every_guard_is_enabled() -> None:
+def test_busy_scenario_passes_with_all_guards_enabled() -> None:
     assert play(BUSY).held
 
 
-def test_P30_a_stop_with_queries_in_flight_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_P30_stop_with_queries_in_flight_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gates, "drained", lambda _turn, replica: not replica.gate.open)
     # Two more guards stand behind the gate: the worker's report, and rqlite's own counters.
     monkeypatch.setattr(voting, "used", lambda *_: None)
@@ -73,8 +73,9 @@ def _blind_probe(self: Executor, action: Any) -> None:
     self._feed(inputs.Probed, *seen, (rqlited.start.node_id,))
 
 
-def test_R8_what_is_left_of_a_dropped_database_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A drop that most members have not prepared, and data that stays where it was."""
+def test_R8_incomplete_drop_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first bug leaves the data of a dropped database in place. The second commits a drop that
+    most members have not prepared."""
     scenario = story("drop_and_create")
     monkeypatch.setitem(HANDLERS, effects.RemoveReplica, lambda *_: None)
     assert "still has data of" in broken(scenario)
@@ -85,9 +86,9 @@ def test_R8_what_is_left_of_a_dropped_database_is_noticed(monkeypatch: pytest.Mo
     assert "R8" in broken(scenario)
 
 
-def test_P23_F87_what_becomes_of_keys_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A revocation that comes undone, a key that is another elsewhere, nodes that end with other
-    keys, and a worker that knows others than its node."""
+def test_P23_inconsistent_api_keys_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The bugs are a revocation that is undone, a key whose scope differs between nodes, nodes that
+    end with different keys, and a worker whose keys differ from those of its node."""
     scenario = story("key_revoked_partitioned")
     assert play(scenario).held
     for kind, lie, output in (
@@ -109,7 +110,7 @@ def test_P23_F87_what_becomes_of_keys_is_noticed(monkeypatch: pytest.MonkeyPatch
         assert "knows other API keys than its node" in broken(scenario)
 
 
-def test_F41_a_worker_that_ignores_closed_gates_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_worker_that_ignores_closed_gates_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     def on_gate(self: Worker, gate: Any) -> None:
         real(self, gate)
         self._gates[gate.incarnation].open = True
@@ -125,7 +126,7 @@ def test_F41_a_worker_that_ignores_closed_gates_is_noticed(monkeypatch: pytest.M
     assert "P30" in broken(many)
 
 
-def test_F41_a_lost_write_is_noticed_by_the_next_read(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lost_write_is_noticed_by_the_next_read(monkeypatch: pytest.MonkeyPatch) -> None:
     def crash(self: Directory, rng: Any) -> None:
         self.values, self.pid, self.unsynced = self.values[:-1], 0, []
 
@@ -133,7 +134,7 @@ def test_F41_a_lost_write_is_noticed_by_the_next_read(monkeypatch: pytest.Monkey
     assert "is lost" in broken(story("rqlited_and_node_die"))
 
 
-def test_F86_a_write_that_is_there_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_duplicated_write_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     def write_done(self: Rqlited, number: int) -> None:
         before = len(self.directory.values)
         real(self, number)
@@ -144,12 +145,12 @@ def test_F86_a_write_that_is_there_twice_is_noticed(monkeypatch: pytest.MonkeyPa
     assert "is there twice" in broken(story("first_access"))
 
 
-def test_F61_an_orphan_that_nobody_stopped_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_orphaned_rqlited_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Machine, "_sweep", lambda self, node: self._boot(node))
     assert "one-process" in broken(story("node_killed"))
 
 
-def test_P3_a_promise_that_goes_back_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_P3_decreasing_promise_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     def fence(turn: Any, replica: Any, epoch: int) -> None:
         real(turn, replica, epoch)
         earlier = EpochPromise(replica.incarnation, max(0, epoch - 2), "")
@@ -160,7 +161,7 @@ def test_P3_a_promise_that_goes_back_is_noticed(monkeypatch: pytest.MonkeyPatch)
     assert broken(story("sleep_and_wake")).startswith("P3")
 
 
-def test_P41_a_start_before_the_observed_exit_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_P41_start_before_the_observed_exit_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     def exited(self: Executor, rqlited: Rqlited, code: Any, cause: Any, detail: str) -> None:
         # The engine learns of an exit that the supervisor has not reaped.
         start = rqlited.start
@@ -172,7 +173,7 @@ def test_P41_a_start_before_the_observed_exit_is_noticed(monkeypatch: pytest.Mon
     )
 
 
-def test_F3_a_request_that_is_answered_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_request_that_is_answered_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     def answer(self: Executor, action: Any) -> None:
         real(self, action)
         real(self, action)
@@ -182,7 +183,7 @@ def test_F3_a_request_that_is_answered_twice_is_noticed(monkeypatch: pytest.Monk
     assert "answered twice" in broken(story("first_access"))
 
 
-def test_liveness_a_database_that_never_comes_back_is_noticed(
+def test_database_that_never_recovers_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(process, "retry_later", lambda _turn, _replica: None)
@@ -201,12 +202,12 @@ def test_liveness_a_database_that_never_comes_back_is_noticed(
     assert "liveness" in broken(scenario)
 
 
-def test_F352_a_member_that_wakes_nobody_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_member_that_fails_to_wake_the_others_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wake, "call_sleeper", lambda *_: None)
     assert "wake-after-outage" in broken(story("wake_after_an_outage"))
 
 
-def test_P12_a_group_that_is_bootstrapped_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_P12_group_that_is_bootstrapped_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     def first_time(turn: Any, record: Any) -> bool:
         return record.counts(turn.me)  # whichever store the record names
 
@@ -214,7 +215,7 @@ def test_P12_a_group_that_is_bootstrapped_twice_is_noticed(monkeypatch: pytest.M
     assert "P12" in broken(story("bootstrapped_and_wiped"))
 
 
-def test_F20_a_directory_that_stays_behind_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_directory_that_stays_behind_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     real = Network._transmit
 
     def carry(self: Network, link: Any, data: bytes, ordered: bool) -> None:
@@ -238,7 +239,7 @@ def test_F20_a_directory_that_stays_behind_is_noticed(monkeypatch: pytest.Monkey
     assert "equal-directories" in broken(scenario)
 
 
-def test_an_engine_that_raises_is_a_finding_with_its_place(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_engine_exception_is_reported_with_its_location(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*_: object) -> None:
         raise ZeroDivisionError("a bug")
 
@@ -257,7 +258,7 @@ def with_a_record(*names: str) -> tuple[World, str, bytes]:
 
 
 @pytest.mark.parametrize("replicated", [False, True])
-def test_P5_P62_a_version_may_repeat_only_if_no_peer_has_stored_it(replicated: bool) -> None:
+def test_P5_P62_version_may_repeat_only_if_no_peer_has_stored_it(replicated: bool) -> None:
     """A rolled-back store cannot know what it wrote since, unless another has it."""
     world, key, data = with_a_record("n1", "n2")
     one, other = world.machines["n1"], world.machines["n2"]

@@ -25,7 +25,7 @@ LIMITATIONS = " ".join((ROOT / "specs/reference/limitations.md").read_text("utf-
     [pytest.param(path, marks=pytest.mark.long if path.stem in LONG else ()) for path in STORED],
     ids=lambda path: path.stem,
 )
-def test_stored_scenario_ends_as_it_says(path: Path) -> None:
+def test_stored_scenario_has_its_declared_outcome(path: Path) -> None:
     scenario = loader.load(path)
     assert scenario.story
     assert scenario.expect or path.parent == loader.CORPUS

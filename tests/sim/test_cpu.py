@@ -27,7 +27,7 @@ class Bench:
         return self.done
 
 
-def test_F129_processes_share_the_cores_and_one_process_has_at_most_one() -> None:
+def test_processes_share_the_cores_and_one_process_has_at_most_one() -> None:
     bench = Bench(cores=2)
     for process in "abcd":
         bench.work(process, 10)
@@ -36,7 +36,7 @@ def test_F129_processes_share_the_cores_and_one_process_has_at_most_one() -> Non
     assert bench.wait(100)[-1] == ("a", 110)
 
 
-def test_a_short_piece_of_work_does_not_wait_for_the_end_of_a_long_one() -> None:
+def test_short_piece_of_work_does_not_wait_for_the_end_of_a_long_one() -> None:
     bench = Bench(cores=1)
     bench.work("long", 50)
     bench.wait(10)
@@ -44,14 +44,14 @@ def test_a_short_piece_of_work_does_not_wait_for_the_end_of_a_long_one() -> None
     assert bench.wait(100) == [("short", 20), ("long", 55)]
 
 
-def test_a_process_does_its_work_in_order() -> None:
+def test_process_does_its_work_in_order() -> None:
     bench = Bench(cores=4)
     bench.work("node", 10)
     bench.work("node", 1)
     assert bench.wait(100) == [("node", 10), ("node", 11)]
 
 
-def test_a_process_that_has_exited_uses_no_cpu() -> None:
+def test_process_that_has_exited_uses_no_cpu() -> None:
     bench = Bench(cores=1)
     bench.work("killed", 50)
     bench.work("node", 20)
@@ -60,7 +60,7 @@ def test_a_process_that_has_exited_uses_no_cpu() -> None:
     assert bench.wait(100) == [("node", 25)]
 
 
-def test_F129_awake_databases_delay_other_processes_even_without_queries() -> None:
+def test_awake_databases_delay_other_processes_even_without_queries() -> None:
     bench = Bench(cores=1)
     half = round(0.5 / timings.IDLE_SHARE)
     for number in range(half):

@@ -41,8 +41,8 @@ def test_disabled_guards_give_a_shortest_counterexample(invariant: str, story: S
     assert any(line.startswith("  1. ") for line in lines)
 
 
-def test_the_whole_sleep_of_three_members_is_exhausted() -> None:
-    """All orders and losses of all its messages: nothing is left to be seen."""
+def test_search_exhausts_all_states_of_a_three_member_sleep() -> None:
+    """The search covers every order and every loss of the messages."""
     builder = idle()
     found = search(
         builder.world,
@@ -63,14 +63,14 @@ def test_the_whole_sleep_of_three_members_is_exhausted() -> None:
 
 
 @pytest.mark.long
-def test_F412_a_member_that_has_forgotten_its_acceptance_lets_no_second_successor_begin() -> None:
+def test_member_that_forgot_its_acceptance_allows_no_second_successor() -> None:
     builder = acceptor_served()
     start = builder.world.bounded(builder.state, Bounds())
     found = search(builder.world, start, 1000, 10_000, lambda _text: None)
     assert (found.exhausted, found.violation) == (True, None)
 
 
-def test_a_search_is_the_same_each_time() -> None:
+def test_search_is_deterministic() -> None:
     first, second = (command.explore(STORIES[0], ("P31",))[1] for _ in range(2))
     assert [line for line in first if "/s" not in line] == [
         line for line in second if "/s" not in line
@@ -100,7 +100,7 @@ def test_distinguishable_states_are_not_merged() -> None:
     assert canonical(one.state, 7) != canonical(one.state, 8)
 
 
-def test_the_command_says_what_it_found_by_its_exit_code(
+def test_explore_command_reports_its_result_by_exit_code(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     assert main(["explore", "stale_node", "--depth", "4"]) == 0

@@ -104,7 +104,7 @@ def test_each_fault_is_reported_and_changes_the_run(verb: str, target: str) -> N
         assert (beside == undisturbed.trace.lines) == (verb == "backup")
 
 
-def test_each_fault_and_each_expectation_is_explained() -> None:
+def test_each_fault_and_expectation_is_documented() -> None:
     page = (ROOT / "specs" / "design" / "simulator.md").read_text("utf-8")
     faults, expectations = page.partition("## Expectations")[::2]
     named = set(re.findall(r"`(\w+): (\w+)`", faults))
@@ -114,7 +114,7 @@ def test_each_fault_and_each_expectation_is_explained() -> None:
     assert INJECTORS.keys() == VERBS.keys()
 
 
-def test_P62_a_rolled_back_store_is_detected() -> None:
+def test_P62_rolled_back_store_is_detected() -> None:
     scenario = evolve(
         THREE,
         faults=(
@@ -126,7 +126,7 @@ def test_P62_a_rolled_back_store_is_detected() -> None:
     assert any(line.event == "store rolled back" and line.node == "n3" for line in outcome.story)
 
 
-def test_a_backup_is_independent_of_its_disk() -> None:
+def test_backup_is_independent_of_its_disk() -> None:
     disk = Disk(Streams(1)["disk"])
     directory = disk.make("a_b", "s-1-x")
     directory.values.append(1)
@@ -143,7 +143,7 @@ def test_a_backup_is_independent_of_its_disk() -> None:
     assert backup.directories["s-1-x"].values == [1], "it can be restored again"
 
 
-def test_the_source_of_a_clone_is_a_node() -> None:
+def test_clone_fault_needs_a_known_source_node() -> None:
     text = "title: x\nnodes: {count: 2}\nfaults:\n  - {clone: store, at: 1s, node: n1}\n"
     with pytest.raises(loader.ScenarioError, match="4: a clone needs the `source`"):
         loader.loads(text)

@@ -20,7 +20,7 @@ from tests.sim.command import ROOT, command
 SEEDS = range(1, 301)
 
 
-def test_a_cluster_is_what_a_release_must_survive() -> None:
+def test_cluster_profile_covers_realistic_sizes_timeouts_and_faults() -> None:
     sizes, replicas = Counter[int](), set[int]()
     for seed in SEEDS:
         scenario = cluster.scenario(seed)
@@ -56,7 +56,7 @@ def test_no_seed_loses_the_disks_of_a_majority_or_more_than_one_store_by_rollbac
         assert len(back) <= (0 if wiped else 1)
 
 
-def test_every_kind_is_enabled_by_some_seed_and_can_be_chosen_by_name() -> None:
+def test_every_fault_kind_is_enabled_by_some_seed_and_can_be_chosen_by_name() -> None:
     stories = [cluster.scenario(seed).story for seed in SEEDS]
     kinds = {kind for story in stories for kind in cluster.KINDS if kind in story}
     assert kinds == set(cluster.KINDS)
@@ -64,7 +64,7 @@ def test_every_kind_is_enabled_by_some_seed_and_can_be_chosen_by_name() -> None:
 
 
 @pytest.mark.parametrize("nodes", [3, 6, 9])
-def test_the_number_of_nodes_may_be_chosen(nodes: int) -> None:
+def test_number_of_nodes_may_be_chosen(nodes: int) -> None:
     for seed in range(1, 30):
         assert cluster.scenario(seed, nodes).machines.names == tuple(
             f"n{i}" for i in range(1, nodes + 1)
@@ -73,7 +73,7 @@ def test_the_number_of_nodes_may_be_chosen(nodes: int) -> None:
 
 
 @pytest.mark.parametrize("profile", fuzz.PROFILES)
-def test_what_a_seed_means_can_be_written_down_and_read_back(profile: str) -> None:
+def test_generated_scenario_round_trips_through_yaml(profile: str) -> None:
     for seed in SEEDS[:4]:
         scenario = fuzz.scenario(seed, profile)
         assert loader.loads(writer.dumps(scenario)) == scenario
@@ -88,7 +88,7 @@ def test_generators_wait_only_for_events_that_the_engine_has() -> None:
     assert sorted(event for event in events if f'"{event}"' not in engine) == []
 
 
-def test_the_file_of_a_seed_replays_it_to_the_byte() -> None:
+def test_saved_seed_replays_with_the_same_digest() -> None:
     scenario = cluster.scenario(3)
     assert play(loader.loads(writer.dumps(scenario))).digest == play(scenario).digest
 
@@ -133,7 +133,7 @@ def test_failing_seed_is_shrunk_and_stored(tmp_path: Path) -> None:
     assert output[-1].startswith("7 seeds, 2 failures, ")
 
 
-def test_a_generator_that_fails_is_a_failure_too(tmp_path: Path) -> None:
+def test_generator_exception_counts_as_a_failure(tmp_path: Path) -> None:
     output = list[str]()
     found = fuzz.run(range(4, 5), 1, tmp_path, output.append, no_scenario)
     assert [verdict.seed for verdict in found.failures] == [4]
@@ -141,7 +141,7 @@ def test_a_generator_that_fails_is_a_failure_too(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_the_command_exits_with_1_when_a_seed_failed_and_2_when_it_makes_no_sense(
+def test_fuzz_command_rejects_invalid_options_and_prints_coverage(
     tmp_path: Path,
 ) -> None:
     assert command("fuzz", "--profile", "one", "--nodes", "3").returncode == 2
@@ -182,7 +182,7 @@ def test_paths_taken_are_counted_and_the_others_are_listed() -> None:
 # --- shrinking ---
 
 
-def test_a_failing_scenario_shrinks_to_what_makes_it_fail() -> None:
+def test_failing_scenario_shrinks_to_what_makes_it_fail() -> None:
     noise = tuple(
         Fault(verb, target, at * SECOND)
         for at, (verb, target) in enumerate(
@@ -206,7 +206,7 @@ def test_a_failing_scenario_shrinks_to_what_makes_it_fail() -> None:
     assert shrink.kind_of(play(small)) == shrink.kind_of(play(scenario)) != ""
 
 
-def test_what_was_shrunk_can_be_written_down_and_read_back() -> None:
+def test_shrunk_scenario_round_trips_through_yaml() -> None:
     made = Fault("create", "key", 2 * SECOND, node="n1", key="k7")
     scenario = Scenario(
         "a key", lasts=9 * SECOND, faults=(made,), expect=(Expect("never", "key created"),)
@@ -216,7 +216,7 @@ def test_what_was_shrunk_can_be_written_down_and_read_back() -> None:
     assert loader.loads(writer.dumps(small)) == small
 
 
-def test_what_holds_is_not_shrunk_and_the_command_says_so() -> None:
+def test_passing_scenario_is_not_shrunk() -> None:
     with pytest.raises(shrink.NothingToShrink):
         shrink.shrink(evolve(impossible(1)), lambda _: None)
     done = command("shrink", "first_access")

@@ -9,11 +9,11 @@ from tests.sim.model_script import GroupStage, Stage
 
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.name)
-def test_the_model_does_what_the_script_says(script: Script, seed: int) -> None:
+def test_rqlited_model_gives_the_outcomes_of_each_script(script: Script, seed: int) -> None:
     assert Stage(seed).play(script) == script.outcomes
 
 
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("script", GROUP_SCRIPTS, ids=lambda script: script.name)
-def test_F361_the_model_of_a_group_does_what_the_script_says(script: Script, seed: int) -> None:
+def test_raft_group_model_gives_the_outcomes_of_each_script(script: Script, seed: int) -> None:
     assert GroupStage(seed).play(script) == script.outcomes

@@ -95,7 +95,7 @@ def test_concurrent_creations_count_each_other_before_they_have_records() -> Non
     assert set(cluster.replicas().values()) == {3}
 
 
-def test_a_node_that_joins_later_gets_the_new_databases() -> None:
+def test_node_that_joins_later_gets_the_new_databases() -> None:
     cluster = Cluster(5, late=("n4",))
     cluster.create(12)
     cluster.world.machines["n4"].start_node()
@@ -104,7 +104,7 @@ def test_a_node_that_joins_later_gets_the_new_databases() -> None:
     assert cluster.replicas()["n4"] == 8
 
 
-def test_a_node_that_stores_many_bytes_gets_fewer_replicas() -> None:
+def test_node_that_stores_many_bytes_gets_fewer_replicas() -> None:
     cluster = Cluster(4)
     cluster.running[1].node.feed(DiskChanged, False, 1 << 40, 6 * BYTES_PER_REPLICA)
     cluster.run(11)
@@ -142,7 +142,7 @@ def test_zones_come_before_balance_at_creations_replacements_decommissions_and_r
     assert cluster.zones() == {"abc"}
 
 
-def test_the_replicas_of_a_dead_node_go_to_the_nodes_that_have_fewest() -> None:
+def test_replicas_of_a_dead_node_go_to_the_nodes_that_have_fewest() -> None:
     cluster = Cluster(6, late=("n5",))
     cluster.create(15)
     cluster.world.machines["n5"].start_node()
@@ -153,7 +153,7 @@ def test_the_replicas_of_a_dead_node_go_to_the_nodes_that_have_fewest() -> None:
     assert cluster.replicas()["n5"] >= 8
 
 
-def test_the_status_names_databases_that_share_a_zone_and_its_advice_helps() -> None:
+def test_status_names_databases_that_share_a_zone_and_its_advice_helps() -> None:
     cluster = Cluster(5, zones="aaabc", late=("n4",))
     cluster.create(2)
     assert cluster.zones() == {"aab"}
@@ -171,7 +171,7 @@ def test_the_status_names_databases_that_share_a_zone_and_its_advice_helps() -> 
     assert (cluster.zones(), cluster.warnings()) == ({"abc"}, [])
 
 
-def test_the_advice_on_a_shared_zone_helps_with_too_few_nodes_for_five_replicas() -> None:
+def test_advice_on_a_shared_zone_helps_with_too_few_nodes_for_five_replicas() -> None:
     cluster = Cluster(4, zones="aabc", late=("n3",))
     cluster.create(2)
     cluster.world.machines["n3"].start_node()

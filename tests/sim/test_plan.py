@@ -29,7 +29,7 @@ def plan(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) ->
     return answer
 
 
-def test_R64_the_plan_is_near_what_real_nodes_needed(plan: Any) -> None:
+def test_R64_plan_is_near_what_real_nodes_needed(plan: Any) -> None:
     answer = plan("--size 12KiB")
     usual = answer["needs"][needs.ALL]
     assert usual["cores"] == pytest.approx(0.34, rel=0.2)
@@ -42,7 +42,7 @@ def test_R64_the_plan_is_near_what_real_nodes_needed(plan: Any) -> None:
     assert "no other node can take its place" in answer["advice"][1]
 
 
-def test_R64_the_others_need_more_once_a_node_is_replaced(plan: Any) -> None:
+def test_R64_plan_needs_more_per_node_once_a_node_is_replaced(plan: Any) -> None:
     found = plan("--nodes 4 --size 1GiB")["needs"]
     before, after = found[needs.ALL], found[needs.REPLACED]
     assert (before["replicas"], after["replicas"]) == (15, 20)
@@ -50,13 +50,13 @@ def test_R64_the_others_need_more_once_a_node_is_replaced(plan: Any) -> None:
     assert before["cores"] < after["cores"]
 
 
-def test_R64_with_one_replica_a_dead_node_costs_answers(plan: Any) -> None:
+def test_R64_plan_reports_failed_queries_for_a_dead_node_with_one_replica(plan: Any) -> None:
     answer = plan("--nodes 2")
     assert answer["needs"][needs.ALL]["failed"] == 0 < answer["needs"][needs.DEAD]["failed"]
     assert "10 of 20 databases are unavailable" in answer["advice"][1]
 
 
-def test_R64_what_the_plan_advises_against_overload_helps(plan: Any) -> None:
+def test_R64_following_the_plans_overload_advice_makes_the_load_fit(plan: Any) -> None:
     busy = "--nodes 1 --queries 1500/s"
     assert "more --cores" in plan(f"{busy} --cores 1")["advice"][0]
     assert "more --workers" in plan(f"{busy} --cores 4")["advice"][1]
@@ -91,7 +91,7 @@ def test_R64_settings_that_are_too_small_are_named(plan: Any) -> None:
     ],
     ids=lambda text: text[:30],
 )
-def test_R61_a_load_that_cannot_be_planned_gets_one_line(
+def test_R61_invalid_load_is_rejected_with_a_one_line_error(
     options: str, output: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["plan", *options.split()]) == 2

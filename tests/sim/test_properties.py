@@ -123,11 +123,11 @@ def test_no_schedule_of_faults_violates_an_invariant_or_loses_an_acknowledged_wr
 
 @given(scenarios)
 @settings(max_examples=25)
-def test_every_scenario_can_be_written_down_and_read_back(scenario: Scenario) -> None:
+def test_every_scenario_round_trips_through_yaml(scenario: Scenario) -> None:
     assert loader.loads(writer.dumps(scenario)) == scenario
 
 
-def test_a_failing_example_prints_the_command_and_the_file_that_replay_it(
+def test_failing_example_prints_the_command_and_the_file_that_replay_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The report itself, on a world whose rqlite forgets what it has acknowledged."""

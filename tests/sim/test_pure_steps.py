@@ -14,7 +14,9 @@ from sim.scenario.play import play
 from tests.tripwires import Touched, tripwires
 
 
-def test_no_step_of_a_whole_scenario_touches_the_world(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_engine_step_uses_a_clock_entropy_file_or_socket(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     steps = 0
 
     def step(self: Node, given: Any) -> Effects:
@@ -33,7 +35,7 @@ def test_no_step_of_a_whole_scenario_touches_the_world(monkeypatch: pytest.Monke
     assert steps > 100
 
 
-def test_the_tripwires_are_live_within_a_step(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tripwire_catches_a_clock_read_within_a_step(monkeypatch: pytest.MonkeyPatch) -> None:
     import time
 
     def step(_self: Node, _given: Any) -> Effects:

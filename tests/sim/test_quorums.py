@@ -38,7 +38,7 @@ def always(*_: object) -> bool:
     ],
     ids=["epochs", "creations", "members"],
 )
-def test_a_majority_of_one_is_noticed(
+def test_majority_of_one_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
     module: Any,
     counts: str,

@@ -77,7 +77,7 @@ class Three:
         self.run(2)
 
 
-def test_F16_all_three_become_voters_and_each_passes_a_strong_read() -> None:
+def test_all_three_become_voters_and_each_passes_a_strong_read() -> None:
     three = Three()
     assert sorted(three.ready) == ["a", "b", "c"]
     assert {member.voters for member in three.members.values()} == {
@@ -86,7 +86,7 @@ def test_F16_all_three_become_voters_and_each_passes_a_strong_read() -> None:
     assert sum(member.leader for member in three.members.values()) == 1
 
 
-def test_F41_what_was_acknowledged_is_there_after_the_leader_dies() -> None:
+def test_acknowledged_write_survives_the_death_of_the_leader() -> None:
     for seed in range(20):
         three = Three(seed)
         assert three.write("b", 1) == ["ok"]
@@ -102,7 +102,7 @@ def test_F41_what_was_acknowledged_is_there_after_the_leader_dies() -> None:
         assert three.members[first].directory.values == [1, 2]
 
 
-def test_F50_a_minority_acknowledges_nothing_and_a_majority_continues() -> None:
+def test_minority_acknowledges_nothing_and_a_majority_continues() -> None:
     three = Three()
     cut = three.leader()
     three.part(cut)
@@ -115,7 +115,7 @@ def test_F50_a_minority_acknowledges_nothing_and_a_majority_continues() -> None:
     assert three.read(cut) == ("ok", [2])
 
 
-def test_F86_a_write_under_a_leader_that_is_cut_off_is_unknown_never_acknowledged() -> None:
+def test_write_to_a_partitioned_leader_has_an_unknown_outcome() -> None:
     three = Three()
     leader = three.members[three.leader()]
     seen = list[Outcome]()
@@ -125,7 +125,7 @@ def test_F86_a_write_under_a_leader_that_is_cut_off_is_unknown_never_acknowledge
     assert not leader.leader
 
 
-def test_one_of_three_alone_is_never_ready_and_two_are() -> None:
+def test_readiness_needs_two_of_three_members() -> None:
     three = Three()
     for member in three.members.values():
         member.kill()
@@ -138,7 +138,7 @@ def test_one_of_three_alone_is_never_ready_and_two_are() -> None:
     assert sorted(three.ready) == ["b", "c"]
 
 
-def test_P54_a_wiped_member_does_not_start_and_a_join_without_a_leader_fails() -> None:
+def test_P54_wiped_member_does_not_start_and_a_join_without_a_leader_fails() -> None:
     three = Three()
     three.members["c"].kill()
     three.hosts["c"].disk.wipe()

@@ -103,7 +103,7 @@ def replayed(capsys: pytest.CaptureFixture[str], *arguments: object) -> tuple[in
     return code, output.out + output.err
 
 
-def test_R65_every_step_is_the_one_recorded(
+def test_R65_replay_reproduces_every_recorded_step(
     recorded: Recorded, capsys: pytest.CaptureFixture[str]
 ) -> None:
     code, output = replayed(capsys, recorded.directory)
@@ -128,7 +128,7 @@ def test_each_segment_replays_by_itself(
     assert steps == recorded.steps
 
 
-def test_the_story_is_printed_with_times_and_reasons(
+def test_story_is_printed_with_times_and_reasons(
     recorded: Recorded, capsys: pytest.CaptureFixture[str]
 ) -> None:
     _, output = replayed(capsys, recorded.directory, "--story")
@@ -146,7 +146,7 @@ def test_the_story_is_printed_with_times_and_reasons(
     assert "s    myapp_users  hibernated — all stopped cleanly at index 5 [P34]" in output
 
 
-def test_until_stops_at_that_step_and_shows_it(
+def test_until_option_stops_at_that_step_and_shows_it(
     recorded: Recorded, capsys: pytest.CaptureFixture[str]
 ) -> None:
     code, output = replayed(capsys, recorded.directory, "--until", 3)
@@ -173,7 +173,7 @@ def stays_busy(_replica: Replica) -> bool:
     return True  # so it never falls asleep
 
 
-def test_an_engine_that_decides_otherwise_is_found_and_shown(
+def test_replay_shows_the_first_step_with_different_effects(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     recorded = a_life(tmp_path / "recorder", 1000)
@@ -188,7 +188,7 @@ def test_an_engine_that_decides_otherwise_is_found_and_shown(
     ]
 
 
-def test_an_engine_that_remembers_otherwise_is_found_at_the_next_segment(
+def test_replay_detects_a_different_state_at_the_next_segment(
     recorded: Recorded, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     real = Node.step
@@ -209,7 +209,7 @@ def test_an_engine_that_remembers_otherwise_is_found_at_the_next_segment(
     ]
 
 
-def test_a_failure_of_the_engine_is_replayed(
+def test_failure_of_the_engine_is_replayed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     it = Recorded(tmp_path, 1000)
@@ -234,7 +234,7 @@ def test_a_failure_of_the_engine_is_replayed(
     assert "the engine failed, as it did then: KeyError: 'a bug' [test_replay.py:" in output
 
 
-def test_a_torn_end_is_reported_and_replays(
+def test_torn_end_is_reported_and_replays(
     recorded: Recorded, capsys: pytest.CaptureFixture[str]
 ) -> None:
     data = recorded.path.read_bytes()
@@ -250,7 +250,9 @@ def test_a_torn_end_is_reported_and_replays(
     assert replayed(capsys, recorded.path)[0] == 2
 
 
-def test_a_torn_middle_is_damage(recorded: Recorded, capsys: pytest.CaptureFixture[str]) -> None:
+def test_torn_segment_in_the_middle_is_reported_as_damage(
+    recorded: Recorded, capsys: pytest.CaptureFixture[str]
+) -> None:
     first = recorded.directory / "000001.rec"
     first.write_bytes(first.read_bytes()[:-5])
     code, output = replayed(capsys, recorded.directory)
@@ -258,7 +260,7 @@ def test_a_torn_middle_is_damage(recorded: Recorded, capsys: pytest.CaptureFixtu
     assert "000002.rec: it continues 000001.rec, which ends in the middle of a step" in output
 
 
-def test_damage_and_nonsense_are_one_line_and_status_2(
+def test_unreadable_recording_gives_one_error_line_and_status_2(
     recorded: Recorded, capsys: pytest.CaptureFixture[str]
 ) -> None:
     first = recorded.directory / "000001.rec"
@@ -279,10 +281,10 @@ def test_damage_and_nonsense_are_one_line_and_status_2(
         assert why in output
 
 
-def test_a_simulated_world_of_several_nodes_replays_too(
+def test_each_node_of_a_simulated_cluster_replays(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Each engine of a scenario recorded for itself."""
+    """Each engine of the scenario gets its own recording."""
     recorders: dict[int, Recorded] = {}
     engines: list[Node] = []  # kept: their ids must not be used again
     real = Node.step

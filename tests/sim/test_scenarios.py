@@ -33,7 +33,7 @@ SEVERAL = (
 visible effect on a correct engine."""
 
 
-def test_the_digest_is_the_same_in_every_process_with_any_hash_seed_from_any_directory(
+def test_digest_is_the_same_in_every_process_with_any_hash_seed_from_any_directory(
     tmp_path: Path,
 ) -> None:
     arguments = ("scenario", "failover.yaml", "--json")
@@ -42,7 +42,7 @@ def test_the_digest_is_the_same_in_every_process_with_any_hash_seed_from_any_dir
     assert json.loads(in_new_process(*arguments, cwd=tmp_path).stdout) == here
 
 
-def test_the_story_gives_each_decision_with_its_reason_and_invariant_and_the_verdict() -> None:
+def test_story_gives_each_decision_with_its_reason_and_invariant_and_the_verdict() -> None:
     done = command("scenario", "sleep_and_wake")
     assert done.returncode == 0
     assert "sleep committed — every member voted for it [P31]" in done.stdout
@@ -51,7 +51,7 @@ def test_the_story_gives_each_decision_with_its_reason_and_invariant_and_the_ver
     assert "verdict: held" in done.stdout
 
 
-def test_a_scenario_whose_expectation_does_not_hold_says_what_it_found_and_exits_1(
+def test_scenario_whose_expectation_does_not_hold_says_what_it_found_and_exits_1(
     tmp_path: Path,
 ) -> None:
     wrong = tmp_path / "wrong.yaml"
@@ -66,7 +66,7 @@ def test_a_scenario_whose_expectation_does_not_hold_says_what_it_found_and_exits
     assert "verdict: FAILED" in done.stdout
 
 
-def test_until_stops_there_without_final_checks_and_a_trace_can_be_compared(tmp_path: Path) -> None:
+def test_until_option_skips_the_final_checks_and_traces_can_be_compared(tmp_path: Path) -> None:
     one, other = tmp_path / "one", tmp_path / "other"
     done = command("scenario", "failover", "--until", "2s", "--trace", str(one))
     assert done.returncode == 0
@@ -119,7 +119,7 @@ def test_until_stops_there_without_final_checks_and_a_trace_can_be_compared(tmp_
         ("title: [x\n", "2: not YAML"),
     ],
 )
-def test_a_mistake_in_a_scenario_is_one_line_with_file_and_line(
+def test_mistake_in_a_scenario_is_one_line_with_file_and_line(
     tmp_path: Path, text: str, output: str
 ) -> None:
     path = tmp_path / "bad.yaml"
@@ -130,14 +130,14 @@ def test_a_mistake_in_a_scenario_is_one_line_with_file_and_line(
     assert "\n" not in str(raised.value)
 
 
-def test_an_unknown_scenario_lists_the_known_ones() -> None:
+def test_unknown_scenario_lists_the_known_ones() -> None:
     done = command("scenario", "failovr")
     assert done.returncode == 2
     assert done.stderr.startswith("failovr: no such scenario; there are ")
     assert "failover" in done.stderr
 
 
-def test_a_pinned_digest_is_held_against_the_run() -> None:
+def test_pinned_digest_is_checked_against_the_run() -> None:
     scenario = loader.load(loader.find("first_access"))
     digest = play(scenario).digest
     assert play(evolve(scenario, digest=digest)).held
@@ -147,7 +147,7 @@ def test_a_pinned_digest_is_held_against_the_run() -> None:
 
 
 @pytest.mark.long
-def test_R63_the_bench_gives_one_object_with_what_is_accepted(
+def test_R63_benchmark_reports_its_figures_and_thresholds_as_json(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(bench, "LASTS", 2 * SECOND)
@@ -172,13 +172,13 @@ def test_R63_the_bench_gives_one_object_with_what_is_accepted(
 
 
 @pytest.mark.long
-def test_two_processes_whose_hashes_differ_play_the_same() -> None:
+def test_processes_with_different_hash_seeds_produce_identical_traces() -> None:
     done = command("same", "create")
     assert (done.returncode, done.stdout) == (0, "both processes produced identical traces\n")
 
 
 @pytest.mark.long
-def test_a_set_whose_order_leaks_is_shown_at_the_first_event_that_differs(
+def test_hash_dependent_behaviour_is_shown_at_the_first_differing_event(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     leak = tmp_path / "sitecustomize.py"  # every Python that starts reads it
@@ -201,10 +201,11 @@ def test_a_set_whose_order_leaks_is_shown_at_the_first_event_that_differs(
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", SEVERAL)
-def test_a_story_of_several_nodes_is_another_one_without_its_clients_or_any_of_its_faults(
+def test_cluster_scenario_fails_without_its_clients_or_any_one_of_its_faults(
     name: str,
 ) -> None:
-    """Its expectations can fail: each of its faults, and its clients, matter to what it expects."""
+    """This shows that the expectations of the scenario can fail, and that they depend on its
+    clients and on each of its faults."""
     scenario = loader.load(loader.find(name))
     assert scenario.machines.count >= 3
     without = [evolve(scenario, workload=(), lasts=scenario.end)]

@@ -29,7 +29,7 @@ LIFE = Scenario(
 EFFECTS = sweep.effects(LIFE)
 
 
-def test_the_reference_run_goes_through_every_kind_of_effect_of_a_life() -> None:
+def test_reference_run_covers_every_kind_of_lifecycle_effect() -> None:
     seen = Counter(EFFECTS)
     assert seen["Start"] == 3  # the bootstrap, the first run, and the wake
     assert seen["Terminate"] == 2
@@ -48,7 +48,7 @@ def test_the_reference_run_goes_through_every_kind_of_effect_of_a_life() -> None
 @pytest.mark.parametrize(
     "number", range(1, len(EFFECTS) + 1), ids=lambda n: f"{n}-{EFFECTS[n - 1]}"
 )
-def test_F61_killed_at_this_effect_nothing_acknowledged_is_lost_or_doubled(
+def test_kill_at_any_effect_loses_or_duplicates_no_acknowledged_write(
     number: int, victim: str
 ) -> None:
     outcome = play(sweep.with_kill(LIFE, victim, number))

@@ -46,7 +46,9 @@ def events(shown: page.Page, event: str) -> list[Row]:
     return [row for row in shown.rows if row.event == event]
 
 
-def test_R65_every_decision_is_shown_once_and_every_message_where_it_went(tmp_path: Path) -> None:
+def test_R65_timeline_shows_each_decision_once_and_each_message_with_its_recipients(
+    tmp_path: Path,
+) -> None:
     peers = ("p1", "p2", "p4")
     places = [recorded(tmp_path, peer) for peer in peers]
     shown = command.of_recordings([*places, places[0]], "", {"p3": "third"})
@@ -61,7 +63,9 @@ def test_R65_every_decision_is_shown_once_and_every_message_where_it_went(tmp_pa
     assert shown.notes == ["No recording of p5, third was given, so only messages are shown there."]
 
 
-def test_R65_nothing_arrives_before_it_was_sent_although_a_clock_is_behind(tmp_path: Path) -> None:
+def test_R65_timeline_corrects_clock_skew_so_no_message_arrives_before_it_is_sent(
+    tmp_path: Path,
+) -> None:
     places = [recorded(tmp_path, "p1"), recorded(tmp_path, "p4", behind=7 * SECOND)]
     shown = command.of_recordings(places, "myapp/users", {})
     wanted = ["ReplacementNeeded", "ReplacementOffer", "JoinOrder", "copy begun"]
@@ -69,7 +73,7 @@ def test_R65_nothing_arrives_before_it_was_sent_although_a_clock_is_behind(tmp_p
     assert "p4 was behind. Its times are moved by 6,999 ms" in shown.notes[0]
 
 
-def test_R65_of_equal_messages_the_lost_and_the_late_one_are_distinguished() -> None:
+def test_R65_timeline_tells_lost_from_late_among_identical_messages() -> None:
     story, request = Story(), ReplicaStatusRequest("a-1-b")
     for second in (1, 2, 3, 9):
         story.step(second * SECOND, "a", Tick(0), Effects(sends=(Send("b", request),)))
@@ -85,7 +89,7 @@ def test_R65_of_equal_messages_the_lost_and_the_late_one_are_distinguished() -> 
     ]
 
 
-def test_R65_a_damaged_file_is_left_out_and_the_rest_is_shown(tmp_path: Path) -> None:
+def test_R65_damaged_file_is_left_out_and_the_rest_is_shown(tmp_path: Path) -> None:
     place = recorded(tmp_path, "p1")
     (place / "000002.rec").write_bytes(b"something else")
     shown = command.of_recordings([place], "", {})
@@ -93,7 +97,7 @@ def test_R65_a_damaged_file_is_left_out_and_the_rest_is_shown(tmp_path: Path) ->
     assert [row.database for row in events(shown, "rqlited runs")] == ["myapp/users"]
 
 
-def test_R61_what_cannot_be_shown_gets_one_line_and_no_file_is_lost(
+def test_R61_invalid_timeline_arguments_give_one_error_line_and_overwrite_no_file(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file, html = recorded(tmp_path, "p4") / "000001.rec", tmp_path / "a.html"
@@ -113,7 +117,7 @@ def test_R61_what_cannot_be_shown_gets_one_line_and_no_file_is_lost(
 
 
 @pytest.mark.tools
-def test_R65_a_browser_shows_a_scenario_and_a_long_hostile_recording(
+def test_R65_browser_shows_a_scenario_and_a_long_hostile_recording(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     scenario, long = tmp_path / "scenario.html", tmp_path / "long.html"

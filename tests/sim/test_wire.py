@@ -9,7 +9,7 @@ from protocol.wire.messages import IdleUpdate, SleepProposal
 from sim.world import wire
 
 
-def test_the_same_bytes_and_the_same_messages_as_the_codec() -> None:
+def test_cached_codec_gives_the_same_results_as_the_codec() -> None:
     for epoch in range(3 * wire.KEPT):  # more than are remembered
         message = SleepProposal("s-1-x", epoch)
         data = wire.encode(message)
@@ -18,7 +18,7 @@ def test_the_same_bytes_and_the_same_messages_as_the_codec() -> None:
         assert wire.encode(wire.decode(data)) == data
 
 
-def test_a_freed_message_never_lends_its_bytes_to_another() -> None:
+def test_cache_never_returns_the_bytes_of_a_freed_message_for_another() -> None:
     for epoch in range(wire.KEPT):
         assert wire.encode(IdleUpdate("s-1-x", epoch, True)) == codec.encode(
             IdleUpdate("s-1-x", epoch, True)

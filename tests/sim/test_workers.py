@@ -47,11 +47,11 @@ def by_seed(verdicts: list[Verdict]) -> dict[int, str]:
     return found
 
 
-def test_every_seed_runs_once_by_however_many_processes() -> None:
+def test_every_seed_runs_exactly_once_across_processes() -> None:
     assert by_seed(list(run_all(fine, range(10, 33), 3))) == dict.fromkeys(range(10, 33), "")
 
 
-def test_a_simulator_that_raises_is_a_failure_of_that_seed_with_its_place() -> None:
+def test_simulator_exception_fails_its_seed_and_names_its_location() -> None:
     found = by_seed(list(run_all(fails_at_five, range(1, 12), 1)))
     why = found.pop(5)
     assert "ZeroDivisionError: a bug of the simulator [test_workers.py:" in why
@@ -59,13 +59,13 @@ def test_a_simulator_that_raises_is_a_failure_of_that_seed_with_its_place() -> N
     assert len(found) == 10
 
 
-def test_a_process_that_dies_fails_its_seed_and_the_others_still_run() -> None:
+def test_process_that_dies_fails_its_seed_and_the_others_still_run() -> None:
     found = by_seed(list(run_all(dies_at_five, range(1, 12), 2)))
     assert found.pop(5) == "its process ended with 3"
     assert found == dict.fromkeys([*range(1, 5), *range(6, 12)], "")
 
 
-def test_a_process_that_is_killed_is_named_with_its_signal() -> None:
+def test_process_that_is_killed_is_named_with_its_signal() -> None:
     found = by_seed(list(run_all(killed_at_five, range(4, 7), 1)))
     assert found == {4: "", 5: "its process ended with -9, which is signal 9", 6: ""}
 
@@ -74,7 +74,7 @@ def hangs() -> None:
     threading.Event().wait()
 
 
-def test_a_process_that_hangs_is_killed() -> None:
+def test_process_that_hangs_is_killed() -> None:
     context = multiprocessing.get_context("fork")
     process = context.Process(target=hangs, daemon=True)
     process.start()

@@ -34,7 +34,7 @@ def test_events_happen_by_time_and_then_in_the_order_in_which_they_were_schedule
     assert (seen, schedule.now, schedule.events) == (["late is now", "a", "b", "c"], 100, 5)
 
 
-def test_a_subsystem_that_draws_more_shifts_no_other() -> None:
+def test_random_streams_of_subsystems_are_independent() -> None:
     calm, busy = Streams(7), Streams(7)
     for _ in range(100):
         busy["disk"].random()
@@ -47,7 +47,7 @@ def test_a_subsystem_that_draws_more_shifts_no_other() -> None:
 # --- disk ---
 
 
-def test_F24_a_crash_keeps_whole_transactions_up_to_some_point_and_everything_synced() -> None:
+def test_disk_crash_keeps_all_synced_and_a_prefix_of_unsynced_transactions() -> None:
     kept = set[tuple[str, ...]]()
     for seed in range(60):
         disk = Disk(Random(seed))
@@ -73,7 +73,7 @@ def host(seed: int = 1) -> Host:
     return Host(Schedule(), Random(seed), Disk(Random(seed)), heartbeat=50_000)
 
 
-def test_F41_a_killed_rqlited_keeps_what_it_acknowledged_and_some_of_what_it_had_not() -> None:
+def test_killed_rqlited_keeps_all_acknowledged_and_some_pending_writes() -> None:
     outcomes = set[int]()
     for seed in range(40):
         machine = host(seed)
@@ -96,7 +96,7 @@ def test_F41_a_killed_rqlited_keeps_what_it_acknowledged_and_some_of_what_it_had
     assert outcomes >= {0, 1}
 
 
-def test_P34_without_a_snapshot_after_the_last_write_the_WAL_may_stay_unfolded() -> None:
+def test_P34_WAL_may_stay_non_empty_without_a_snapshot_after_the_last_write() -> None:
     sealed = set[bool]()
     for seed in range(20):
         machine = host(seed)
@@ -110,14 +110,14 @@ def test_P34_without_a_snapshot_after_the_last_write_the_WAL_may_stay_unfolded()
     assert sealed == {True, False}
 
 
-def test_F45_a_second_rqlited_on_a_directory_is_a_violation() -> None:
+def test_second_rqlited_on_a_directory_is_a_violation() -> None:
     machine = host()
     rqlited(machine)
     with pytest.raises(Violation, match="one-process"):
         rqlited(machine, 2)
 
 
-def test_a_stop_waits_for_the_statements_in_flight_and_a_kill_does_not() -> None:
+def test_stop_waits_for_the_statements_in_flight_and_a_kill_does_not() -> None:
     machine, groups = host(), Groups()
     process = rqlited(machine, 1, groups)
     machine.schedule.run(SECOND)
@@ -136,7 +136,7 @@ def test_a_stop_waits_for_the_statements_in_flight_and_a_kill_does_not() -> None
     assert (other.alive, seen) == (False, ["ok", "reset"])
 
 
-def test_a_stopped_process_responds_when_it_resumes() -> None:
+def test_paused_process_responds_when_it_resumes() -> None:
     machine = host()
     process = rqlited(machine)
     machine.schedule.run(SECOND)
@@ -150,7 +150,7 @@ def test_a_stopped_process_responds_when_it_resumes() -> None:
     assert seen == [1, 2]
 
 
-def test_a_start_fault_applies_only_to_its_database() -> None:
+def test_start_fault_applies_only_to_its_database() -> None:
     machine = host()
     machine.start_faults += [StartFault("fail", "other_db"), StartFault("hang", "app_users")]
     process = rqlited(machine)
@@ -162,7 +162,7 @@ def test_a_start_fault_applies_only_to_its_database() -> None:
 # --- what clients saw ---
 
 
-def test_F41_only_a_read_that_began_before_an_acknowledgement_may_lack_the_write() -> None:
+def test_only_a_read_that_began_before_an_acknowledgement_may_lack_the_write() -> None:
     history = History("db")
     history.sent |= {1, 2}
     history.acknowledge(1, 10)
@@ -173,7 +173,7 @@ def test_F41_only_a_read_that_began_before_an_acknowledgement_may_lack_the_write
         history.saw(rows, 1, begun=25)
 
 
-def test_F41_a_read_that_others_overtook_is_checked_by_when_it_began() -> None:
+def test_overtaken_read_is_checked_against_its_start_time() -> None:
     history = History("db")
     history.sent |= {1, 2}
     rows = [1, 2]
@@ -185,7 +185,7 @@ def test_F41_a_read_that_others_overtook_is_checked_by_when_it_began() -> None:
         history.saw(rows, 1, begun=22)
 
 
-def test_F41_a_table_that_was_rebuilt_must_hold_everything_again() -> None:
+def test_rebuilt_table_must_contain_every_acknowledged_write() -> None:
     history = History("db")
     history.sent |= {1, 2}
     history.acknowledge(1, 10)
@@ -198,7 +198,7 @@ def test_F41_a_table_that_was_rebuilt_must_hold_everything_again() -> None:
 @pytest.mark.parametrize(
     ("rows", "output"), [([7], "which nobody wrote"), ([1, 1], "is there twice")]
 )
-def test_F86_a_read_shows_nothing_that_was_never_written_and_nothing_twice(
+def test_read_with_an_unwritten_or_duplicated_row_is_a_violation(
     rows: list[int], output: str
 ) -> None:
     history = History("db")
@@ -207,7 +207,7 @@ def test_F86_a_read_shows_nothing_that_was_never_written_and_nothing_twice(
         history.saw(rows, len(rows), begun=0)
 
 
-def test_F41_a_strong_read_shows_what_an_earlier_one_showed_acknowledged_or_not() -> None:
+def test_strong_read_must_include_the_rows_of_an_earlier_strong_read() -> None:
     history = History("db")
     history.sent |= {1, 2, 3}
     rows = [1, 2, 3]
@@ -218,7 +218,7 @@ def test_F41_a_strong_read_shows_what_an_earlier_one_showed_acknowledged_or_not(
         history.saw(rows, 1, begun=25, ended=40)
 
 
-def test_F41_another_leader_shows_the_same_rows_in_the_same_order() -> None:
+def test_reads_must_show_the_same_rows_in_the_same_order() -> None:
     history = History("db")
     history.sent |= {1, 2, 3}
     history.saw([1, 2, 3], 2, begun=10, ended=20)
@@ -227,7 +227,7 @@ def test_F41_another_leader_shows_the_same_rows_in_the_same_order() -> None:
         history.saw([2, 1], 2, begun=50, ended=60)
 
 
-def test_F164_a_dropped_database_answers_no_query_that_began_later() -> None:
+def test_dropped_database_answers_no_query_that_began_later() -> None:
     history = History("db")
     history.sent |= {1, 2}
     history.acknowledge(1, 10, ("a", 1), 5)
@@ -246,7 +246,7 @@ def test_F164_a_dropped_database_answers_no_query_that_began_later() -> None:
         history.saw_sealed([1], 31, ("a", 1))
 
 
-def test_F165_a_drop_that_failed_does_not_take_effect_later() -> None:
+def test_drop_that_failed_does_not_take_effect_later() -> None:
     history = History("db")
     history.sent |= {1, 2}
     history.dropping("a")
@@ -261,7 +261,7 @@ def test_F165_a_drop_that_failed_does_not_take_effect_later() -> None:
 # --- the trace ---
 
 
-def test_the_first_divergence_shows_what_was_common_before() -> None:
+def test_first_divergence_is_shown_with_the_preceding_common_lines() -> None:
     assert first_divergence(["a", "b"], ["a", "b"]) is None
     assert (
         first_divergence(["a", "b", "c"], ["a", "b", "d"])

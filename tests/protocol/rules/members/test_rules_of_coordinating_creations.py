@@ -61,7 +61,7 @@ def publishes(*changes: Change) -> Trial:
     return moment("p1", "database created").when(*changes)
 
 
-def test_F3_a_request_joins_the_creation_under_way_unless_its_attempt_is_higher() -> None:
+def test_request_joins_the_running_creation_unless_its_attempt_is_higher() -> None:
     for attempt in (EARLIER, FIRST):
         trial = gathered(requests("p4", attempt), CLOSES)
         assert (trial.recipients(ms.CreateFailed), trial.first(ms.CreateFailed).attempt) == (
@@ -72,7 +72,7 @@ def test_F3_a_request_joins_the_creation_under_way_unless_its_attempt_is_higher(
     assert moment("p2", "CreateResponse").when().due("creation") is None
 
 
-def test_F105_a_coordinator_uses_no_attempt_that_it_may_have_used_before() -> None:
+def test_coordinator_never_reuses_an_attempt_number() -> None:
     def requested(*changes: Change) -> list[tuple[Attempt, int]]:
         trial = moment("p1", "CreateRequest").when(*changes, requests("p4", replicas=5))
         return [(one.attempt, one.replication_factor) for one in trial.effects.broadcasts]
@@ -84,7 +84,7 @@ def test_F105_a_coordinator_uses_no_attempt_that_it_may_have_used_before() -> No
         assert not requested(why)
 
 
-def test_P10_all_requesters_learn_the_newest_record_of_a_name_that_exists() -> None:
+def test_P10_requesters_of_an_existing_name_receive_its_newest_record() -> None:
     old = denies("p2", stance="known", record=initial_record(OTHER))
     assert rows(gathered(old, why=REQUESTERS))["record"] == initial_record(OTHER)
     for trial in (
@@ -100,7 +100,7 @@ def test_P10_all_requesters_learn_the_newest_record_of_a_name_that_exists() -> N
     )
 
 
-def test_F9_who_knows_a_dropped_database_is_told_so_and_waited_for() -> None:
+def test_coordinator_notifies_and_waits_for_a_node_that_missed_a_drop() -> None:
     trial = gathered(denies("p2", stance="known", record=EXISTING), why=OTHER_DROPPED)
     assert trial.recipients(ms.Dropped) == trial.recipients(ms.CreateRequest) == ["p2"]
     assert trial.due("creation")
@@ -108,7 +108,7 @@ def test_F9_who_knows_a_dropped_database_is_told_so_and_waited_for() -> None:
         assert not trial.take(denies(sender)).emitted
 
 
-def test_P10_all_requesters_learn_the_attempt_that_has_superseded_theirs() -> None:
+def test_P10_requesters_are_notified_of_the_attempt_that_superseded_theirs() -> None:
     for trial in (
         gathered(denies("p2", stance="superseded", higher=5), why=REQUESTERS),
         waiting().take(promised(LATER), expires("retry")),
@@ -118,7 +118,7 @@ def test_P10_all_requesters_learn_the_attempt_that_has_superseded_theirs() -> No
         assert (trial.first(ms.CreateSuperseded).higher, trial.due("creation")) == (5, None)
 
 
-def test_R40_offers_are_awaited_only_as_long_as_more_are_needed() -> None:
+def test_R40_coordinator_waits_for_offers_only_while_it_needs_more() -> None:
     away = both(down("p4"), down("p5"))
     two, three = [denies("p2")], [denies("p2"), denies("p3")]
     assert gathered(*three).due("offers") == limits.OFFER_GRACE
@@ -136,20 +136,22 @@ def test_R40_offers_are_awaited_only_as_long_as_more_are_needed() -> None:
     )
 
 
-def test_P11_a_creation_needs_denials_of_most_known_nodes_however_few_are_live() -> None:
+def test_P11_creation_needs_denials_from_a_majority_of_known_nodes() -> None:
+    """A denial is a node's statement that it knows no database of this name. Nodes that are down
+    still count towards the size of the majority."""
     away = both(down("p4"), down("p5"), creation(replication_factor=1))
     assert len(gathered(denies("p2"), denies("p3"), why=away).recipients(ms.StoreCreation)) == 4
     for void in (UNSURE, {"life": 0}, {"attempt": Attempt(1, "p0")}):
         assert "StoreCreation" not in gathered(denies("p2"), denies("p3", **void), why=away).emitted
 
 
-def test_P11_a_creation_is_stored_by_most_known_nodes_however_few_are_live() -> None:
+def test_P11_creation_must_be_stored_by_a_majority_of_known_nodes() -> None:
     second = moment("p1", on=ms.CreationStored)
     for why in (both(down("p4"), down("p5")), node(known=("p1", "p2", "p3", "p4"))):
         assert not second.when(why).emitted
 
 
-def test_R44_absent_nodes_fill_up_a_creation_whose_majority_is_present() -> None:
+def test_R44_absent_nodes_fill_the_member_list_if_a_majority_has_offered() -> None:
     def closed(why: Change) -> Trial:
         return gathered(denies("p2"), denies("p3", offer=None), CLOSES, why=why)
 
@@ -161,7 +163,7 @@ def test_R44_absent_nodes_fill_up_a_creation_whose_majority_is_present() -> None
     assert answers(closed(creation(replication_factor=4))) == {1: "insufficient-nodes"}
 
 
-def test_R61_a_failure_names_the_shortage_that_ends_soonest() -> None:
+def test_R61_failed_creation_reports_the_shortage_that_ends_soonest() -> None:
     def problem(*offers: dict[str, Any]) -> str:
         steps = [denies(f"p{number}", **one) for number, one in enumerate(offers, 2)]
         return gathered(*steps, why=creation(replication_factor=5)).first(ms.CreateFailed).problem
@@ -174,7 +176,7 @@ def test_R61_a_failure_names_the_shortage_that_ends_soonest() -> None:
     assert problem({"offer": None}, {}, {}, {}) == "insufficient-nodes"
 
 
-def test_P11_the_creation_that_was_stored_last_is_resumed_under_this_attempt() -> None:
+def test_P11_coordinator_resumes_the_most_recently_stored_creation() -> None:
     younger = creation_on("p5", attempt=Attempt(0, "p2"), store="bbbb")
     steps = (
         denies("p2", creation=younger, stored=younger.attempt),
@@ -193,14 +195,14 @@ def test_P11_the_creation_that_was_stored_last_is_resumed_under_this_attempt() -
     assert trial.first(ms.RecordUpdate).record == initial_record(OTHER)
 
 
-def test_P14_a_creation_has_a_durable_number_and_differs_from_that_of_a_cloned_store() -> None:
+def test_P14_creation_number_is_durable_and_a_cloned_store_creates_a_different_database() -> None:
     mints = moment("p1", "StoreCreation")
     assert rows(mints.when(node(created=7), promised(RIVAL)))["identity"].created == 8
     clone = mints.when(node(entropy=bytes(32)))
     assert clone.first(ms.StoreCreation) != mints.when().first(ms.StoreCreation)
 
 
-def test_P10_unsure_nodes_are_asked_again_for_the_same_requesters_in_the_same_time() -> None:
+def test_P10_retry_for_unsure_nodes_keeps_the_requesters_and_the_deadline() -> None:
     trial = waiting(both(REQUESTERS, creation(replication_factor=2)))
     left = trial.due("creation")
     assert trial.due("retry") == limits.CREATION_RETRY
@@ -212,24 +214,24 @@ def test_P10_unsure_nodes_are_asked_again_for_the_same_requesters_in_the_same_ti
     assert not trial.state.creations
 
 
-def test_F5_an_answer_to_a_higher_attempt_begins_it_unless_the_name_exists() -> None:
+def test_response_to_a_higher_attempt_starts_that_attempt_unless_the_name_exists() -> None:
     overtakes = denies("p2", attempt=LATER)
     assert rows(gathered(overtakes))["name"].attempt == LATER
     assert not gathered(overtakes, why=knows(EXISTING)).emitted
 
 
-def test_P15_a_creation_that_waited_tells_of_the_owner_of_the_name_if_there_is_one() -> None:
+def test_P15_retried_creation_reports_the_live_database_rather_than_a_quarantined_one() -> None:
     closed = quarantined(initial_record(creation_on("p5", store="0000")))
     for why, notified in ((AS_IT_IS, closed), (knows(EXISTING), EXISTING)):
         trial = waiting().take(knows(closed), why, expires("retry"))
         assert trial.first(ms.RecordUpdate).record == notified
 
 
-def test_R40_a_creation_that_still_gathers_offers_fails_at_its_deadline() -> None:
+def test_R40_creation_times_out_while_still_collecting_offers() -> None:
     assert answers(gathered(expires("creation"))) == {1: "create-timeout"}
 
 
-def test_P11_a_response_is_matched_to_its_creation_among_several() -> None:
+def test_P11_response_is_matched_to_its_creation_among_several() -> None:
     other = CreationRound(
         "myapp", "other", "myapp_other", FIRST, 3, 0, creation=evolve(OTHER, name="other")
     )

@@ -59,7 +59,7 @@ def others_lack(*processes: str, requested: int = HOUR) -> Change:
     return change
 
 
-def test_P62_a_member_that_adopts_a_database_durably_distrusts_its_promises() -> None:
+def test_P62_adopting_member_durably_marks_its_promises_as_lost() -> None:
     adopts = at(stories.replaced, "p4", "new member")
     two = message_with(record=but(members=lambda _, old: (old[0], evolve(old[3], raft=7044))))
     for trial, port in ((adopts.when(), 0), (adopts.when(two, DECOMMISSIONING), 7044)):
@@ -72,7 +72,7 @@ def test_P62_a_member_that_adopts_a_database_durably_distrusts_its_promises() ->
         assert trial.due("quorum") == limits.QUORUM_POLL
 
 
-def test_P54_nothing_is_adopted_that_nobody_could_copy() -> None:
+def test_P54_node_does_not_adopt_a_database_that_has_no_source_to_copy_from() -> None:
     adopts = at(stories.replaced, "p4", "new member")
     alone = message_with(record=but(members=lambda _, old: old[3:]))
     for why in (
@@ -84,13 +84,13 @@ def test_P54_nothing_is_adopted_that_nobody_could_copy() -> None:
         assert (state.replicas, state.unreplicated) == ({}, {})
 
 
-def test_F185_a_candidate_beside_an_only_member_requests_the_data_awake_or_asleep() -> None:
+def test_candidate_of_a_single_member_database_adopts_it_awake_or_asleep() -> None:
     adopts = at(stories.grown, "p2", "new member")
     assert adopts.when().take(expires("rebuild")).recipients(ms.JoinRequest) == ["p1"]
     assert adopts.when(message_with(record=but(phase="hibernating"))).state.unreplicated
 
 
-def test_P61_what_came_while_a_node_listened_is_adopted_afterwards_and_once() -> None:
+def test_P61_record_received_while_syncing_is_adopted_once_after_the_sync() -> None:
     trial = at(stories.replaced, "p4", "new member").when(SYNCING)
     assert not trial.take(
         knows(evolve(EXISTING, creation=evolve(OTHER, name="other")))
@@ -99,7 +99,7 @@ def test_P61_what_came_while_a_node_listened_is_adopted_afterwards_and_once() ->
     assert "new member" not in trial.take(passes("synced")).emitted
 
 
-def test_P51_a_node_asks_for_and_makes_only_so_many_copies_at_once() -> None:
+def test_P51_node_limits_its_concurrent_join_requests_and_copies() -> None:
     queries, joins = (at(stories.rebuilt, "p3", effect) for effect in ("JoinRequest", "copy begun"))
     for step in (queries, joins):
         step.unless(others_lack("starting", "ready"))
@@ -114,11 +114,11 @@ def test_P51_a_node_asks_for_and_makes_only_so_many_copies_at_once() -> None:
     assert "JoinRequest" in trial.take(expires("rebuild")).emitted
 
 
-def test_P53_an_order_for_an_earlier_start_or_process_is_void() -> None:
+def test_P53_join_order_for_an_earlier_run_or_process_is_ignored() -> None:
     at(stories.rebuilt, "p3", "copy begun").unless(node(process="next"), database(run=plus(1)))
 
 
-def test_P54_a_request_names_the_raft_address_and_a_copy_that_can_go_on() -> None:
+def test_P54_join_request_carries_the_raft_address_and_a_resumable_join_stamp() -> None:
     queries = at(stories.rebuilt, "p3", "JoinRequest")
     new = member("p3", raft=0)
     for why, join in (
@@ -130,7 +130,7 @@ def test_P54_a_request_names_the_raft_address_and_a_copy_that_can_go_on() -> Non
         assert trial.first(ms.JoinRequest).offer == Member("p3", "hp3", 7044, join)
 
 
-def test_P54_a_copy_goes_on_only_under_the_stamp_that_it_was_begun_with() -> None:
+def test_P54_partial_copy_resumes_only_under_its_original_join_stamp() -> None:
     anew = copying(database(joining=1), message_with(index=77))
     stamp = anew.replica.record.member("p3").join
     assert (anew.first(fx.Start).mode, rows(anew)["joining"].join) == ("join", stamp)
@@ -139,7 +139,7 @@ def test_P54_a_copy_goes_on_only_under_the_stamp_that_it_was_begun_with() -> Non
     assert (start.mode, start.join) == ("restart", ("hp1:7001", "hp2:7001"))
 
 
-def test_P62_only_a_new_stamp_with_a_vote_makes_lost_promises_harmless() -> None:
+def test_P62_lost_promises_are_cleared_only_by_joining_as_a_new_voter() -> None:
     forgot = node(forgotten=lambda trial, _: {trial.replica.incarnation: {}})
     assert rows(copying(forgot))["forgotten"] is None
     goes_on = copying(forgot, database(joining=copying().replica.membership.joining))
@@ -148,7 +148,7 @@ def test_P62_only_a_new_stamp_with_a_vote_makes_lost_promises_harmless() -> None
         assert trial.state.forgotten
 
 
-def test_P54_a_complete_copy_is_one_like_any_other() -> None:
+def test_P54_completed_copy_clears_the_joining_state() -> None:
     trial = at(stories.rebuilt, "p3", "copy complete").when()
     assert (
         rows(trial)["joining"],
@@ -159,7 +159,7 @@ def test_P54_a_complete_copy_is_one_like_any_other() -> None:
     at(stories.woken, "p2", "Gate", ip.ProcessReady).even_if(database(awaited=999))
 
 
-def test_P54_an_incomplete_copy_is_looked_at_again_while_it_wakes() -> None:
+def test_P54_incomplete_copy_is_probed_again_only_while_waking() -> None:
     for state in ("waking", "hibernating"):
         trial = at(stories.rebuilt, "p3", "copy complete").when(database(awaited=50))
         trial.take(expires("reprobe")).take(sampled(applied=50), database(state=state))
@@ -178,14 +178,14 @@ def test_P54_an_incomplete_copy_is_looked_at_again_while_it_wakes() -> None:
         (both(exits(), database(failures=limits.DAMAGED), member("p2", raft=0)), "missing", True),
     ],
 )
-def test_P54_an_incomplete_copy_is_kept_unless_it_is_of_no_use(
+def test_P54_incomplete_copy_is_kept_after_an_exit_unless_it_is_unusable(
     end: Change, lost: str, kept: bool
 ) -> None:
     trial = copying().take(end)
     assert (trial.replica.membership.lost, "joining" not in rows(trial)) == (lost, kept)
 
 
-def test_P38_a_spoiled_copy_is_set_aside_once_and_counted() -> None:
+def test_P38_diverged_replica_is_set_aside_once_and_counted() -> None:
     spoiled = database(diverged=True, replayed=True, copies_set_aside=1)
     trial = at(stories.woken, "p2", on=ip.ProcessReady).when(spoiled, exits())
     replica = trial.replica
@@ -198,7 +198,7 @@ def test_P38_a_spoiled_copy_is_set_aside_once_and_counted() -> None:
     assert (replica.membership.copies_set_aside, replica.membership.set_aside_at) == (2, trial.now)
 
 
-def test_P53_a_process_ends_when_the_record_names_another_node_id() -> None:
+def test_P53_rqlited_is_stopped_when_the_record_changes_its_node_id() -> None:
     renamed = record_update(members=lambda _, old: (*old[:2], evolve(old[2], join=50)))
     assert not copying().take(record_update()).emitted
     starting = copying().take(renamed)
@@ -210,7 +210,7 @@ def test_P53_a_process_ends_when_the_record_names_another_node_id() -> None:
     assert copying(node(config=but(starts=0))).take(renamed).due("backoff")
 
 
-def test_P53_a_replaced_member_sends_its_clients_on_and_ends_its_work_once() -> None:
+def test_P53_replaced_member_reroutes_its_clients_and_shuts_down_once() -> None:
     replaced = record_update(members=lambda _, old: old[1:])
     trial = at(stories.rebuilt, "p1", "JoinOrder").when(replaced, database(waiters=[7]))
     assert trial.emitted >= {"Route", "Terminate"}

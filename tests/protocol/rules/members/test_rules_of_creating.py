@@ -26,7 +26,7 @@ from tests.protocol.rules.moments import (
 )
 
 
-def test_P10_F8_each_attempt_is_higher_and_names_the_next_coordinator() -> None:
+def test_P10_each_creation_attempt_is_higher_and_names_the_next_coordinator() -> None:
     queries = moment("p1", "CreateRequest")
     queries.unless(SYNCING, given(forwarded=True))
     queries.even_if(node(config=but(starts=1)))
@@ -42,7 +42,9 @@ def test_P10_F8_each_attempt_is_higher_and_names_the_next_coordinator() -> None:
 
 
 @pytest.mark.parametrize(("starts", "at_once"), [(1, 1), (4, 2), (6, 3)])
-def test_F129_creations_wait_for_each_other_up_to_a_limit(starts: int, at_once: int) -> None:
+def test_creations_queue_up_to_a_limit_and_are_then_rejected_as_busy(
+    starts: int, at_once: int
+) -> None:
     trial = moment("p1", "CreateRequest").when(node(config=but(starts=starts)))
     for number in range(1, at_once * (1 + limits.CREATIONS_WAITING)):
         trial.take(given(name=f"d{number}", request=plus(1)))
@@ -53,7 +55,7 @@ def test_F129_creations_wait_for_each_other_up_to_a_limit(starts: int, at_once: 
     assert not trial.take(SYNCING).emitted
 
 
-def test_F2_a_node_makes_one_offer_for_each_attempt() -> None:
+def test_node_makes_one_offer_per_creation_attempt() -> None:
     offers = moment("p2", "CreateResponse")
     for why in (SYNCING, DECOMMISSIONING, FULL, promised(LATER)):
         trial = offers.when(why)
@@ -70,7 +72,7 @@ def test_F2_a_node_makes_one_offer_for_each_attempt() -> None:
     assert "offer released" not in other.emitted
 
 
-def test_F2_a_chosen_member_starts_in_the_slot_of_its_offer() -> None:
+def test_chosen_member_starts_in_the_slot_that_its_offer_reserved() -> None:
     starts = moment("p2", "Start")
     starts.unless(SYNCING, message_with(record=but(phase="hibernating")))
     assert starts.when(node(store="another")).first(fx.Start).mode == "restart", "no bootstrap"
@@ -81,7 +83,7 @@ def test_F2_a_chosen_member_starts_in_the_slot_of_its_offer() -> None:
     assert moment("p4", "offer released").when().state.load() == 0
 
 
-def test_F5_an_answer_begins_a_creation_only_if_it_has_overtaken_its_request() -> None:
+def test_response_starts_a_creation_only_if_it_overtook_its_request() -> None:
     answered = moment("p1", on=ms.CreateResponse)
     unpromised, over = node(names={}), node(creations={})
     assert "create request received" in answered.when(unpromised, over).emitted
@@ -89,7 +91,7 @@ def test_F5_an_answer_begins_a_creation_only_if_it_has_overtaken_its_request() -
         assert not answered.when(other).emitted
 
 
-def test_P11_nodes_that_an_answer_names_are_asked_too() -> None:
+def test_P11_coordinator_also_contacts_the_nodes_that_a_response_names() -> None:
     named = message_with(known=tuple(KnownNode(one, "", 0, True) for one in ("p8", "p9")))
     assert moment("p1", on=ms.CreateResponse).when(named).recipients(ms.CreateRequest) == [
         "p8",

@@ -36,7 +36,7 @@ from tests.protocol.rules.moments import (
 NOT_TO_BE_DROPPED = (SYNCING, UNKNOWN, DISCARDED)
 
 
-def test_R8_one_member_after_the_other_is_asked() -> None:
+def test_R8_drop_request_is_sent_to_each_member_in_turn() -> None:
     queries = Moment(stories.dropped, "p4", "DropRequest")
     assert queries.when(down("p1")).recipients(ms.DropRequest) == ["p2"]
     queries.even_if(both(down("p1"), down("p2"), down("p3")))
@@ -48,7 +48,7 @@ def test_R8_one_member_after_the_other_is_asked() -> None:
     assert trial.take(passes("drop"), node(records={})).first(fx.Answer).problem is None
 
 
-def test_R8_a_member_seeks_an_epoch_and_then_asks_those_that_have_not_answered() -> None:
+def test_R8_drop_coordinator_requests_an_epoch_and_then_prepares_the_remaining_members() -> None:
     seeks = Moment(stories.dropped, "p1", "PromiseRequest")
     seeks.unless(*NOT_TO_BE_DROPPED)
     assert seeks.when(node(replicas={})).recipients(ms.ReplicaStatus) == ["p4"]
@@ -64,7 +64,7 @@ def test_R8_a_member_seeks_an_epoch_and_then_asks_those_that_have_not_answered()
     ]
 
 
-def test_F165_a_member_withdraws_only_for_the_newest_epoch() -> None:
+def test_member_prepares_a_drop_only_for_the_newest_epoch() -> None:
     stops = Moment(stories.dropped, "p2", "Terminate", ms.PrepareDrop)
     over = recorded(version=lambda trial, old: old._replace(epoch=trial.given.message.epoch))
     stops.unless(*NOT_TO_BE_DROPPED, OUTBID, over, both(given(sender="p4"), message_with(epoch=99)))
@@ -83,12 +83,12 @@ def test_F165_a_member_withdraws_only_for_the_newest_epoch() -> None:
     assert "DropPrepared" not in done.emitted
 
 
-def test_F164_a_member_reports_when_its_process_has_ended() -> None:
+def test_member_reports_a_prepared_drop_after_its_rqlited_exits() -> None:
     reports = Moment(stories.dropped, "p2", "DropPrepared", ip.ProcessExited)
     reports.unless(OUTBID, database(promise=but(holder="")))
 
 
-def test_F164_a_drop_is_known_when_all_have_stopped_or_most_have_for_long() -> None:
+def test_drop_commits_when_all_members_prepared_or_a_majority_did_a_lease_ago() -> None:
     known = Moment(stories.dropped, "p1", "Dropped", ms.DropPrepared)
     most, few = (database(drop__round=but(prepared=some)) for some in ({"p1"}, set()))
     known.unless(*OTHER_EPOCHS, UNKNOWN, database(drop__round=None), most)
@@ -100,7 +100,7 @@ def test_F164_a_drop_is_known_when_all_have_stopped_or_most_have_for_long() -> N
     assert (unknown.emitted, unknown.replica.drop.round) == ({"PromiseRequest"}, None)
 
 
-def test_F165_clients_are_refused_when_a_second_look_at_a_drop_is_needed() -> None:
+def test_waiting_clients_are_rejected_after_a_prepared_drop_times_out_twice() -> None:
     stopped = Moment(stories.dropped, "p2", "DropPrepared")
     for other in (SYNCING, DISCARDED):
         assert not stopped.when().take(passes("prepared"), other).emitted
@@ -109,7 +109,7 @@ def test_F165_clients_are_refused_when_a_second_look_at_a_drop_is_needed() -> No
     assert trial.take(passes("prepared")).first(fx.Answer).problem == "members-unheard"
 
 
-def test_F165_a_record_of_a_later_epoch_ends_a_drop() -> None:
+def test_record_of_a_later_epoch_aborts_a_prepared_drop() -> None:
     stopped = Moment(stories.dropped, "p2", "DropPrepared")
     later = recorded(version=lambda _, old: old._replace(epoch=99))
     same = recorded(version=lambda trial, old: old._replace(epoch=trial.replica.drop.epoch))
@@ -121,7 +121,7 @@ def test_F165_a_record_of_a_later_epoch_ends_a_drop() -> None:
     assert "WakeIntent" in stopped.when(asleep, database(waiters=[7])).emitted
 
 
-def test_F264_a_drop_begins_only_while_its_operator_waits() -> None:
+def test_drop_starts_only_while_its_operator_is_still_waiting() -> None:
     confirms = Moment(stories.dropped, "p4", "DropRequest", ms.DropCheck)
     confirms.unless(node(dropping={}), node(dropping=each(deadline=ago(1 - limits.DROP_FRESH))))
     begins = Moment(stories.dropped, "p1", "PromiseRequest", ms.DropRequest)
@@ -129,7 +129,7 @@ def test_F264_a_drop_begins_only_while_its_operator_waits() -> None:
     assert begins.when(message_with(until=ago(-5))).due("promise") == 5
 
 
-def test_R8_joined_members_are_asked_until_the_deadline_and_then_all_operators_are_told() -> None:
+def test_R8_drop_is_retried_until_its_deadline_and_then_fails_for_all_operators() -> None:
     queries = Moment(stories.dropped, "p4", "DropRequest")
     assert queries.when(member("p1", raft=0)).recipients(ms.DropRequest) == ["p2"]
     trial = queries.when()
@@ -141,7 +141,7 @@ def test_R8_joined_members_are_asked_until_the_deadline_and_then_all_operators_a
     assert answers == ["members-unheard"] * 2
 
 
-def test_F335_a_member_withdraws_only_while_the_drop_is_under_way() -> None:
+def test_member_checks_with_the_coordinator_before_obeying_a_stale_prepare_drop() -> None:
     stops = Moment(stories.dropped, "p2", "Terminate", ms.PrepareDrop)
     for late in (message_with(until=ago(0)), message_with(until=ago(-1 - limits.DROP_FRESH))):
         trial = stops.when(late)

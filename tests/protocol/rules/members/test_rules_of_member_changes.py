@@ -101,7 +101,7 @@ ALONE = both(without("p2"), without("p3"), database(voters=lambda _, old: old[:1
 FIVE = both(voter("p4"), voter("p5"))
 
 
-def test_P50_only_members_with_a_say_bear_witness_that_a_machine_is_gone() -> None:
+def test_P50_only_voting_members_count_as_witnesses_of_a_lost_node() -> None:
     def lost(*changes: Change) -> tuple[str, ...]:
         trial = leading(dead("p3"), peer("p2", reachable=frozenset({"p3"})), *changes)
         return observe.lost(turn_of(trial), trial.replica)
@@ -111,7 +111,7 @@ def test_P50_only_members_with_a_say_bear_witness_that_a_machine_is_gone() -> No
     assert not lost(candidate("p4"), voteless("p4", HOUR))
 
 
-def test_R44_a_database_is_settled_with_just_the_wanted_members_if_all_stay() -> None:
+def test_R44_database_is_settled_only_with_exactly_the_wanted_number_of_staying_members() -> None:
     def settled(*changes: Change) -> bool:
         trial = leading(*changes)
         return observe.settled(turn_of(trial), trial.replica.record)
@@ -127,7 +127,7 @@ def test_R44_a_database_is_settled_with_just_the_wanted_members_if_all_stay() ->
         assert not settled(why)
 
 
-def test_F189_a_lost_members_replica_is_still_due_once_a_candidate_is_named() -> None:
+def test_replacement_copy_stays_due_for_a_limited_time_after_a_candidate_is_named() -> None:
     trial = leading(
         dead("p3"), candidate("p4"), down("p5"), database(woken_at=ago(limits.COPY_HOLD - 1))
     )
@@ -136,7 +136,7 @@ def test_F189_a_lost_members_replica_is_still_due_once_a_candidate_is_named() ->
     assert not observe.copy_due(turn_of(trial), trial.replica)
 
 
-def test_P6_a_member_leaves_on_the_word_of_most_of_those_that_stay() -> None:
+def test_P6_member_removal_needs_a_majority_of_the_remaining_members() -> None:
     trial = leading(voter("p4"), database(reported=8)).take(POLLS).take(sampled())
     assert trial.due("change") == limits.REBUILD_WINDOW
     trial.take(serves("p4")).take(serves("p2"))
@@ -145,13 +145,13 @@ def test_P6_a_member_leaves_on_the_word_of_most_of_those_that_stay() -> None:
     assert trial.take(stores("p2")).emitted >= {"member left", "RecordUpdate"}
 
 
-def test_R68_a_leader_closes_its_gate_when_it_steps_down() -> None:
+def test_R68_leader_closes_its_gate_when_it_steps_down() -> None:
     trial = at(stories.leader_drained, "p1", "Terminate", ms.PromiseResponse).when()
     assert not trial.first(fx.Gate).open
     assert trial.emitted & {"Terminate", "RemoveVoters"} == {"Terminate"}
 
 
-def test_P52_taking_a_member_in_ends_with_its_time_or_with_the_process() -> None:
+def test_P52_join_is_abandoned_at_its_deadline_or_when_the_leaders_rqlited_exits() -> None:
     trial = join_requested_by("p3", database(state="idle"))
     assert trial.due("change") == limits.REBUILD_WINDOW
     assert trial.replica.membership.requested_at == {"p3": trial.now}
@@ -164,7 +164,7 @@ def test_P52_taking_a_member_in_ends_with_its_time_or_with_the_process() -> None
     ("listed", "raft", "join", "stamp"),
     [(4, 7001, 4, 4), (4, 7044, 4, 9), (4, 7001, 3, 9), (4, 7001, 0, 9), (0, 7001, 0, 9)],
 )
-def test_P54_only_a_begun_copy_at_its_listed_address_keeps_its_node_id(
+def test_P54_joiner_keeps_its_node_id_only_for_a_partial_copy_at_its_listed_address(
     listed: int, raft: int, join: int, stamp: int
 ) -> None:
     trial = join_requested_by(
@@ -174,7 +174,7 @@ def test_P54_only_a_begun_copy_at_its_listed_address_keeps_its_node_id(
     assert trial.take(removed).replica.record.member("p3") == Member("p3", "hp3", raft, stamp)
 
 
-def test_F153_one_more_member_joins_only_if_those_that_serve_are_most_of_the_longer_list() -> None:
+def test_additional_member_joins_only_if_a_majority_of_the_new_list_is_serving() -> None:
     def promised(*changes: Change) -> Trial:
         trial = join_requested_by("p4", candidate("p4"), wanted(4)).take(serves("p2"))
         assert not trial.emitted
@@ -186,19 +186,21 @@ def test_F153_one_more_member_joins_only_if_those_that_serve_are_most_of_the_lon
     assert trial.take(stores("p4")).recipients(ms.JoinOrder) == ["p4"]
 
 
-def test_P51_one_of_four_is_taken_in_while_two_of_the_others_serve() -> None:
+def test_P51_one_of_four_members_can_rejoin_while_two_others_serve() -> None:
     trial = join_requested_by("p4", voter("p4"), wanted(4)).take(serves("p2")).take(promises("p3"))
     assert "RemoveVoters" in trial.emitted
 
 
-def test_P6_a_waiting_candidate_does_not_make_the_joining_one_count() -> None:
+def test_P6_joiner_and_waiting_candidate_do_not_count_towards_storing_the_member_list() -> None:
     trial = join_requested_by("p3", candidate("p4")).take(serves("p2")).take(removed)
     for void in ("p3", "p4"):
         assert not trial.take(stores(void)).emitted
 
 
 @pytest.mark.parametrize("why", [wanted(2), wanted(3), both(wanted(1), DECOMMISSIONING)])
-def test_F185_a_second_member_has_time_for_its_copy_and_then_keeps_it(why: Change) -> None:
+def test_second_member_gets_time_to_copy_and_keeps_its_copy_when_it_joins_again(
+    why: Change,
+) -> None:
     named = both(why, ALONE, candidate("p4"), candidate("p5"), member("p4", join=4))
     trial = join_requested_by("p4", named)
     assert trial.replica.membership.requested_at["p4"] == trial.now + limits.COPY_WINDOW
@@ -210,7 +212,7 @@ def test_F185_a_second_member_has_time_for_its_copy_and_then_keeps_it(why: Chang
     assert order.record.member("p4") == Member("p4", "hp4", 7001, 4)
 
 
-def test_P52_all_stray_voters_are_removed_under_an_epoch_within_a_deadline() -> None:
+def test_P52_stray_voters_are_removed_under_an_epoch_and_a_deadline() -> None:
     strays = "p3.former", "p9.late"
     trial = leading(database(voters=lambda _, old: (*old, *strays))).take(sampled())
     assert trial.due("change") == limits.REBUILD_WINDOW
@@ -219,14 +221,14 @@ def test_P52_all_stray_voters_are_removed_under_an_epoch_within_a_deadline() -> 
     assert (trial.take(removed).emitted, trial.due("change")) == (set(), None)
 
 
-def test_R44_a_candidate_that_is_no_longer_needed_is_removed_from_the_list() -> None:
+def test_R44_unneeded_candidate_is_removed_from_the_member_list() -> None:
     trial = leading(candidate("p4")).take(POLLS).take(sampled())
     assert trial.emitted == {"PromiseRequest", "replacing"}, "it waits for no offers"
     trial.take(serves("p2"))
     assert trial.first(ms.RecordUpdate).record.peers == ("p1", "p2", "p3")
 
 
-def test_P51_nobody_leaves_while_a_copy_is_missing() -> None:
+def test_P51_no_member_is_removed_while_a_replacement_is_still_needed() -> None:
     trial = (
         leading(voter("p4"), is_decommissioning("p2"), is_decommissioning("p3"))
         .take(POLLS)
@@ -235,7 +237,7 @@ def test_P51_nobody_leaves_while_a_copy_is_missing() -> None:
     assert "ReplacementNeeded" in trial.emitted
 
 
-def test_R44_a_candidate_times_out_only_if_it_was_live_and_sent_no_request() -> None:
+def test_R44_candidate_times_out_only_if_it_is_live_and_sent_no_join_request() -> None:
     def replaced(since: int, *changes: Change) -> bool:
         requested = database(
             membership=but(requested_at=lambda trial, _: {"p4": trial.now - since})
@@ -249,7 +251,7 @@ def test_R44_a_candidate_times_out_only_if_it_was_live_and_sent_no_request() -> 
     assert not replaced(HOUR, down("p4"))
 
 
-def test_P50_a_member_asks_who_leads_when_the_members_have_to_change() -> None:
+def test_P50_follower_probes_for_the_leader_only_when_the_members_must_change() -> None:
     follows = database(leader=False)
     assert leading(dead("p3")).take(POLLS).due("repairs") == limits.REPAIR_POLL
     assert len(actions(leading(follows, dead("p3"), twin).take(POLLS), fx.Probe)) == 2
@@ -258,7 +260,7 @@ def test_P50_a_member_asks_who_leads_when_the_members_have_to_change() -> None:
     assert not leading(dead("p3"), down("p4"), down("p5")).take(POLLS).emitted
 
 
-def test_R44_a_repair_begins_as_soon_as_the_database_is_awake() -> None:
+def test_R44_repair_starts_as_soon_as_the_database_is_awake() -> None:
     def polls(*changes: Change) -> bool:
         trial = leading(wanted(4), recorded(phase="hibernating"), *changes)
         return "Probe" in trial.take(record_update(phase="active")).emitted
@@ -273,7 +275,7 @@ def test_R44_a_repair_begins_as_soon_as_the_database_is_awake() -> None:
         assert not polls(why)
 
 
-def test_P51_only_the_removal_of_this_epoch_counts_and_gives_the_index_to_wait_for() -> None:
+def test_P51_join_order_uses_the_index_of_the_voter_removal_of_its_own_epoch() -> None:
     trial = join_requested_by("p4", candidate("p4"), dead("p3")).take(serves("p2"))
     assert not trial.take(removed, given(epoch=8)).emitted
     assert trial.take(given(epoch=9, applied=77)).recipients(ms.StoreMembers) == ["p2", "p4"]
@@ -283,7 +285,7 @@ def test_P51_only_the_removal_of_this_epoch_counts_and_gives_the_index_to_wait_f
     assert trial.take(has_copy).due("change") is None
 
 
-def test_F185_a_candidate_that_catches_up_is_no_stray_voter() -> None:
+def test_candidate_that_is_catching_up_is_not_a_stray_voter() -> None:
     copies = both(voter("p4"), member("p4", raft=0))
     assert leading(copies).take(sampled()).due("change") is None
     trial = leading(copies, database(voters=lambda _, old: (*old, "p9.late"))).take(sampled())

@@ -42,7 +42,7 @@ def offered(*changes: Change) -> Trial:
     return moment("p2", "CreateResponse").when(*changes)
 
 
-def test_P10_the_coordinator_gets_the_answer_whoever_has_asked() -> None:
+def test_P10_create_response_goes_to_the_coordinator_whoever_sent_the_request() -> None:
     for why, stance in (
         (FULL, "denied"),
         (SYNCING, "unsure"),
@@ -60,7 +60,7 @@ def test_P10_the_coordinator_gets_the_answer_whoever_has_asked() -> None:
     assert offered(FULL).first(ms.CreateResponse).shortage == "max-databases"
 
 
-def test_P62_P11_an_answer_names_the_life_of_its_store_and_the_nodes_that_it_counts() -> None:
+def test_P62_P11_create_response_carries_the_store_life_and_the_known_nodes() -> None:
     stored = moment("p2", "CreationStored").when(node(life=3)).first(ms.CreationStored)
     for answer in (offered(node(life=3)).first(ms.CreateResponse), stored):
         assert answer.life == 3
@@ -68,7 +68,7 @@ def test_P62_P11_an_answer_names_the_life_of_its_store_and_the_nodes_that_it_cou
     assert not offered(SYNCING, node(whole=False)).first(ms.CreateResponse).known
 
 
-def test_P11_a_stored_creation_outlives_higher_promises_and_is_in_every_denial() -> None:
+def test_P11_stored_creation_survives_higher_promises_and_is_reported_in_every_denial() -> None:
     stored = Attempt(0, "p3")
     held = both(promised(FIRST, OTHER, stored), message_with(attempt=RIVAL))
     assert rows(offered(held))["name"] == NamePromise(NAME, RIVAL, OTHER, stored)
@@ -78,7 +78,7 @@ def test_P11_a_stored_creation_outlives_higher_promises_and_is_in_every_denial()
         assert (answer.creation, answer.stored) == (OTHER, stored)
 
 
-def test_F6_an_offer_says_how_much_room_is_left_beside_other_offers() -> None:
+def test_offer_reports_the_room_left_after_other_offers() -> None:
     another = received(ms.CreateRequest(FIRST, "myapp", "other", 3))
     assert offered(another).state.load() == 2
     assert offered(another).first(ms.CreateResponse).room == 99
@@ -87,14 +87,14 @@ def test_F6_an_offer_says_how_much_room_is_left_beside_other_offers() -> None:
     )
 
 
-def test_F2_a_lease_ends_by_its_deadline_or_by_a_rival() -> None:
+def test_offer_lease_ends_at_its_deadline_or_on_a_rival_attempt() -> None:
     assert offered().due("lease") == limits.OFFER_LEASE
     assert "offer released" in offered().take(requests("p4", RIVAL)).emitted
     trial = offered().take(expires("lease"))
     assert (trial.emitted, trial.state.load()) == ({"offer released"}, 0)
 
 
-def test_P11_one_attempt_stores_one_creation_durably() -> None:
+def test_P11_node_durably_stores_at_most_one_creation_per_attempt() -> None:
     def requested(why: Change) -> Trial:
         return offered(why, comes("p1", ms.StoreCreation(OTHER, FIRST)))
 
@@ -108,19 +108,19 @@ def test_P11_one_attempt_stores_one_creation_durably() -> None:
     assert requested(knows(initial_record(THIRD))).emitted == {"RecordUpdate"}
 
 
-def test_F7_a_node_with_an_offer_requests_the_record_until_it_comes() -> None:
+def test_node_with_an_offer_polls_for_the_record_until_it_arrives() -> None:
     trial = offered().take(expires("outcome"))
     assert trial.recipients(ms.LookupRequest) == ["p1"]
     assert trial.due("outcome") == limits.CREATION_REPEAT
     assert trial.take(comes("p1", ms.RecordUpdate(EXISTING))).due("outcome") is None
 
 
-def test_F49_a_database_that_begins_asleep_needs_no_slot() -> None:
+def test_database_created_asleep_needs_no_free_slot() -> None:
     assert offered(FULL, message_with(asleep=True)).state.leases
     assert not offered(DECOMMISSIONING, message_with(asleep=True)).state.leases
 
 
-def test_F49_a_full_node_offers_the_room_of_a_database_that_can_sleep() -> None:
+def test_full_node_offers_the_slot_of_an_idle_database() -> None:
     def requested(message: object) -> Trial:
         idle = at(stories.falls_asleep, "p2", "database idle").when()
         return idle.take(node(config=but(max_databases=1)), knows(elsewhere), comes("p1", message))

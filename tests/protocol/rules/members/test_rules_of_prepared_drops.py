@@ -31,20 +31,20 @@ def prepared(*changes: Change) -> Trial:
     return at(stories.dropped, "p2", "DropPrepared").when(*changes)
 
 
-def test_R8_all_operators_that_wait_for_a_drop_are_told_of_it() -> None:
+def test_R8_completed_drop_answers_all_waiting_operators() -> None:
     trial = at(stories.dropped, "p4", "DropRequest").when(given(request=7)).take(given(request=8))
     trial.take(comes("p1", ms.Dropped(trial.given.incarnation)))
     assert (answers(trial), trial.due("drop")) == ({7: None, 8: None}, None)
 
 
-def test_F164_a_member_without_a_process_stores_each_withdrawal_and_reports_at_once() -> None:
+def test_stopped_member_stores_each_prepared_drop_and_reports_it_at_once() -> None:
     trial = prepared()
     trial.take(prepare_drop("p3", 9))
     assert rows(trial)["withdrawn"].epoch == trial.first(ms.DropPrepared).epoch == 9
     assert trial.take().recipients(ms.DropPrepared) == ["p3"]
 
 
-def test_F164_a_withdrawal_ends_a_sleep_that_was_prepared_and_its_deadlines() -> None:
+def test_prepared_drop_cancels_a_pending_sleep_and_its_timers() -> None:
     trial = at(stories.falls_asleep, "p2", on=ms.SleepProposal).when()
     incarnation = trial.replica.incarnation
     trial.take(prepare_drop("p3", 9))
@@ -52,13 +52,13 @@ def test_F164_a_withdrawal_ends_a_sleep_that_was_prepared_and_its_deadlines() ->
     assert [kind for kind, key in trial.state.timers.names() if key == incarnation] == ["prepared"]
 
 
-def test_F164_a_drop_waits_for_a_member_that_is_down_but_not_for_a_candidate() -> None:
+def test_drop_waits_for_a_down_member_but_not_for_a_candidate() -> None:
     known = at(stories.dropped, "p1", "Dropped", ms.DropPrepared)
     known.even_if(candidate("p4"))
     known.unless(both(voter("p4"), down("p4")))
 
 
-def test_F165_a_drop_goes_on_if_most_members_have_withdrawn_the_database() -> None:
+def test_interrupted_drop_resumes_if_a_majority_has_prepared_it() -> None:
     trial = prepared().take(expires("prepared"))
     assert trial.due("prepared")
     trial.take(promises("p3", "withdrawn", slept=trial.replica.drop.epoch))
@@ -77,7 +77,7 @@ def test_F165_a_drop_goes_on_if_most_members_have_withdrawn_the_database() -> No
         ("quarantined", "active", ("quarantined", None)),
     ],
 )
-def test_F165_a_spared_database_stays_as_it_was_unless_a_member_has_woken(
+def test_aborted_drop_keeps_the_phase_unless_a_member_has_woken(
     phase: str, state: str, expected: tuple[str, Seal | None]
 ) -> None:
     trial = prepared(recorded(phase=phase, seal=Seal(1, 7))).take(expires("prepared"))
@@ -87,7 +87,7 @@ def test_F165_a_spared_database_stays_as_it_was_unless_a_member_has_woken(
     assert "PrepareDrop" not in trial.emitted
 
 
-def test_F165_nothing_is_left_of_a_drop_that_came_to_nothing() -> None:
+def test_aborted_drop_leaves_no_state_behind() -> None:
     trial = prepared().take(
         record_update(), database(drop__round=DropRound(2, set()), error="dropped?")
     )
@@ -101,20 +101,21 @@ def test_F165_nothing_is_left_of_a_drop_that_came_to_nothing() -> None:
         assert prepared().take(record_update(), why).replica.drop.epoch
 
 
-def test_F10_clients_that_wait_for_a_dropped_database_get_a_new_one() -> None:
+def test_clients_waiting_for_a_dropped_database_trigger_a_new_creation() -> None:
     trial = at(stories.dropped, "p2", on=ms.Dropped).when(database(waiters=[7]))
     assert trial.emitted >= {"CreateRequest", "RemoveReplica"}
     assert not answers(trial)
 
 
-def test_F164_a_withdrawn_replica_is_not_started_for_doubt_of_its_sleep() -> None:
+def test_prepared_drop_cancels_the_doubt_timer_of_a_stopped_replica() -> None:
+    """The doubt timer would otherwise start a replica that has promised to stay stopped."""
     trial = at(stories.falls_asleep, "p2", on=ip.ProcessExited).when()
     assert trial.due("doubt")
     trial.take(prepare_drop("p3", 9))
     assert trial.due("doubt") is None
 
 
-def test_F80_a_drop_of_what_is_gone_throws_away_what_is_left_of_it() -> None:
+def test_repeated_drop_removes_the_orphaned_data_of_the_database() -> None:
     left = node(orphans={OTHER.incarnation: OrphanedData(NAME, 0)})
     trial = at(stories.dropped, "p4", "DropRequest").when(
         OTHER_DROPPED, left, given(incarnation=OTHER.incarnation, request=7)
@@ -125,18 +126,18 @@ def test_F80_a_drop_of_what_is_gone_throws_away_what_is_left_of_it() -> None:
     )
 
 
-def test_F67_the_word_of_an_operator_is_enough_only_if_most_members_are_retired() -> None:
+def test_drop_skips_agreement_only_if_most_members_are_retired() -> None:
     queries = at(stories.dropped, "p4", "DropRequest")
     assert "Dropped" in queries.when(node(retired={"p1", "p2"})).emitted
     assert "Dropped" not in queries.when(node(retired={"p1"}), down("p1"), down("p2")).emitted
 
 
-def test_F165_a_record_ends_no_drop_where_there_was_none() -> None:
+def test_record_update_keeps_the_failure_count_when_no_drop_is_prepared() -> None:
     trial = at(stories.woken, "p2", on=ip.ProcessReady).when(exits())
     assert trial.take(record_update(phase="active")).replica.process.failures == 1
 
 
-def test_F164_a_candidate_is_no_part_of_the_majority_that_has_prepared_a_drop() -> None:
+def test_candidate_does_not_count_towards_the_majority_of_a_drop() -> None:
     def with_candidate() -> Trial:
         known = at(stories.dropped, "p1", "Dropped", ms.DropPrepared)
         return known.when(

@@ -44,7 +44,7 @@ from tests.protocol.rules.moments import (
 )
 
 
-def test_P54_a_node_adopts_a_database_that_names_it_and_is_awake() -> None:
+def test_P54_node_adopts_an_awake_database_that_lists_it_as_a_member() -> None:
     adopts = Moment(stories.replaced, "p4", "new member")
     asleep = message_with(record=but(phase="hibernating"))
     adopts.unless(
@@ -55,7 +55,7 @@ def test_P54_a_node_adopts_a_database_that_names_it_and_is_awake() -> None:
     assert adopts.when().replica.membership.lost == "missing"
 
 
-def test_P54_a_member_asks_less_and_less_often() -> None:
+def test_P54_join_requests_back_off_exponentially() -> None:
     trial = Moment(stories.rebuilt, "p3", "JoinRequest").when(database(requests=7))
     for pause in (0.5, 1, 2, 4, 8, 10, 10):
         assert trial.recipients(ms.JoinRequest) == ["p1", "p2"]
@@ -63,7 +63,7 @@ def test_P54_a_member_asks_less_and_less_often() -> None:
         trial.take(passes("rebuild"))
 
 
-def test_P38_a_member_pauses_after_its_second_copy_was_set_aside() -> None:
+def test_P38_member_pauses_join_requests_after_a_second_replica_was_set_aside() -> None:
     queries = Moment(stories.rebuilt, "p3", "JoinRequest")
     queries.unless(
         database(copies_set_aside=2, set_aside_at=ago(limits.SET_ASIDE_PAUSE - 1)),
@@ -74,7 +74,7 @@ def test_P38_a_member_pauses_after_its_second_copy_was_set_aside() -> None:
     )
 
 
-def test_F119_a_damaged_copy_is_tried_again_after_three_requests() -> None:
+def test_damaged_replica_is_started_again_after_three_join_requests() -> None:
     trial = Moment(stories.rebuilt, "p3", "JoinRequest").when(database(lost="damaged"))
     assert ["Start" in trial.take(passes("rebuild")).emitted for _ in range(3)] == [
         False,
@@ -85,13 +85,13 @@ def test_F119_a_damaged_copy_is_tried_again_after_three_requests() -> None:
     assert "JoinRequest" not in trial.emitted
 
 
-def test_F119_replica_with_damaged_pages_is_rebuilt_at_once() -> None:
+def test_replica_with_damaged_pages_is_rebuilt_at_once() -> None:
     starts = Moment(stories.woken, "p2", on=ip.ProcessReady)
     assert starts.when(exits("data_damaged")).replica.membership.lost == "damaged"
     assert not starts.when(exits()).replica.membership.lost
 
 
-def test_F119_a_copy_is_of_no_use_once_five_starts_have_crashed() -> None:
+def test_replica_counts_as_damaged_after_five_crashed_starts() -> None:
     starts = Moment(stories.woken, "p2", on=ip.ProcessReady)
     fifth = both(exits(), database(failures=limits.DAMAGED - 1))
     after = starts.when(fifth).replica
@@ -105,13 +105,13 @@ def test_F119_a_copy_is_of_no_use_once_five_starts_have_crashed() -> None:
         assert not starts.when(fifth, other).replica.membership.lost
 
 
-def test_P54_others_serve_for_a_member_whose_disk_is_full() -> None:
+def test_P54_member_with_a_full_disk_becomes_unhealthy_only_if_others_can_serve() -> None:
     starts = Moment(stories.woken, "p2", on=ip.ProcessReady)
     assert starts.when(exits("disk"), without("p3")).replica.membership.lost == "unhealthy"
     assert not starts.when(exits("disk"), without("p3"), without("p1")).replica.membership.lost
 
 
-def test_P52_only_a_steady_member_that_does_nothing_else_takes_one_in() -> None:
+def test_P52_join_request_is_handled_only_by_a_steady_member_with_no_other_change() -> None:
     polls = Moment(stories.rebuilt, "p1", "Probe", ms.JoinRequest)
     polls.unless(
         *UNSTEADY,
@@ -127,14 +127,14 @@ def test_P52_only_a_steady_member_that_does_nothing_else_takes_one_in() -> None:
     assert not polls.when().take().emitted, "the same request begins nothing twice"
 
 
-def test_R44_who_has_tried_for_too_long_is_taken_in_only_if_nobody_else_has_room() -> None:
+def test_R44_overdue_joiner_is_admitted_only_if_no_other_node_has_room() -> None:
     polls = Moment(stories.rebuilt, "p1", "Probe", ms.JoinRequest)
     no_room = database(membership=but(offers=but(until=ago(-SECOND))))
     polls.unless(voteless("p3", HOUR))
     polls.even_if(both(voteless("p3", HOUR), no_room))
 
 
-def test_P51_only_the_leader_seeks_an_epoch_for_it() -> None:
+def test_P51_only_the_leader_requests_an_epoch_for_a_join() -> None:
     seeks = Moment(stories.rebuilt, "p1", "PromiseRequest", ip.Probed)
     seeks.unless(
         *UNSTEADY,
@@ -146,7 +146,7 @@ def test_P51_only_the_leader_seeks_an_epoch_for_it() -> None:
         assert seeks.when(hindrance).replica.membership.change is None
 
 
-def test_P51_the_former_voter_is_removed_with_those_that_no_record_names() -> None:
+def test_P51_join_removes_the_former_voter_together_with_stray_voters() -> None:
     removes = Moment(stories.rebuilt, "p1", "RemoveVoters")
     removes.unless(
         *UNSTEADY,
@@ -164,7 +164,7 @@ def test_P51_the_former_voter_is_removed_with_those_that_no_record_names() -> No
     assert [one[:2] for one in order.node_ids] == ["p3", "p9"]
 
 
-def test_P53_the_new_list_is_stored_once_and_only_after_the_removal() -> None:
+def test_P53_new_member_list_is_stored_once_and_only_after_the_voter_removal() -> None:
     stores = Moment(stories.rebuilt, "p1", "StoreMembers")
     stores.unless(given(epoch=plus(1)), given(epoch=plus(-1)), NO_CHANGE)
     assert not stores.when().take().emitted
@@ -174,7 +174,7 @@ def test_P53_the_new_list_is_stored_once_and_only_after_the_removal() -> None:
         assert failed.replica.membership.change is None
 
 
-def test_P6_the_order_to_join_needs_a_majority_of_the_others() -> None:
+def test_P6_join_order_needs_a_majority_of_the_other_members() -> None:
     orders = Moment(stories.rebuilt, "p1", "JoinOrder")
     orders.unless(
         *OTHER_EPOCHS,
@@ -196,7 +196,7 @@ def test_P6_the_order_to_join_needs_a_majority_of_the_others() -> None:
     assert not done.take().emitted
 
 
-def test_P52_while_an_order_holds_only_its_member_is_answered() -> None:
+def test_P52_leader_answers_only_the_current_joiner_while_its_order_is_valid() -> None:
     orders = Moment(stories.rebuilt, "p1", "JoinOrder")
     again = given(
         sender="p3",
@@ -214,7 +214,7 @@ def test_P52_while_an_order_holds_only_its_member_is_answered() -> None:
     assert not orders.when().take(again, other).emitted
 
 
-def test_P52_the_next_member_need_not_wait_once_this_one_has_its_copy() -> None:
+def test_P52_join_lease_ends_as_soon_as_the_joiner_has_its_copy() -> None:
     orders = Moment(stories.rebuilt, "p1", "JoinOrder")
     status = Moment(stories.rebuilt, "p3", "copy complete").when().first(ms.ReplicaStatus)
     record_update = given(sender="p3", message=status)
@@ -224,7 +224,7 @@ def test_P52_the_next_member_need_not_wait_once_this_one_has_its_copy() -> None:
         assert orders.when().take(record_update, other).replica.membership.change is not None
 
 
-def test_P53_a_member_obeys_only_the_order_that_it_waits_for() -> None:
+def test_P53_member_obeys_only_the_join_order_that_it_is_waiting_for() -> None:
     joins = Moment(stories.rebuilt, "p3", "copy begun")
     newer = recorded(stamp=Stamp(1, 99, 0))
     joins.unless(
@@ -241,7 +241,7 @@ def test_P53_a_member_obeys_only_the_order_that_it_waits_for() -> None:
     assert done.replica.epochs.promise.epoch == done.replica.record.version.epoch
 
 
-def test_P54_a_copy_is_complete_with_the_last_entry_that_the_leader_had() -> None:
+def test_P54_copy_is_complete_when_it_has_applied_the_leaders_last_index() -> None:
     complete = Moment(stories.rebuilt, "p3", "copy complete")
     assert complete.when().recipients(ms.ReplicaStatus) == ["p1", "p2"]
     for ok, applied, serves in ((True, 50, True), (True, 49, False), (False, 50, False)):
@@ -265,7 +265,7 @@ def test_copy_gets_more_time_only_when_it_has_applied_more_of_the_log() -> None:
         assert (trial.due("wake") == limits.COPY_WINDOW) == advanced
 
 
-def test_F185_a_second_member_gets_its_vote_after_its_copy() -> None:
+def test_second_member_becomes_a_voter_only_after_its_copy_is_complete() -> None:
     orders = Moment(stories.grown, "p1", "JoinOrder", ip.VotersRemoved)
     orders.unless(given(ok=False))
     assert not Moment(stories.grown, "p2", "copy begun").when().first(fx.Start).votes
@@ -274,7 +274,7 @@ def test_F185_a_second_member_gets_its_vote_after_its_copy() -> None:
     assert "JoinRequest" in ready.take(exits("stopped")).take(passes("rebuild")).emitted
 
 
-def test_R44_a_candidate_is_removed_if_the_member_is_back() -> None:
+def test_R44_candidate_is_removed_if_the_lost_member_returns() -> None:
     back = Moment(stories.replaced, "p1", "RemoveVoters").when(reachable("p3"))
     assert back.first(ms.RecordUpdate).record.peers == ("p1", "p2", "p3")
     assert "RemoveVoters" not in back.emitted

@@ -52,27 +52,27 @@ def begun(trial: Trial) -> list[str]:
     return [one.database for one in trial.effects.decisions if one.event == "repair begun"]
 
 
-def test_R44_databases_with_the_fewest_members_left_go_first() -> None:
+def test_R44_databases_with_the_fewest_remaining_members_are_repaired_first() -> None:
     assert begun(polled(2, another("p1"))) == ["myapp_twin1", "myapp_users"]
     for starts in (0, 1):
         trial = polled(starts, another(**AWAKE), another("p1", **AWAKE))
         assert [one.incarnation for one in actions(trial, fx.Probe)] == [*trial.state.replicas][2:]
 
 
-def test_F286_a_busy_node_repairs_one_sleeping_database_at_a_time() -> None:
+def test_busy_node_repairs_one_sleeping_database_at_a_time() -> None:
     busy = node(starting={"a client's", "another client's"})
     assert len(begun(polled(4, *[another()] * 20))) == limits.SLEEPER_REPAIRS
     assert len(begun(polled(4, another(), another(), busy))) == 1
 
 
-def test_P54_a_candidate_is_named_once_with_its_host_and_a_stamp_of_its_own() -> None:
+def test_P54_candidate_is_nominated_once_with_its_host_and_a_new_join_stamp() -> None:
     names = at(stories.replaced, "p1", "candidate nominated")
     record = names.when().replica.record
     assert record.member("p4") == Member("p4", "hp4", 0, record.version.epoch)
     names.unless(both(candidate("p4"), wanted(5)))
 
 
-def test_P53_a_member_that_is_taken_back_gets_a_new_copy_whatever_its_stamp() -> None:
+def test_P53_readmitted_member_gets_a_new_copy_whatever_its_join_stamp() -> None:
     seeks = at(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
     trial = seeks.when(
         message_with(room=0), reachable("p3"), member("p3", join=4), voteless("p3", HOUR)
@@ -80,7 +80,9 @@ def test_P53_a_member_that_is_taken_back_gets_a_new_copy_whatever_its_stamp() ->
     assert trial.replica.membership.change.request.join == 0
 
 
-def test_R44_a_node_offers_only_the_room_that_is_left_and_none_beside_its_old_copy() -> None:
+def test_R44_replacement_offer_reports_free_room_and_is_withheld_while_the_old_replica_exists() -> (
+    None
+):
     offers = at(stories.replaced, "p4", "ReplacementOffer")
     busy = received(ms.CreateRequest(FIRST, "myapp", "other", 3))
     assert offers.when(busy).first(ms.ReplacementOffer).room == 99
@@ -88,7 +90,7 @@ def test_R44_a_node_offers_only_the_room_that_is_left_and_none_beside_its_old_co
     assert not trial.take(comes("p1", ms.ReplacementNeeded(trial.replica.incarnation))).emitted
 
 
-def test_R44_the_databases_of_a_lost_machine_spread_over_nodes_with_equal_room() -> None:
+def test_R44_replacements_spread_over_nodes_with_equal_room() -> None:
     def chosen(number: int) -> str:
         """p2 has one replica, and p4 is just getting one."""
         trial = polled(9, *[another("p1", **AWAKE)] * number)

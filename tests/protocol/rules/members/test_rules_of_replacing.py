@@ -58,7 +58,7 @@ def down_for(time: int) -> Change:
     return node(down_since=lambda trial, _: {"p3": trial.now - time})
 
 
-def test_P50_a_member_is_replaced_when_most_have_missed_it_for_long() -> None:
+def test_P50_member_is_replaced_when_a_majority_has_seen_it_down_for_long_enough() -> None:
     needed = Moment(stories.replaced, "p1", "ReplacementNeeded")
     needed.unless(
         reachable("p3"),
@@ -81,7 +81,7 @@ def test_P50_a_member_is_replaced_when_most_have_missed_it_for_long() -> None:
     )
 
 
-def test_P50_an_earlier_silence_does_not_count() -> None:
+def test_P50_short_outages_do_not_add_up_to_a_replacement() -> None:
     world = stories.Recorded()
     for _ in range(3):
         world.partition("p3")
@@ -93,7 +93,9 @@ def test_P50_an_earlier_silence_does_not_count() -> None:
 @pytest.mark.parametrize(
     ("absent", "timeout"), [(set(), 2 * limits.JOIN_LEASE), ({"p3"}, limits.COPY_WINDOW)]
 )
-def test_R44_a_member_without_a_vote_has_its_time(absent: set[str], timeout: int) -> None:
+def test_R44_member_without_a_vote_is_replaced_only_after_its_timeout(
+    absent: set[str], timeout: int
+) -> None:
     needed = Moment(stories.replaced, "p1", "ReplacementNeeded")
     there = both(reachable("p3"), database(absent=absent))
     no_vote = both(there, given(voters=lambda _, old: old[:2]))
@@ -108,7 +110,7 @@ def test_R44_a_member_without_a_vote_has_its_time(absent: set[str], timeout: int
 
 
 @pytest.mark.parametrize("purpose", ["idle", "rebuild", "replace"])
-def test_F40_every_sample_notices_queries_that_bypassed_the_gates(purpose: str) -> None:
+def test_every_probe_detects_queries_that_bypassed_the_gates(purpose: str) -> None:
     sample = Moment(stories.falls_asleep, "p2", "database idle")
     taken = database(probe=lambda _, old: (old[0], purpose))
     sample.even_if(taken)
@@ -118,7 +120,7 @@ def test_F40_every_sample_notices_queries_that_bypassed_the_gates(purpose: str) 
         assert sample.when(taken, given(counter=9), other).replica.sleep.counter == 0
 
 
-def test_R44_a_node_offers_the_room_that_it_has() -> None:
+def test_R44_replacement_offer_reports_the_nodes_free_room() -> None:
     offers = Moment(stories.replaced, "p4", "ReplacementOffer")
     offers.unless(SYNCING, UNKNOWN, member("p3", peer="p4"))
     one = node(config=but(max_databases=1))
@@ -129,7 +131,7 @@ def test_R44_a_node_offers_the_room_that_it_has() -> None:
     assert rooms == [100, 1, 0, 0]
 
 
-def test_R44_the_leader_waits_for_all_that_could_offer() -> None:
+def test_R44_leader_waits_for_offers_from_all_eligible_nodes() -> None:
     seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
     seeks.unless(UNKNOWN, reachable("p5"), NO_CHANGE, given(sender="p2"))
     seeks.even_if(
@@ -142,7 +144,7 @@ def test_R44_the_leader_waits_for_all_that_could_offer() -> None:
     assert (back.emitted, back.replica.membership.change) == (set(), None)
 
 
-def test_F68_F171_without_room_the_leader_pauses_until_another_node_is_there() -> None:
+def test_replacement_pauses_without_room_until_another_node_is_live() -> None:
     seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
     for why, pause in (
         (message_with(room=0), limits.ROOMLESS),
@@ -157,7 +159,7 @@ def test_F68_F171_without_room_the_leader_pauses_until_another_node_is_there() -
         assert none.take(POLLS, other, down("p5")).emitted == {"Probe"}
 
 
-def test_P53_without_room_a_member_that_lost_its_vote_is_taken_back() -> None:
+def test_P53_member_that_lost_its_vote_is_readmitted_if_no_node_has_room() -> None:
     seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
     back = both(message_with(room=0), reachable("p3"), voteless("p3", HOUR))
     work = seeks.when(back).replica.membership.change
@@ -167,7 +169,7 @@ def test_P53_without_room_a_member_that_lost_its_vote_is_taken_back() -> None:
         assert seeks.when(back, other).replica.membership.change is None
 
 
-def test_F354_a_member_that_comes_back_ends_the_pause_once() -> None:
+def test_returning_member_ends_the_replacement_pause_once() -> None:
     seeks = Moment(stories.replaced, "p1", "PromiseRequest", ms.ReplacementOffer)
     back = both(reachable("p3"), voteless("p3", HOUR))
     assert seeks.when(message_with(room=0)).take(POLLS, back).emitted == {
@@ -179,7 +181,7 @@ def test_F354_a_member_that_comes_back_ends_the_pause_once() -> None:
     }
 
 
-def test_R44_the_node_with_the_most_room_is_named() -> None:
+def test_R44_node_with_the_most_room_is_nominated_as_candidate() -> None:
     names = Moment(stories.replaced, "p1", "RecordUpdate", ms.PromiseResponse)
     names.unless(*UNSTEADY, OUTBID, reachable("p3"), NO_CHANGE)
     for room, chosen in ((99, "p4"), (101, "p5")):
@@ -190,7 +192,7 @@ def test_R44_the_node_with_the_most_room_is_named() -> None:
         assert done.replica.membership.change is None
 
 
-def test_R44_a_candidate_has_until_its_timeout_to_request_a_join() -> None:
+def test_R44_candidate_has_until_its_timeout_to_request_a_join() -> None:
     names = Moment(stories.replaced, "p1", "candidate nominated")
     long_ago = database(membership=but(requested_at=lambda trial, _: {"p4": trial.now - HOUR}))
     assert not names.when(long_ago).take(POLLS).due("repairs")
@@ -199,7 +201,7 @@ def test_R44_a_candidate_has_until_its_timeout_to_request_a_join() -> None:
     assert names.when().take(POLLS).replica.process.probe[1] == "idle"
 
 
-def test_P52_only_a_leader_at_rest_removes_a_stray_voter() -> None:
+def test_P52_only_a_steady_leader_with_no_other_change_removes_a_stray_voter() -> None:
     sample = Moment(stories.falls_asleep, "p1", on=ip.Probed)
     stray = given(voters=lambda _, old: (*old, "p9.late"))
     assert "PromiseRequest" in sample.when(stray).emitted
@@ -207,7 +209,7 @@ def test_P52_only_a_leader_at_rest_removes_a_stray_voter() -> None:
         assert sample.when(stray, other).due("change") is None
 
 
-def test_F68_a_sleeping_database_is_repaired_only_if_that_can_help() -> None:
+def test_sleeping_database_is_repaired_only_if_that_can_help() -> None:
     begins = Moment(stories.replaced_asleep, "p1", "repair begun")
     begins.unless(
         SYNCING,
@@ -231,7 +233,7 @@ def test_F68_a_sleeping_database_is_repaired_only_if_that_can_help() -> None:
     assert begins.when(reachable("p3")).due("repairs") is None
 
 
-def test_F68_unsuccessful_repairs_back_off() -> None:
+def test_unsuccessful_repairs_back_off() -> None:
     begins = Moment(stories.replaced_asleep, "p1", "repair begun")
 
     def tried(over: int, pause: int, nodes: tuple[str, ...] = ("p1", "p2", "p4")) -> Change:
@@ -249,7 +251,7 @@ def test_F68_unsuccessful_repairs_back_off() -> None:
         assert done.replica.membership.repair.until == done.now + pause
 
 
-def test_P69_a_member_without_a_copy_reports_that_while_it_sleeps() -> None:
+def test_P69_sleeping_member_reports_its_missing_replica() -> None:
     reports = Moment(stories.replaced_asleep, "p1", "repair begun")
 
     def lacks(trial: Trial) -> None:
@@ -265,7 +267,7 @@ def test_P69_a_member_without_a_copy_reports_that_while_it_sleeps() -> None:
         assert "ReplicaStatus" not in reports.when(lacks, other).emitted
 
 
-def test_P69_a_member_that_has_nothing_of_a_sleeping_database_reports_that() -> None:
+def test_P69_node_without_a_replica_of_its_sleeping_database_reports_the_absence() -> None:
     named = Moment(stories.replaced, "p4", "new member")
 
     def poll(*changes: Change) -> Trial:
@@ -279,7 +281,7 @@ def test_P69_a_member_that_has_nothing_of_a_sleeping_database_reports_that() -> 
         assert not poll(over).state.unreplicated
 
 
-def test_F189_a_database_stays_awake_only_for_a_copy_that_can_be_made() -> None:
+def test_database_stays_awake_for_a_missing_replica_only_if_it_can_be_copied() -> None:
     idle = Moment(stories.falls_asleep, "p2", "database idle")
     short = both(wanted(4), database(woken_at=ago(SECOND)), down("p5"))
     idle.unless(short)
@@ -293,7 +295,7 @@ def test_F189_a_database_stays_awake_only_for_a_copy_that_can_be_made() -> None:
         idle.even_if(both(short, other))
 
 
-def test_R9_who_leaves_and_who_gets_its_place() -> None:
+def test_R9_shrinking_removes_a_decommissioning_member_first_and_keeps_the_order() -> None:
     seeks = Moment(stories.shrunk, "p1", "PromiseRequest")
     for why, left in (
         (both(), "p1 p2 p3 p4"),
@@ -311,11 +313,11 @@ def test_R9_who_leaves_and_who_gets_its_place() -> None:
     seeks.even_if(down("p2"))
 
 
-def test_F292_the_member_that_leaves_is_not_waited_for() -> None:
+def test_shrinking_does_not_wait_for_the_leaving_member_to_be_a_voter() -> None:
     Moment(stories.shrunk, "p1", "PromiseRequest").even_if(given(voters=lambda _, old: old[:4]))
 
 
-def test_R68_a_leader_that_has_to_leave_gives_up_the_lead_but_not_again_at_once() -> None:
+def test_R68_leaving_leader_steps_down_but_not_twice_in_a_row() -> None:
     yields = Moment(stories.leader_drained, "p1", "Terminate", ms.PromiseResponse)
     yields.unless(*UNSTEADY)
     assert yields.when(CLOSING).replica.membership.change is None
@@ -327,7 +329,7 @@ def test_R68_a_leader_that_has_to_leave_gives_up_the_lead_but_not_again_at_once(
     )
 
 
-def test_P53_P6_a_member_has_left_when_its_voter_has_and_most_have_stored_that() -> None:
+def test_P53_P6_member_leaves_after_its_voter_is_removed_and_a_majority_stored_the_list() -> None:
     dead = Moment(stories.shrunk, "p1", "RemoveVoters").when(without("p5"))
     assert (dead.emitted, dead.replica.membership.change) == ({"replacing ended"}, None)
     stores = Moment(stories.shrunk, "p1", "StoreMembers")
@@ -346,7 +348,7 @@ def test_P53_P6_a_member_has_left_when_its_voter_has_and_most_have_stored_that()
     assert left.when().replica.membership.change is None
 
 
-def test_R44_a_candidate_knows_after_a_restart_that_it_has_no_data() -> None:
+def test_R44_restarted_candidate_remembers_that_it_has_no_data() -> None:
     world = stories.Recorded()
     world.crash("p3")
     until(world, "new member")

@@ -54,20 +54,20 @@ def next_attempt(trial: Trial, *changes: Change) -> Attempt:
 
 
 @pytest.mark.parametrize("why", [AS_IT_IS, SYNCING])
-def test_R40_all_clients_of_a_creation_are_answered_at_the_deadline(why: Change) -> None:
+def test_R40_all_clients_of_a_creation_time_out_at_the_request_deadline(why: Change) -> None:
     trial = requested(why)
     assert trial.due("request") == limits.REQUEST_DEADLINE
     assert answers(trial.take(expires("request"))) == dict.fromkeys((7, 8), "create-timeout")
     assert trial.due("attempt") is None
 
 
-def test_F129_only_so_many_clients_wait_for_one_name() -> None:
+def test_number_of_clients_waiting_for_one_name_is_bounded() -> None:
     trial = requested().take(client(9), node(pending=each(waiters=[0] * (limits.WAITERS - 1))))
     assert not answers(trial)
     assert answers(trial.take(client(10))) == {10: "busy"}
 
 
-def test_F129_the_oldest_name_goes_next_when_a_creation_ends_or_takes_long() -> None:
+def test_oldest_queued_creation_starts_when_another_ends_or_is_slow() -> None:
     def queued() -> Trial:
         return requested(node(config=but(starts=1))).take(client(9, "b")).take(client(10, "a"))
 
@@ -81,7 +81,7 @@ def test_F129_the_oldest_name_goes_next_when_a_creation_ends_or_takes_long() -> 
     assert answers(requested().take(expires("request"), never_begun))[7] == "busy"
 
 
-def test_F3_a_node_that_has_made_an_offer_joins_that_attempt() -> None:
+def test_node_that_made_an_offer_joins_that_attempt_for_its_own_client() -> None:
     trial = moment("p2", "CreateResponse").when().take(client(7))
     assert (trial.recipients(ms.CreateRequest), trial.first(ms.CreateRequest).attempt) == (
         ["p1"],
@@ -91,12 +91,12 @@ def test_F3_a_node_that_has_made_an_offer_joins_that_attempt() -> None:
     assert trial.take(client(8, "other")).effects.broadcasts
 
 
-def test_F8_the_candidates_are_asked_in_a_circle() -> None:
+def test_creation_attempts_rotate_through_the_eligible_coordinators() -> None:
     trial = requested(peer("p3", syncing=True), down("p4"))
     assert [next_attempt(trial).coordinator for _ in range(3)] == ["p2", "p5", "p1"]
 
 
-def test_P10_the_next_attempt_is_above_all_that_have_superseded_this_one() -> None:
+def test_P10_next_attempt_exceeds_every_attempt_that_superseded_this_one() -> None:
     trial = requested()
     for higher in (7, 4):
         trial.take(comes("p1", ms.CreateSuperseded(FIRST, "myapp", "users", higher)))
@@ -113,7 +113,7 @@ def test_P10_the_next_attempt_is_above_all_that_have_superseded_this_one() -> No
         (FIRST, "other", False, False),
     ],
 )
-def test_F2_a_failure_ends_no_later_attempt(
+def test_creation_failure_does_not_end_a_later_attempt(
     attempt: Attempt, name: str, answered: bool, released: bool
 ) -> None:
     trial = requested().take(comes("p1", ms.CreateFailed(attempt, "myapp", name, "busy", "")))
@@ -122,7 +122,7 @@ def test_F2_a_failure_ends_no_later_attempt(
     assert ("offer released" in trial.emitted) == (trial.due("lease") is None) == released
 
 
-def test_F203_a_node_is_sure_of_an_unknown_name_only_if_it_stores_no_creation_of_it() -> None:
+def test_lookup_miss_is_sure_only_if_the_node_stores_no_creation_of_the_name() -> None:
     def notified(*changes: Change) -> Trial:
         return moment("p2", "CreateResponse").when(
             *changes, comes("p1", ms.LookupRequest("t", NAME))
@@ -139,7 +139,7 @@ def test_F203_a_node_is_sure_of_an_unknown_name_only_if_it_stores_no_creation_of
     assert two.recipients(ms.RecordUpdate) == ["p1", "p1"]
 
 
-def test_F203_a_name_is_unknown_when_most_nodes_are_sure_or_all_have_answered() -> None:
+def test_name_is_unknown_when_most_nodes_are_sure_or_all_have_responded() -> None:
     def after(why: Change, **sure: bool) -> Trial:
         trial = looked_up()
         token = trial.first(ms.LookupRequest).token
@@ -156,12 +156,12 @@ def test_F203_a_name_is_unknown_when_most_nodes_are_sure_or_all_have_answered() 
     assert few.take(expires("inquiry")).recipients(ms.LookupRequest) == ["p3", "p4", "p5"]
 
 
-def test_F203_an_answer_fits_only_the_question_of_one_process_for_one_client() -> None:
+def test_lookup_token_is_unique_per_process_and_request() -> None:
     trials = looked_up(), looked_up(node(process="next")), looked_up().take(given(request=8))
     assert len({one.first(ms.LookupRequest).token for one in trials}) == 3
 
 
-def test_R23_a_lookup_needs_a_majority_in_reach_and_waits_while_its_node_listens() -> None:
+def test_R23_lookup_needs_a_reachable_majority_and_waits_while_the_node_is_syncing() -> None:
     two = both(down("p4"), down("p5"))
     assert looked_up(two).emitted == {"LookupRequest"}
     assert answers(looked_up(two, down("p3"))) == {7: "members-unheard"}
@@ -172,7 +172,7 @@ def test_R23_a_lookup_needs_a_majority_in_reach_and_waits_while_its_node_listens
         assert bool(answers(waits.take(given(now=plus(time)), expires("inquiry")))) == over
 
 
-def test_F203_the_lookups_of_one_application_do_not_hinder_another() -> None:
+def test_lookup_limit_applies_per_application() -> None:
     trial = looked_up()
     for _ in range(limits.INQUIRIES):
         assert not answers(trial)
@@ -181,7 +181,7 @@ def test_F203_the_lookups_of_one_application_do_not_hinder_another() -> None:
     assert trial.take(given(app="another")).emitted == {"LookupRequest"}
 
 
-def test_F203_a_record_serves_all_that_look_for_its_name_and_nobody_else() -> None:
+def test_record_answers_all_lookups_of_its_name_and_no_others() -> None:
     trial = looked_up().take(given(request=8)).take(given(request=9, name="other"))
     trial.take(
         comes("p3", ms.RecordUpdate(evolve(EXISTING, creation=evolve(OTHER, attempt=LATER))))

@@ -96,7 +96,7 @@ def outcome(bench: Bench, answers: str) -> str:
         ("123+4", "yn", "3", "lost"),
     ],
 )
-def test_P2_P3_F187_an_epoch_is_won_by_a_majority_and_spent_when_none_can_come(
+def test_P2_P3_epoch_is_won_by_a_majority_and_lost_when_no_majority_is_possible(
     digits: str, answers: str, unreachable: str, result: str
 ) -> None:
     bench = token(digits, "wake").having(*map(down, peers(unreachable)))
@@ -118,14 +118,14 @@ def test_P2_P3_F187_an_epoch_is_won_by_a_majority_and_spent_when_none_can_come(
         ("12", "", "yr", False),
     ],
 )
-def test_P51_F153_voters_change_only_if_those_that_stay_are_a_running_quorum(
+def test_P51_voters_change_only_if_the_remaining_ones_form_a_running_quorum(
     purpose: str, digits: str, left: str, answers: str, won: bool
 ) -> None:
     assert (outcome(token(digits, purpose, left), answers) == "won") == won
 
 
 @pytest.mark.parametrize("purpose", ["rebuild", "replace"])
-def test_F187_a_repair_asks_again_with_the_same_members_in_mind(purpose: str) -> None:
+def test_repair_retries_a_lost_epoch_with_the_same_remaining_members(purpose: str) -> None:
     bench = token("123", purpose, "13")
     assert not outcome(bench, "ynn")
     assert bench.replica.epochs.round == rounds.PromiseRound(
@@ -152,7 +152,7 @@ def test_F187_a_repair_asks_again_with_the_same_members_in_mind(purpose: str) ->
         ("12345", "yyw", node(retired={"p4"}), "", False),
     ],
 )
-def test_R8_F165_F336_F343_an_interrupted_drop_is_settled_first_and_only_when_its_end_is_known(
+def test_R8_interrupted_drop_is_resolved_first_and_only_when_its_outcome_is_known(
     digits: str, answers: str, change: Change, result: str, spared: bool
 ) -> None:
     bench = token(digits, "wake").having(change)
@@ -162,21 +162,21 @@ def test_R8_F165_F336_F343_an_interrupted_drop_is_settled_first_and_only_when_it
     assert bench.replica.epochs.promise.holder == ("" if result == "lost" else "p1")
 
 
-def test_P54_who_abstains_neither_promises_nor_refuses() -> None:
+def test_P54_abstention_counts_as_neither_a_promise_nor_a_rejection() -> None:
     assert outcome(token("123", "wake").having(down("p3")), "ya") == ""
     assert outcome(token("123", "wake"), "yay") == "won"
 
 
-def test_R8_an_operator_may_drop_again_while_a_member_is_silent() -> None:
+def test_R8_repeated_drop_wins_its_epoch_while_a_member_is_unresponsive() -> None:
     assert outcome(token("123", "drop"), "yw") == "won"
 
 
 @pytest.mark.parametrize("promise", [but(holder=""), but(holder="p2"), but(epoch=NEXT + 1)])
-def test_P5_what_an_epoch_was_asked_for_ends_if_it_is_lost_meanwhile(promise: Any) -> None:
+def test_P5_promise_round_fails_if_the_nodes_own_promise_changes_meanwhile(promise: Any) -> None:
     assert outcome(token("123", "wake").having(database(promise=promise)), "yy") == "lost"
 
 
-def test_F22_a_round_goes_on_beside_further_wishes_and_answers_for_other_epochs() -> None:
+def test_promise_round_ignores_repeated_requests_and_responses_for_other_epochs() -> None:
     bench = Bench(*replica_rows()).synced().gets(DROP)
     assert bench.first(ms.PromiseRequest) == ms.PromiseRequest(ID, NEXT, "drop", record().stamp)
     assert not bench.take().emitted
@@ -187,7 +187,7 @@ def test_F22_a_round_goes_on_beside_further_wishes_and_answers_for_other_epochs(
 
 
 @pytest.mark.parametrize(("unreachable", "windows"), [("3", (1, 2, 4, 4)), ("23", (1, 1))])
-def test_F179_the_timeout_doubles_while_live_members_respond_late(
+def test_promise_timeout_doubles_while_live_members_respond_late(
     unreachable: str, windows: tuple[int, ...]
 ) -> None:
     bench = Bench(*replica_rows()).synced().having(*map(down, peers(unreachable)))
@@ -213,7 +213,7 @@ def test_F179_the_timeout_doubles_while_live_members_respond_late(
         ("2+1", down("p2"), "p1", 0),
     ],
 )
-def test_P2_F156_the_lowest_eligible_member_with_a_copy_tries_first(
+def test_P2_lowest_eligible_member_with_a_replica_coordinates_first(
     digits: str, change: Change, first: str, rank: int
 ) -> None:
     bench = Bench(*replica_rows(digits)).synced().having(change)
@@ -233,7 +233,7 @@ def test_P2_F156_the_lowest_eligible_member_with_a_copy_tries_first(
         ("p3", 10, Stamp(2, 0, 0), False),  # a promise counts for one generation (P66)
     ],
 )
-def test_P1_an_epoch_has_one_holder_who_knows_the_newest_members(
+def test_P1_epoch_is_granted_to_one_holder_that_knows_the_newest_member_list(
     holder: str, epoch: int, stamp: Stamp, granted: bool
 ) -> None:
     before = rows.EpochPromise(ID, 9, holder)
@@ -247,7 +247,7 @@ def test_P1_an_epoch_has_one_holder_who_knows_the_newest_members(
     )
 
 
-def test_P8_P61_nothing_is_promised_by_who_listens_or_to_who_is_no_member() -> None:
+def test_P8_P61_no_promise_is_made_by_a_syncing_node_or_to_a_non_member() -> None:
     bench = Bench(*replica_rows())
     assert not bench.gets(promise_request(9)).emitted
     assert bench.synced().gets(promise_request(9), "p4").emitted == {"ReplicaStatus"}
@@ -271,7 +271,7 @@ def test_P3_P32_fencing_voids_a_vote_but_lowers_no_promise_and_opens_no_gate(
         ("1", (4, 5, 0), (4, 6, 0)),
     ],
 )
-def test_P5_a_write_keeps_the_generation_and_counts_within_its_epoch(
+def test_P5_next_record_version_keeps_the_generation_and_counts_within_its_epoch(
     digits: str, before: tuple[int, int, int], after: tuple[int, int, int]
 ) -> None:
     bench = token(digits, "wake").having(node(life=3), recorded(version=Version(*before, "s2")))
@@ -294,7 +294,7 @@ def test_P5_a_write_keeps_the_generation_and_counts_within_its_epoch(
         ((rows.PreparedDrop(ID, 8),), database(lost="missing"), {"state": "withdrawn", "slept": 8}),
     ],
 )
-def test_P4_a_member_says_how_it_stands(
+def test_P4_replica_status_reflects_the_state_of_the_replica(
     stored: tuple[Any, ...], change: Change, fields: dict[str, Any]
 ) -> None:
     bench = Bench(*replica_rows(), rows.EpochPromise(ID, 9, ""), *stored).having(change)
@@ -304,7 +304,7 @@ def test_P4_a_member_says_how_it_stands(
     )
 
 
-def test_P4_P20_a_node_without_a_replica_says_only_what_it_is_sure_of() -> None:
+def test_P4_P20_node_without_a_replica_reports_its_absence_only_after_syncing() -> None:
     bench, request, other = Bench(), ms.ReplicaStatusRequest(ID), record("234")
     assert not bench.gets(request).emitted
     assert not bench.gets(ms.RecordUpdate(other)).gets(request).emitted
@@ -314,7 +314,7 @@ def test_P4_P20_a_node_without_a_replica_says_only_what_it_is_sure_of() -> None:
     assert bench.gets(ms.Dropped(ID)).gets(request).emitted == {"Dropped"}
 
 
-def test_P4_F28_a_record_is_learned_from_every_message_that_has_one_however_late() -> None:
+def test_P4_record_is_merged_from_any_message_that_carries_one_however_late() -> None:
     newer = record(version=Version(1, 9, 0, "s2"))
     stands = ms.ReplicaStatus(ID, 9, "hibernating", 9, record=newer)
     for message in (
@@ -328,21 +328,23 @@ def test_P4_F28_a_record_is_learned_from_every_message_that_has_one_however_late
         assert Bench(*replica_rows()).gets(message).replica.record == newer
 
 
-def test_P2_F112_every_member_is_asked_also_one_that_was_silent_or_absent() -> None:
+def test_P2_promise_request_goes_to_down_and_absent_members_too() -> None:
     bench = Bench(*replica_rows()).synced().having(down("p2"), database(absent={"p3"}))
     assert bench.gets(DROP, "p4").recipients(ms.PromiseRequest) == ["p2", "p3"]
 
 
-def test_P2_a_member_that_is_to_leave_still_counts_for_the_majority_of_promises() -> None:
+def test_P2_leaving_member_still_counts_towards_the_majority_of_promises() -> None:
     assert not outcome(token("1234", "replace", "123"), "rr")
 
 
-def test_F165_the_promise_of_a_member_that_has_left_since_spares_no_database() -> None:
+def test_promise_of_a_former_member_cannot_abort_a_drop() -> None:
     requested = rounds.PromiseRound(NEXT, "wake", granted={"p1", "p4"})
     assert not quorum.can_abort(Bench(*replica_rows()).replica, requested)
 
 
 @pytest.mark.parametrize("purpose", get_args(ms.Purpose))
-def test_P1_old_members_get_no_epoch_for_any_purpose(purpose: ms.Purpose) -> None:
+def test_P1_requester_with_an_outdated_member_list_gets_no_epoch_for_any_purpose(
+    purpose: ms.Purpose,
+) -> None:
     requested = ms.PromiseRequest(ID, NEXT, purpose, Stamp(1, 3, 0))
     assert not Bench(*replica_rows()).synced().gets(requested).first(ms.PromiseResponse).granted

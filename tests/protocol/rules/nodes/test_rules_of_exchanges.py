@@ -65,7 +65,7 @@ def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
         ("2345", False, 3),
     ],
 )
-def test_P61_a_node_listens_to_a_majority_in_which_only_a_whole_store_counts_itself(
+def test_P61_sync_needs_a_majority_in_which_only_a_whole_store_counts_itself(
     others: str, whole: bool, needed: int
 ) -> None:
     bench = Bench(evolve(IDENTITY, whole=whole), known("p9", joined=False), others=others)
@@ -89,7 +89,7 @@ def test_P61_a_node_listens_to_a_majority_in_which_only_a_whole_store_counts_its
         (known("p3", store="earlier"), 1, True),
     ],
 )
-def test_P61_only_a_peer_that_joins_with_its_first_store_is_left_out(
+def test_P61_sync_excludes_only_a_peer_that_is_joining_with_its_first_store(
     row: rows.Known, life: int, syncs: bool
 ) -> None:
     bench = Bench(JOINING, row, others="23").merges("2")
@@ -98,34 +98,34 @@ def test_P61_only_a_peer_that_joins_with_its_first_store_is_left_out(
     assert not bench.recipients(ms.SyncRequest)
 
 
-def test_P61_a_peer_that_has_joined_since_counts_again() -> None:
+def test_P61_peer_counts_for_the_sync_again_once_it_has_joined() -> None:
     bench = Bench(JOINING, others="234").merges("2", whole=False)
     assert not bench.merges("2").recipients(ms.SyncRequest), "the others are being asked already"
     assert not bench.merges("3").state.syncing
 
 
-def test_P61_the_nodes_that_an_answer_names_count_before_the_answer() -> None:
+def test_P61_nodes_named_by_a_sync_response_are_counted_before_the_response() -> None:
     named = tuple(ms.KnownNode(name, "", 0, True) for name in peers("34"))
     assert Bench(others="2").merges("2", known=named).state.syncing
 
 
-def test_P61_P64_the_directory_of_a_lost_store_or_a_retired_node_counts_no_more() -> None:
+def test_P61_P64_directory_of_a_lost_store_or_retired_node_no_longer_counts_for_the_sync() -> None:
     assert Bench().merges("2").heartbeats("2", life=2, whole=False).merges("3").state.syncing
     assert Bench().merges("2").does(ip.Retire, -1, "p2").merges("3").state.syncing
 
 
-def test_P61_a_directory_counts_on_when_its_store_is_first_heard_or_comes_further() -> None:
+def test_P61_merged_directory_still_counts_after_later_heartbeats_of_the_same_store() -> None:
     bench = Bench(JOINING, rows.Known("p3", True)).merges("2")
     bench.gets(ms.SyncDone(bench.first(ms.SyncRequest).number, 0, True, "s3"), "p3")
     assert not bench.heartbeats("23", promised=4).merges("4").state.syncing
 
 
-def test_F33_listening_ends_as_soon_as_enough_nodes_are_retired() -> None:
+def test_sync_ends_as_soon_as_enough_nodes_are_retired() -> None:
     assert not Bench(others="234").merges("2").heartbeats("2", retired=("p4",)).state.syncing
     assert not Bench(others="234").merges("2").does(ip.Retire, -1, "p4").state.syncing
 
 
-def test_F33_who_listens_asks_again_and_again_and_says_once_who_is_missing() -> None:
+def test_syncing_node_retries_and_logs_the_missing_peers_once() -> None:
     bench = Bench().merges("2").heartbeats("3")
     for logged in (True, False):
         bench.waits(limits.SYNC_TIMEOUT)
@@ -133,7 +133,7 @@ def test_F33_who_listens_asks_again_and_again_and_says_once_who_is_missing() -> 
         assert any("p4, p5 cannot" in one.because for one in bench.effects.decisions) == logged
 
 
-def test_F25_P61_an_equal_directory_is_asked_for_only_once_and_only_while_listening() -> None:
+def test_P61_equal_directory_is_requested_once_and_only_while_syncing() -> None:
     bench = Bench()
     root = bench.beat().root
     assert bench.heartbeats("2", root=root).recipients(ms.SyncRequest)
@@ -141,7 +141,7 @@ def test_F25_P61_an_equal_directory_is_asked_for_only_once_and_only_while_listen
     assert not bench.merges("3").heartbeats("4", root=root).recipients(ms.SyncRequest)
 
 
-def test_F25_F22_an_exchange_without_an_answer_gives_way_to_a_new_one() -> None:
+def test_unanswered_exchange_is_replaced_after_its_timeout() -> None:
     bench = Bench().merges("34")
     old = bench.heartbeats("2").first(ms.SyncRequest).number
     assert not bench.waits(limits.SYNC_TIMEOUT - 1).heartbeats("2").recipients(ms.SyncRequest)
@@ -149,14 +149,14 @@ def test_F25_F22_an_exchange_without_an_answer_gives_way_to_a_new_one() -> None:
     assert "p2" not in bench.gets(ms.SyncDone(old, 0, True)).state.synced
 
 
-def test_P61_an_exchange_ends_with_its_last_part_in_any_order_and_repetition() -> None:
+def test_P61_exchange_ends_with_its_last_part_despite_reordering_and_duplicates() -> None:
     parts = (EMPTY, ms.SyncKeys(1, 1, ()), ms.SyncNames(1, 2, ()), evolve(DONE, pages=3))
     for order in permutations(parts):
         bench = Bench(others="2").heartbeats("2")
         assert [bench.gets(one).take().state.syncing for one in order] == [True] * 3 + [False]
 
 
-def test_P61_an_exchange_waits_for_every_batch_of_every_page() -> None:
+def test_P61_exchange_waits_for_every_batch_of_every_page() -> None:
     bench, wants = Bench(others="2").heartbeats("2").gets(evolve(DONE, pages=2)), []
     entries = tuple(ms.Entry(f"s3-{n}-00", b"") for n in range(1, 5))
     for page, some in enumerate((entries[:3], entries[3:])):
@@ -170,7 +170,7 @@ def test_P61_an_exchange_waits_for_every_batch_of_every_page() -> None:
 
 
 @pytest.mark.parametrize("many", [4, 5])
-def test_F25_P61_the_pages_of_an_answer_are_numbered_and_leave_nothing_out(many: int) -> None:
+def test_P61_sync_response_pages_are_numbered_and_complete(many: int) -> None:
     held, keys = in_one_leaf(many), [*map(key, range(many))]
     names = [rows.NamePromise(f"myapp_n{n}", Attempt(1, "p2")) for n in range(many)]
     bench = Bench(*held, *keys, *names).gets(sync_request(whole=False))
@@ -187,7 +187,7 @@ def test_F25_P61_the_pages_of_an_answer_are_numbered_and_leave_nothing_out(many:
 
 
 @pytest.mark.parametrize("whole", [True, False])
-def test_P61_who_answers_counts_the_asker_and_names_nodes_only_from_a_whole_store(
+def test_P61_responder_counts_the_requester_and_lists_known_nodes_only_from_a_whole_store(
     whole: bool,
 ) -> None:
     nodes = known("p2", joined=False), known("p3", joined=False, life=4)
@@ -197,12 +197,12 @@ def test_P61_who_answers_counts_the_asker_and_names_nodes_only_from_a_whole_stor
     assert done == ms.SyncDone(8, 0, whole, "s1", 2, named if whole else ())
 
 
-def test_P61_P62_no_directory_is_listed_for_a_store_that_is_behind_or_not_known() -> None:
+def test_P61_P62_directory_is_not_sent_to_a_rolled_back_or_unknown_store() -> None:
     assert Bench().gets(sync_request(promised=2)).emitted == {"RollbackNotice"}
     assert not Bench(others="", known=ALL).gets(sync_request()).emitted
 
 
-def test_P20_a_page_is_compared_within_its_range() -> None:
+def test_P20_sync_page_is_compared_only_within_its_range() -> None:
     held = in_one_leaf(7)
     after, new, dead, same, changed, upto, _ = (one.incarnation for one in held)
     bench = Bench(held[0], *held[2:]).gets(ms.Dropped(dead)).heartbeats("2")
@@ -217,13 +217,13 @@ def test_P20_a_page_is_compared_within_its_range() -> None:
 
 
 @pytest.mark.parametrize("kind", [ms.SyncWant, ms.SyncRecords])
-def test_F26_a_drop_is_learned_on_both_sides_of_an_exchange_and_passed_on(kind: type) -> None:
+def test_drop_is_learned_on_both_sides_of_an_exchange_and_propagated(kind: type) -> None:
     bench = Bench(record("234")).gets(kind(0, 0, (), (), (ID,))).restarted()
     answer = bench.gets(ms.SyncWant(3, 4, (ID, "s9-1-00"), (), ())).first(ms.SyncRecords)
     assert answer == ms.SyncRecords(3, 4, (), (), (ID,))
 
 
-def test_F25_a_peer_gets_back_what_it_wants_or_knows_less_of() -> None:
+def test_peer_receives_the_records_that_it_wants_or_has_older_versions_of() -> None:
     mine = record("234", preference=Preference(1))
     bench, back = Bench(mine), [ms.SyncRecords(0, 0, (mine,), (), ())]
     assert bench.gets(ms.SyncRecords(1, 1, (), (ID, "s9-1-00"), ())).sent(object) == back
@@ -231,7 +231,7 @@ def test_F25_a_peer_gets_back_what_it_wants_or_knows_less_of() -> None:
     assert not bench.gets(*back).emitted
 
 
-def test_P10_P11_the_highest_attempt_and_the_last_creation_of_a_name_are_joined() -> None:
+def test_P10_P11_name_promises_merge_to_the_highest_attempt_and_the_last_stored_creation() -> None:
     high = rows.NamePromise(NAME, Attempt(9, "p2"), record().creation, Attempt(2, "p2"))
     carried = record("234", "s3-1-00", attempt=Attempt(1, "p3")).creation
     last = rows.NamePromise(NAME, Attempt(4, "p3"), carried, Attempt(3, "p3"))
@@ -240,7 +240,7 @@ def test_P10_P11_the_highest_attempt_and_the_last_creation_of_a_name_are_joined(
         assert bench.state.names[NAME] == evolve(last, attempt=high.attempt)
 
 
-def test_P21_the_root_shows_each_change_and_is_the_same_after_a_restart() -> None:
+def test_P21_root_digest_changes_with_each_update_and_survives_a_restart() -> None:
     bench = Bench()
     for record_update in (
         ms.RecordUpdate(record("234")),
@@ -256,26 +256,26 @@ def test_P21_the_root_shows_each_change_and_is_the_same_after_a_restart() -> Non
         )
 
 
-def test_R24_R36_a_key_is_created_as_it_was_ordered() -> None:
+def test_R24_R36_created_key_has_the_requested_fields() -> None:
     facts = "0000000a", bytes(32), "myapp", "write", 99, "shop"
     made = Bench(others="2").does(ip.CreateKey, -1, *facts, "us*").first(ms.KeyUpdate).key
     assert made == ApiKey(*facts, "s1", databases="us*")
 
 
-def test_F87_every_key_with_that_id_is_revoked_and_no_other() -> None:
+def test_revocation_affects_all_keys_with_that_id_and_no_others() -> None:
     bench = Bench(key(1, revoked=True), key(2), key(3), key(4, id="0000000b"))
     bench.does(ip.RevokeKey, -1, "0000000a")
     assert [one.revoked for one in bench.state.keys.values()] == [True, True, True, False]
 
 
-def test_P23_workers_get_all_keys_that_have_changed_and_never_an_undone_revocation() -> None:
+def test_P23_workers_receive_changed_keys_and_a_revocation_is_never_undone() -> None:
     bench = Bench(key(1), key(2, revoked=True)).does(ip.WorkerJoined, 1)
     bench.gets(ms.SyncKeys(9, 0, (key(1), key(2, store="s3"), key(3))))
     assert bench.first(fx.Keys) == fx.Keys(None, (key(2, store="s3", revoked=True), key(3)), False)
 
 
 @pytest.mark.parametrize("others", ["", "2"])
-def test_P23_P61_a_new_worker_has_all_keys_with_the_last_part_unless_the_node_listens(
+def test_P23_P61_new_worker_receives_all_keys_and_a_completion_flag_unless_the_node_is_syncing(
     others: str,
 ) -> None:
     bench = Bench(key(1), key(2, revoked=True), key(3), others=others).does(ip.WorkerJoined, 1)
@@ -299,7 +299,7 @@ def test_P23_P61_a_new_worker_has_all_keys_with_the_last_part_unless_the_node_li
         {"id": key(1).id},
     ],
 )
-def test_R36_a_key_with_a_wrong_value_or_the_id_of_a_revoked_one_is_refused(
+def test_R36_key_with_an_invalid_field_or_a_revoked_id_is_rejected(
     fields: dict[str, Any],
 ) -> None:
     bench = Bench(key(1, revoked=True))
@@ -307,24 +307,24 @@ def test_R36_a_key_with_a_wrong_value_or_the_id_of_a_revoked_one_is_refused(
     assert bench.take(given(**fields)).first(fx.Answer).problem == "key-refused"
 
 
-def test_F25_of_two_full_trees_only_the_leaf_that_differs_is_listed() -> None:
+def test_exchange_sends_only_the_digest_leaf_that_differs() -> None:
     bench = Bench(record("234"), *map(key, range(limits.BUCKETS)))
     request, revoked = bench.heartbeats("2").first(ms.SyncRequest), key(7, revoked=True)
     bench.gets(ms.KeyUpdate(revoked)).gets(sync_request(leaves=request.leaves, keys=request.keys))
     assert bench.sent(object)[:-1] == [ms.SyncKeys(8, 0, (revoked,))]
 
 
-def test_F25_F33_a_whole_store_that_differs_is_asked_again_even_while_it_listens() -> None:
+def test_differing_peer_is_synced_if_its_store_is_whole_even_while_it_is_syncing() -> None:
     bench = Bench().synced()
     assert not bench.heartbeats("2", whole=False).recipients(ms.SyncRequest)
     assert bench.heartbeats("2", syncing=True).recipients(ms.SyncRequest)
 
 
-def test_P61_a_store_that_is_not_whole_says_so_when_it_asks() -> None:
+def test_P61_sync_request_says_when_its_store_is_not_whole() -> None:
     assert not Bench(JOINING).heartbeats("2").first(ms.SyncRequest).whole
 
 
-def test_F26_what_was_dropped_is_listed_no_more() -> None:
+def test_dropped_database_is_omitted_from_sync_pages() -> None:
     dead, kept = in_one_leaf(2)
     page = (
         Bench(dead, kept).gets(ms.Dropped(dead.incarnation)).gets(sync_request()).first(ms.SyncPage)
@@ -335,11 +335,11 @@ def test_F26_what_was_dropped_is_listed_no_more() -> None:
 @pytest.mark.parametrize(
     "fact", [{"databases": "a*"}, {"scope": "admin"}, {"expires": 9}, {"app": "b"}, {"name": "b"}]
 )
-def test_P23_two_creations_of_one_key_are_joined_alike_on_both_sides(fact: dict[str, Any]) -> None:
+def test_P23_merging_two_versions_of_a_key_is_commutative(fact: dict[str, Any]) -> None:
     assert join_keys(key(1), key(1, **fact)) == join_keys(key(1, **fact), key(1))
 
 
-def test_P61_keys_of_another_exchange_are_no_page_of_this_one() -> None:
+def test_P61_keys_of_another_exchange_do_not_complete_the_current_one() -> None:
     bench = Bench(others="2").heartbeats("2").gets(evolve(DONE, pages=1))
     assert bench.gets(ms.SyncKeys(9, 0, ())).state.syncing
     assert not bench.gets(ms.SyncKeys(1, 0, ())).state.syncing

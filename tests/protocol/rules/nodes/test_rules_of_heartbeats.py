@@ -39,7 +39,7 @@ from tests.protocol.rules.nodes.bench import (
 THRESHOLD = limits.HEALTH_MISSES * CONFIG.health_interval
 
 
-def test_R45_P62_a_heartbeat_and_a_question_describe_the_node_and_its_store() -> None:
+def test_R45_P62_heartbeat_and_sync_request_describe_the_node_and_its_store() -> None:
     reached: dict[str, Any] = {"addresses": ("here",), "gateway": "hp1:1", "fingerprint": b"1"}
     stored = (
         evolve(IDENTITY, life=3, decommissioning=True),
@@ -67,14 +67,14 @@ def test_R45_P62_a_heartbeat_and_a_question_describe_the_node_and_its_store() ->
     assert bench.does(ip.Stopping).first(ms.Heartbeat).away == 9
 
 
-def test_R45_a_peer_is_heard_until_three_heartbeats_are_missed_whatever_else_it_sends() -> None:
+def test_R45_peer_is_down_after_three_missed_heartbeats_despite_other_messages() -> None:
     bench = Bench().heartbeats("2").waits(THRESHOLD)
     assert bench.due("heartbeat") == CONFIG.health_interval
     assert "p2" in bench.gets(sync_request()).beat().reachable
     assert "p2" not in bench.waits(1).beat().reachable
 
 
-def test_F75_a_coordinator_hears_a_majority_is_heard_by_one_and_does_not_listen() -> None:
+def test_eligible_coordinator_is_synced_and_connected_to_a_majority_both_ways() -> None:
     def eligible(receives: str, *changes: Change, **fields: Any) -> bool:
         bench = (
             Bench()
@@ -91,7 +91,7 @@ def test_F75_a_coordinator_hears_a_majority_is_heard_by_one_and_does_not_listen(
     assert not eligible("45", peer("p3", reachable={"p1"}))
 
 
-def test_P61_only_a_whole_store_makes_others_known_and_who_has_joined_stays_so() -> None:
+def test_P61_only_a_whole_store_introduces_nodes_and_a_joined_node_stays_joined() -> None:
     bench, names = Bench(others="5"), {"known": ALL, "joining": peers("45")}
     beat = bench.heartbeats("2", whole=False, **names).beat()
     assert (beat.known, beat.joining) == (peers("125"), ("p2",))
@@ -112,7 +112,7 @@ def test_P61_only_a_whole_store_makes_others_known_and_who_has_joined_stays_so()
     ],
 )
 @pytest.mark.parametrize("joined", [True, False])
-def test_P62_the_newest_store_of_a_peer_is_kept_and_two_of_one_life_are_both_void(
+def test_P62_newest_store_of_a_peer_wins_and_two_stores_of_one_life_are_both_invalid(
     store: str, life: int, row: rows.Known, joined: bool
 ) -> None:
     bench = Bench(known("p3", life=2, joined=joined))
@@ -120,7 +120,7 @@ def test_P62_the_newest_store_of_a_peer_is_kept_and_two_of_one_life_are_both_voi
     assert bench.merges("2", known=named).state.nodes["p3"] == row
 
 
-def test_P11_a_coordinator_learns_which_named_nodes_are_new() -> None:
+def test_P11_adding_known_nodes_returns_only_the_new_ones() -> None:
     bench = Bench(rows.Retired("p6"))
     named = tuple(ms.KnownNode(name, "", 0, False) for name in peers("12678"))
     assert known_nodes.add_known(bench.turn, named) == peers("78")
@@ -131,14 +131,14 @@ def test_P11_a_coordinator_learns_which_named_nodes_are_new() -> None:
     ("name", "life", "counts"),
     [("p1", 1, True), ("p2", 1, False), ("p2", 2, True), ("p2", 3, True), ("p3", 1, False)],
 )
-def test_P62_P64_no_answer_of_a_lost_store_or_a_retired_node_counts(
+def test_P62_P64_responses_of_a_lost_store_or_a_retired_node_do_not_count(
     name: str, life: int, counts: bool
 ) -> None:
     bench = Bench(known("p2", life=2), known=ALL).does(ip.Retire, -1, "p3")
     assert known_nodes.counts(bench.turn, name, life) == counts
 
 
-def test_P64_a_full_cluster_admits_only_who_is_counted_already(
+def test_P64_full_cluster_admits_only_nodes_that_it_already_knows(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "KNOWN_NODES", 3)
@@ -148,13 +148,13 @@ def test_P64_a_full_cluster_admits_only_who_is_counted_already(
     assert bench.heartbeats("4").beat().reachable == peers("124")
 
 
-def test_P60_another_cluster_retires_nobody_and_is_logged_once() -> None:
+def test_P60_heartbeat_of_another_cluster_retires_no_node_and_is_logged_once() -> None:
     bench = Bench().heartbeats("2", cluster="another", retired=ALL)
     assert bench.emitted == {"heartbeat refused"}
     assert not bench.take().emitted
 
 
-def test_P64_a_retired_node_is_believed_only_that_this_one_is_retired_too() -> None:
+def test_P64_retired_node_is_ignored_unless_it_reports_this_nodes_retirement() -> None:
     bench = Bench().heartbeats("2").does(ip.Retire, -1, "p2")
     assert bench.waits(0).first(ms.Heartbeat).retired == ("p2",)
     assert not liveness.is_live(bench.turn, "p2")
@@ -164,21 +164,21 @@ def test_P64_a_retired_node_is_believed_only_that_this_one_is_retired_too() -> N
     assert "Halt" in bench.heartbeats("2", retired=("p1",)).emitted
 
 
-def test_F81_a_message_under_the_own_name_is_not_heard() -> None:
+def test_message_from_the_nodes_own_peer_id_is_ignored() -> None:
     assert not Bench().gets(ms.DecommissionOrder(True), "p1").emitted
 
 
 @pytest.mark.parametrize(
     ("digits", "beyond"), [("12", True), ("123", False), ("12+3", True), ("1+2", False)]
 )
-def test_F67_a_database_is_beyond_agreement_when_those_left_are_no_majority(
+def test_quorum_is_lost_when_the_unretired_members_are_no_majority(
     digits: str, beyond: bool
 ) -> None:
     state = Bench().does(ip.Retire, -1, "p2").state
     assert known_nodes.quorum_lost(state, record(digits)) == beyond
 
 
-def test_F93_the_newest_certificate_of_each_known_node_is_believed() -> None:
+def test_workers_trust_the_newest_certificate_of_each_known_node() -> None:
     bench = Bench().heartbeats("4").heartbeats("3", fingerprint=b"3").waits(HOUR)
     for shown, believed in ((b"a", (b"3", b"a")), (b"b", (b"3", b"b")), (b"", (b"3",))):
         assert (
@@ -189,13 +189,13 @@ def test_F93_the_newest_certificate_of_each_known_node_is_believed() -> None:
     assert bench.does(ip.Retire, -1, "p3").first(fx.TrustGateways) == fx.TrustGateways(None, ())
 
 
-def test_P50_repairs_go_on_as_soon_as_a_peer_hears_a_retired_node_no_more() -> None:
+def test_P50_repairs_resume_as_soon_as_a_peer_no_longer_reaches_the_retired_node() -> None:
     bench = Bench().heartbeats("2").does(ip.Retire, -1, "p5")
     assert bench.heartbeats("2", reachable=peers("1235")).due("repairs") is None
     assert bench.heartbeats("2", reachable=peers("123")).due("repairs") == 0
 
 
-def test_P11_a_coordinator_that_knows_fewer_nodes_gets_a_heartbeat_first() -> None:
+def test_P11_coordinator_that_knows_fewer_nodes_gets_a_heartbeat_first() -> None:
     bench, request = Bench(), ms.CreateRequest(Attempt(1, "p2"), "myapp", "users", 3)
     assert [*map(type, bench.gets(request, "p3").sent(object))] == [ms.Heartbeat, ms.CreateResponse]
     assert bench.heartbeats("2", known=ALL[:4]).gets(request, "p3").recipients(ms.Heartbeat) == [
@@ -208,21 +208,23 @@ def test_P11_a_coordinator_that_knows_fewer_nodes_gets_a_heartbeat_first() -> No
     )
 
 
-def test_R68_a_goodbye_lasts_from_its_last_heartbeat_and_is_passed_on_with_the_time_left() -> None:
+def test_R68_announced_absence_counts_from_the_last_heartbeat_and_is_relayed_with_the_time_left() -> (
+    None
+):
     bench = Bench().heartbeats("2", away=HOUR).waits(SECOND).heartbeats("2", away=HOUR)
     assert bench.waits(HOUR - 1).beat().awaited == (("p2", 1),)
     assert maintenance.expected(bench.turn, "p2")
     assert not maintenance.expected(bench.waits(1).turn, "p2")
 
 
-def test_R68_of_several_reports_of_a_goodbye_the_longest_counts() -> None:
+def test_R68_longest_reported_absence_of_a_peer_wins() -> None:
     bench = Bench()
     for left in (5, 9, 7):
         bench.heartbeats("2", awaited=(ms.AwayNode("p3", left),))
     assert bench.beat().awaited == (("p3", 9),)
 
 
-def test_R68_a_peer_drains_as_long_as_its_last_heartbeat_says_so() -> None:
+def test_R68_peer_is_decommissioning_while_its_last_heartbeat_says_so() -> None:
     bench = Bench()
     assert not maintenance.is_decommissioning(bench.turn, "p2")
     for begin in (True, False):
@@ -234,7 +236,7 @@ def test_R68_a_peer_drains_as_long_as_its_last_heartbeat_says_so() -> None:
         )
 
 
-def test_R68_a_node_that_stays_takes_up_what_it_was_named_for_meanwhile() -> None:
+def test_R68_cancelled_decommission_adopts_the_databases_assigned_meanwhile() -> None:
     bench = Bench().synced().gets(ms.DecommissionOrder(True))
     assert not bench.gets(ms.RecordUpdate(record("23+1", phase="active"))).state.replicas
     assert bench.gets(ms.DecommissionOrder(False)).state.replicas
@@ -255,7 +257,7 @@ def test_R68_a_node_that_stays_takes_up_what_it_was_named_for_meanwhile() -> Non
     ],
 )
 @pytest.mark.parametrize("whole", [True, False])
-def test_P63_a_process_is_reported_if_it_speaks_again_or_names_a_new_twin(
+def test_P63_twin_is_reported_when_an_old_process_reappears_or_names_a_new_twin(
     beats: str, reported: bool, whole: bool
 ) -> None:
     """``ab``: the process a names b as its twin."""
@@ -265,7 +267,7 @@ def test_P63_a_process_is_reported_if_it_speaks_again_or_names_a_new_twin(
     assert bench.effects.broadcasts == (ms.Twin("p2", word[0], word[1:]),) * reported
 
 
-def test_P63_a_process_stops_only_if_another_one_of_its_peer_names_it() -> None:
+def test_P63_process_halts_only_when_its_twin_names_it() -> None:
     bench = Bench()
     own = bench.state.process
     assert not bench.gets(ms.Twin("p3", "a", own)).emitted
@@ -276,14 +278,14 @@ def test_P63_a_process_stops_only_if_another_one_of_its_peer_names_it() -> None:
     assert "Halt" in bench.gets(ms.Twin("p1", "c", own)).emitted
 
 
-def test_P64_all_retirements_are_taken_over_from_any_node_of_the_cluster() -> None:
+def test_P64_retirements_are_accepted_from_any_node_of_the_cluster() -> None:
     assert Bench().heartbeats("2", retired=peers("349"), whole=False).beat().retired == peers("349")
 
 
-def test_P64_a_node_that_only_the_settings_name_can_be_retired() -> None:
+def test_P64_node_known_only_from_the_settings_can_be_retired() -> None:
     assert Bench(others="", known=ALL).does(ip.Retire, -1, "p5").restarted().state.known == ALL[:4]
 
 
-def test_R68_no_report_of_a_goodbye_counts_for_a_node_that_this_process_has_heard() -> None:
+def test_R68_relayed_absence_is_ignored_for_a_peer_that_this_process_has_seen() -> None:
     bench = Bench().heartbeats("3").waits(HOUR).heartbeats("2", awaited=(ms.AwayNode("p3", HOUR),))
     assert not maintenance.expected(bench.turn, "p3")

@@ -66,7 +66,7 @@ def recalled(epoch: int) -> ms.LostPromisesResponse:
         ),
     ],
 )
-def test_P62_a_peer_is_told_that_its_store_was_further_or_else_it_is_remembered(
+def test_P62_heartbeat_of_a_rolled_back_store_gets_a_notice_and_any_other_is_recorded(
     fields: dict[str, Any], behind: bool
 ) -> None:
     before = known("p2", life=2)
@@ -77,7 +77,7 @@ def test_P62_a_peer_is_told_that_its_store_was_further_or_else_it_is_remembered(
 
 
 @pytest.mark.parametrize("store", ["", "s2"])
-def test_P62_a_store_that_only_others_have_named_is_not_behind(store: str) -> None:
+def test_P62_store_known_only_through_other_nodes_gets_no_rollback_notice(store: str) -> None:
     assert not Bench(rows.Known("p2", True, store, 1)).heartbeats("2").sent(ms.RollbackNotice)
 
 
@@ -90,12 +90,14 @@ def test_P62_a_store_that_only_others_have_named_is_not_behind(store: str) -> No
         (ms.CreateRequest(Attempt(1, "p2"), "myapp", "other", 3), 1),
     ],
 )
-def test_P62_a_store_counts_each_step_on_which_others_rely(message: Any, more: int) -> None:
+def test_P62_store_counter_grows_with_each_promise_that_others_rely_on(
+    message: Any, more: int
+) -> None:
     bench = Bench(*replica_rows(), rows.EpochPromise(ID, 9, "p2")).synced()
     assert bench.gets(message).beat().promised == IDENTITY.promised + more
 
 
-def test_P62_F32_each_new_life_is_above_the_echo_and_has_a_store_id_of_its_own() -> None:
+def test_P62_rollback_notice_starts_a_higher_life_with_a_new_store_id() -> None:
     bench, stores = Bench().synced().does(ip.WorkerJoined, 1), {"s1"}
     for life in (3, 4):
         assert not bench.gets(evolve(ECHO, life=life)).first(fx.Keys).complete
@@ -107,7 +109,7 @@ def test_P62_F32_each_new_life_is_above_the_echo_and_has_a_store_id_of_its_own()
     assert len(stores) == 3
 
 
-def test_P62_no_answer_to_an_earlier_life_counts() -> None:
+def test_P62_responses_to_an_earlier_life_of_the_store_are_discarded() -> None:
     bench = (
         Bench(*replica_rows(), FORGOTTEN).heartbeats("2").merges("3", whole=False).gets(recalled(9))
     )
@@ -117,7 +119,7 @@ def test_P62_no_answer_to_an_earlier_life_counts() -> None:
 
 
 @pytest.mark.parametrize(("epoch", "writer", "life"), [(8, "s1", 3), (7, "s1", 2), (8, "s2", 2)])
-def test_P5_P62_only_an_own_record_above_the_promise_shows_a_rollback(
+def test_P5_P62_only_an_own_record_above_the_promise_reveals_a_rollback(
     epoch: int, writer: str, life: int
 ) -> None:
     bench = Bench(evolve(IDENTITY, life=2), *replica_rows(), rows.EpochPromise(ID, 7, "p1"))
@@ -134,7 +136,7 @@ def test_P5_P62_only_an_own_record_above_the_promise_shows_a_rollback(
         ms.StoreMembers(record(version=Version(1, 9, 0, "s2"), stamp=Stamp(1, 9, 0))),
     ],
 )
-def test_P6_P62_who_has_forgotten_its_promises_agrees_to_nothing_of_that_database(
+def test_P6_P62_member_with_lost_promises_ignores_requests_for_that_database(
     message: Any,
 ) -> None:
     other = *replica_rows("123", "s3-1-00", name="other"), rows.Forgotten("s3-1-00")
@@ -142,7 +144,7 @@ def test_P6_P62_who_has_forgotten_its_promises_agrees_to_nothing_of_that_databas
     assert Bench(*replica_rows(), FORGOTTEN).synced().gets(message).effects == fx.NOTHING
 
 
-def test_P54_who_has_lost_both_promises_and_copy_says_that_it_is_absent() -> None:
+def test_P54_member_that_lost_promises_and_replica_abstains_as_absent() -> None:
     bench = Bench(*replica_rows(), FORGOTTEN, rows.Joining(ID, 4)).synced()
     answer = bench.gets(promise_request(9)).first(ms.PromiseResponse)
     assert (answer.granted, answer.abstains, answer.status.state) == (False, True, "absent")
@@ -161,7 +163,7 @@ def test_P54_who_has_lost_both_promises_and_copy_says_that_it_is_absent() -> Non
         ("23+1", "2", False),
     ],
 )
-def test_P62_F170_all_others_with_a_say_report_or_half_of_an_even_number(
+def test_P62_promising_resumes_after_all_other_voters_report_or_half_of_an_even_group(
     digits: str, reports: str, again: bool
 ) -> None:
     bench = Bench(*replica_rows(digits), FORGOTTEN).synced()
@@ -174,7 +176,7 @@ def test_P62_F170_all_others_with_a_say_report_or_half_of_an_even_number(
 @pytest.mark.parametrize(
     ("digits", "epochs", "fenced"), [("1", (), EPOCH), ("123", (3, 4), EPOCH), ("123", (9, 7), 9)]
 )
-def test_P3_P62_all_that_was_reported_or_recorded_is_spent_when_listening_ends(
+def test_P3_P62_highest_reported_or_recorded_epoch_is_fenced_when_the_sync_ends(
     digits: str, epochs: tuple[int, ...], fenced: int
 ) -> None:
     stored = replica_rows(digits, preference=Preference(replicas=len(digits)))
@@ -184,7 +186,7 @@ def test_P3_P62_all_that_was_reported_or_recorded_is_spent_when_listening_ends(
     assert bench.synced().replica.epochs.promise == rows.EpochPromise(ID, fenced, "")
 
 
-def test_P62_all_lost_promises_are_asked_for_again_and_again(
+def test_P62_lost_promises_are_requested_repeatedly_in_batches(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "LOST_PROMISES_BATCH", 2)
@@ -202,14 +204,16 @@ def test_P62_all_lost_promises_are_asked_for_again_and_again(
     assert (*bench.state.forgotten,) == ids
 
 
-def test_P62_a_member_with_an_empty_store_asks_at_once_and_promises_when_it_has_rejoined() -> None:
+def test_P62_member_with_an_empty_store_requests_lost_promises_and_promises_after_rejoining() -> (
+    None
+):
     bench = Bench().synced().gets(ms.RecordUpdate(record(phase="active")))
     assert bench.waits(0).recipients(ms.LostPromisesRequest) == ["p2", "p3"]
     rollback.rejoined(bench.turn, bench.replica)
     assert rollback.may_promise(bench.turn, ID)
 
 
-def test_P62_F111_F157_nothing_that_a_node_coordinates_outlives_its_store() -> None:
+def test_P62_rollback_aborts_every_round_that_the_node_coordinates() -> None:
     under_way = {
         "epochs__round": rounds.PromiseRound(6, "wake"),
         "sleep__round": rounds.SleepRound(6),
@@ -226,7 +230,7 @@ def test_P62_F111_F157_nothing_that_a_node_coordinates_outlives_its_store() -> N
     assert not [kind for kind in timers if bench.due(kind)]
 
 
-def test_P62_each_database_is_reported_and_regained_by_itself() -> None:
+def test_P62_lost_promises_are_reported_and_recovered_per_database() -> None:
     other = *replica_rows("12", "s3-1-00", name="other"), rows.Forgotten("s3-1-00")
     bench = Bench(*replica_rows("13+2"), *other).gets(ms.LostPromisesRequest(("s3-1-00", ID)))
     assert bench.first(ms.LostPromisesResponse).promises == ((ID, EPOCH, 1),)

@@ -39,7 +39,7 @@ from tests.protocol.rules.moments import (
 )
 
 
-def test_F111_a_store_that_went_back_ends_every_round_with_its_deadline() -> None:
+def test_rollback_cancels_the_timer_of_every_round() -> None:
     echo = comes("p4", ms.RollbackNotice("elsewhere", 2, "", 0))
     for story, who, effect, timer in (
         (stories.rebuilt, "p1", "StoreMembers", "change"),
@@ -54,7 +54,7 @@ def test_F111_a_store_that_went_back_ends_every_round_with_its_deadline() -> Non
         assert not trial.state.synced
 
 
-def test_P62_a_member_reports_only_promises_that_it_knows_and_only_to_members() -> None:
+def test_P62_member_reports_only_promises_that_it_knows_and_only_to_members() -> None:
     reports = Moment(stories.rolled_back, "p1", "LostPromisesResponse")
     forgot = node(forgotten=lambda trial, _: {trial.replica.incarnation: {}})
     reports.unless(forgot, given(sender="p4"), node(replicas={}))
@@ -65,7 +65,7 @@ def test_P62_a_member_reports_only_promises_that_it_knows_and_only_to_members() 
         assert reports.when(higher).first(ms.LostPromisesResponse).promises[0][1] == 9
 
 
-def test_P62_a_member_promises_again_above_all_that_the_others_report() -> None:
+def test_P62_recovered_promise_is_the_highest_that_the_other_members_report() -> None:
     queries = Moment(stories.rolled_back, "p2", "LostPromisesRequest")
 
     def reported(epochs: dict[str, int], *changes: Change) -> Trial:
@@ -89,7 +89,7 @@ def test_P62_a_member_promises_again_above_all_that_the_others_report() -> None:
     assert reported({"p1": 7}, four).state.forgotten
 
 
-def test_P6_a_member_stores_a_list_unless_it_knows_better() -> None:
+def test_P6_member_stores_a_member_list_unless_it_has_a_newer_promise_or_list() -> None:
     stores = Moment(stories.rebuilt, "p2", "MembersStored")
     assert stores.when(SYNCING).emitted == {"ReplicaStatus"}
     assert stores.when(database(promise=but(epoch=1, holder=""))).first(ms.MembersStored).stored
@@ -103,7 +103,7 @@ def test_P6_a_member_stores_a_list_unless_it_knows_better() -> None:
         assert not stores.when(why).first(ms.MembersStored).stored
 
 
-def test_P1_F187_a_leader_that_has_lost_an_epoch_asks_once_more() -> None:
+def test_P1_leader_retries_once_after_losing_an_epoch() -> None:
     answered = Moment(stories.replaced, "p1", "candidate nominated")
     refused = message_with(granted=False, status=but(promised=20))
     assert not answered.when(refused, reachable("p3")).emitted
@@ -113,7 +113,7 @@ def test_P1_F187_a_leader_that_has_lost_an_epoch_asks_once_more() -> None:
     assert trial.replica.membership.change is None
 
 
-def test_R68_a_node_believes_the_goodbye_of_another_that_it_has_never_heard() -> None:
+def test_R68_node_accepts_a_relayed_absence_of_a_peer_that_it_has_never_seen() -> None:
     beat = Moment(stories.falls_asleep, "p2", on=ms.Heartbeat)
     notified = message_with(awaited=(AwayNode("p5", SECOND), AwayNode("p9", SECOND)))
     unreachable = node(peers=lambda _, old: {name: old[name] for name in old if name != "p5"})
@@ -124,7 +124,7 @@ def test_R68_a_node_believes_the_goodbye_of_another_that_it_has_never_heard() ->
     assert not beat.when(message_with(away=SECOND)).take(message_with(away=0)).state.away
 
 
-def test_R68_a_node_tells_the_others_at_once_that_it_drains() -> None:
+def test_R68_decommission_is_announced_at_once_and_reports_the_database_count() -> None:
     is_decommissioning = Moment(stories.leader_drained, "p1", "decommission started")
     is_decommissioning.unless(DECOMMISSIONING, given(begin=False))
     assert is_decommissioning.when().due("heartbeat") == 0
@@ -135,14 +135,14 @@ def test_R68_a_node_tells_the_others_at_once_that_it_drains() -> None:
     )
 
 
-def test_P21_a_leaf_that_differs_is_listed_also_if_it_is_empty() -> None:
+def test_P21_differing_digest_leaf_is_sent_even_if_empty() -> None:
     """An empty page tells the node that asks which of its records the other one lacks."""
     knows = Moment(stories.rolled_back, "p1", on=ms.SyncRequest)
     nothing = node(records={}, in_leaf={}, leaves={})
     assert knows.when(nothing).first(ms.SyncPage).entries == ()
 
 
-def test_P21_a_node_sends_what_is_wanted_and_wants_what_it_lacks() -> None:
+def test_P21_node_sends_the_wanted_records_and_requests_the_missing_ones() -> None:
     knows = Moment(stories.rolled_back, "p1", on=ms.SyncRequest)
     record = knows.when().replica.record
     new, dead = "aaaa-1-00", "bbbb-1-00"
@@ -153,21 +153,21 @@ def test_P21_a_node_sends_what_is_wanted_and_wants_what_it_lacks() -> None:
     assert trial.first(ms.SyncRecords) == ms.SyncRecords(1, 1, (record,), (new,), (dead,))
 
 
-def test_P62_only_members_report_promises_and_only_those_that_were_asked_for() -> None:
+def test_P62_lost_promises_are_accepted_only_from_members_and_only_if_requested() -> None:
     receives = Moment(stories.rolled_back, "p2", on=ms.LostPromisesResponse)
     assert any(receives.when().state.forgotten.values())
     for other in (given(sender="p4"), node(forgotten={}), node(replicas={})):
         assert not any(receives.when(other).state.forgotten.values())
 
 
-def test_P61_a_peer_that_joins_may_have_voted_if_an_earlier_store_of_it_is_known() -> None:
+def test_P61_joining_peer_may_have_voted_if_an_earlier_store_of_it_is_known() -> None:
     trial = Moment(stories.rolled_back, "p2", "store rolled back").when()
     for store, voted in ((trial.state.nodes["p3"].store, False), ("another", True), ("", True)):
         trial.state.unjoined["p3"] = store
         assert ("p3" in known_nodes.may_have_voted(Turn(trial.state, trial.now))) == voted
 
 
-def test_P61_a_node_that_joins_asks_those_that_an_exchange_has_named() -> None:
+def test_P61_joining_node_syncs_with_the_nodes_that_an_exchange_names() -> None:
     done = Moment(stories.rolled_back, "p2", on=ms.SyncDone)
     named = message_with(known=(KnownNode("p9", "", 0, True),))
     assert "p9" in done.when(named).recipients(ms.SyncRequest)
@@ -175,7 +175,7 @@ def test_P61_a_node_that_joins_asks_those_that_an_exchange_has_named() -> None:
         assert not done.when(named, other).recipients(ms.SyncRequest)
 
 
-def test_P62_a_process_that_no_longer_fits_into_the_trail_is_no_rollback() -> None:
+def test_P62_process_older_than_the_stored_trail_is_not_taken_for_a_rollback() -> None:
     back = Moment(stories.rolled_back, "p2", "store rolled back")
     old = message_with(store="", life=1, process="long ago")
     trail = tuple(ProcessMark(str(number), 0) for number in range(limits.TRAIL))
@@ -185,7 +185,7 @@ def test_P62_a_process_that_no_longer_fits_into_the_trail_is_no_rollback() -> No
     )
 
 
-def test_P63_a_twin_speaks_once_more_before_it_stops() -> None:
+def test_P63_twin_sends_a_last_heartbeat_before_it_halts() -> None:
     trial = Moment(stories.falls_asleep, "p2", on=ms.Heartbeat).when(
         comes("p1", ms.Twin("p2", "other", ""))
     )
@@ -194,7 +194,7 @@ def test_P63_a_twin_speaks_once_more_before_it_stops() -> None:
     assert trial.take(message_with(twin=trial.state.process)).emitted >= {"Heartbeat", "Halt"}
 
 
-def test_F80_a_node_that_listens_throws_no_data_away() -> None:
+def test_syncing_node_removes_no_orphaned_data() -> None:
     for syncing in (True, False):
         trial = Moment(stories.dropped, "p4", on=ms.Dropped).when()
         trial.given = ip.DataFound(trial.now, (("myapp_users", trial.given.message.incarnation),))

@@ -52,7 +52,7 @@ def count(trial: Trial, kind: type) -> int:
     ("digits", "replicas", "needed"),
     [("123", 3, "12"), ("12+3", 3, "123"), ("1234", 4, "124")],
 )
-def test_F153_of_whom_a_majority_has_to_serve_while_one_joins(
+def test_quorum_for_a_join_excludes_the_joiner_unless_it_is_a_candidate(
     digits: str, replicas: int, needed: str
 ) -> None:
     seeks = Moment(stories.rebuilt, "p1", "PromiseRequest", ip.Probed)
@@ -70,7 +70,9 @@ def test_F153_of_whom_a_majority_has_to_serve_while_one_joins(
         ("1", 0, "waking", False),
     ],
 )
-def test_P54_who_waits_to_be_taken_in(digits: str, begun: int, state: str, needs: bool) -> None:
+def test_P54_member_without_data_needs_a_copy_only_if_others_can_admit_it(
+    digits: str, begun: int, state: str, needs: bool
+) -> None:
     lost = database(lost="missing", joining=begun, state=state)
     own, *others = members(digits)
     stamped = recorded(members=(evolve(own, join=begun), *others))
@@ -81,7 +83,7 @@ def test_P54_who_waits_to_be_taken_in(digits: str, begun: int, state: str, needs
     ("replicas", "offers", "created"),
     [(3, 2, True), (3, 1, False), (2, 1, False), (4, 2, False), (5, 3, True)],
 )
-def test_R44_a_creation_needs_a_majority_of_its_members_and_at_least_two(
+def test_R44_creation_needs_offers_from_a_majority_of_members_and_at_least_two(
     replicas: int, offers: int, created: bool
 ) -> None:
     def three_answers(trial: Trial) -> None:
@@ -95,7 +97,7 @@ def test_R44_a_creation_needs_a_majority_of_its_members_and_at_least_two(
     assert ("StoreCreation" in closes.emitted) == created
 
 
-def test_P34_without_all_votes_no_copies_are_compared() -> None:
+def test_P34_sleep_without_all_votes_commits_without_comparing_replicas() -> None:
     two = database(sleep__round=but(votes={"p1": True, "p2": False}))
     read = Moment(stories.falls_asleep, "p1", "SealRequest", ip.Probed)
     assert read.when(two).first(ms.SleepCommit).index == -1
@@ -105,7 +107,7 @@ def test_P34_without_all_votes_no_copies_are_compared() -> None:
 
 
 @pytest.mark.parametrize("starts", [1, 2, 4])
-def test_F129_only_some_databases_are_repaired_at_one_time(starts: int) -> None:
+def test_concurrent_repairs_are_limited_by_the_start_limit(starts: int) -> None:
     room = node(config=but(starts=starts))
     awake = Moment(stories.three_replaced, "p1", "ReplacementNeeded")
     assert count(awake.when(room, passes("repairs")), fx.Probe) == min(starts, 3)
@@ -114,7 +116,7 @@ def test_F129_only_some_databases_are_repaired_at_one_time(starts: int) -> None:
     assert count(one_begun, fx.Probe) == {1: 1, 2: 1, 4: 2}[starts]
 
 
-def test_F129_a_start_that_waits_for_its_turn_ends_with_its_reason() -> None:
+def test_queued_start_ends_on_a_drop_a_superseded_join_or_the_deadline() -> None:
     starts, crowded = Moment(stories.woken, "p2", "Start"), node(starting={*"abcd"})
     record = starts.when().replica.record
     dropped = starts.when(crowded).take(comes("p1", ms.Dropped(record.incarnation)))
@@ -127,9 +129,7 @@ def test_F129_a_start_that_waits_for_its_turn_ends_with_its_reason() -> None:
 
 
 @pytest.mark.parametrize(("digits", "copied"), [("4", False), ("14", True)])
-def test_F68_an_only_member_without_its_copy_has_nobody_to_copy_from(
-    digits: str, copied: bool
-) -> None:
+def test_sole_member_without_a_replica_does_not_try_to_copy(digits: str, copied: bool) -> None:
     named, record_update = (
         Moment(stories.replaced, "p4", "new member"),
         message_with(record=but(members=members(digits))),
@@ -146,6 +146,6 @@ def test_F68_an_only_member_without_its_copy_has_nobody_to_copy_from(
 
 
 @pytest.mark.parametrize(("replicas", "text"), [(1, "has 1 replica"), (2, "gets 2 replicas")])
-def test_R9_an_operator_is_told_how_many_replicas_there_will_be(replicas: int, text: str) -> None:
+def test_R9_operator_is_told_the_new_number_of_replicas(replicas: int, text: str) -> None:
     notified = Moment(stories.grown, "p1", on=ip.SetPreference).when(given(replicas=replicas))
     assert notified.first(fx.Answer).detail.endswith(text)

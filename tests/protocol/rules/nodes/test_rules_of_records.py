@@ -32,30 +32,30 @@ OLDER = record("234", "s3-1-00", attempt=Attempt(1, "p3"), version=Version(1, 9,
 """Another database of the same name."""
 
 
-def test_P6_R44_a_candidate_does_not_count_and_has_no_voter() -> None:
+def test_P6_R44_candidates_do_not_count_towards_a_majority() -> None:
     one = record("123+45", replication_factor=5)
     assert records.enough(peers("12"), one)
     assert not records.enough(peers("1459"), one)
     assert one.wanted == len(one.creation.members)
 
 
-def test_F159_databases_are_alike_only_if_they_lack_the_same() -> None:
+def test_membership_key_differs_with_the_members_and_the_wanted_replicas() -> None:
     kinds = record(), record("12+3"), record("124"), record(preference=Preference(replicas=4))
     assert len({one.membership for one in kinds}) == len(kinds)
 
 
-def test_an_address_of_IPv6_has_brackets() -> None:
+def test_IPv6_member_address_has_brackets() -> None:
     assert Member("p1", "::1", 7001).address == "[::1]:7001"
 
 
 @pytest.mark.parametrize("stamp", [Stamp(1, 3, 2), Stamp(1, 4, 0), Stamp(2, 2, 0), Stamp(2, 3, 0)])
-def test_P22_a_list_is_stamped_with_its_generation_its_epoch_and_its_number_there(
+def test_P22_member_list_is_stamped_with_generation_epoch_and_sequence_number(
     stamp: Stamp,
 ) -> None:
     assert record(version=Version(*stamp[:2], 7, "s1")).of(members("12")).stamp == stamp
 
 
-def test_P34_a_seal_ends_with_its_sleep() -> None:
+def test_P34_seal_is_cleared_by_a_later_version_or_a_quarantine() -> None:
     sealed = record(seal=Seal(EPOCH, 9), preference=Preference(1))
     later = Version(1, 9, 0, "s1")
     assert sealed.at(later, "hibernating") == evolve(sealed, version=later, seal=None)
@@ -75,7 +75,7 @@ def test_P34_a_seal_ends_with_its_sleep() -> None:
 @pytest.mark.parametrize(
     "version", [record().version, Version(1, EPOCH, 0, "s3"), Version(1, EPOCH, 1, "s1")]
 )
-def test_F20_each_part_of_a_record_is_joined_by_its_own_order(
+def test_each_part_of_a_record_is_merged_by_its_own_order(
     newer: dict[str, Any], version: Version
 ) -> None:
     old = record(preference=Preference(2, "s2", 9, 9))
@@ -83,13 +83,13 @@ def test_F20_each_part_of_a_record_is_joined_by_its_own_order(
         assert records.join(*pair) == evolve(old, version=version, **newer)
 
 
-def test_P15_a_later_generation_ends_a_quarantine() -> None:
+def test_P15_later_generation_ends_a_quarantine() -> None:
     recovered = record(version=Version(2, 1, 0, "s1"))
     for pair in permutations((recovered, record(phase="quarantined"))):
         assert records.join(*pair) == recovered
 
 
-def test_P15_of_several_databases_of_a_name_all_but_the_last_created_are_quarantined() -> None:
+def test_P15_name_conflict_quarantines_all_but_the_newest_database() -> None:
     for order in permutations((OLDER, record("234"), record("234", "s0-1-00"))):
         bench = Bench().gets(ms.SyncRecords(0, 0, order, (), ()))
         assert bench.node.incarnation("myapp", "users") == ID
@@ -97,31 +97,31 @@ def test_P15_of_several_databases_of_a_name_all_but_the_last_created_are_quarant
         assert len(bench.state.living(NAME)) == 2
 
 
-def test_P15_a_quarantine_holds_in_the_step_that_finds_the_conflict() -> None:
+def test_P15_quarantine_applies_in_the_step_that_detects_the_conflict() -> None:
     bench = Bench(*replica_rows("123", "s0-1-00")).gets(ms.RecordUpdate(record("234")))
     assert bench.replica.state == "quarantined"
     assert directory.merge(bench.turn, OLDER).phase == "quarantined"
 
 
-def test_R35_an_application_sees_its_own_acknowledged_databases_once() -> None:
+def test_R35_application_lists_only_its_own_databases_and_each_name_once() -> None:
     hidden = (record("2", "s4-1-00", name="a", app="other"),)
     assert Bench(record("234"), OLDER, *hidden).node.databases("myapp") == ("users",)
 
 
-def test_P20_F32_a_number_says_dropped_only_when_nothing_lives_on_it() -> None:
+def test_P20_creation_number_counts_as_dropped_only_when_no_database_with_it_is_live() -> None:
     bench = Bench().gets(ms.RecordUpdate(record("234"))).restarted()
     bench.gets(ms.RecordUpdate(record("234", "s2-1-01", name="clone"))).gets(ms.Dropped(ID))
     assert not directory.dropped(bench.state, "s2-1-02")
     assert directory.dropped(bench.gets(ms.Dropped("s2-1-01")).state, ID)
 
 
-def test_P20_F26_a_drop_outlives_the_process_whether_the_record_came_before_it_or_not() -> None:
+def test_P20_drop_survives_a_restart_whether_or_not_the_record_was_known() -> None:
     record_update = ms.RecordUpdate(record("234"))
     for bench in (Bench(), Bench().gets(record_update)):
         assert bench.gets(ms.Dropped(ID)).restarted().gets(record_update).emitted == {"Dropped"}
 
 
-def test_P20_exactly_the_creations_that_were_seen_are_stored_in_any_order() -> None:
+def test_P20_causal_context_stores_exactly_the_creations_seen_in_any_order() -> None:
     for seen in permutations(range(1, 7), 4):
         context, restored = Context(), Context()
         assert all(context.add(Dot("s", n)) for n in seen)
@@ -130,7 +130,7 @@ def test_P20_exactly_the_creations_that_were_seen_are_stored_in_any_order() -> N
         assert {n for n in range(1, 8) if Dot("s", n) in restored} == {*seen}
 
 
-def test_P10_P11_a_drop_frees_a_name_of_its_own_creation_only_and_keeps_the_promise() -> None:
+def test_P10_P11_drop_clears_only_its_own_stored_creation_and_keeps_the_name_promise() -> None:
     held = rows.NamePromise(NAME, Attempt(9, "p3"), record().creation, Attempt(3, "p3"))
     bench = Bench(held, OLDER, record("234"))
     assert bench.gets(ms.Dropped(OLDER.incarnation)).state.names[NAME] == held
@@ -141,12 +141,14 @@ def test_P10_P11_a_drop_frees_a_name_of_its_own_creation_only_and_keeps_the_prom
     ("rooms", "wanted", "chosen"),
     [("1232", 3, "324"), ("21", 3, "12")],
 )
-def test_F5_the_roomiest_are_chosen_once(rooms: str, wanted: int, chosen: str) -> None:
+def test_placement_chooses_distinct_nodes_with_the_most_room(
+    rooms: str, wanted: int, chosen: str
+) -> None:
     rejection = ms.CreateResponse(Attempt(1, "p1"), "myapp", "users", wanted, "denied")
     pairs = zip(members("12345"), rooms, strict=False)
     answers = [rejection, *(evolve(rejection, offer=one, room=int(room)) for one, room in pairs)]
     assert placement.choose(Bench().state, answers[::-1] * 2, wanted) == members(chosen)
 
 
-def test_P54_a_member_that_joins_again_is_another_voter() -> None:
+def test_P54_rejoined_member_has_a_new_raft_node_id() -> None:
     assert Member("p1", "hp1", 7001, 4).node_id(ID) != Member("p1", "hp1", 7001).node_id(ID)

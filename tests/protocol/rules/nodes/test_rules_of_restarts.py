@@ -37,7 +37,7 @@ MARKS = (
 )
 
 
-def test_F24_P62_a_store_goes_on_as_it_was_and_remembers_its_last_processes() -> None:
+def test_P62_restart_keeps_the_store_identity_and_extends_the_process_trail() -> None:
     trail = tuple(rows.ProcessMark(str(n), n) for n in range(limits.TRAIL))
     before = evolve(JOINING, life=3, decommissioning=True, trail=trail)
     bench = Bench(before)
@@ -47,19 +47,19 @@ def test_F24_P62_a_store_goes_on_as_it_was_and_remembers_its_last_processes() ->
 
 
 @pytest.mark.parametrize("whole", [True, False])
-def test_P60_P61_the_order_to_found_changes_nothing_in_a_store_that_exists(whole: bool) -> None:
+def test_P60_P61_founding_flag_does_not_change_an_existing_store(whole: bool) -> None:
     bench = Bench(evolve(IDENTITY, whole=whole))
     beat = Node(CONFIG).step(evolve(bench.given, found=True)).broadcasts[0]
     assert (beat.store, beat.whole, beat.syncing) == ("s1", whole, True)
 
 
-def test_F32_the_store_of_another_peer_is_neither_whole_nor_the_own() -> None:
+def test_store_of_another_peer_gets_a_new_id_and_is_not_whole() -> None:
     beat = Bench(evolve(IDENTITY, peer="p2")).beat()
     assert beat.store != IDENTITY.store
     assert not beat.whole
 
 
-def test_F24_every_row_of_a_replica_is_taken_up() -> None:
+def test_restart_loads_every_row_of_a_replica() -> None:
     replica = Bench(*replica_rows(), *MARKS).replica
     assert (replica.membership.joining, replica.drop.epoch) == (4, 3)
     assert replica.process.unstarted in MARKS
@@ -70,7 +70,7 @@ def test_F24_every_row_of_a_replica_is_taken_up() -> None:
     [replica_rows()[1:], replica_rows("234"), replica_rows()[::2]],
     ids=["dropped", "left", "no promise"],
 )
-def test_F24_F80_the_data_and_the_rows_of_what_is_no_replica_go(stored: tuple[Any, ...]) -> None:
+def test_restart_removes_the_data_and_rows_of_a_former_replica(stored: tuple[Any, ...]) -> None:
     bench = Bench(*stored, *MARKS, *replica_rows("123", "s3-1-00", name="other"))
     assert bench.first(fx.RemoveReplica) == fx.RemoveReplica(NAME, ID)
     assert {key for key in bench.disk if ID in key} <= {f"record/{ID}"}
@@ -85,7 +85,7 @@ def test_F24_F80_the_data_and_the_rows_of_what_is_no_replica_go(stored: tuple[An
         ((*replica_rows(), rows.Joining(ID, 4)), "missing"),
     ],
 )
-def test_P54_a_copy_that_was_not_complete_is_still_missing(
+def test_P54_incomplete_copy_is_still_missing_after_a_restart(
     stored: tuple[Any, ...], lost: str
 ) -> None:
     bench = Bench(*stored)
@@ -103,7 +103,7 @@ def test_P54_a_copy_that_was_not_complete_is_still_missing(
         ("12", 0, -1, None),
     ],
 )
-def test_F130_what_was_awake_rests_unless_it_never_sleeps(
+def test_awake_database_stays_stopped_after_a_restart_unless_it_never_sleeps(
     digits: str, timeout: int, preferred: int, doubt: int | None
 ) -> None:
     stored = replica_rows(digits, phase="active", preference=Preference(1, "s2", preferred))
@@ -116,13 +116,15 @@ def test_F130_what_was_awake_rests_unless_it_never_sleeps(
     ("phase", "state"),
     [("active", "dropping"), ("hibernating", "dropping"), ("quarantined", "quarantined")],
 )
-def test_R8_what_was_withdrawn_starts_nothing_and_is_looked_after(phase: str, state: str) -> None:
+def test_R8_prepared_drop_starts_no_rqlited_after_a_restart_and_is_resolved_later(
+    phase: str, state: str
+) -> None:
     bench = Bench(*replica_rows(phase=phase), rows.PreparedDrop(ID, 6))
     assert (bench.replica.state, bench.state.load()) == (state, 0)
     assert bench.synced().waits(limits.PROMISE_WINDOW).recipients(ms.PromiseRequest)
 
 
-def test_P15_a_quarantine_is_still_explained() -> None:
+def test_P15_quarantine_error_is_restored_after_a_restart() -> None:
     assert "quarantined" in Bench(*replica_rows(phase="quarantined")).replica.error
 
 
@@ -130,7 +132,7 @@ def test_P15_a_quarantine_is_still_explained() -> None:
     ("digits", "reachable", "goes"),
     [("234", "23", True), ("234", "25", False), ("23+4", "24", False), ("23+1", "23", False)],
 )
-def test_F80_the_copy_of_no_member_goes_while_most_members_are_heard(
+def test_data_of_a_non_member_is_removed_only_while_most_members_are_live(
     digits: str, reachable: str, goes: bool
 ) -> None:
     bench = (
@@ -140,7 +142,7 @@ def test_F80_the_copy_of_no_member_goes_while_most_members_are_heard(
     assert (ID in bench.state.orphans) != goes
 
 
-def test_F80_data_goes_only_after_it_was_found_at_every_look_of_its_grace() -> None:
+def test_orphaned_data_is_removed_only_after_every_scan_of_the_grace_period_found_it() -> None:
     bench = Bench(rows.Seen("s2", 1), others="").does(ip.DataFound, FOUND).does(ip.DataFound, ())
     for pause in (HOUR, limits.ORPHAN_GRACE - 1):
         assert "RemoveReplica" not in bench.does(ip.DataFound, FOUND, after=pause).emitted
@@ -148,7 +150,7 @@ def test_F80_data_goes_only_after_it_was_found_at_every_look_of_its_grace() -> N
     assert bench.effects.actions == (fx.RemoveReplica(NAME, ID),)
 
 
-def test_F80_all_that_are_heard_are_asked_about_all_unknown_data() -> None:
+def test_all_live_peers_are_queried_about_all_unknown_data() -> None:
     unknown = [f"s9-{n}-00" for n in range(1, limits.SYNC_BATCH + 2)]
     places = tuple((NAME, one) for one in (ID, "s3-1-00", "lost+found", *unknown))
     bench = Bench(record("234"), rows.Seen("s3", 1)).merges("23").does(ip.DataFound, places)
@@ -157,5 +159,5 @@ def test_F80_all_that_are_heard_are_asked_about_all_unknown_data() -> None:
     assert {one.incarnation for one in bench.effects.actions} == {"s3-1-00", unknown[0]}
 
 
-def test_P64_a_retired_node_ends_at_each_start() -> None:
+def test_P64_retired_node_halts_at_every_start() -> None:
     assert "Halt" in Bench().heartbeats("2", retired=("p1",)).restarted().emitted

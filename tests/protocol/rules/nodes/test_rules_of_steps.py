@@ -44,7 +44,7 @@ from tests.protocol.rules.nodes.bench import (
 )
 
 
-def test_P7_all_deadlines_pass_with_all_that_follows_from_them_before_the_input() -> None:
+def test_P7_expired_timers_run_to_completion_before_the_input() -> None:
     bench = Bench(*replica_rows(), rows.PreparedDrop(ID, EPOCH)).synced()
     bench.does(ip.Received, "p2", promise_request(EPOCH + 1), after=CONFIG.health_interval)
     assert "Heartbeat" in bench.emitted
@@ -61,7 +61,7 @@ def test_P7_all_deadlines_pass_with_all_that_follows_from_them_before_the_input(
         ("hibernating", "waking", "behind", ""),
     ],
 )
-def test_F111_a_deadline_ends_with_the_states_in_which_it_makes_sense(
+def test_state_transition_cancels_the_timers_that_no_longer_apply(
     state: str, target: str, ends: str, stays: str
 ) -> None:
     bench, kinds = Bench(*replica_rows()).having(database(state=state)), f"{ends} {stays}".split()
@@ -71,19 +71,19 @@ def test_F111_a_deadline_ends_with_the_states_in_which_it_makes_sense(
     assert [kind for kind in kinds if bench.due(kind)] == stays.split()
 
 
-def test_P54_F111_a_member_goes_on_asking_for_its_copy_when_its_rounds_end() -> None:
+def test_P54_member_keeps_requesting_its_copy_after_a_rollback_ends_its_rounds() -> None:
     trial = Moment(stories.rebuilt, "p3", "JoinRequest").when()
     assert trial.take(comes("p4", ms.RollbackNotice("later", 2, "", 0))).due("rebuild")
 
 
 @pytest.mark.parametrize("story", [stories.rebuilt, stories.replaced])
-def test_P2_a_repair_ends_if_its_epoch_is_not_granted_in_time(story: stories.Story) -> None:
+def test_P2_repair_ends_if_its_epoch_is_not_granted_in_time(story: stories.Story) -> None:
     trial = Moment(story, "p1", "PromiseRequest").when()
     assert trial.replica.membership.stage == "promising"
     assert trial.take(passes("promise")).replica.membership.stage == "stable"
 
 
-def test_P35_a_proof_that_fails_is_answered_to_all_who_asked_before_or_meanwhile() -> None:
+def test_P35_failed_freshness_proof_is_reported_to_all_waiting_workers() -> None:
     trial = Moment(stories.read_asleep, "p1", "CurrentRequest").when()
     no = ms.CurrentResponse(trial.replica.incarnation, trial.first(ms.CurrentRequest).number, False)
     trial.take(node(workers={1, 2}), given(worker=2)).take(comes("p2", no)).take(comes("p3", no))
@@ -91,7 +91,7 @@ def test_P35_a_proof_that_fails_is_answered_to_all_who_asked_before_or_meanwhile
     assert trial.due("current") is None
 
 
-def test_P34_a_worker_reads_until_it_has_left_the_copy_after_the_newest_closing() -> None:
+def test_P34_worker_counts_as_a_reader_until_it_acknowledges_the_newest_closing() -> None:
     readers, generations = Readers(), []
     for worker in (1, 2):
         readers.keep(5, 9, 1)
@@ -108,14 +108,14 @@ def test_P34_a_worker_reads_until_it_has_left_the_copy_after_the_newest_closing(
     assert readers.workers == {1}
 
 
-def test_P34_a_copy_that_nobody_has_read_is_closed_for_good_too() -> None:
+def test_P34_closing_an_unread_sealed_replica_resets_its_reader_state() -> None:
     readers = Readers()
     readers.keep(5, 9, 1)
     assert not readers.close()
     assert readers == Readers(pristine=Seal(5, 9))
 
 
-def test_P30_a_vote_goes_on_when_the_worker_that_it_waited_for_is_gone() -> None:
+def test_P30_sleep_vote_proceeds_when_the_awaited_worker_exits() -> None:
     votes = Moment(stories.falls_asleep, "p2", "Probe", ip.GateAck)
     trial = votes.when(node(workers={1, 2}))
     assert "Probe" not in trial.emitted
@@ -123,18 +123,18 @@ def test_P30_a_vote_goes_on_when_the_worker_that_it_waited_for_is_gone() -> None
     assert "Probe" in trial.take().emitted
 
 
-def test_P61_a_syncing_node_coordinates_no_creation() -> None:
+def test_P61_syncing_node_coordinates_no_creation() -> None:
     assert not Bench().gets(ms.CreateRequest(Attempt(1, "p1"), "myapp", "users", 3)).state.creations
 
 
-def test_R8_F10_a_drop_answers_its_operator_and_clients_go_on_with_the_name() -> None:
+def test_R8_drop_answers_its_operator_and_waiting_clients_create_the_name_again() -> None:
     bench = Bench(*replica_rows()).synced().does(ip.DatabaseRequest, 1, "myapp", "users")
     bench.does(ip.DropDatabase, -1, ID).gets(ms.Dropped(ID))
     assert bench.first(fx.Answer).request == -1
     assert "CreateRequest" in bench.emitted
 
 
-def test_R45_a_client_that_waits_for_a_member_is_sent_there_with_its_heartbeat() -> None:
+def test_R45_waiting_client_is_routed_when_a_members_heartbeat_arrives() -> None:
     bench = (
         Bench(record("4", phase="active"))
         .merges("23")
@@ -144,25 +144,25 @@ def test_R45_a_client_that_waits_for_a_member_is_sent_there_with_its_heartbeat()
     assert route.hops == (fx.Hop("p4", "hp4:1", b"4"),)
 
 
-def test_R23_F93_nothing_is_kept_of_a_request_that_is_answered() -> None:
+def test_R23_answered_request_leaves_no_state_behind() -> None:
     bench = Bench(*replica_rows()).synced()
     bench.given = ip.DatabaseRequest(bench.now, 1, "myapp", "users", forwarded=True, creates=False)
     assert "Answer" in bench.take().waits(HOUR).emitted
     assert not bench.state.forwarded | bench.state.lookups
 
 
-def test_R61_the_text_of_an_answer_is_bounded() -> None:
+def test_R61_detail_text_of_an_answer_is_bounded() -> None:
     answer = Bench().does(ip.Retire, -1, "p" * limits.DETAIL).first(fx.Answer)
     assert len(answer.detail) == limits.DETAIL
 
 
-def test_F6_an_offer_takes_room() -> None:
+def test_offer_reduces_the_room_in_the_heartbeat() -> None:
     bench = Bench().synced().gets(ms.CreateRequest(Attempt(1, "p2"), "myapp", "users", 3))
     assert bench.beat().room == CONFIG.max_databases - 1
 
 
 @pytest.mark.parametrize("state", ["hibernating", "quarantined", "dropping"])
-def test_F49_what_does_not_serve_takes_room_until_its_process_has_ended(state: str) -> None:
+def test_stopping_database_occupies_a_slot_until_its_process_exits(state: str) -> None:
     bench = Bench(*replica_rows())
     for process, load in (("requesting", 1), ("stopping", 1), ("none", 0)):
         bench.having(database(state=state, process__state=process)).state.reindex(bench.replica)
@@ -170,7 +170,7 @@ def test_F49_what_does_not_serve_takes_room_until_its_process_has_ended(state: s
 
 
 @pytest.mark.parametrize("running", [set(), {*"abcd"}], ids=["started", "held"])
-def test_F129_F159_a_database_that_is_gone_is_counted_nowhere(running: set[str]) -> None:
+def test_removed_replica_leaves_every_index_of_the_node(running: set[str]) -> None:
     trial = Moment(stories.woken, "p2", "Start").when(node(starting=running))
     state = trial.state
     join.set_lost(Turn(state, trial.now), trial.replica, "missing")
@@ -181,7 +181,7 @@ def test_F129_F159_a_database_that_is_gone_is_counted_nowhere(running: set[str])
     )
 
 
-def test_F129_a_start_keeps_others_waiting_no_longer_than_it_lasts() -> None:
+def test_start_slot_is_released_when_rqlited_is_ready_or_exits() -> None:
     assert Moment(stories.woken, "p2", "Start").when().state.starting
     ready = Moment(stories.woken, "p2", on=ip.ProcessReady)
     for trial in (ready.when(), ready.when(exits())):
@@ -201,7 +201,7 @@ def test_F129_a_start_keeps_others_waiting_no_longer_than_it_lasts() -> None:
         ("23+1", {}, True),
     ],
 )
-def test_P54_F185_a_member_asks_for_a_copy_only_if_one_helps_and_can_be_had(
+def test_P54_member_requests_a_copy_only_if_one_helps_and_is_available(
     digits: str, fields: dict[str, Any], needs: bool
 ) -> None:
     record, *others = replica_rows(digits)
@@ -223,7 +223,7 @@ def test_P54_F185_a_member_asks_for_a_copy_only_if_one_helps_and_can_be_had(
         ("stopping", {"stopping", "sleep_epoch"}),
     ],
 )
-def test_P32_P40_no_stage_on_the_way_to_sleep_is_taken_for_another(
+def test_P32_P40_each_sleep_stage_sets_only_its_own_epoch_properties(
     stage: Any, means: set[str]
 ) -> None:
     replica = Bench(*replica_rows()).having(database(sleep__stage=stage, sleep__epoch=9)).replica
@@ -231,7 +231,7 @@ def test_P32_P40_no_stage_on_the_way_to_sleep_is_taken_for_another(
     assert {name for name in names if getattr(replica, name) == 9} == means
 
 
-def test_F129_a_start_that_was_given_up_waits_for_its_turn_no_more() -> None:
+def test_abandoned_start_leaves_the_start_queue() -> None:
     trial = Moment(stories.woken, "p2", "Start").when(node(starting={*"abcd"}))
     rqlited.stop(Turn(trial.state, trial.now), trial.replica)
     assert (trial.replica.process.queued, trial.state.queued_starts) == (None, set())

@@ -66,7 +66,7 @@ ALL_DOWN = both(OTHERS_DOWN, down("p2"))
 
 
 @pytest.mark.parametrize("state", ["active", "idle", "replacing", "creating", "waking", "dropping"])
-def test_F12_a_client_waits_while_the_process_does_not_serve(state: str) -> None:
+def test_client_waits_while_rqlited_is_not_serving(state: str) -> None:
     trial = active(queries(), database(state=state, process__state="stopping"))
     assert (trial.emitted, trial.replica.waiters) == (set(), [CLIENT])
 
@@ -80,13 +80,13 @@ def test_R38_each_client_gets_one_answer() -> None:
 
 
 @pytest.mark.parametrize("lost", ["missing", "damaged", "foreign", "unhealthy"])
-def test_F54_a_member_without_a_usable_copy_names_the_others_if_there_are_any(lost: str) -> None:
+def test_member_without_a_usable_replica_routes_to_the_other_members(lost: str) -> None:
     unusable = both(queries(), AWAKE_BY_RECORD, database(lost=lost))
     assert [hop.peer for hop in starting(unusable, without("p3")).first(fx.Route).hops] == ["p1"]
     assert starting(unusable, ALONE).replica.waiters == [CLIENT]
 
 
-def test_F54_clients_that_wait_are_sent_on_when_the_copy_is_missing() -> None:
+def test_waiting_clients_are_rerouted_when_the_replica_is_missing() -> None:
     for cause in (
         both(exits("data_missing"), AWAKE_BY_RECORD),
         both(record_update("active", 4), NO_COPY),
@@ -95,12 +95,12 @@ def test_F54_clients_that_wait_are_sent_on_when_the_copy_is_missing() -> None:
         assert (trial.first(fx.Route).request, trial.replica.waiters) == (CLIENT, [])
 
 
-def test_F160_a_member_that_stands_still_keeps_its_client_if_nobody_else_serves() -> None:
+def test_stalled_member_keeps_its_client_if_no_other_member_is_live() -> None:
     assert active(queries(elsewhere=True)).emitted == {"Route"}
     assert active(queries(elsewhere=True), OTHERS_DOWN).first(fx.Answer).problem is None
 
 
-def test_R1_R23_after_a_drop_only_a_writer_of_this_node_creates_the_name_again() -> None:
+def test_R1_R23_only_a_local_writer_creates_the_name_again_after_a_drop() -> None:
     drop = sends("p1", ms.Dropped)
     prepared = database(state="dropping", drop__epoch=3)
     for client, effect in ((queries(), "CreateRequest"), (queries(creates=False), "LookupRequest")):
@@ -110,12 +110,12 @@ def test_R1_R23_after_a_drop_only_a_writer_of_this_node_creates_the_name_again()
     assert trial.first(fx.Answer).problem == "not-a-member"
 
 
-def test_R23_a_read_waits_for_a_creation_that_this_node_has_asked_for() -> None:
+def test_R23_read_waits_for_a_creation_that_this_node_requested() -> None:
     assert not outside(queries(1, "new")).take(queries(2, "new", creates=False)).emitted
 
 
 @pytest.mark.parametrize("creates", [True, False])
-def test_F14_F203_a_client_of_an_unknown_name_is_sent_on_when_its_record_comes(
+def test_client_of_an_unknown_name_is_routed_when_the_record_arrives(
     creates: bool,
 ) -> None:
     trial = step(stories.created, "p4", on=ms.CreateRequest).when(queries(creates=creates))
@@ -123,7 +123,7 @@ def test_F14_F203_a_client_of_an_unknown_name_is_sent_on_when_its_record_comes(
     assert (trial.first(fx.Route).request, trial.state.lookups) == (CLIENT, set())
 
 
-def test_F51_a_wait_for_other_nodes_ends_at_its_deadline_and_says_why() -> None:
+def test_wait_for_remote_members_times_out_with_its_cause() -> None:
     for why, problem in ((both(), "wake-timeout"), (ALL_DOWN, "members-unheard")):
         trial = outside(queries(1), why, settings(wake_deadline=SECOND))
         assert not trial.take(queries(2), given(now=plus(1))).emitted
@@ -133,7 +133,7 @@ def test_F51_a_wait_for_other_nodes_ends_at_its_deadline_and_says_why() -> None:
     assert not outside(queries(), AWAKE_BY_RECORD, ALL_DOWN).emitted
 
 
-def test_F51_neither_old_news_nor_a_heartbeat_begins_a_wait_anew() -> None:
+def test_stale_records_and_heartbeats_do_not_restart_a_wake() -> None:
     beat = step(stories.woken, "p4", on=ms.Heartbeat).when().given
     for old in (
         record_update("active", 1),
@@ -146,12 +146,12 @@ def test_F51_neither_old_news_nor_a_heartbeat_begins_a_wait_anew() -> None:
     assert (trial.first(fx.Route).request, trial.due("seek")) == (CLIENT, None)
 
 
-def test_F112_a_member_whose_copy_is_back_serves_those_who_waited_for_the_others() -> None:
+def test_member_with_a_restored_replica_serves_the_clients_that_waited_for_others() -> None:
     trial = starting(queries(), NO_COPY).take(ready()).take(record_update("hibernating", SLEEP))
     assert trial.first(fx.Answer) == fx.Answer(CLIENT)
 
 
-def test_P34_only_the_copy_of_this_very_seal_is_read() -> None:
+def test_P34_replica_is_read_asleep_only_if_it_matches_the_recorded_seal() -> None:
     copy = asleep(reads()).first(fx.SealedCopy)
     assert (copy.open, copy.proven) == (True, False)
     for seal in (Seal(9, 6), Seal(SLEEP, 7)):
@@ -163,7 +163,7 @@ def test_P34_only_the_copy_of_this_very_seal_is_read() -> None:
     assert not killed.take(reads()).first(fx.SealedCopy).open
 
 
-def test_P34_a_start_waits_for_the_readers_of_every_worker() -> None:
+def test_P34_start_waits_for_the_sealed_readers_of_every_worker() -> None:
     trial = asleep(reads(1), TWO_WORKERS).take(reads(2)).take(queries())
     closed = actions(trial, fx.SealedCopy)
     assert [(one.worker, one.open) for one in closed] == [(1, False), (2, False)]
@@ -175,7 +175,7 @@ def test_P34_a_start_waits_for_the_readers_of_every_worker() -> None:
     assert "Start" in trial.take(done).emitted
 
 
-def test_P35_a_proof_serves_only_those_who_asked_before_it_began() -> None:
+def test_P35_freshness_proof_serves_only_readers_that_arrived_before_it_began() -> None:
     trial = asleep(reads(1, current=True), TWO_WORKERS)
     first = sends("p1", ms.CurrentResponse, trial.first(ms.CurrentRequest).number, True)
     assert trial.due("current") == limits.CURRENT_TIMEOUT
@@ -188,7 +188,7 @@ def test_P35_a_proof_serves_only_those_who_asked_before_it_began() -> None:
     assert (trial.replica.gate.current, trial.due("current")) == (None, None)
 
 
-def test_P35_the_question_names_the_seal_and_any_promise_above_it_is_a_no() -> None:
+def test_P35_freshness_request_names_the_seal_and_is_denied_by_any_higher_promise() -> None:
     question = asleep(reads(current=True), OUTBID, recorded(stamp=Stamp(1, 1, 0))).first(
         ms.CurrentRequest
     )
@@ -198,18 +198,18 @@ def test_P35_the_question_names_the_seal_and_any_promise_above_it_is_a_no() -> N
         assert not asleep(comes("p1", question), why).first(ms.CurrentResponse).asleep
 
 
-def test_P35_a_wake_ends_the_proof_and_tells_all_who_wait() -> None:
+def test_P35_wake_cancels_the_freshness_proof_and_notifies_all_waiting_readers() -> None:
     trial = asleep(reads(1, current=True), TWO_WORKERS).take(reads(2, current=True)).take(queries())
     notified = [(one.worker, one.open) for one in actions(trial, fx.SealedCopy)]
     assert (notified, trial.due("current")) == ([(1, False), (2, False)], None)
 
 
-def test_R39_the_wake_behind_a_read_calls_all_members_if_there_is_room() -> None:
+def test_R39_background_wake_after_a_read_starts_all_members_if_there_is_room() -> None:
     assert {"WakeIntent", "Start"} <= asleep(passes("behind")).emitted
     assert asleep(passes("behind"), FULL).replica.state == "hibernating"
 
 
-def test_F53_the_age_of_a_copy_counts_from_the_vote_and_that_of_its_sleep_from_the_exit() -> None:
+def test_staleness_counts_from_the_sleep_vote_and_sleep_time_from_the_exit() -> None:
     trial = stopping(exits("stopped"), given(wal_empty=True), database(voted_at=ago(HOUR)))
     trial.take(
         record_update("hibernating", SLEEP, seal=Seal(SLEEP, trial.replica.sleep.snapshot_index))
@@ -221,13 +221,13 @@ def test_F53_the_age_of_a_copy_counts_from_the_vote_and_that_of_its_sleep_from_t
     )
 
 
-def test_F93_a_client_is_sent_only_to_members_that_were_heard_and_serve() -> None:
+def test_client_is_routed_only_to_members_that_have_sent_a_heartbeat() -> None:
     never_reached = node(peers=lambda _, old: {"p3": old["p3"]})
     hops = outside(queries(), AWAKE_BY_RECORD, never_reached).first(fx.Route).hops
     assert [hop.peer for hop in hops] == ["p3"]
 
 
-def test_P61_what_had_to_wait_while_the_node_listened_is_done_when_that_ends() -> None:
+def test_P61_work_deferred_while_syncing_runs_when_the_sync_ends() -> None:
     synced = both(passes("synced"), node(syncing=False))
     assert "CreateRequest" in outside(queries(name="new"), SYNCING).take(synced).emitted
     found = gets(ip.DataFound, (("myapp_old", "0000000000000000-1-00000000"),))

@@ -20,7 +20,7 @@ from tests.protocol.rules.moments import Moment, database, message_with
         ("suspected", True, 7, False),
     ],
 )
-def test_F268_copies_may_differ_until_they_are_found_alike(
+def test_divergence_warning_stays_until_the_replicas_compare_equal(
     before: str, thorough: bool, index: int, warns: bool
 ) -> None:
     stops = Moment(stories.falls_asleep, "p2", "sleep committed")
@@ -29,7 +29,7 @@ def test_F268_copies_may_differ_until_they_are_found_alike(
     assert not trial.replica.sleep.thorough
 
 
-def test_F273_a_node_that_gives_its_copy_up_sends_one_intent_for_its_clients() -> None:
+def test_leaving_member_sends_only_one_wake_intent_for_its_clients() -> None:
     queries = Moment(stories.woken, "p1", "WakeIntent")
     trial = queries.when(without("p1"), database(state="dropped", process__state="stopping"))
     assert "WakeIntent" in trial.emitted

@@ -60,7 +60,7 @@ def poll(trial: Trial, *changes: Change) -> Trial:
 UNUSED = database(last_used=ago(HOUR))
 
 
-def test_F56_a_new_worker_learns_each_gate_that_is_open_or_must_be_acknowledged() -> None:
+def test_new_worker_receives_each_gate_that_is_open_or_awaits_acknowledgement() -> None:
     for situation in (active, closing, voted, following):
         trial = situation(gets(ip.WorkerJoined, 2))
         gate = trial.first(fx.Gate)
@@ -72,7 +72,7 @@ def test_F56_a_new_worker_learns_each_gate_that_is_open_or_must_be_acknowledged(
     assert asleep(gets(ip.WorkerJoined, 2)).emitted == {"Keys", "TrustGateways"}
 
 
-def test_P30_each_change_of_a_gate_needs_acknowledgements_of_its_own() -> None:
+def test_P30_each_gate_change_needs_its_own_acknowledgements() -> None:
     swings = (closing(), closing(queries()))
     closed, reopened = (one.first(fx.Gate).generation for one in swings)
     assert idle().replica.gate.generation < closed < reopened
@@ -80,14 +80,14 @@ def test_P30_each_change_of_a_gate_needs_acknowledgements_of_its_own() -> None:
     assert not closing(acks(), given(generation=plus(1))).emitted
 
 
-def test_P30_a_worker_that_leaves_takes_only_its_own_acknowledgement_along() -> None:
+def test_P30_exiting_worker_removes_only_its_own_gate_acknowledgement() -> None:
     assert "Probe" in closing(acks(), TWO_WORKERS).take(gets(ip.WorkerLeft, 2)).emitted
     trial = closing(acks(2), TWO_WORKERS).take(gets(ip.WorkerLeft, 2))
     assert not trial.take(gets(ip.WorkerJoined, 2)).take(acks()).emitted
 
 
 @pytest.mark.parametrize("report", [uses(2, in_flight=1), acks(2, in_flight=1)])
-def test_F40_a_query_is_in_flight_until_its_own_worker_is_done_or_gone(report: Change) -> None:
+def test_query_is_in_flight_until_its_own_worker_finishes_or_exits(report: Change) -> None:
     for ending in (uses(2, count=0), acks(2), gets(ip.WorkerLeft, 2)):
         for worker, state in ((2, "idle"), (1, "active")):
             trial = active(report, TWO_WORKERS).take(ending, given(worker=worker))
@@ -96,12 +96,12 @@ def test_F40_a_query_is_in_flight_until_its_own_worker_is_done_or_gone(report: C
     assert not active(report, given(incarnation="dropped")).emitted
 
 
-def test_F60_queries_end_with_their_process() -> None:
+def test_queries_in_flight_are_forgotten_when_rqlited_exits() -> None:
     trial = active(uses(in_flight=1)).take(exits()).take(ready())
     assert poll(trial, UNUSED).replica.state == "idle"
 
 
-def test_R41_each_query_is_a_use_and_the_coordinator_hears_of_it() -> None:
+def test_R41_query_makes_an_idle_replica_active_and_notifies_the_coordinator() -> None:
     long_query = poll(idle(), database(in_flight={1: 1}))
     for trial in (idle(queries()), idle(uses()), idle(uses(count=0, in_flight=1)), long_query):
         assert (trial.replica.state, trial.replica.sleep.last_used) == ("active", trial.now)
@@ -111,7 +111,7 @@ def test_R41_each_query_is_a_use_and_the_coordinator_hears_of_it() -> None:
     assert not active(uses()).emitted
 
 
-def test_F40_a_changed_counter_is_a_use_once_unless_a_gate_explains_it() -> None:
+def test_changed_query_counter_counts_as_one_use_unless_a_gate_explains_it() -> None:
     for counter in (4, 6):
         trial = poll(active(), UNUSED, database(counter=5), given(counter=counter))
         assert trial.replica.sleep.last_used == trial.now
@@ -121,7 +121,7 @@ def test_F40_a_changed_counter_is_a_use_once_unless_a_gate_explains_it() -> None
         assert poll(trial, UNUSED, given(counter=5)).replica.state == "idle"
 
 
-def test_R9_a_database_is_watched_by_its_own_timeout() -> None:
+def test_R9_idle_polling_follows_the_databases_own_timeout() -> None:
     assert poll(active(), sleeps_after(HOUR)).due("idle") == HOUR // 4
     assert poll(idle(), sleeps_after(HOUR)).due("idle") == HOUR // 4
     assert poll(active(), sleeps_after(0)).due("idle") is None
@@ -130,7 +130,7 @@ def test_R9_a_database_is_watched_by_its_own_timeout() -> None:
     assert trial.replica.state == "idle"
 
 
-def test_R9_only_a_new_timeout_moves_the_next_poll_at_an_open_gate() -> None:
+def test_R9_only_a_changed_timeout_reschedules_the_idle_poll_of_an_open_gate() -> None:
     longer = record_update("active", 1, preference=Preference(1, "", HOUR))
     trial = active(longer)
     assert trial.due("idle") == HOUR // 4
@@ -138,7 +138,7 @@ def test_R9_only_a_new_timeout_moves_the_next_poll_at_an_open_gate() -> None:
     assert closing(longer).due("idle") is None
 
 
-def test_F49_a_wish_shortens_the_timeout_for_a_while() -> None:
+def test_sleep_request_shortens_the_idle_timeout_temporarily() -> None:
     order = both(sends("p1", ms.SleepRequest, 60 * SECOND), sleeps_after(24 * HOUR))
     trial = active(order).take(sample())
     assert (trial.replica.state, trial.due("idle")) == ("active", limits.PROBE_RETRY)
@@ -147,11 +147,11 @@ def test_F49_a_wish_shortens_the_timeout_for_a_while() -> None:
     assert idle(order).emitted == {"Probe"}
 
 
-def test_F49_a_wish_from_before_a_wake_does_not_end_it() -> None:
+def test_sleep_request_during_a_wake_does_not_make_the_database_idle() -> None:
     assert poll(starting(sends("p1", ms.SleepRequest, 0)).take(ready())).replica.state == "active"
 
 
-def test_F178_a_node_is_late_only_after_a_long_delay_and_only_for_a_while() -> None:
+def test_node_counts_as_late_only_after_a_long_delay_and_only_temporarily() -> None:
     half = both(UNUSED, sleeps_after(2 * HOUR))
     for delay, state in ((limits.LATE - 1, "active"), (limits.LATE + 1, "idle")):
         trial = active(passes("idle"), given(now=plus(delay)))
@@ -160,25 +160,25 @@ def test_F178_a_node_is_late_only_after_a_long_delay_and_only_for_a_while() -> N
         assert poll(active(), half, node(late_at=ago(since))).replica.state == state
 
 
-def test_F189_a_database_stays_awake_for_a_missing_copy_unless_its_sleep_is_wanted() -> None:
+def test_database_stays_awake_for_a_missing_replica_unless_sleep_is_requested() -> None:
     lacks = both(UNUSED, wanted(4))
     trial = poll(woken(), lacks)
     assert (trial.replica.state, trial.due("idle")) == ("replacing", stories.TIMEOUT // 4)
     assert poll(trial, database(requested_until=ago(-SECOND))).replica.state == "idle"
 
 
-def test_F176_a_restart_is_no_use_and_forgets_none() -> None:
+def test_rqlited_restart_preserves_the_time_of_last_use() -> None:
     for since, unused in ((SECOND, SECOND), (2 * HOUR, HOUR)):
         trial = woken(exits(), sleeps_after(HOUR), database(last_used=ago(since)))
         assert trial.take(ready()).replica.sleep.last_used == trial.now - unused
 
 
-def test_P30_a_sample_of_the_counters_counts_only_while_the_gate_is_open() -> None:
+def test_P30_counter_sample_is_used_only_while_the_gate_is_open() -> None:
     for why in (CLOSING, database(state="waking"), database(process__state="stopping")):
         assert poll(idle(), given(ok=False), why).due("idle") is None
 
 
-def test_F22_only_the_last_probe_counts_and_tells_who_leads_only_if_it_passed() -> None:
+def test_only_the_latest_successful_probe_updates_leader_and_voters() -> None:
     trial = active(passes("idle"))
     earlier = given(token=trial.first(fx.Probe).token)
     assert not poll(trial, UNUSED, earlier).emitted
@@ -187,12 +187,12 @@ def test_F22_only_the_last_probe_counts_and_tells_who_leads_only_if_it_passed() 
         assert (seen.process.leader, seen.process.voters) == known
 
 
-def test_F176_a_member_says_at_each_look_that_it_is_idle_until_a_sleep_is_under_way() -> None:
+def test_idle_member_reports_at_each_poll_until_a_sleep_round_starts() -> None:
     assert poll(idle()).first(ms.IdleUpdate).idle
     assert not poll(idle(), database(sleep__round=SleepRound(9))).emitted
 
 
-def test_F189_the_time_for_a_missing_copy_counts_from_the_last_start() -> None:
+def test_wait_for_a_missing_replica_counts_from_the_last_start() -> None:
     trial = asleep(queries()).take(ready())
     assert poll(trial, UNUSED, wanted(4)).replica.state == "replacing"
     assert poll(trial, database(woken_at=ago(HOUR))).replica.state == "idle"

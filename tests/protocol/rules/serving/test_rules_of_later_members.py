@@ -32,7 +32,7 @@ from tests.protocol.rules.serving.situations import (
 )
 
 
-def test_R44_a_member_added_after_the_creation_gets_the_same_messages_as_the_others() -> None:
+def test_R44_member_added_after_the_creation_gets_the_same_messages_as_the_others() -> None:
     later = member("p3", peer="p4")
     for trial, kind in (
         (active(gets(ip.PutToSleep, -9), later), ms.SleepRequest),
@@ -47,7 +47,7 @@ def test_R44_a_member_added_after_the_creation_gets_the_same_messages_as_the_oth
     assert {hop.peer for hop in hops} == {"p1", "p4"}
 
 
-def test_P31_a_candidate_receives_the_proposal_of_a_sleep_and_its_outcome() -> None:
+def test_P31_candidate_receives_the_sleep_proposal_and_its_outcome() -> None:
     commits = step(stories.falls_asleep, "p1", "SleepCommit")
     proposes = step(stories.falls_asleep, "p1", "SleepProposal")
     assert "p4" in proposes.when(CANDIDATE).recipients(ms.SleepProposal)
@@ -57,7 +57,7 @@ def test_P31_a_candidate_receives_the_proposal_of_a_sleep_and_its_outcome() -> N
     step(stories.falls_asleep, "p1", "sleep sealed").unless(CANDIDATE)
 
 
-def test_P6_a_candidate_makes_no_majority() -> None:
+def test_P6_candidate_does_not_count_towards_any_majority() -> None:
     candidate = both(CANDIDATE, given(sender="p4"))
     step(stories.rebuilt, "p1", "JoinOrder").unless(candidate)
     step(stories.read_asleep, "p1", "SealedCopy").unless(candidate)

@@ -69,7 +69,7 @@ from tests.protocol.rules.serving.situations import (
 OTHERS = (f"hp1:{PORT}", f"hp3:{PORT}")
 
 
-def test_P54_R68_a_start_says_as_whom_it_runs_whom_it_joins_and_whether_it_may_lead() -> None:
+def test_P54_R68_start_carries_the_node_id_the_join_addresses_and_the_yield_flag() -> None:
     plain = starting().first(fx.Start)
     assert (plain.mode, plain.join, plain.yields) == ("restart", (), False)
     assert plain.run > active().replica.process.run
@@ -81,7 +81,7 @@ def test_P54_R68_a_start_says_as_whom_it_runs_whom_it_joins_and_whether_it_may_l
     assert "Terminate" in trial.take(member("p2", join=4)).emitted, "P53"
 
 
-def test_P41_a_wake_fences_one_epoch_a_restart_the_next_and_a_creation_none() -> None:
+def test_P41_wake_and_restart_fence_the_next_epoch_but_creation_does_not() -> None:
     assert fenced(stopped(queries())) == SLEEP + 1
     assert fenced(asleep(queries(), OUTBID)) is None
     assert fenced(starting(exits()).take(passes("backoff"))) is None
@@ -90,13 +90,13 @@ def test_P41_a_wake_fences_one_epoch_a_restart_the_next_and_a_creation_none() ->
     assert fenced(creating()) in (None, 1)
 
 
-def test_F111_a_start_that_is_given_up_leaves_no_round_behind() -> None:
+def test_abandoned_start_leaves_no_promise_round_behind() -> None:
     trial = requesting(record_update("hibernating", 9))
     assert (trial.replica.process.state, trial.replica.epochs.round) == ("none", None)
     assert trial.due("promise") is trial.due("rebuild") is None
 
 
-def test_F46_each_deadline_of_a_start_is_the_one_of_the_settings() -> None:
+def test_every_start_uses_the_configured_wake_deadline() -> None:
     patient = settings(wake_deadline=HOUR)
     late = both(passes("wake"), patient)
     for trial in (
@@ -113,14 +113,14 @@ def test_F46_each_deadline_of_a_start_is_the_one_of_the_settings() -> None:
     ]
 
 
-def test_F349_at_the_deadline_a_member_without_a_copy_sleeps_unless_it_can_start() -> None:
+def test_member_without_a_replica_hibernates_at_the_wake_deadline_unless_it_can_start() -> None:
     late = passes("wake")
     replica = launches(NO_COPY).take(late).replica
     assert (replica.state, replica.process.state) == ("hibernating", "none")
     assert launches(NO_COPY).take(late, database(lost="damaged")).replica.state == "waking"
 
 
-def test_F46_at_the_deadline_clients_learn_the_cause() -> None:
+def test_clients_get_the_cause_of_the_failure_at_the_wake_deadline() -> None:
     for trial, problem, cause in (
         (starting(), "wake-timeout", "strong read"),
         (starting(exits("port_taken"), database(hung=3)), "instance-failed", "port_taken"),
@@ -135,7 +135,7 @@ def test_F46_at_the_deadline_clients_learn_the_cause() -> None:
         assert ("Terminate" in trial.emitted) != (trial.replica.process.state == "none")
 
 
-def test_F60_a_restart_that_is_late_refuses_its_clients_and_goes_on() -> None:
+def test_late_restart_rejects_its_clients_and_keeps_trying() -> None:
     late = both(passes("wake"), AWAKE_BY_RECORD, AWAITED)
     assert {"Answer", "Terminate"} <= starting(late).emitted
     assert starting(late).due("backoff") is None
@@ -145,7 +145,7 @@ def test_F60_a_restart_that_is_late_refuses_its_clients_and_goes_on() -> None:
     assert paused.due("backoff") == 2 * limits.RESTART_BACKOFF - 1
 
 
-def test_F114_each_start_has_its_own_deadlines_and_their_number_is_bounded() -> None:
+def test_each_start_has_its_own_deadlines_and_the_hang_count_is_bounded() -> None:
     trial = starting(passes("wake"), database(hung=1)).take(exits()).take(passes("backoff"))
     assert "Terminate" not in trial.take(passes("wake")).emitted
     longest = database(hung=limits.HUNG, overdue=2**limits.HUNG)
@@ -153,18 +153,18 @@ def test_F114_each_start_has_its_own_deadlines_and_their_number_is_bounded() -> 
 
 
 @pytest.mark.parametrize("cause", ["binary_missing", "data_missing", "data_foreign"])
-def test_F46_a_failure_that_no_retry_can_fix_is_reported_at_once(cause: str) -> None:
+def test_permanent_start_failure_is_reported_at_once(cause: str) -> None:
     assert cause in starting(exits(cause), ALONE, AWAITED).first(fx.Answer).detail
 
 
-def test_F185_a_complete_copy_starts_again_at_once_unless_it_has_crashed() -> None:
+def test_completed_copy_restarts_at_once_unless_it_crashed() -> None:
     copied = both(exits(), database(copied=True))
     assert "Start" in starting(copied, database(process__state="stopping")).emitted
     assert starting(copied).due("backoff")
 
 
 @pytest.mark.parametrize("situation", [active, idle])
-def test_F60_only_a_process_that_dies_young_again_has_to_pause(situation: Situation) -> None:
+def test_restart_backs_off_only_after_repeated_early_exits(situation: Situation) -> None:
     for lived, failures, pause in (
         (0, 0, None),
         (limits.YOUNG - 1, 1, 4 * limits.RESTART_BACKOFF),
@@ -180,7 +180,7 @@ def test_F60_only_a_process_that_dies_young_again_has_to_pause(situation: Situat
         ) == (False, (), "")
 
 
-def test_P54_a_new_copy_serves_only_when_it_has_what_the_leader_had() -> None:
+def test_P54_new_replica_serves_only_after_reaching_the_leaders_index() -> None:
     trial = starting(ready(applied=8), database(joining=3, awaited=9))
     for applied in (8, 9):
         assert not trial.replica.gate.open
@@ -188,7 +188,7 @@ def test_P54_a_new_copy_serves_only_when_it_has_what_the_leader_had() -> None:
     assert trial.replica.gate.open
 
 
-def test_P41_a_wake_is_recorded_once_by_a_member_that_serves() -> None:
+def test_P41_wake_is_recorded_once_by_a_member_that_serves() -> None:
     writes = step(stories.woken, "p1", "RecordUpdate")
     writes.even_if(database(state="idle"))
     writes.unless(database(state="waking"), database(state="hibernating"))
@@ -196,7 +196,7 @@ def test_P41_a_wake_is_recorded_once_by_a_member_that_serves() -> None:
     assert (trial.emitted, trial.due("activate")) == (set(), None)
 
 
-def test_R8_nothing_is_left_of_a_dropped_database() -> None:
+def test_R8_dropped_database_leaves_no_rows_readers_or_timers() -> None:
     trial = asleep(reads())
     incarnation = trial.replica.incarnation
     trial.take(
@@ -214,7 +214,7 @@ def test_P7_no_deadline_outlives_its_database(timer: str) -> None:
     assert trial.take(exits("stopped")).due(timer) is None
 
 
-def test_F22_what_comes_for_a_run_or_a_round_that_is_over_changes_nothing() -> None:
+def test_inputs_for_a_finished_run_or_round_are_ignored() -> None:
     for late in (ready(), sample(), exits(), outcome(ip.VotersRemoved, epoch=1, ok=True), uses()):
         assert not active(late, given(incarnation="dropped")).emitted
     for late in (
@@ -226,25 +226,25 @@ def test_F22_what_comes_for_a_run_or_a_round_that_is_over_changes_nothing() -> N
     assert not starting(ready()).take().emitted
 
 
-def test_F60_the_first_strong_read_tells_who_leads_and_begins_the_life_of_a_process() -> None:
+def test_first_strong_read_records_the_leader_and_starts_the_uptime() -> None:
     trial = starting(ready(leader=True), database(failures=1, ready_at=ago(HOUR)))
     assert trial.replica.process.leader
     assert trial.take(exits()).due("backoff")
 
 
 @pytest.mark.parametrize("cause", ["killed", "port_taken", "disk", "crashed"])
-def test_F46_what_may_pass_is_tried_again_while_the_client_waits(cause: str) -> None:
+def test_transient_start_failure_is_retried_while_the_client_waits(cause: str) -> None:
     trial = starting(exits(cause), ALONE, AWAITED)
     assert trial.emitted == {"rqlited failed"}
     assert trial.due("backoff")
 
 
-def test_F185_a_second_copy_starts_without_a_vote() -> None:
+def test_second_replica_starts_as_a_non_voter() -> None:
     assert not step(stories.grown, "p2", "Start").when().first(fx.Start).votes
     assert starting().first(fx.Start).votes
 
 
-def test_R8_a_drop_ends_the_process_whatever_it_does_and_a_wake_that_waits_for_it() -> None:
+def test_R8_drop_terminates_rqlited_in_any_state_and_cancels_a_pending_wake() -> None:
     for situation in (starting, active, snapshotting):
         assert "Terminate" in situation(sends("p1", ms.Dropped)).emitted
     trial = stopping(queries()).take(prepare_drop("p1", 9), promised(9, "p1"))
@@ -252,6 +252,6 @@ def test_R8_a_drop_ends_the_process_whatever_it_does_and_a_wake_that_waits_for_i
     assert trial.take(exits("stopped")).recipients(ms.DropPrepared) == ["p1"]
 
 
-def test_P6_a_rejection_that_carries_a_replica_status_is_still_a_rejection() -> None:
+def test_P6_rejection_that_carries_a_replica_status_is_still_a_rejection() -> None:
     status = woken(sends("p3", ms.ReplicaStatusRequest)).first(ms.ReplicaStatus)
     step(stories.rebuilt, "p1", "JoinOrder").unless(message_with(stored=False, status=status))

@@ -58,7 +58,7 @@ def without_me(_trial: Trial, old: tuple[ms.Member, ...]) -> tuple[ms.Member, ..
 NEWER = Stamp(1, 9, 0)
 
 
-def test_P4_only_a_sender_that_is_behind_is_answered() -> None:
+def test_P4_record_update_is_answered_only_if_its_sender_is_behind() -> None:
     same = record_update("active", 1)
     earlier = message_with(record=but(version=lambda _, old: old._replace(epoch=0)))
     assert active(same, earlier).recipients(ms.ReplicaStatus) == ["p1"]
@@ -66,7 +66,7 @@ def test_P4_only_a_sender_that_is_behind_is_answered() -> None:
     assert not active(record_update("active", 9)).emitted
 
 
-def test_P20_whoever_speaks_of_a_dropped_database_is_told_so() -> None:
+def test_P20_message_about_a_dropped_database_is_answered_with_dropped() -> None:
     old = record_of(asleep())
     for message in (ms.RecordUpdate(old), ms.WakeIntent(old.incarnation, SLEEP)):
         assert asleep(sends("p1", ms.Dropped)).take(comes("p3", message)).recipients(
@@ -75,14 +75,14 @@ def test_P20_whoever_speaks_of_a_dropped_database_is_told_so() -> None:
     assert not outside(sends("p3", ms.WakeIntent, SLEEP)).emitted
 
 
-def test_P2_the_highest_promise_that_a_member_has_reported_is_outbid() -> None:
+def test_P2_new_epoch_exceeds_the_highest_promise_that_a_member_reported() -> None:
     trial = woken()
     for sender, state, epoch in (("p1", "absent", 9), ("p3", "active", 5), ("p4", "active", 20)):
         trial.take(sends(sender, ms.ReplicaStatus, epoch, state))
     assert trial.take(passes("activate")).first(ms.PromiseRequest).epoch == 10
 
 
-def test_P53_a_member_leaves_only_for_a_newer_list_and_sends_its_clients_on() -> None:
+def test_P53_member_leaves_only_for_a_newer_list_and_reroutes_its_clients() -> None:
     replaced = record_update("active", 9, members=without_me, stamp=NEWER)
     trial = starting(replaced, AWAITED)
     assert trial.first(fx.Route).request == CLIENT
@@ -92,7 +92,7 @@ def test_P53_a_member_leaves_only_for_a_newer_list_and_sends_its_clients_on() ->
     assert not starting(replaced, recorded(stamp=Stamp(1, 10, 0))).emitted
 
 
-def test_P15_clients_that_wait_learn_of_a_quarantine_at_once() -> None:
+def test_P15_waiting_clients_fail_at_once_on_a_quarantine() -> None:
     for trial in (starting(queries()), outside(queries())):
         assert (
             trial.take(record_update("quarantined", SLEEP)).first(fx.Answer).problem
@@ -100,7 +100,7 @@ def test_P15_clients_that_wait_learn_of_a_quarantine_at_once() -> None:
         )
 
 
-def test_P33_a_member_wakes_for_a_record_from_after_its_sleep() -> None:
+def test_P33_member_wakes_for_an_active_record_newer_than_its_sleep() -> None:
     assert not stopped(record_update("active", SLEEP)).emitted
     for trial in (
         stopped(record_update("active", 9)),
@@ -109,7 +109,7 @@ def test_P33_a_member_wakes_for_a_record_from_after_its_sleep() -> None:
         assert (trial.replica.state, fenced(trial)) == ("waking", SLEEP + 1)
 
 
-def test_P33_a_start_is_given_up_for_a_later_sleep_unless_a_client_waits() -> None:
+def test_P33_start_is_abandoned_for_a_later_sleep_unless_a_client_waits() -> None:
     later, same = record_update("hibernating", 9), record_update("hibernating", SLEEP)
     assert "Terminate" in starting(later).emitted
     assert "Terminate" in starting(same, NO_COPY).emitted
@@ -118,7 +118,7 @@ def test_P33_a_start_is_given_up_for_a_later_sleep_unless_a_client_waits() -> No
     assert starting(exits()).take(later).due("backoff") is None
 
 
-def test_P6_members_are_stored_unless_their_epoch_or_their_list_is_overtaken() -> None:
+def test_P6_member_list_is_stored_unless_its_epoch_or_stamp_is_superseded() -> None:
     store = record_update("active", 9, ms.StoreMembers, stamp=NEWER)
     for promise in (promised(8, "p3"), promised(9, "p1")):
         trial = active(store, promise)
@@ -132,38 +132,38 @@ def test_P6_members_are_stored_unless_their_epoch_or_their_list_is_overtaken() -
     assert outside(store).emitted == {"ReplicaStatus"}
 
 
-def test_R44_a_missing_copy_is_looked_for_as_soon_as_member_and_record_are_awake() -> None:
+def test_R44_missing_replica_is_probed_for_once_member_and_record_are_awake() -> None:
     lacks = both(wanted(4), database(leader=True))
     assert not woken(lacks, record_update("active", 4)).first(fx.Probe).strong
     assert "Probe" in starting(ready(leader=True), lacks, AWAKE_BY_RECORD).emitted
     assert active(lacks, record_update("active", 4)).emitted == {"replacing"}
 
 
-def test_P33_a_start_is_given_up_for_the_sleep_whose_epoch_it_has_promised() -> None:
+def test_P33_start_is_abandoned_for_a_sleep_whose_epoch_the_member_promised() -> None:
     assert "Terminate" in starting(record_update("hibernating", 9), promised(9, "p1")).emitted
     assert not starting(record_update("active", 9)).emitted
 
 
-def test_P33_F129_a_member_follows_one_that_runs_even_without_room_but_not_before_clients() -> None:
+def test_P33_member_follows_a_running_member_at_low_priority_even_without_room() -> None:
     for state in ("waking", "active", "idle"):
         trial = asleep(sends("p1", ms.ReplicaStatus, SLEEP + 1, state), FULL)
         assert (trial.replica.state, trial.replica.process.requested) == ("waking", False)
 
 
-def test_P4_a_standing_is_told_to_whoever_asks_and_its_record_is_learnt() -> None:
+def test_P4_replica_status_is_sent_to_any_node_and_its_record_is_merged() -> None:
     notified = asleep(sends("p5", ms.ReplicaStatusRequest)).first(ms.ReplicaStatus)
     for situation in (stopped, after(stories.falls_asleep, "p4")):
         assert rows(situation(comes("p5", notified)))["record"] == notified.record
 
 
-def test_P52_only_the_joiners_own_promise_shows_that_it_has_obeyed_the_order() -> None:
+def test_P52_join_order_counts_as_obeyed_only_by_the_joiners_own_promise() -> None:
     trial = step(stories.rebuilt, "p1", "JoinOrder").when(database(reported=99))
     epoch = trial.first(ms.JoinOrder).record.version.epoch
     assert trial.take(sends("p3", ms.ReplicaStatus, epoch - 1, "active")).due("change")
     assert trial.take(message_with(promised=epoch)).due("change") is None
 
 
-def test_F28_P61_a_node_takes_up_a_membership_as_soon_as_it_does_not_listen() -> None:
+def test_P61_node_adopts_a_membership_as_soon_as_it_has_synced() -> None:
     named = both(member("p3", peer="p4"), record_update("active", 9))
     assert outside(named).replica.state == "waking"
     trial = outside(named, SYNCING)
@@ -171,16 +171,16 @@ def test_F28_P61_a_node_takes_up_a_membership_as_soon_as_it_does_not_listen() ->
     assert trial.take(passes("synced"), node(syncing=False)).replica.state == "waking"
 
 
-def test_P62_a_record_that_this_store_has_written_and_forgotten_makes_it_listen() -> None:
+def test_P62_unknown_record_written_by_the_nodes_own_store_starts_a_sync() -> None:
     own = but(version=lambda trial, old: old._replace(writer=trial.state.store))
     assert active(record_update("active", 9), message_with(record=own)).due("sync")
 
 
-def test_R8_a_record_of_a_later_epoch_calls_a_drop_off() -> None:
+def test_R8_record_of_a_later_epoch_deletes_the_prepared_drop_row() -> None:
     trial = asleep(prepare_drop("p1", 5), promised(5, "p1"))
     assert rows(trial.take(record_update("hibernating", 9)))["withdrawn"] is None
 
 
-def test_P52_any_look_of_the_leader_finds_a_voter_that_no_record_names() -> None:
+def test_P52_any_probe_of_the_leader_detects_a_stray_voter() -> None:
     seen = sample(leader=True, voters=(*active().replica.process.voters, "stray"))
     assert active(seen).first(ms.PromiseRequest).purpose == "replace"

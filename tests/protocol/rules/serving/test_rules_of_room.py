@@ -110,7 +110,7 @@ def second_start(trial: Trial) -> Trial:
         ({"record": but(preference=Preference(1, "", 0))}, False),
     ],
 )
-def test_F49_a_full_node_wakes_one_database_for_each_that_can_leave(
+def test_full_node_wakes_one_database_for_each_that_it_can_evict(
     fields: dict[str, Any], leaves: bool
 ) -> None:
     trial = crowd(queries(), NO_PLACE, other("more1", in_flight={1: 1}), other("more2", **fields))
@@ -118,18 +118,18 @@ def test_F49_a_full_node_wakes_one_database_for_each_that_can_leave(
     assert trial.take(queries(8, "more0")).first(fx.ExtendWake).full.startswith("max_databases")
 
 
-def test_F49_a_start_that_waits_for_a_place_counts_against_the_next() -> None:
+def test_start_that_waits_for_a_slot_counts_against_the_next_request() -> None:
     trial = crowd(queries(), NO_PLACE, other("more1", in_flight={1: 1}))
     assert trial.take(queries(8, "more0")).first(fx.ExtendWake).full.startswith("max_databases")
 
 
-def test_F49_R68_a_database_wakes_if_it_still_has_its_place_or_its_node_only_drains() -> None:
+def test_R68_database_wakes_if_it_still_holds_its_slot_or_its_node_is_decommissioning() -> None:
     assert "WakeIntent" in stopping(queries(), FULL).emitted
     assert "WakeIntent" in asleep(queries(), DECOMMISSIONING).emitted
 
 
 @pytest.mark.parametrize(("oldest", "younger"), [("more1", "more2"), ("more2", "more1")])
-def test_F49_room_is_asked_of_the_longest_idle_and_then_of_another(
+def test_eviction_targets_the_longest_idle_database_and_then_the_next(
     oldest: str, younger: str
 ) -> None:
     trial = crowd(CALLED, NO_PLACE, other(oldest, last_used=ago(60 * SECOND)))
@@ -142,7 +142,7 @@ def test_F49_room_is_asked_of_the_longest_idle_and_then_of_another(
     assert chosen(trial.take(passes("room")), "eviction requested") == [younger]
 
 
-def test_F49_no_more_room_is_made_than_clients_need() -> None:
+def test_node_evicts_no_more_databases_than_clients_need() -> None:
     assert not waiting(NO_PLACE, database(requested=False)).emitted
     stops = other("more0", process__state="stopping")
     assert not waiting(NO_PLACE, stops, database(requested=False)).emitted
@@ -157,7 +157,7 @@ def test_F49_no_more_room_is_made_than_clients_need() -> None:
 @pytest.mark.parametrize(
     ("sought", "order"), [(True, ["users", "more0"]), (False, ["more0", "users"])]
 )
-def test_F129_starts_take_turns_and_those_of_clients_go_first(
+def test_starts_run_in_turn_and_those_requested_by_clients_go_first(
     sought: bool, order: list[str]
 ) -> None:
     trial = second_start(
@@ -169,12 +169,12 @@ def test_F129_starts_take_turns_and_those_of_clients_go_first(
         assert trial.due("start") == limits.START_SHARE
 
 
-def test_F129_a_start_that_has_had_its_time_frees_only_its_own_turn() -> None:
+def test_start_that_exceeds_its_time_share_frees_only_its_own_turn() -> None:
     trial = second_start(crowd(CALLED))
     assert len(trial.take(passes("start")).state.starting) == 1
 
 
-def test_F129_only_starts_that_clients_wait_for_fill_the_queue() -> None:
+def test_only_starts_that_clients_wait_for_fill_the_start_queue() -> None:
     held = {"process__state": "starting", "queued": starting().first(fx.Start)}
     queue = [other(f"more{n}", state="waking", requested=True, **held) for n in range(3)]
     crowded = both(queries(), *queue, settings(starts=1), node(starting={"another"}))
@@ -188,7 +188,7 @@ def test_F129_only_starts_that_clients_wait_for_fill_the_queue() -> None:
         assert "WakeIntent" in crowd(crowded, relief).emitted
 
 
-def test_R4_an_operator_lets_the_named_database_sleep_or_all_that_are_awake() -> None:
+def test_R4_operator_can_put_one_database_or_all_awake_ones_to_sleep() -> None:
     for node_of_operator, messages in ((crowd, 2), (after(four_databases, "p4"), 3)):
         one = named(crowd(), "more1").incarnation
         for incarnation, count in (("", 2), (one, 1), ("dropped", 0)):
@@ -198,7 +198,7 @@ def test_R4_an_operator_lets_the_named_database_sleep_or_all_that_are_awake() ->
     assert crowd(gets(ip.PutToSleep, -9)).first(ms.SleepRequest).idle == 0
 
 
-def test_R9_F20_a_preference_is_told_to_all_above_the_one_before() -> None:
+def test_R9_new_preference_is_broadcast_with_a_higher_version() -> None:
     order = instead(ip.SetPreference, request=-9, sleep_after=HOUR, replicas=5)
     trial = active(order, recorded(preference=Preference(4)))
     assert trial.first(ms.RecordUpdate).record.preference == (5, trial.state.store, HOUR, 5)
@@ -216,7 +216,7 @@ def test_R9_F20_a_preference_is_told_to_all_above_the_one_before() -> None:
 REQUEST = comes("p1", ms.CreateRequest(Attempt(1, "p1"), "myapp", "new", 3))
 
 
-def test_F6_R68_an_offer_needs_a_place_and_takes_it() -> None:
+def test_R68_offer_needs_a_free_slot_and_occupies_it() -> None:
     for why in (DECOMMISSIONING, FULL):
         assert asleep(REQUEST, why).first(ms.CreateResponse).offer is None
     trial = asleep(REQUEST, settings(max_databases=1)).take(queries())

@@ -46,7 +46,7 @@ COMMITTED = database(sleep__round=but(committed=True))
 NO_VOTE = hibernation("reset")
 
 
-def test_P30_a_database_is_idle_when_nobody_has_used_it_for_its_time() -> None:
+def test_P30_database_becomes_idle_when_unused_for_its_timeout() -> None:
     idle = moment("p2", "database idle")
     lately, never = database(last_used=ago(2 * SECOND)), recorded(preference=Preference(1, "", 0))
     requested = database(requested_until=ago(-SECOND))
@@ -72,7 +72,7 @@ def test_P30_a_database_is_idle_when_nobody_has_used_it_for_its_time() -> None:
     assert not again.take(given(counter=9)).first(ms.IdleUpdate).idle
 
 
-def test_P54_only_an_idle_member_tells_the_next_coordinator_so() -> None:
+def test_P54_only_an_idle_member_reports_idleness_to_the_next_coordinator() -> None:
     idle = moment("p3", "database idle")
     absent = ms.ReplicaStatus(idle.when().replica.incarnation, 0, "absent")
     record_update = comes("p1", absent)
@@ -85,7 +85,7 @@ def test_P54_only_an_idle_member_tells_the_next_coordinator_so() -> None:
         assert not idle.when().take(record_update, other).recipients(ms.IdleUpdate)
 
 
-def test_P31_a_sleep_is_proposed_when_all_are_idle() -> None:
+def test_P31_sleep_is_proposed_when_all_members_are_idle() -> None:
     seeks = moment("p1", "PromiseRequest", ms.IdleUpdate)
     seeks.unless(
         UNKNOWN,
@@ -104,7 +104,7 @@ def test_P31_a_sleep_is_proposed_when_all_are_idle() -> None:
     assert not proposes.when(database(late_answers=2)).replica.epochs.late_answers
 
 
-def test_P31_a_member_that_cannot_sleep_says_so() -> None:
+def test_P31_member_that_cannot_sleep_votes_no_or_absent() -> None:
     closes = moment("p2", "Gate", ms.SleepProposal)
     copying = database(joining=3, lost="missing", woken_at=ago(SECOND))
     over = recorded(version=lambda trial, old: old._replace(epoch=trial.given.message.epoch))
@@ -125,7 +125,7 @@ def test_P31_a_member_that_cannot_sleep_says_so() -> None:
     assert "Probe" in closes.when(node(workers=set())).emitted
 
 
-def test_P30_a_member_votes_only_when_its_gate_is_drained() -> None:
+def test_P30_member_votes_only_when_its_gate_is_drained() -> None:
     moment("p2", "Probe", ip.GateAck).unless(
         NO_VOTE,
         given(in_flight=1),
@@ -150,7 +150,7 @@ def test_P30_a_member_votes_only_when_its_gate_is_drained() -> None:
     assert votes.when(given(counter=9)).replica.sleep.counter == 9
 
 
-def test_P31_the_leader_is_asked_once_when_the_votes_are_enough() -> None:
+def test_P31_leader_is_probed_once_when_there_are_enough_votes() -> None:
     queries = moment("p1", "Probe", ms.SleepVote)
     leaderless = database(sleep__round=but(votes={"p1": False, "p2": False}))
     minority = both(
@@ -163,7 +163,7 @@ def test_P31_the_leader_is_asked_once_when_the_votes_are_enough() -> None:
     assert "SleepAbort" in queries.when().take(passes("votes")).emitted
 
 
-def test_P34_a_copy_is_read_for_the_seal_when_it_has_the_leaders_entries() -> None:
+def test_P34_replica_is_read_for_the_seal_once_it_has_the_leaders_entries() -> None:
     polls = moment("p2", "Probe", ms.SealRequest)
     polls.unless(*OTHER_EPOCHS, UNKNOWN, NO_VOTE, given(sender="p3"))
     assert polls.when(NO_VOTE).recipients(ms.ReplicaStatus) == ["p1"]
@@ -174,7 +174,7 @@ def test_P34_a_copy_is_read_for_the_seal_when_it_has_the_leaders_entries() -> No
     moment("p2", "SealResponse").unless(NO_VOTE, given(thorough=True))
 
 
-def test_P34_a_sleep_is_committed_when_the_copies_are_alike() -> None:
+def test_P34_sleep_is_committed_when_the_replicas_are_equal() -> None:
     commits = moment("p1", "SleepCommit", ms.SealResponse)
     commits.unless(
         *NO_SUCH_ROUND,
@@ -190,7 +190,7 @@ def test_P34_a_sleep_is_committed_when_the_copies_are_alike() -> None:
     assert commits.when(message_with(digest=b"odd")).due("votes") == limits.COMPARE_WINDOW
 
 
-def test_P32_a_member_stops_only_for_its_own_vote() -> None:
+def test_P32_member_stops_only_for_a_sleep_that_it_voted_for() -> None:
     stops = moment("p2", "sleep committed")
     stops.unless(*OTHER_EPOCHS, UNKNOWN, NO_VOTE, OUTBID)
     for why in (
@@ -233,7 +233,7 @@ def test_P34_only_clean_stops_at_one_index_are_sealed() -> None:
     assert not seals.when(database(sleep__round=None)).emitted
 
 
-def test_P35_a_member_says_that_it_sleeps_only_if_nothing_could_end_the_sleep() -> None:
+def test_P35_member_confirms_its_sleep_only_if_nothing_could_have_ended_it() -> None:
     answers = Moment(stories.read_asleep, "p2", "CurrentResponse")
     assert answers.when().first(ms.CurrentResponse).asleep
     forgot = node(forgotten=lambda trial, _: {trial.replica.incarnation: {}})
@@ -250,7 +250,7 @@ def test_P35_a_member_says_that_it_sleeps_only_if_nothing_could_end_the_sleep() 
         assert not answers.when(doubt).first(ms.CurrentResponse).asleep
 
 
-def test_P35_a_copy_is_current_when_most_have_answered_this_very_question() -> None:
+def test_P35_sealed_replica_is_current_when_a_majority_confirms_this_request() -> None:
     Moment(stories.read_asleep, "p1", "CurrentRequest").unless(
         given(current=False), given(name="other"), recorded(seal=None)
     )
@@ -275,7 +275,7 @@ def test_P35_a_copy_is_current_when_most_have_answered_this_very_question() -> N
     assert "CurrentRequest" in requested.take(comes("p2", permits.when().given.message)).emitted
 
 
-def test_P34_a_reader_counts_until_it_has_closed_the_copy_as_it_was_told() -> None:
+def test_P34_reader_counts_until_it_acknowledges_a_closing_of_the_sealed_replica() -> None:
     reads = Moment(stories.read_asleep, "p1", "SealedCopy").when(
         database(readers=but(closing=True))
     )
@@ -284,7 +284,7 @@ def test_P34_a_reader_counts_until_it_has_closed_the_copy_as_it_was_told() -> No
     assert reads.replica.gate.readers.workers == {1}
 
 
-def test_R39_the_first_read_sets_the_time_of_the_wake_behind_it() -> None:
+def test_R39_first_sealed_read_schedules_the_background_wake() -> None:
     read = Moment(stories.read_asleep, "p1", "SealedCopy")
     visit, soon = instead(ip.SealedReadServed), node(config=but(wake_behind=SECOND))
     assert read.when(visit, soon).take(given(now=plus(1))).due("behind") == SECOND - 1
@@ -292,7 +292,7 @@ def test_R39_the_first_read_sets_the_time_of_the_wake_behind_it() -> None:
         assert read.when(visit, soon, other).due("behind") is None
 
 
-def test_R4_a_database_that_shall_never_sleep_sleeps_for_an_operator_alone() -> None:
+def test_R4_always_awake_database_sleeps_only_on_an_operators_request() -> None:
     polls = Moment(stories.put_to_sleep, "p2", "Probe", ms.SleepRequest)
     never = recorded(preference=Preference(1, "", 0))
     polls.unless(
@@ -305,7 +305,7 @@ def test_R4_a_database_that_shall_never_sleep_sleeps_for_an_operator_alone() -> 
     polls.even_if(both(never, message_with(idle=0)))
 
 
-def test_P32_a_member_whose_vote_is_void_does_nothing_for_the_seal() -> None:
+def test_P32_member_with_a_voided_vote_takes_no_part_in_the_seal() -> None:
     void = hibernation("void")
     moment("p1", "SealRequest", ip.Probed).unless(void)
     moment("p2", "Probe", ms.SealRequest).unless(void)
@@ -313,7 +313,7 @@ def test_P32_a_member_whose_vote_is_void_does_nothing_for_the_seal() -> None:
         moment("p2", effect).unless(void)
 
 
-def test_P33_a_member_follows_a_recorded_sleep_only_while_its_process_serves() -> None:
+def test_P33_member_follows_a_recorded_sleep_only_while_its_process_serves() -> None:
     record_update = comes("p1", moment("p1", "hibernated").when().first(ms.RecordUpdate))
     idle = moment("p2", "database idle")
     assert idle.when(record_update).emitted == {"Gate"}

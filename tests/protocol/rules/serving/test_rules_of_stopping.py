@@ -63,14 +63,14 @@ SLEEPS_TOO = sends("p3", ms.ReplicaStatus, SLEEP, "hibernating", SLEEP)
 RESTING = database(resting=True)
 
 
-def test_P33_the_coordinator_waits_for_the_slowest_stop_and_the_members_for_it() -> None:
+def test_P33_stop_deadline_covers_the_slowest_stop_and_precedes_the_doubt_deadline() -> None:
     trial = step(stories.falls_asleep, "p1", "SleepCommit").when(settings(stop_timeout=HOUR))
     assert HOUR + limits.SNAPSHOT_WINDOW < (trial.due("stops") or 0) < (trial.due("doubt") or 0)
     assert trial.due("votes") is trial.due("drain") is None
     assert trial.take(outcome(ip.Snapshotted, ok=True)).first(fx.Terminate).kill_after == HOUR
 
 
-def test_P34_a_stop_is_clean_only_after_a_good_snapshot_of_its_own() -> None:
+def test_P34_stop_is_clean_only_after_its_own_successful_snapshot() -> None:
     failed = snapshotting(outcome(ip.Snapshotted, ok=False, applied=6))
     for trial in (failed, voted(COMMIT, message_with(index=-1), database(snapshot_index=6))):
         assert "Terminate" in trial.emitted
@@ -78,14 +78,14 @@ def test_P34_a_stop_is_clean_only_after_a_good_snapshot_of_its_own() -> None:
     assert not snapshotting(outcome(ip.Snapshotted, ok=True), given(run=plus(-1))).emitted
 
 
-def test_R42_a_stop_is_reported_once_for_its_own_sleep() -> None:
+def test_R42_stop_is_reported_once_for_its_own_sleep() -> None:
     trial = stopping(exits("stopped"), OUTBID)
     assert trial.first(ms.SleepReport).epoch == SLEEP
     assert "Forget" in trial.emitted
     assert not trial.take().emitted
 
 
-def test_P33_a_sleep_is_recorded_when_all_voters_have_stopped_or_at_last_a_majority() -> None:
+def test_P33_sleep_is_recorded_when_all_voters_stopped_or_a_majority_by_the_deadline() -> None:
     second = sends("p2", ms.SleepReport, SLEEP, True, 6)
     two_voted = database(sleep__round=but(votes={"p1": True, "p2": False}))
     assert not own_report(second).emitted
@@ -100,7 +100,7 @@ def test_P33_a_sleep_is_recorded_when_all_voters_have_stopped_or_at_last_a_major
     assert (trial.first(ms.WakeIntent).epoch, trial.replica.state) == (SLEEP, "waking")
 
 
-def test_P34_copies_that_were_not_compared_in_time_are_never_sealed() -> None:
+def test_P34_replicas_not_compared_in_time_are_never_sealed() -> None:
     trial = step(stories.falls_asleep, "p1", "SleepCommit").when(passes("votes"))
     trial.take(exits("stopped"), given(wal_empty=True), database(snapshot_index=6))
     for one in ("p2", "p3"):
@@ -108,7 +108,7 @@ def test_P34_copies_that_were_not_compared_in_time_are_never_sealed() -> None:
     assert trial.first(ms.RecordUpdate).record.seal is None
 
 
-def test_P40_each_call_names_the_sleep_that_it_ends_whatever_is_promised() -> None:
+def test_P40_wake_intent_names_the_epoch_of_its_sleep_whatever_is_promised() -> None:
     for trial in (
         stopped(queries(), OUTBID),
         active(COMMIT, OUTBID),
@@ -120,7 +120,7 @@ def test_P40_each_call_names_the_sleep_that_it_ends_whatever_is_promised() -> No
         assert trial.first(ms.WakeIntent).epoch == SLEEP
 
 
-def test_P32_F12_a_cancelled_stop_serves_only_after_another_strong_read() -> None:
+def test_P32_cancelled_stop_serves_only_after_another_strong_read() -> None:
     trial = snapshotting(queries(), without("p3"))
     assert (fenced(trial), trial.due("wake")) == (SLEEP + 1, limits.WAKE_DEADLINE)
     assert not trial.take(outcome(ip.Snapshotted, ok=True)).emitted
@@ -132,7 +132,7 @@ def test_P32_F12_a_cancelled_stop_serves_only_after_another_strong_read() -> Non
     assert snapshotting(queries()).take(exits()).due("reprobe") is None
 
 
-def test_F132_a_wake_after_sigterm_hurries_the_exit_and_is_used_up_by_one_start() -> None:
+def test_wake_after_sigterm_hurries_the_exit_and_causes_one_start() -> None:
     trial = stopping(queries())
     assert (trial.first(fx.Terminate).kill_after, fenced(trial)) == (limits.HURRY, SLEEP + 1)
     assert not trial.take(queries(8)).emitted
@@ -144,7 +144,7 @@ def test_F132_a_wake_after_sigterm_hurries_the_exit_and_is_used_up_by_one_start(
     )
 
 
-def test_P33_a_member_without_a_record_of_its_sleep_starts_when_another_has_none_either() -> None:
+def test_P33_member_with_an_unrecorded_sleep_starts_if_another_lacks_the_record_too() -> None:
     trial = stopped(SLEEPS_TOO)
     for _ in range(2):
         assert trial.take(passes("doubt")).recipients(ms.ReplicaStatusRequest) == ["p1", "p3"]
@@ -155,7 +155,7 @@ def test_P33_a_member_without_a_record_of_its_sleep_starts_when_another_has_none
     assert not asleep(passes("doubt")).emitted
 
 
-def test_P33_neither_the_record_nor_the_doubt_of_an_earlier_sleep_counts() -> None:
+def test_P33_record_and_doubt_of_an_earlier_sleep_are_ignored() -> None:
     assert stopped(passes("doubt"), recorded(phase="hibernating")).emitted == {
         "ReplicaStatusRequest"
     }
@@ -167,7 +167,7 @@ def test_P33_neither_the_record_nor_the_doubt_of_an_earlier_sleep_counts() -> No
     }
 
 
-def test_P33_a_member_that_still_runs_ends_a_sleep_only_once_it_is_doubted() -> None:
+def test_P33_running_peer_ends_a_sleep_only_once_the_sleep_is_in_doubt() -> None:
     runs = sends("p3", ms.ReplicaStatus, SLEEP, "idle")
     assert not stopped(runs).emitted
     for doubt in ("queried", "shared"):
@@ -176,7 +176,7 @@ def test_P33_a_member_that_still_runs_ends_a_sleep_only_once_it_is_doubted() -> 
     assert "Start" in asleep(runs, message_with(promised=SLEEP + 1), OUTBID).emitted
 
 
-def test_F130_after_a_restart_a_sleep_is_recorded_only_if_no_member_runs() -> None:
+def test_sleep_is_recorded_after_a_node_restart_only_if_no_member_runs() -> None:
     def answered(state: str, *changes: Change) -> Trial:
         trial = stopped(passes("doubt"), RESTING, database(doubt="shared"))
         request = trial.first(ms.PromiseRequest)
@@ -193,7 +193,7 @@ def test_F130_after_a_restart_a_sleep_is_recorded_only_if_no_member_runs() -> No
         assert "RecordUpdate" not in answered(state, database(wake_pending=True)).emitted
 
 
-def test_F130_a_member_rests_and_asks_the_others_until_it_starts() -> None:
+def test_restarted_member_stays_stopped_and_queries_the_others_until_it_starts() -> None:
     assert stopped(passes("synced"), RESTING).recipients(ms.ReplicaStatusRequest) == ["p1", "p3"]
     assert not stopped(passes("synced")).emitted
     assert stopped(record_update("hibernating", SLEEP), RESTING).replica.sleep.resting
@@ -201,7 +201,7 @@ def test_F130_a_member_rests_and_asks_the_others_until_it_starts() -> None:
 
 
 @pytest.mark.parametrize("situation", [active, idle, voted])
-def test_P33_P38_a_member_follows_a_sleep_behind_a_drained_gate_without_a_snapshot(
+def test_P33_P38_member_follows_a_sleep_behind_a_drained_gate_without_a_snapshot(
     situation: Situation,
 ) -> None:
     trial = situation(record_update("hibernating", 5), database(compared=True))
@@ -216,7 +216,9 @@ def test_P33_P38_a_member_follows_a_sleep_behind_a_drained_gate_without_a_snapsh
 @pytest.mark.parametrize(
     "cause", [queries(), uses(), passes("drain"), both(acks(), promised(SLEEP + 1, "p3"))]
 )
-def test_P33_a_member_that_cannot_follow_serves_on_and_calls_the_others(cause: Change) -> None:
+def test_P33_member_that_cannot_follow_a_sleep_keeps_serving_and_wakes_the_others(
+    cause: Change,
+) -> None:
     trial = following(cause)
     assert trial.first(fx.Gate).open
     assert trial.recipients(ms.WakeIntent) == ["p1", "p3"]
@@ -225,7 +227,7 @@ def test_P33_a_member_that_cannot_follow_serves_on_and_calls_the_others(cause: C
     assert trial.due("activate")
 
 
-def test_P33_nobody_is_called_twice_or_when_the_sleep_is_over() -> None:
+def test_P33_wake_intent_is_not_sent_twice_or_after_the_sleep_has_ended() -> None:
     trial = idle(record_update("hibernating", SLEEP), OUTBID)
     assert trial.due("activate")
     assert not trial.take().emitted

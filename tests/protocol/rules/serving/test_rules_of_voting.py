@@ -61,7 +61,7 @@ all_votes = after(stories.falls_asleep, "p1", "Probe", ms.SleepVote)
 ABORTED = sends("p1", ms.SleepAbort, SLEEP, "a veto")
 
 
-def test_P31_P54_the_coordinator_waits_for_each_member_that_is_heard_and_has_a_copy() -> None:
+def test_P31_P54_sleep_coordinator_waits_for_each_live_member_that_has_a_replica() -> None:
     second = sends("p2", ms.IdleUpdate, 1, True)
     assert set(first_idle().recipients(ms.ReplicaStatusRequest)) == {"p2", "p3"}
     for why in (down("p3"), database(absent={"p3"}), member("p3", raft=0)):
@@ -78,13 +78,13 @@ def test_P31_P54_the_coordinator_waits_for_each_member_that_is_heard_and_has_a_c
         }, "F112"
 
 
-def test_P31_no_member_is_left_out_for_what_it_said_before_the_proposal() -> None:
+def test_P31_absence_reported_before_the_proposal_excludes_no_member_from_the_vote() -> None:
     second = step(stories.falls_asleep, "p1", on=ms.SleepVote)
     assert not second.when(database(absent={"p3"})).emitted
     assert not two_votes(sends("p4", ms.SleepVote, SLEEP, False)).emitted
 
 
-def test_P31_the_member_that_leads_is_asked_for_the_index() -> None:
+def test_P31_seal_index_is_requested_from_the_raft_leader() -> None:
     followers = database(sleep__round=but(votes={"p1": False, "p2": False}))
     trial = two_votes(sends("p3", ms.SleepVote, SLEEP, True, leader=True), followers)
     assert (trial.recipients(ms.SealRequest), trial.first(ms.SealRequest).index) == (["p3"], -1)
@@ -95,7 +95,7 @@ def test_P31_the_member_that_leads_is_asked_for_the_index() -> None:
         assert trial.first(ms.SleepVote).leader == leads
 
 
-def test_P31_a_member_answers_only_the_holder_of_its_promise() -> None:
+def test_P31_member_responds_only_to_the_holder_of_its_promise() -> None:
     third = promised(SLEEP, "p3")
     assert closing(acks(), third).take(sample()).recipients(ms.SleepVote) == ["p3"]
     assert closing(queries(), third).recipients(ms.SleepVote) == ["p3"]
@@ -110,25 +110,25 @@ def test_P31_a_member_answers_only_the_holder_of_its_promise() -> None:
     ]
 
 
-def test_P54_a_node_is_absent_only_if_it_knows_the_database_and_makes_no_copy() -> None:
+def test_P54_node_votes_absent_only_if_it_knows_the_database_and_is_not_copying() -> None:
     proposal = sends("p1", ms.SleepProposal, 9)
     assert outside(proposal).first(ms.SleepVote).absent
     assert not outside(proposal, UNKNOWN).emitted
     assert not starting(proposal, NO_COPY, database(joining=3)).first(ms.SleepVote).absent
 
 
-def test_P33_a_proposal_of_a_later_sleep_wakes_a_member_that_missed_the_wake() -> None:
+def test_P33_proposal_of_a_later_sleep_wakes_a_member_that_missed_the_wake() -> None:
     assert "Start" in asleep(sends("p1", ms.SleepProposal, 9), promised(9, "p1")).emitted
     assert stopped(sends("p1", ms.SleepProposal, SLEEP)).emitted == {"SleepVote"}
     assert active(sends("p1", ms.SleepProposal, 9), promised(9, "p1")).emitted == {"SleepVote"}
 
 
-def test_P31_a_counter_that_went_back_is_a_veto_too() -> None:
+def test_P31_decreased_query_counter_also_vetoes_the_sleep() -> None:
     assert "sleep vetoed" in closing(acks()).take(sample(), database(counter=5)).emitted
 
 
 @pytest.mark.parametrize("cause", [queries(), uses(), ABORTED, passes("drain")])
-def test_F52_P3_a_veto_opens_the_gate_and_fences_its_own_epoch(cause: Change) -> None:
+def test_P3_veto_opens_the_gate_and_fences_its_own_epoch(cause: Change) -> None:
     for trial in (closing(cause), voted(cause)):
         assert (trial.first(fx.Gate).open, trial.replica.closing) == (True, 0)
         assert (fenced(trial), trial.due("drain"), trial.replica.state) == (SLEEP, None, "active")
@@ -136,14 +136,14 @@ def test_F52_P3_a_veto_opens_the_gate_and_fences_its_own_epoch(cause: Change) ->
     assert fenced(closing(cause, OUTBID)) is None
 
 
-def test_F22_an_abort_ends_only_the_sleep_that_its_sender_has_proposed() -> None:
+def test_abort_ends_only_the_sleep_that_its_sender_has_proposed() -> None:
     for why in (given(sender="p3"), message_with(epoch=9), UNKNOWN, database(sleep__stage="awake")):
         assert not voted(ABORTED, why).emitted
     for trial in (voted(ABORTED, message_with(epoch=1)), outside(ABORTED)):
         assert trial.emitted == {"ReplicaStatus"}, "P4"
 
 
-def test_P31_a_round_has_its_time_and_ends_for_all_members() -> None:
+def test_P31_sleep_round_has_deadlines_and_its_abort_reaches_all_members() -> None:
     assert proposed().due("votes") == limits.VOTE_WINDOW
     assert two_votes(passes("votes"), down("p3")).due("votes") == limits.SEAL_WINDOW
     trial = proposed(sends("p3", ms.SleepVote, SLEEP, False))
@@ -155,17 +155,17 @@ def test_P31_a_round_has_its_time_and_ends_for_all_members() -> None:
     )
 
 
-def test_F111_P32_a_round_and_a_vote_end_with_the_process() -> None:
+def test_P32_sleep_round_and_vote_end_when_rqlited_exits() -> None:
     trial = two_votes(exits())
     assert (trial.replica.sleep.round, trial.replica.vote) == (None, 0)
     assert trial.due("votes") is trial.due("drain") is None
 
 
-def test_P3_nothing_is_committed_in_an_epoch_that_was_spent() -> None:
+def test_P3_sleep_is_not_committed_in_a_fenced_epoch() -> None:
     step(stories.falls_asleep, "p1", "SleepCommit").unless(promised(SLEEP))
 
 
-def test_P31_P34_without_all_votes_the_leader_must_be_proven_and_there_is_no_seal() -> None:
+def test_P31_P34_sleep_without_all_votes_needs_a_confirmed_leader_and_has_no_seal() -> None:
     absent = sends("p3", ms.SleepVote, SLEEP, False, absent=True)
     for why in (absent, both(absent, member("p3", raft=0))):
         assert two_votes(why).take(sample(leader=True)).first(ms.SleepCommit).index == -1
@@ -174,14 +174,14 @@ def test_P31_P34_without_all_votes_the_leader_must_be_proven_and_there_is_no_sea
     assert not all_votes(sends("p4", ms.SealResponse, SLEEP, -1)).emitted
 
 
-def test_F304_a_leader_takes_back_its_vote_when_a_member_has_none_in_the_raft_group() -> None:
+def test_leader_withdraws_its_vote_when_a_member_is_not_a_raft_voter() -> None:
     trial = voted(sends("p1", ms.SealRequest, SLEEP, -1))
     trial = trial.take(sample(leader=True, voters=trial.replica.process.voters[:2]))
     assert not trial.first(ms.SleepVote).granted
     assert not trial.recipients(ms.SealResponse)
 
 
-def test_P34_a_member_reports_the_index_at_which_it_has_really_read_its_copy() -> None:
+def test_P34_seal_response_has_the_index_at_which_the_replica_was_actually_read() -> None:
     for thorough in (True, False):
         trial = voted(
             sends("p1", ms.SealRequest, SLEEP, 6, thorough), database(thorough=not thorough)
@@ -196,7 +196,7 @@ def test_P34_a_member_reports_the_index_at_which_it_has_really_read_its_copy() -
         assert not trial.take(given(run=plus(-1))).emitted
 
 
-def test_F334_what_was_begun_for_an_earlier_sleep_ends_with_it() -> None:
+def test_seal_work_for_an_earlier_sleep_is_discarded() -> None:
     next_vote = hibernation("reset", "propose", "vote", epoch=SLEEP + 1)
     requested = sends("p1", ms.SealRequest, SLEEP, 6)
     assert not voted(requested).take(sample(applied=7), next_vote).emitted
@@ -205,7 +205,7 @@ def test_F334_what_was_begun_for_an_earlier_sleep_ends_with_it() -> None:
     assert not voted(requested).take(sample(applied=7)).take(read, next_vote).emitted
 
 
-def test_F334_P31_an_answer_that_comes_before_the_votes_are_enough_commits_nothing() -> None:
+def test_P31_seal_response_before_enough_votes_commits_nothing() -> None:
     for index in (-1, 6):
         assert not two_votes(sends("p2", ms.SealResponse, SLEEP, index, b"a")).emitted
 
@@ -230,12 +230,14 @@ def compared(digests: str, *changes: Change) -> Trial:
 @pytest.mark.parametrize(
     ("digests", "odd"), [("aab", {"p3"}), ("baa", {"p1"}), ("aabca", {"p3", "p4"})]
 )
-def test_P38_the_copies_that_differ_from_a_majority_are_named(digests: str, odd: set[str]) -> None:
+def test_P38_sleep_abort_names_the_replicas_that_differ_from_the_majority(
+    digests: str, odd: set[str]
+) -> None:
     assert set(compared(digests, database(replayed=True)).first(ms.SleepAbort).odd) == odd
 
 
 @pytest.mark.parametrize("digests", ["ab", "abc", "aabb", "aabcd"])
-def test_P38_without_a_majority_all_apply_their_logs_once_and_then_sleep_unsealed(
+def test_P38_replicas_without_an_equal_majority_replay_their_logs_once_and_sleep_unsealed(
     digests: str,
 ) -> None:
     assert len(compared(digests).first(ms.SleepAbort).odd) == len(digests)
@@ -244,7 +246,7 @@ def test_P38_without_a_majority_all_apply_their_logs_once_and_then_sleep_unseale
     assert "Snapshot" not in trial.emitted
 
 
-def test_P38_a_conflict_is_over_when_the_copies_are_alike() -> None:
+def test_P38_conflict_is_cleared_when_the_replicas_compare_equal() -> None:
     assert not voted(
         sends("p1", ms.SleepCommit, SLEEP, 6), database(conflict=True)
     ).replica.sleep.conflict
@@ -254,7 +256,7 @@ def test_P38_a_conflict_is_over_when_the_copies_are_alike() -> None:
     ("replayed", "odd", "set_aside"),
     [(False, ("p2",), False), (True, ("p2",), True), (True, ("p1", "p2"), False)],
 )
-def test_P38_a_copy_is_set_aside_only_if_it_is_outvoted_again(
+def test_P38_replica_is_set_aside_only_if_it_still_differs_after_a_replay(
     replayed: bool, odd: tuple[str, ...], set_aside: bool
 ) -> None:
     trial = voted(ABORTED, message_with(odd=odd), database(replayed=replayed))
@@ -264,25 +266,25 @@ def test_P38_a_copy_is_set_aside_only_if_it_is_outvoted_again(
     assert ("RemoveReplica" in trial.take(exits("stopped")).emitted) == set_aside
 
 
-def test_P38_F176_only_a_copy_that_differs_keeps_the_others_awake_after_an_abort() -> None:
+def test_P38_sleep_abort_resets_the_idle_time_only_if_a_replica_differs() -> None:
     assert voted(ABORTED, message_with(odd=("p3",))).replica.sleep.last_used == voted().now
     assert voted(ABORTED).replica.sleep.last_used == voted().replica.sleep.last_used
 
 
-def test_P38_a_late_abort_or_commit_says_nothing_about_a_copy() -> None:
+def test_P38_late_abort_or_commit_does_not_change_the_verdict_on_a_replica() -> None:
     assert "Terminate" not in voted(queries()).take(ABORTED, message_with(odd=("p2",))).emitted
     assert active(
         sends("p1", ms.SleepCommit, SLEEP, 6), database(replayed=True)
     ).replica.sleep.replayed
 
 
-def test_P34_an_index_that_comes_twice_is_no_digest() -> None:
+def test_P34_seal_response_without_a_digest_commits_nothing() -> None:
     assert (
         not step(stories.falls_asleep, "p1", "SleepCommit").when(message_with(digest=b"")).emitted
     )
 
 
-def test_R8_the_abort_of_a_sleep_opens_no_gate_of_a_dropped_database() -> None:
+def test_R8_sleep_abort_does_not_open_the_gate_of_a_dropped_database() -> None:
     assert (
         "Gate"
         not in voted(sends("p1", ms.Dropped))

@@ -34,7 +34,7 @@ from tests.protocol.rules.moments import (
 )
 
 
-def test_P40_F158_a_member_starts_for_the_sleep_that_it_is_in() -> None:
+def test_P40_wake_intent_starts_a_member_only_for_its_current_sleep() -> None:
     starts = Moment(stories.woken, "p2", "wakeup request received")
     starts.unless(
         *OTHER_EPOCHS,
@@ -54,7 +54,7 @@ def test_P40_F158_a_member_starts_for_the_sleep_that_it_is_in() -> None:
     assert "Terminate" in starts.when(database(process__state="stopping")).emitted
 
 
-def test_P33_only_a_member_that_runs_asks_why_it_has_no_quorum() -> None:
+def test_P33_only_a_running_member_queries_the_others_when_it_lacks_a_quorum() -> None:
     starting = Moment(stories.woken, "p2", on=ip.ProcessReady)
     assert starting.when(passes("quorum")).recipients(ms.ReplicaStatusRequest) == ["p1", "p3"]
     waits = database(queued=Moment(stories.woken, "p2", "Start").when().first(fx.Start))
@@ -63,7 +63,7 @@ def test_P33_only_a_member_that_runs_asks_why_it_has_no_quorum() -> None:
 
 
 @pytest.mark.parametrize("hung", [0, 1, 2])
-def test_F114_each_start_that_hung_doubles_the_time_of_the_next(hung: int) -> None:
+def test_each_hung_start_doubles_the_time_allowed_for_the_next(hung: int) -> None:
     trial = Moment(stories.woken, "p2", "Start").when(database(hung=hung))
     for deadline in range(1, 2**hung + 1):
         trial.take(passes("wake"), database(waiters=[deadline]))
@@ -72,7 +72,7 @@ def test_F114_each_start_that_hung_doubles_the_time_of_the_next(hung: int) -> No
     assert (trial.replica.process.hung, trial.replica.process.overdue) == (hung + 1, 0)
 
 
-def test_F60_the_pause_after_a_failed_start_doubles_up_to_its_limit() -> None:
+def test_backoff_after_a_failed_start_doubles_up_to_its_limit() -> None:
     starting = Moment(stories.woken, "p2", on=ip.ProcessReady)
     for failures, pause in ((0, 0.4), (1, 0.8), (99, 10)):
         assert (
@@ -88,14 +88,14 @@ def test_F60_the_pause_after_a_failed_start_doubles_up_to_its_limit() -> None:
     )
 
 
-def test_P41_a_good_start_forgives_the_earlier_ones() -> None:
+def test_P41_successful_start_resets_the_count_of_hung_starts() -> None:
     serves = Moment(stories.woken, "p2", "woken")
     serves.unless(given(run=plus(-1)), given(run=plus(1)), database(process__state="stopping"))
     after = serves.when(database(hung=2, overdue=1)).replica
     assert (after.process.hung, after.process.overdue) == (0, 0)
 
 
-def test_P2_members_record_a_wake_one_after_the_other() -> None:
+def test_P2_members_try_to_record_a_wake_in_rank_order() -> None:
     Moment(stories.woken, "p1", "PromiseRequest", ip.ProcessReady).unless(recorded(phase="active"))
     trial = Moment(stories.woken, "p2", "woken").when(recorded(phase="hibernating"))
     assert trial.due("activate") == limits.RANK_DELAY
@@ -107,7 +107,7 @@ def test_P2_members_record_a_wake_one_after_the_other() -> None:
         assert not trial.replica.epochs.promise.holder, "P3"
 
 
-def test_F51_a_node_without_a_copy_asks_again_for_a_newer_sleep_only() -> None:
+def test_non_member_repeats_its_wake_intent_only_for_a_newer_sleep() -> None:
     routes = Moment(stories.woken_from_outside, "p4", "Route")
     newer = routes.when(message_with(record=but(phase="hibernating")))
     assert newer.emitted == {"WakeIntent"}
@@ -117,7 +117,7 @@ def test_F51_a_node_without_a_copy_asks_again_for_a_newer_sleep_only() -> None:
     assert [hop.peer for hop in hops] == ["p3"]
 
 
-def test_P33_of_two_members_the_one_that_is_behind_follows() -> None:
+def test_P33_member_with_the_older_epoch_follows_the_other_into_a_wake() -> None:
     asleep = Moment(stories.woken, "p2", "wakeup request received")
     intent = asleep.when().given.message
     runs = comes("p1", ms.ReplicaStatus(intent.incarnation, intent.epoch + 1, "active"))
@@ -152,7 +152,7 @@ def test_P33_of_two_members_the_one_that_is_behind_follows() -> None:
         assert not starting.when(sleeps, other).emitted
 
 
-def test_F176_a_start_is_a_use_only_if_a_client_asked_for_it() -> None:
+def test_start_counts_as_use_only_if_a_client_requested_it() -> None:
     serves = Moment(stories.woken, "p2", "woken")
     nobody = database(requested=False)
     for who, unused in (
@@ -164,7 +164,7 @@ def test_F176_a_start_is_a_use_only_if_a_client_asked_for_it() -> None:
         assert done.now - done.replica.sleep.last_used == unused
 
 
-def test_F24_a_join_stamp_is_erased_with_its_database() -> None:
+def test_join_stamp_is_erased_with_its_database() -> None:
     trial = Moment(stories.falls_asleep, "p2", on=ms.RecordUpdate).when()
     incarnation = trial.replica.incarnation
     trial.take(comes("p1", ms.Dropped(incarnation)), database(joining=3))
@@ -172,6 +172,6 @@ def test_F24_a_join_stamp_is_erased_with_its_database() -> None:
     assert f"joining/{incarnation}" in erased
 
 
-def test_F49_a_process_that_still_stops_takes_room() -> None:
+def test_stopping_process_still_occupies_a_slot() -> None:
     assert Moment(stories.falls_asleep, "p2", "Terminate").when().state.load() == 1
     assert Moment(stories.falls_asleep, "p2", "SleepReport").when().state.load() == 0
