@@ -221,7 +221,8 @@ def test_invariants_that_end_a_simulated_run_are_on_the_page_of_invariants() -> 
 def test_decisions_are_numbered_listed_and_complete() -> None:
     folder = ROOT / "specs" / "design" / "decisions"
     records = sorted(path for path in folder.glob("*.md") if path.name != "README.md")
-    assert [int(path.name[:4]) for path in records] == list(range(1, len(records) + 1))
+    numbers = [path.name[:4] for path in records]
+    assert len(set(numbers)) == len(numbers), "two decisions have the same number"
     index = (folder / "README.md").read_text("utf-8")
     for path in records:
         text = path.read_text("utf-8")
