@@ -40,6 +40,7 @@ _QUOTED = re.compile(r"`([^`\n]+)`")
 _PATH = re.compile(r"(?:protocol|runtime|sim|specs|tests|configs)/[\w./*-]*")
 _LINK = re.compile(r"(?<!!)\[[^\]]*\]\(([^)\s]+)\)")
 _MODULE = re.compile(r"python -m ((?:protocol|runtime|sim)(?:\.\w+)*)")
+_FAILURE_NUMBER = re.compile(r"(?<![A-Za-z0-9])F\d{1,3}(?![A-Za-z0-9])")
 _TARGET = re.compile(r"(?<![\w-])make ([a-z][a-z-]*)")
 
 
@@ -103,6 +104,23 @@ def test_each_number_that_is_cited_is_explained() -> None:
             if number not in _rows():
                 unknown[number].add(str(inside))
     assert not unknown, f"cited, and no row in specs/ explains them: {dict(unknown)}"
+
+
+def test_no_file_cites_a_failure_by_number() -> None:
+    """Failures once had numbers, like requirements and rules. No page explains those any more, so a
+    comment or a scenario has to name the failure in words."""
+    found: list[str] = []
+    for path in _files():
+        inside = path.relative_to(ROOT)
+        written_by_hand = path.suffix in (*TEXTS, ".js") and "vendor" not in inside.parts
+        if not written_by_hand or path.name == "package-lock.json" or inside.parts[0] == "tests":
+            continue
+        # The linter's codes have the same form.
+        text = re.sub(r"# noqa: [A-Z0-9, ]+", "", path.read_text("utf-8"))
+        # The proofs of ablations name tests, which are not checked yet.
+        text = re.sub(r"\btest_\w+", "", text)
+        found += [f"{inside}: {number}" for number in _FAILURE_NUMBER.findall(text)]
+    assert not found, f"describe these failures in words: {found}"
 
 
 def test_states_are_those_that_the_reading_order_explains() -> None:
