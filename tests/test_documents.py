@@ -115,10 +115,8 @@ def test_no_file_cites_a_failure_by_number() -> None:
         written_by_hand = path.suffix in (*TEXTS, ".js") and "vendor" not in inside.parts
         if not written_by_hand or path.name == "package-lock.json" or inside.parts[0] == "tests":
             continue
-        # The linter's codes have the same form.
-        text = re.sub(r"# noqa: [A-Z0-9, ]+", "", path.read_text("utf-8"))
-        # The proofs of ablations name tests, which are not checked yet.
-        text = re.sub(r"\btest_\w+", "", text)
+        # The linter's codes have the same form. A script also passes it the one for unused imports.
+        text = re.sub(r"# noqa: [A-Z0-9, ]+|F401", "", path.read_text("utf-8"))
         found += [f"{inside}: {number}" for number in _FAILURE_NUMBER.findall(text)]
     assert not found, f"describe these failures in words: {found}"
 
