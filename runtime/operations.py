@@ -729,7 +729,7 @@ _PUSH: Final = _SET | {"files": {"0001_users.sql": "CREATE TABLE users (id INTEG
 _NODE: Final = {"peer": "name-of-a-node"}
 
 # fmt: off
-OPERATIONS: Final = {one.name: one for one in (
+OPERATIONS: Final = {operation.name: operation for operation in (
     Operation("whoami", Arguments, False, "any", "whoami", Identity,
               summary="The application and scope of this key"),
     Operation("database list", Paged, False, "admin", "database/list", DatabaseInfo, many=True,

@@ -73,8 +73,8 @@ def port_blocks(count: int, http: int = _BLOCK, raft: int = _BLOCK) -> list[Port
         probed = (*range(first, first + size, 8), *(start + http for start in firsts))
         if all(can_bind("127.0.0.1", port) for port in probed):
             return [
-                PortBlock((one, one + http - 1), (one + http, one + http + raft - 1))
-                for one in firsts
+                PortBlock((start, start + http - 1), (start + http, start + http + raft - 1))
+                for start in firsts
             ]
     raise NodeDidNotStart(f"no {size} free ports in a row between {_LOWEST} and {_HIGHEST}")
 

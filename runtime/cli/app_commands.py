@@ -80,13 +80,13 @@ def list_apps(admin: Admin) -> None:
     """List the applications that have databases or limits."""
     answer = admin.request("apps")
     table = new_table("application", "databases", "max databases", "max size", "max rate")
-    for one in answer:
+    for application in answer:
         table.add_row(
-            one["app"],
-            str(one["databases"]),
-            _limit(one["max_databases"], str),
-            _limit(one["max_size"], format_size, unset="default"),
-            _limit(one["max_rate"], "{}/s".format),
+            application["app"],
+            str(application["databases"]),
+            _limit(application["max_databases"], str),
+            _limit(application["max_size"], format_size, unset="default"),
+            _limit(application["max_rate"], "{}/s".format),
         )
     admin.show(answer, table)
 

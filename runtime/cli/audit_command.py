@@ -26,16 +26,16 @@ def audit(admin: Admin, app: str | None, key: str | None, limit: int) -> None:
         missing.update(page["missing"])
         cursor = page["next_cursor"]
     table = new_table("time (UTC)", "node", "key", "application", "operation", "outcome")
-    for one in entries:
+    for entry in entries:
         # As JSON, because a caller chooses these texts, and they must not control the terminal.
-        given = (f"{name}={json.dumps(value)}" for name, value in one["arguments"].items())
+        given = (f"{name}={json.dumps(value)}" for name, value in entry["arguments"].items())
         table.add_row(
-            f"{datetime.fromtimestamp(one['time'], UTC):%Y-%m-%d %H:%M:%S}",
-            one["node"],
-            one["key"],
-            json.dumps(one["app"])[1:-1] or "-",
-            " ".join([one["operation"], *given]),
-            one["outcome"],
+            f"{datetime.fromtimestamp(entry['time'], UTC):%Y-%m-%d %H:%M:%S}",
+            entry["node"],
+            entry["key"],
+            json.dumps(entry["app"])[1:-1] or "-",
+            " ".join([entry["operation"], *given]),
+            entry["outcome"],
         )
     gaps = [f"! the entries of {name} are missing: it did not respond" for name in sorted(missing)]
     admin.show({"entries": entries, "missing": sorted(missing)}, table, *gaps)

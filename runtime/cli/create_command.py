@@ -20,6 +20,6 @@ def create(
     """Create an empty database, unless it exists. With `database.create: explicit` this needs a key
     of scope admin."""
     where = target(database, admin, url, key, key_file)
-    with where.opened() as one:
-        one.create()
+    with where.opened() as handle:
+        handle.create()
     admin.show({"app": where.app, "name": where.database}, f"{database}: ready")

@@ -83,8 +83,10 @@ def sql(
 def _read(session: Session, lines: Iterable[str]) -> None:
     try:
         # Each command of its own is a whole statement, even without a semicolon.
-        for each in [lines] if lines is sys.stdin else [[command] for command in lines]:
-            for statement in joined(statements(each), lambda: session.connection.in_transaction):
+        for source_lines in [lines] if lines is sys.stdin else [[command] for command in lines]:
+            for statement in joined(
+                statements(source_lines), lambda: session.connection.in_transaction
+            ):
                 session.run(statement)
     except Quit:
         pass
@@ -123,11 +125,11 @@ def settings(
 ) -> None:
     """Show the SQL settings of a database, or change them. A change needs a key of scope admin."""
     where = _target(context, database, url, key, key_file)
-    with where.opened() as one:
+    with where.opened() as handle:
         if foreign_keys is None:
-            current = one.settings()
+            current = handle.settings()
         else:
-            current = one.configure(foreign_keys=foreign_keys == "on")
+            current = handle.configure(foreign_keys=foreign_keys == "on")
     admin: Admin = context.obj
     shown = "on" if current.foreign_keys else "off"
     admin.show({"foreign_keys": current.foreign_keys}, f"{database}: foreign keys are {shown}")

@@ -28,9 +28,11 @@ def history(admin: Admin, database: str, grep: str, limit: int, before: str, **w
     case. The key needs the scope admin."""
     entries, gaps = list[HistoryEntry](), dict[str, None]()
     cursor: str | None = before
-    with target(database, admin, **way).opened() as one, progress(f"Searching {database}"):
+    with target(database, admin, **way).opened() as handle, progress(f"Searching {database}"):
         while cursor is not None and len(entries) < limit:
-            page = one.history(grep=grep, cursor=cursor, limit=limit - len(entries), timeout=LATE_S)
+            page = handle.history(
+                grep=grep, cursor=cursor, limit=limit - len(entries), timeout=LATE_S
+            )
             entries += page.entries
             gaps |= dict.fromkeys(page.gaps)
             cursor = page.next_cursor
@@ -61,17 +63,17 @@ def bookmark(
     bookmark of that name is moved. Without a name, list them. The key needs the scope admin."""
     if (name is None and (at or delete)) or (at and delete):
         raise click.UsageError("give a bookmark's name, and at most one of --at and --delete")
-    with target(database, admin, **way).opened() as one:
+    with target(database, admin, **way).opened() as handle:
         if name is None:
-            found, table = one.bookmarks(), new_table("bookmark", "position")
+            found, table = handle.bookmarks(), new_table("bookmark", "position")
             for row in found.items():
                 table.add_row(*row)
             admin.show(found, table if found else f"{database} has no bookmark")
         elif delete:
-            was = one.delete_bookmark(name)
+            was = handle.delete_bookmark(name)
             admin.show({name: was}, f"{database}: {name} is deleted; it was {was}")
         else:
-            position = one.bookmark(name, at=at or "now")
+            position = handle.bookmark(name, at=at or "now")
             admin.show({name: position}, f"{database}: {name} is {position}")
 
 
@@ -94,8 +96,8 @@ def fork(
         raise click.UsageError(
             f"a fork stays in its application: write {source.app}/NEW, or use export and import"
         )
-    with source.opened() as one, progress(f"Forking {database}"):
-        made = one.fork(name, at=at or "now", ttl=ttl, timeout=LATE_S)
+    with source.opened() as handle, progress(f"Forking {database}"):
+        made = handle.fork(name, at=at or "now", ttl=ttl, timeout=LATE_S)
     until = f", until {_time(made.expires_at)}" if made.expires_at else ""
     admin.show(asdict(made), f"{new}: a fork of {database} at {made.position}{until}")
 
@@ -122,9 +124,9 @@ def restore(
     name, keys and history. The key needs the scope admin."""
     if bool(before) == bool(at):
         raise click.UsageError("give either --before or --at")
-    with target(database, admin, **way).opened() as one, progress(f"Restoring {database}"):
+    with target(database, admin, **way).opened() as handle, progress(f"Restoring {database}"):
         try:
-            done = one.restore(
+            done = handle.restore(
                 at=at, before=before, idempotency_key=idempotency_key or True, timeout=LATE_S
             )
         except ValueError as error:

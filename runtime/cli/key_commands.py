@@ -61,20 +61,20 @@ def list_keys(admin: Admin, app: str | None) -> None:
     node are not listed."""
     answer = admin.request("keys", app=app)
     table = new_table("id", "application", "databases", "scope", "name", "state", "expires")
-    for one in answer:
-        over = one["expires"] and one["expires"] <= time.time()
-        state = "revoked" if one["revoked"] else "expired" if over else "good"
+    for api_key in answer:
+        over = api_key["expires"] and api_key["expires"] <= time.time()
+        state = "revoked" if api_key["revoked"] else "expired" if over else "good"
         ends = (
-            f"{datetime.fromtimestamp(one['expires'], UTC):%Y-%m-%d %H:%M} UTC"
-            if one["expires"]
+            f"{datetime.fromtimestamp(api_key['expires'], UTC):%Y-%m-%d %H:%M} UTC"
+            if api_key["expires"]
             else "never"
         )
         table.add_row(
-            one["id"],
-            one["app"] or "-",
-            one["databases"],
-            one["scope"],
-            one["name"] or "-",
+            api_key["id"],
+            api_key["app"] or "-",
+            api_key["databases"],
+            api_key["scope"],
+            api_key["name"] or "-",
             state,
             ends,
         )

@@ -35,30 +35,30 @@ def databases(admin: Admin, sort: str | None, limit: int | None, **which: str | 
     fetched = None if limit is None or sort else limit + 1  # one more shows if there is a next page
     answer: list[dict[str, Any]] = admin.request("database list", limit=fetched, **which)
     if sort is not None:
-        answer.sort(key=lambda one: -(one[sort.replace("-", "_")] or 0))
+        answer.sort(key=lambda database: -(database[sort.replace("-", "_")] or 0))
     shown, more = answer[:limit], list[str]()
     if sort is None and len(shown) < len(answer):
         # After a split a name has several rows. They share a page, since the cursor is a name.
         last = shown[-1]
         shown += [
-            one
-            for one in answer[limit:]
-            if (one["app"], one["name"]) == (last["app"], last["name"])
+            database
+            for database in answer[limit:]
+            if (database["app"], database["name"]) == (last["app"], last["name"])
         ]
         more.append(f"next page: --cursor {last['app']}/{last['name']}")
     table = new_table(
         "database", "state", "size", "queries", "wakes", "last used", "replicas", "members"
     )
-    for one in shown:
+    for database in shown:
         table.add_row(
-            f"{one['app']}/{one['name']}",
-            one["cluster_state"],
-            _size(one["size"]),
-            f"{one['queries']:,}",
-            f"{one['wakes']:,}",
-            _when(one["last_used"]),
-            f"{one['replicas']}/{one['replication_factor']}",
-            " ".join(one.get("nodes", "-")),
+            f"{database['app']}/{database['name']}",
+            database["cluster_state"],
+            _size(database["size"]),
+            f"{database['queries']:,}",
+            f"{database['wakes']:,}",
+            _when(database["last_used"]),
+            f"{database['replicas']}/{database['replication_factor']}",
+            " ".join(database.get("nodes", "-")),
         )
     admin.show(shown, table, *more)
 
@@ -89,46 +89,52 @@ def inspect(admin: Admin, database: str, html: Path | None, recordings: tuple[Pa
     answer = admin.request("inspect", **name_of(database))
     names = {node["peer"]: node["name"] for node in admin.request("nodes")}
     shown: list[Table | str] = []
-    for one in answer:
+    for inspected in answer:
         lines = new_table("", "")
         here = (
-            f"{one['state']}, rqlited {one['process']}"
-            if one["state"]
+            f"{inspected['state']}, rqlited {inspected['process']}"
+            if inspected["state"]
             else "no replica on this node"
         )
         seal = (
             "none"
-            if one["seal"] is None
-            else f"epoch {one['seal']['epoch']}, index {one['seal']['applied']}"
+            if inspected["seal"] is None
+            else f"epoch {inspected['seal']['epoch']}, index {inspected['seal']['applied']}"
         )
         for heading, text in (
             (
                 "database",
-                f"{one['app']}/{one['name']} ({one['internal']}), incarnation {one['incarnation']}",
+                (
+                    f"{inspected['app']}/{inspected['name']} ({inspected['internal']}), "
+                    f"incarnation {inspected['incarnation']}"
+                ),
             ),
-            ("phase", one["phase"]),
+            ("phase", inspected["phase"]),
             (
                 "here",
-                f"{here}{', leads' if one['leader'] else ''}{', gate open' if one['open'] else ''}",
+                (
+                    f"{here}{', leads' if inspected['leader'] else ''}"
+                    f"{', gate open' if inspected['open'] else ''}"
+                ),
             ),
-            ("size", _size(one["size"])),
-            ("epoch", f"{one['epoch']}, promised here up to {one['promised']}"),
+            ("size", _size(inspected["size"])),
+            ("epoch", f"{inspected['epoch']}, promised here up to {inspected['promised']}"),
             ("seal", seal),
-            ("HTTP port", str(one["http"] or "-")),
-            ("waiting", f"{one['waiting']} clients"),
-            ("sleeps after", _rests(one["sleep_after"])),
-            ("last error", one["error"] or "none"),
+            ("HTTP port", str(inspected["http"] or "-")),
+            ("waiting", f"{inspected['waiting']} clients"),
+            ("sleeps after", _rests(inspected["sleep_after"])),
+            ("last error", inspected["error"] or "none"),
         ):
             lines.add_row(heading, with_names(text, names))
         members = new_table("member", "Raft address", "node id")
-        for member in one["members"]:
+        for member in inspected["members"]:
             members.add_row(
                 with_names(member["peer"], names),
                 f"{member['host']}:{member['raft']}",
                 f"join {member['join']}",
             )
         why = new_table("ago", "what", "because", "invariant")
-        for decision in one["decisions"]:
+        for decision in inspected["decisions"]:
             why.add_row(
                 f"{decision['ago_s']:.1f} s",
                 decision["event"],
@@ -220,7 +226,7 @@ def drop(admin: Admin, database: str, incarnation: str, *, erase: bool, yes: boo
         return
     answer = admin.request("erase", incarnation=incarnation, drop=True, **name_of(database))
     app = name_of(database)["app"]
-    forks = [f"{app}/{one} began with its rows, and is not erased" for one in answer["forks"]]
+    forks = [f"{app}/{fork} began with its rows, and is not erased" for fork in answer["forks"]]
     if forks:
         forks.append(
             "a fork's files hold writes of its source, also some from after the fork's point: "

@@ -178,7 +178,7 @@ def list_profiles(admin: Admin, use: str | None) -> None:
         saved.current = use
         profiles.save(saved)
     table, rows = new_table("profile", "url", "current"), list[dict[str, object]]()
-    for name, one in sorted(saved.profiles.items()):
-        rows.append({"name": name, "url": one.url, "current": name == saved.current})
-        table.add_row(name, one.url, "yes" * (name == saved.current))
+    for name, profile in sorted(saved.profiles.items()):
+        rows.append({"name": name, "url": profile.url, "current": name == saved.current})
+        table.add_row(name, profile.url, "yes" * (name == saved.current))
     admin.show(rows, table)

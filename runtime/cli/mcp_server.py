@@ -83,9 +83,9 @@ class _Tools:
     ) -> object:
         """List the writes of a database whose SQL contains `grep`, newest first, with position and
         Unix time, and its bookmarks. Pass `next_cursor` as `before` to continue."""
-        one = self.client.database(database)
-        page = one.history(grep=grep, cursor=before, limit=limit)
-        return asdict(page) | {"bookmarks": one.bookmarks()}
+        handle = self.client.database(database)
+        page = handle.history(grep=grep, cursor=before, limit=limit)
+        return asdict(page) | {"bookmarks": handle.bookmarks()}
 
     def bookmark(self, database: _Name, name: str) -> object:
         """Give a name to the present state of a database, for example before a risky change."""

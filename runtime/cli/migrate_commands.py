@@ -104,7 +104,7 @@ def push(admin: Admin, which: dict[str, str], *, no_wait: bool, **what: Any) -> 
 def status(admin: Admin, which: dict[str, str]) -> None:
     """Show how many databases have each schema, and which have failed. This wakes none."""
     answer = admin.request("migrate status", **which)
-    shown = [part for one in answer for part in _status(one)]
+    shown = [part for migration_set in answer for part in _status(migration_set)]
     admin.show(answer, *(shown or ["no migrations were pushed"]))
 
 
@@ -175,7 +175,10 @@ def _chosen(admin: Admin, which: dict[str, str]) -> dict[str, str]:
         return which
     found = admin.request("migrate status", app=which["app"])
     if len(found) != 1:
-        known = ", ".join(f"{one['app']}/{one['match']}" for one in found) or "none"
+        known = (
+            ", ".join(f"{migration_set['app']}/{migration_set['match']}" for migration_set in found)
+            or "none"
+        )
         raise click.UsageError(f"name a set with --match; the sets are: {known}")
     return {"app": found[0]["app"], "match": found[0]["match"]}
 
@@ -211,8 +214,8 @@ def _current(admin: Admin, which: dict[str, str]) -> Answered:
     except click.ClickException:
         click.echo("The cluster goes on without this command: see torpor migrate status.", err=True)
         raise
-    for one in found:
-        return one
+    for migration_set in found:
+        return migration_set
     raise click.ClickException("the set was removed meanwhile")
 
 
@@ -238,16 +241,23 @@ def _rehearsal(found: Answered) -> list[str]:
         )
     if found["new_database"]:
         lines.append(f"! a new database: {found['new_database']}")
-    lines += [f"! {one['database']}: {one['error']}" for one in found["failures"]]
-    return lines + [f"{one['database']} has drifted: {one['error']}" for one in found["drift"]]
+    lines += [f"! {failure['database']}: {failure['error']}" for failure in found["failures"]]
+    return lines + [
+        f"{drifted['database']} has drifted: {drifted['error']}" for drifted in found["drift"]
+    ]
 
 
-def _status(one: Answered) -> list[Any]:
+def _status(migration_set: Answered) -> list[Any]:
     table = new_table("schema", "migration", "databases")
-    names = dict(enumerate(list[str](one["migrations"]), int(one["first"])))
-    for each in one["schemas"]:
-        name = names.get(each["number"], "(none)")
-        table.add_row(str(each["number"]), name, str(each["databases"]))
-    failures = [f"! {each['database']}: {each['error']}" for each in one["failures"]]
-    heading = f"{one['app']}/{one['match']} is {one['state']}: {one['detail']}"
-    return [heading, *[table] * bool(one["schemas"]), *failures]
+    names = dict(enumerate(list[str](migration_set["migrations"]), int(migration_set["first"])))
+    for schema in migration_set["schemas"]:
+        name = names.get(schema["number"], "(none)")
+        table.add_row(str(schema["number"]), name, str(schema["databases"]))
+    failures = [
+        f"! {failure['database']}: {failure['error']}" for failure in migration_set["failures"]
+    ]
+    heading = (
+        f"{migration_set['app']}/{migration_set['match']} "
+        f"is {migration_set['state']}: {migration_set['detail']}"
+    )
+    return [heading, *[table] * bool(migration_set["schemas"]), *failures]

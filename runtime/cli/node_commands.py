@@ -48,7 +48,8 @@ def status(admin: Admin) -> None:
     ):
         lines.add_row(name, text)
     problems = [
-        f"{'-' if one['severity'] == 'info' else '!'} {one['text']}" for one in answer["problems"]
+        f"{'-' if problem['severity'] == 'info' else '!'} {problem['text']}"
+        for problem in answer["problems"]
     ]
     admin.show(answer, *problems, *([""] if problems else []), lines)
 
@@ -166,7 +167,7 @@ def wait(admin: Admin, timeout: str) -> None:
     with progress("Waiting for nodes and replicas"):
         while True:
             problems = admin.request("cluster status")["problems"]
-            left = [one["text"] for one in problems if one["kind"] in _NOT_REDUNDANT]
+            left = [problem["text"] for problem in problems if problem["kind"] in _NOT_REDUNDANT]
             if not left:
                 break
             if time.monotonic() >= deadline:

@@ -48,7 +48,7 @@ def load() -> Profiles:
 def at(url: str, key: str | None) -> Profile:
     """A gateway that the user has named. A profile with that URL supplies what is missing."""
     url, saved = url.rstrip("/"), load()
-    same = [name for name, one in saved.profiles.items() if one.url == url]
+    same = [name for name, profile in saved.profiles.items() if profile.url == url]
     if not same:
         return Profile(url, key or "")
     found = saved.profiles[saved.current if saved.current in same else same[0]]

@@ -23,12 +23,12 @@ def dropped(admin: Admin, app: str | None) -> None:
     """List the dropped databases that can be brought back, the last one first."""
     found: list[dict[str, Any]] = admin.request("dropped", app=app)
     table = new_table("database", "dropped", "incarnation", "copies")
-    for one in found:
+    for database in found:
         table.add_row(
-            f"{one['app']}/{one['name']}",
-            time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(one["dropped"])),
-            one["incarnation"],
-            "complete" if one["complete"] else "may lack writes",
+            f"{database['app']}/{database['name']}",
+            time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(database["dropped"])),
+            database["incarnation"],
+            "complete" if database["complete"] else "may lack writes",
         )
     admin.show(found, table)
 
@@ -81,7 +81,9 @@ def recover(
         "recover", dry_run=True, without_bucket=without_bucket, **named
     )
     if dry_run or (every and not found):
-        lines = [f"{one['app']}/{one['name']} needs a recovery: {one['detail']}" for one in found]
+        lines = [
+            f"{entry['app']}/{entry['name']} needs a recovery: {entry['detail']}" for entry in found
+        ]
         admin.show(found, *lines or ["No database needs a recovery."])
         return
     if not yes:
@@ -89,7 +91,7 @@ def recover(
         lost = "Writes that only the lost machines had are lost."
         click.confirm(f"{lost} Recover {which}{admin.place}?", abort=True)
 
-    def one(which: Mapping[str, Any]) -> dict[str, Any]:
+    def recover_database(which: Mapping[str, Any]) -> dict[str, Any]:
         named = {"app": which["app"], "name": which["name"]}
         try:
             return admin.request("recover", without_bucket=without_bucket, **named)[0]
@@ -102,7 +104,7 @@ def recover(
         progress("Recovering", len(wanted), unit="items") as advance,
         ThreadPoolExecutor(_AT_ONCE) as threads,
     ):
-        for result in threads.map(one, wanted):
+        for result in threads.map(recover_database, wanted):
             results.append(result)
             advance(1)
     admin.show(results, *map(_line, results))

@@ -40,7 +40,7 @@ def rotate(admin: Admin, end_tokens: str | None, trust: tuple[str, ...], *, yes:
     unless you end them."""
     end = None if end_tokens is None else seconds_of("--end-tokens", end_tokens, 0, LONGEST_GRACE)
     if not yes:
-        names = ", ".join(one["name"] for one in admin.request("nodes"))
+        names = ", ".join(node["name"] for node in admin.request("nodes"))
         tokens = "stay valid" if end is None else f"end in {end_tokens}"
         question = f"{names} get the new secret, and tenants' tokens {tokens}."
         click.confirm(f"{question} Rotate it{admin.place}?", abort=True)

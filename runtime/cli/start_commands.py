@@ -184,7 +184,7 @@ def _become_node(config: Path | None, changes: Sequence[str], *arguments: str) -
     """The node takes over this process, so it gets the signals of whoever has started it."""
     # -P: no code is loaded from the working directory.
     command = [sys.executable, "-P", "-m", "runtime.node", *arguments]
-    command += [f"--config={config}"] * bool(config) + [f"--set={one}" for one in changes]
+    command += [f"--config={config}"] * bool(config) + [f"--set={change}" for change in changes]
     os.execv(sys.executable, command)  # noqa: S606
 
 

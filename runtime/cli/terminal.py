@@ -95,9 +95,9 @@ class Words(Completer):
         else:
             known = (*self.names, *_KEYWORDS)
             word = document.get_word_before_cursor()
-        for each in known if word else ():
-            if each.lower().startswith(word.lower()):
-                yield Completion(each, -len(word))
+        for candidate in known if word else ():
+            if candidate.lower().startswith(word.lower()):
+                yield Completion(candidate, -len(word))
 
 
 def history_file(state: Path | None = None) -> Path:

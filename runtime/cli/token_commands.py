@@ -36,8 +36,8 @@ def create(
 ) -> None:
     """Print a new token that opens only this database. It is not stored."""
     where = target(database, admin, url, key, key_file)
-    with where.opened() as one:
-        issued = one.create_token(scope=scope, expires_in=expires)
+    with where.opened() as handle:
+        issued = handle.create_token(scope=scope, expires_in=expires)
     admin.show({"token": issued.text, "expires_at": issued.expires_at}, issued.text)
 
 
@@ -51,6 +51,6 @@ def revoke(
 ) -> None:
     """Revoke all tokens that were issued for this database so far."""
     where = target(database, admin, url, key, key_file)
-    with where.opened() as one:
-        one.revoke_tokens()
+    with where.opened() as handle:
+        handle.revoke_tokens()
     admin.show({"app": where.app, "name": where.database}, f"{database}: its tokens are revoked")

@@ -108,7 +108,7 @@ async def _until_all_ended(nodes: list[SpawnedNode], say: Callable[[str], None])
         ended = f"{place.name} has ended, exit code {code}; see {place / 'node.log'}"
         if not nodes:
             raise NodeDidNotStart(ended)
-        say(f"\n{ended}\nThe others go on: {' '.join(one.gateway for one in nodes)}")
+        say(f"\n{ended}\nThe others go on: {' '.join(other.gateway for other in nodes)}")
         say(f"To bring it back: torpor start --config {shlex.quote(str(place / 'node.yaml'))}")
 
 
@@ -153,7 +153,9 @@ def _write(
     its["node"]["listen_addresses"] = [f"/ip4/127.0.0.1/tcp/{peers}"]
     its["gateway"]["listen"] = f"127.0.0.1:{gateway}"
     its["metrics"]["listen"] = f"127.0.0.1:{metrics}"
-    its["database"]["replication_factor"] = max(one for one in REPLICA_COUNTS if one <= count)
+    its["database"]["replication_factor"] = max(
+        replicas for replicas in REPLICA_COUNTS if replicas <= count
+    )
     its["database"]["max_databases"] = _awake(count)
     if nodes:
         join(its, nodes[0])

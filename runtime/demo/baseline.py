@@ -137,8 +137,8 @@ async def _start(baseline: Baseline, *, found: bool, deadline: float) -> float:
     opened = [trio.Event() for _ in baseline.addresses]
 
     async def call_election() -> None:
-        for one in opened[: 1 if found else len(opened) // 2 + 1]:
-            await one.wait()
+        for event in opened[: 1 if found else len(opened) // 2 + 1]:
+            await event.wait()
         async with await trio.open_tcp_stream("127.0.0.1", baseline.addresses[0][1]) as stream:
             await stream.send_all(TIMEOUT_NOW)
             await stream.receive_some()

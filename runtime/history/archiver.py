@@ -111,10 +111,10 @@ class Archiver:
         return time.time_ns() - round(self._keep_s * 1e9)
 
     def announce(self, history: str, *new: Segment | None) -> None:
-        for one in new:
-            if one is not None and one.kind != "idle":
+        for segment in new:
+            if segment is not None and segment.kind != "idle":
                 for subscriber in self.on_segment:
-                    subscriber(history, one)
+                    subscriber(history, segment)
 
     def discard(self, history: History, error: Damaged) -> None:
         """Take a damaged segment out, and have it replaced from another member."""
@@ -148,9 +148,9 @@ class Archiver:
 
     def delete_superseded(self, incarnation: str, current: int) -> None:
         """Delete the replicas that are :meth:`superseded`. It blocks."""
-        for one in self._directories.aside(incarnation):
-            if self.superseded(one.files, current):
-                shutil.rmtree(one.place, ignore_errors=True)
+        for aside in self._directories.aside(incarnation):
+            if self.superseded(aside.files, current):
+                shutil.rmtree(aside.place, ignore_errors=True)
                 self._directories.moves += 1
 
     async def link(self, incarnation: str) -> None:
@@ -189,7 +189,7 @@ class Archiver:
                     raise Gap(f"this node has no Raft log that reaches {position}")
                 return [], True
             new = history.archive(files, generation, through)
-            if any(one.kind == "checkpoint" for one in new):
+            if any(segment.kind == "checkpoint" for segment in new):
                 return new, False
             return new, not new or history.timeline().holds(Origin(incarnation, position))
 
@@ -365,7 +365,7 @@ class Archiver:
     async def _archive_awake(self, run: Run, generation: int, through: int) -> None:
         files = run.files
         new = await self.archive(files.name, files.incarnation, generation, through, False)
-        if any(one.kind != "idle" for one in new):
+        if any(segment.kind != "idle" for segment in new):
             self.on_archived(files.incarnation, Position(generation, through))
 
     async def _after_snapshot(self, run: Run, generation: int) -> None:

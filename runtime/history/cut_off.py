@@ -101,8 +101,8 @@ class CutOff:
         log.error("writes cut off", database=files.name, file=str(kept))
         # Its segments contradict those of the other members, so they leave with the replica.
         (segments := files.path / "history").mkdir(parents=True, exist_ok=True)
-        for one in history.segments():
-            history.file(one).rename(segments / one.name)
+        for segment in history.segments():
+            history.file(segment).rename(segments / segment.name)
         if kept.is_dir():
             files.path.rename(kept / files.name)
         else:
@@ -140,7 +140,11 @@ class CutOff:
 
 def _own_past(history: History, generation: int) -> Origin:
     """The last position that was kept before the log could be cut. The index is 0 if none was."""
-    tails = [one for one in history.segments() if one.kind == "tail" and one.history == history.id]
-    ends = [(one.through, one.term) for one in tails if one.generation == generation]
+    tails = [
+        segment
+        for segment in history.segments()
+        if segment.kind == "tail" and segment.history == history.id
+    ]
+    ends = [(tail.through, tail.term) for tail in tails if tail.generation == generation]
     index, term = max([*ends, (history.timeline().archived(generation), 0)])
     return Origin(history.id, Position(generation, index), term)

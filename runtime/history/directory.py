@@ -57,7 +57,7 @@ def log_writes(files: ReplicaFiles, after: int, through: int) -> Iterator[Write]
 def _tail(files: ReplicaFiles, after: int, end: LogEnd) -> Iterator[Write]:
     """A tail is named by its last term, so it must not have the entries of a later leader."""
     yield from log_writes(files, after, end.index)
-    if [one.term for one in _entries(files, end.index, end.index)] != [end.term]:
+    if [entry.term for entry in _entries(files, end.index, end.index)] != [end.term]:
         raise Gap(f"a leader has replaced entry {end.index} of the Raft log")
 
 
@@ -84,7 +84,7 @@ def last_entry(files: ReplicaFiles) -> tuple[int, int]:
     """Term and index of the end of a stopped replica's log. A damaged log raises
     :class:`HistoryError`: to take its snapshot for the end would lose writes."""
     try:
-        last = [(one.term, one.index) for one in islice(boltdb.backwards(files.raft_log), 1)]
+        last = [(entry.term, entry.index) for entry in islice(boltdb.backwards(files.raft_log), 1)]
     except FileNotFoundError:
         last = []
     except boltdb.Unreadable as error:
@@ -141,8 +141,12 @@ class History:
         if through <= archived:
             return []
         # A trailing idle range is replaced, so wakes without a write add no files.
-        idle = [one for one in timeline.ranges(generation)[-1:] if one.kind == "idle"]
-        idle = [one for one in idle if one.through == archived and one not in timeline.published()]
+        idle = [segment for segment in timeline.ranges(generation)[-1:] if segment.kind == "idle"]
+        idle = [
+            segment
+            for segment in idle
+            if segment.through == archived and segment not in timeline.published()
+        ]
         new = self._copy(files, generation, archived, through, idle[0].after if idle else archived)
         if idle and new[0].after == idle[0].after:
             self.file(idle[0]).unlink(missing_ok=True)
@@ -213,7 +217,9 @@ class History:
         with suppress(Gap):
             steps = timeline.plan(Origin(self.id, position)).steps
             own = [step.segment for step in steps if step.segment.history == self.id]
-            times = [one.time for one in own if one.generation == generation and one.time]
+            times = [
+                segment.time for segment in own if segment.generation == generation and segment.time
+            ]
             if not times:
                 return None
             latest = max(times)
@@ -274,12 +280,16 @@ class History:
 
     def _parent(self, position: Position, cutoff: int) -> tuple[str, Pages | None]:
         timeline = self.timeline()
-        earlier = [one for one in timeline.checkpoints() if one.position < position]
+        earlier = [
+            checkpoint for checkpoint in timeline.checkpoints() if checkpoint.position < position
+        ]
         if not earlier or (chain := timeline.chain(earlier[-1]))[0].time <= cutoff:
             return "", None
         chain = chain[:1] if len(chain) > CHAIN else chain
         try:
-            return chain[-1].id, segments.read_pages((self.file(one), one) for one in chain)
+            return chain[-1].id, segments.read_pages(
+                (self.file(segment), segment) for segment in chain
+            )
         except Damaged as error:
             self.discard(error.segment)
             return "", None
@@ -296,9 +306,9 @@ class History:
         link = self._mark(generation, "link")
         # The record has all of the current link. Only the next pin makes it necessary on the disk.
         if link is not None:
-            for one in self.segments():
-                if one.kind == "pin" and one.generation <= generation.number:
-                    self.file(one).unlink(missing_ok=True)
+            for segment in self.segments():
+                if segment.kind == "pin" and segment.generation <= generation.number:
+                    self.file(segment).unlink(missing_ok=True)
         return link
 
     def _mark(self, generation: Generation, kind: segments.Kind) -> Segment | None:
@@ -308,9 +318,9 @@ class History:
             generation.origin,
             generation.end,
         )
-        for one in self.segments():
-            same = (one.history, one.position, one.origin, one.end)
-            if one.kind in (kind, "link") and same == (self.id, (number, index), origin, end):
+        for segment in self.segments():
+            same = (segment.history, segment.position, segment.origin, segment.end)
+            if segment.kind in (kind, "link") and same == (self.id, (number, index), origin, end):
                 return None
         mark = Segment(self.id, number, index, index, kind, time.time_ns(), origin=origin, end=end)
         self.create()
@@ -321,20 +331,20 @@ class History:
         """Hard-link these segments of another history on this disk. :meth:`sync` makes that
         durable."""
         self.create()
-        for one in wanted:
-            if one.empty:
-                self.file(one).touch()
+        for segment in wanted:
+            if segment.empty:
+                self.file(segment).touch()
                 continue
             try:
-                os.link(source.file(one), self.file(one))
+                os.link(source.file(segment), self.file(segment))
             except FileExistsError:
                 continue
             except FileNotFoundError:
                 raise
             except OSError:  # too many links, or a file system without them
                 with segments.draft(self.path) as path:
-                    shutil.copyfile(source.file(one), path)
-                    segments.publish(path, one)
+                    shutil.copyfile(source.file(segment), path)
+                    segments.publish(path, segment)
 
     # Reading.
 
@@ -350,9 +360,9 @@ class History:
         """An estimate of the database's bytes, without materializing it: those of its checkpoint,
         and of the compressed writes after that. Raises :class:`Gap` and :class:`Damaged`."""
         plan = self.timeline().plan(origin)
-        pages = sum(segments.file_size(self.file(one), one) for one in plan.chain[-1:])
+        pages = sum(segments.file_size(self.file(segment), segment) for segment in plan.chain[-1:])
         writes = {step.segment for step in plan.steps if not step.segment.empty}
-        return pages + sum(self.file(one).stat().st_size for one in writes)
+        return pages + sum(self.file(segment).stat().st_size for segment in writes)
 
     def between(self, generation: int, after: int, through: int) -> Iterator[Write]:
         """The writes of ``(after, through]``. Raises :class:`Gap` and :class:`Damaged`."""
@@ -376,7 +386,9 @@ class History:
         with tempfile.TemporaryDirectory(dir=path.parent, prefix=f".{path.name}.") as scratch:
             file = Path(scratch, "db.sqlite").absolute()
             with file.open("xb") as into:
-                segments.read_pages(((self.file(one), one) for one in plan.chain), into, poll)
+                segments.read_pages(
+                    ((self.file(segment), segment) for segment in plan.chain), into, poll
+                )
             if file.stat().st_size:
                 with file.open("r+b") as into:  # an imported file may have a rollback journal
                     os.pwrite(into.fileno(), b"\2\2", 18)
@@ -404,8 +416,8 @@ class History:
         """Delete what no moment after ``cutoff`` (Unix nanoseconds) and no bookmark needs, and
         return that."""
         needless = self.timeline().needless(cutoff, bookmarks)
-        for one in reversed(needless):  # a child before its parent
-            self.file(one).unlink(missing_ok=True)
+        for segment in reversed(needless):  # a child before its parent
+            self.file(segment).unlink(missing_ok=True)
         for ending in (segments.DRAFT, DAMAGED):
             for path in self.path.glob(f"*{ending}"):
                 with suppress(FileNotFoundError):
@@ -417,7 +429,7 @@ class History:
         """Make a checkpoint of ``position`` by replaying its writes. It is a base if the present
         one is older than ``cutoff``. Raises as :meth:`materialize`."""
         origin = Origin(self.id, position)
-        latest = max((one.time for one in self.timeline().plan(origin).segments), default=0)
+        latest = max((segment.time for segment in self.timeline().plan(origin).segments), default=0)
         with segments.draft(self.path) as path:
             self.materialize(origin, path, poll)
             return self.store(path, position, latest, cutoff)

@@ -106,7 +106,7 @@ class Peers:
         history = self._archiver.history(request.history)
         if not request.name:
             await self.flush(history.id)
-        names = sorted(one.name for one in await self._archiver.thread(history.segments))
+        names = sorted(segment.name for segment in await self._archiver.thread(history.segments))
         return msgspec.msgpack.encode([name for name in names if name > request.name][:_NAMES])
 
     async def _read(self, request: _Request) -> bytes:

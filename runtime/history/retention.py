@@ -134,9 +134,9 @@ class Retention:
         def expired() -> bool:
             if any(history.path.joinpath(name).exists() for name in OTHERS):
                 return False
-            own = [one for one in history.segments() if one.history == history.id]
+            own = [segment for segment in history.segments() if segment.history == history.id]
             age = time.time() - history.path.stat().st_mtime
-            if history.id.startswith(STAGED) or all(one.kind == "pin" for one in own):
+            if history.id.startswith(STAGED) or all(segment.kind == "pin" for segment in own):
                 return age > _UNCLAIMED_S
             return known and age > max(self._keep_s, _UNCLAIMED_S)
 
@@ -198,7 +198,7 @@ class Retention:
             if limit := self._limit(app):
 
                 def exceeded(histories: list[str] = histories, limit: int = limit) -> bool:
-                    return sum(self._usage.get(one, 0) for one in histories) > limit
+                    return sum(self._usage.get(incarnation, 0) for incarnation in histories) > limit
 
                 await self._shorten(histories, exceeded, f"{app} holds as much as its limit allows")
         # At twice the reserve, so before writes are rejected.
@@ -216,7 +216,7 @@ class Retention:
             history = self._archiver.history(max(left, key=self._usage.__getitem__))
             floor = self.cutoff(history.id)
             segments = await self._archiver.thread(history.segments)
-            times = sorted(one.time for one in segments if one.time > floor)
+            times = sorted(segment.time for segment in segments if segment.time > floor)
             cutoff = times[(len(times) - 1) // 2] if times else floor
             before = self._shortened.get(history.id)
             self._shortened[history.id] = cutoff, because
@@ -234,6 +234,8 @@ def _stale_head(history: History, cutoff: int) -> Position | None:
     timeline = history.timeline()
     if (head := timeline.head()) is None:
         return None
-    needed = [one for one in timeline.plan(Origin(history.id, head)).segments if not one.empty]
-    single = [one.kind for one in needed] in ([], ["checkpoint"])
-    return None if single or any(one.time > cutoff for one in needed) else head
+    needed = [
+        segment for segment in timeline.plan(Origin(history.id, head)).segments if not segment.empty
+    ]
+    single = [segment.kind for segment in needed] in ([], ["checkpoint"])
+    return None if single or any(segment.time > cutoff for segment in needed) else head

@@ -109,7 +109,7 @@ async def _entries(
                 return Page(tuple(found), Position(generation, after + 1), tuple(gaps))
         link = timeline.link(generation)
         if link is not None and (before is None or link.position < before):
-            found += [one for one in _restore(link) if _has(one, grep)]
+            found += [entry for entry in _restore(link) if _has(entry, grep)]
             if len(found) >= limit:
                 return Page(tuple(found), link.position, tuple(gaps))
     return Page(tuple(found), None, tuple(gaps))
@@ -132,9 +132,9 @@ def _matches(history: History, step: Step, grep: str, limit: int) -> list[Entry]
     for write in history.writes(step):
         if origins := commands.origins(write.command):
             position = Position(step.segment.generation, write.index)
-            texts = tuple(dict.fromkeys(text for one in origins for text in _texts(one)))
+            texts = tuple(dict.fromkeys(text for origin in origins for text in _texts(origin)))
             requests, keys = (
-                tuple(dict.fromkeys(str(one[name]) for one in origins if one.get(name)))
+                tuple(dict.fromkeys(str(origin[name]) for origin in origins if origin.get(name)))
                 for name in ("request", "key")
             )
             if _has(entry := Entry(position, write.time, texts, requests, keys), grep):
@@ -171,14 +171,18 @@ async def _in_generation(
     """None: the generation began later."""
     link = timeline.link(generation)
     end, steps = timeline.end(generation), timeline.steps(generation)
-    checkpoints = [one for one in timeline.checkpoints() if one.generation == generation]
-    steps += [Step(one, one.through, one.through) for one in checkpoints]
+    checkpoints = [
+        checkpoint for checkpoint in timeline.checkpoints() if checkpoint.generation == generation
+    ]
+    steps += [
+        Step(checkpoint, checkpoint.through, checkpoint.through) for checkpoint in checkpoints
+    ]
     if link is not None and end is not None:  # so that a gap before the end is noticed
         steps.append(Step(Segment(link.history, generation, end, end, "idle"), end, end))
     reached = link.through if link else 0
     known = reached if link is not None and link.time <= time else None
     doubt, later = link is None, False
-    for step in sorted(steps, key=lambda one: one[1:]):
+    for step in sorted(steps, key=lambda step: step[1:]):
         segment = step.segment
         if step.after > reached:  # the time may be in this gap
             known, doubt = None, doubt or known is not None
@@ -215,7 +219,9 @@ def _until(history: History, step: Step, time: int) -> tuple[int, bool]:
 def _expired(timeline: Timeline, time: int) -> Gap:
     if (oldest := timeline.oldest()) is None:
         return Gap("the database has no history yet")
-    since = max(one.time for one in timeline.plan(Origin(timeline.history, oldest)).segments)
+    since = max(
+        segment.time for segment in timeline.plan(Origin(timeline.history, oldest)).segments
+    )
     return Expired(f"{_shown(time)} is no longer kept: history begins at {oldest}, {_shown(since)}")
 
 

@@ -31,7 +31,7 @@ from runtime.history.retention import STAGED, Retention
 from runtime.history.search import Entry, Page
 from runtime.history.segment import Segment, Write
 from runtime.history.timeline import Timeline, ended
-from runtime.history.transfer import Transfer, each
+from runtime.history.transfer import Transfer, run_for_each
 from runtime.machine.directories import Directories
 from runtime.machine.reserve import DiskReserve
 from runtime.rqlited.running import Run
@@ -191,14 +191,22 @@ class Histories:
             await self._peers.flush(origin.history)
             await transfer.list_local(source)
         if not found():
-            records = [self._state.records[one] for one in ids if one in self._state.records]
+            records = [
+                self._state.records[history_id]
+                for history_id in ids
+                if history_id in self._state.records
+            ]
             known = [*sources, *(peer for record in records for peer in record.peers)]
             nodes, down = self._others(known or self._live())
-            await transfer.list_remote([(node, one) for node in nodes for one in ids], found)
+            await transfer.list_remote(
+                [(node, history_id) for node in nodes for history_id in ids], found
+            )
             if down and not found():
                 transfer.errors.append(Unavailable("a node that may have it is down"))
         if not found():
-            await transfer.list_remote([(each, one) for each in self.sources for one in ids], found)
+            await transfer.list_remote(
+                [(fallback, history_id) for fallback in self.sources for history_id in ids], found
+            )
 
     async def _obtain(self, into: History, origin: Origin, sources: Sequence[Peer]) -> None:
         if not origin.history:
@@ -218,9 +226,11 @@ class Histories:
         self, transfer: Transfer, history: str, sources: Sequence[Peer] = (), *, bucket: bool = True
     ) -> None:
         ids = dict.fromkeys((history, transfer.into.id))
-        nodes, _ = self._others((*sources, *(peer for one in ids for peer in self.members(one))))
+        nodes, _ = self._others(
+            (*sources, *(peer for history_id in ids for peer in self.members(history_id)))
+        )
         places = [*nodes, *(self.sources if bucket else ())]
-        await transfer.list_remote([(place, one) for place in places for one in ids])
+        await transfer.list_remote([(place, history_id) for place in places for history_id in ids])
 
     @asynccontextmanager
     async def _scratch(self, history: str) -> AsyncGenerator[History]:
@@ -402,12 +412,13 @@ class Histories:
 
         def reached(record: Record) -> Position | None:
             number = record.generation.number
-            if any(one.generation > number for one in reports.values()):
+            if any(report.generation > number for report in reports.values()):
                 return None
-            own = (one.archived for one in reports.values() if one.generation == number)
+            own = (report.archived for report in reports.values() if report.generation == number)
             index = max(own, default=record.generation.index)
             done = [
-                last_writes.get((number, one.peer), index + 1) <= index for one in record.joined
+                last_writes.get((number, member.peer), index + 1) <= index
+                for member in record.joined
             ]
             return Position(number, index) if sum(done) >= record.quorum else None
 
@@ -425,11 +436,11 @@ class Histories:
         deadline, pause = trio.current_time() + _SETTLE_S, _SETTLE_POLL_S
         while (record := self._state.records.get(history)) is not None:
             live = self._live() | {self._state.config.peer}
-            errors = await each([peer for peer in record.peers if peer in live], poll)
+            errors = await run_for_each([peer for peer in record.peers if peer in live], poll)
             if (position := reached(record)) is not None:
                 return position
             counted = sum((record.generation.number, peer) in last_writes for peer in record.peers)
-            if counted >= record.quorum and not any(one.running for one in reports.values()):
+            if counted >= record.quorum and not any(report.running for report in reports.values()):
                 raise Unsettled("the database has stopped uncleanly, and has not woken since")
             if trio.current_time() > deadline:
                 because = f": {errors[0]}" if errors else ""
@@ -471,7 +482,11 @@ class Histories:
 
     async def _fill_gaps(self) -> None:
         def marked() -> list[str]:
-            return [one for one in self.ids() if (self.history(one).path / INCOMPLETE).exists()]
+            return [
+                incarnation
+                for incarnation in self.ids()
+                if (self.history(incarnation).path / INCOMPLETE).exists()
+            ]
 
         await trio.sleep(_FILL_S)
         with suppress(OSError):
@@ -479,7 +494,9 @@ class Histories:
         while True:
             await trio.sleep(_FILL_S)
             now = trio.current_time()
-            for history in [one for one, due in self._incomplete.items() if due <= now]:
+            for history in [
+                incarnation for incarnation, due in self._incomplete.items() if due <= now
+            ]:
                 if self._incomplete.pop(history, None) is None:
                     continue
                 try:
@@ -521,12 +538,14 @@ class Histories:
             for number in kept.generations():
                 link, reached = kept.link(number), None
                 segments += [link] if link is not None and own.link(number) is None else []
-                for one, after, through in kept.steps(number):
-                    segments += [] if own.covers(number, after, through) else [one]
+                for segment, after, through in kept.steps(number):
+                    segments += [] if own.covers(number, after, through) else [segment]
                     starts += [] if after == reached else [Position(number, after)]
                     reached = through
                 starts.append(Position(number, kept.archived(number)))
-            return segments, [one for one in starts if kept.holds(Origin(incarnation, one))]
+            return segments, [
+                position for position in starts if kept.holds(Origin(incarnation, position))
+            ]
 
         segments, starts = await archiver.thread(lacking)
         # One at a time, so that a reconfiguration does not wait for all of it.

@@ -64,7 +64,9 @@ class Timeline:
 
     def __init__(self, history: str, segments: Iterable[Segment]) -> None:
         self.history = history
-        self.segments = sorted(set(segments), key=lambda one: (one.position, one.time, one.name))
+        self.segments = sorted(
+            set(segments), key=lambda segment: (segment.position, segment.time, segment.name)
+        )
         self._links: dict[_Key, Segment] = {}
         self._ranges = defaultdict[_Key, list[Segment]](list)
         """The committed ones, in ascending order of ``through``."""
@@ -75,26 +77,28 @@ class Timeline:
         self._promoted: dict[Origin, Segment] = {}
         """The positions that links name, each with such a link."""
         by_id: dict[tuple[str, str], Segment] = {}
-        for one in self.segments:
-            if one.kind == "link":  # each member has its own, and the earliest comes first
-                self._links.setdefault((one.history, one.generation), one)
-                self._promoted |= dict.fromkeys(filter(None, (one.origin, ended(one))), one)
-        for one in self.segments:
-            key = one.history, one.generation
-            if one.kind == "tail":
-                self._tails[_named(one)].append(one)
-            if one.kind == "checkpoint":
-                parent = by_id.get((one.history, one.parent))
-                if parent is not None or not one.parent:
-                    self._parents[one] = parent
-                    self._checkpoints[key].append(one)
-                    if parent is None or (one.history, one.id) not in by_id:
-                        by_id[one.history, one.id] = one
-            elif one.kind in ("writes", "idle") or self._is_promoted(one):
-                self._ranges[key].append(one)
+        for segment in self.segments:
+            if segment.kind == "link":  # each member has its own, and the earliest comes first
+                self._links.setdefault((segment.history, segment.generation), segment)
+                self._promoted |= dict.fromkeys(
+                    filter(None, (segment.origin, ended(segment))), segment
+                )
+        for segment in self.segments:
+            key = segment.history, segment.generation
+            if segment.kind == "tail":
+                self._tails[_named(segment)].append(segment)
+            if segment.kind == "checkpoint":
+                parent = by_id.get((segment.history, segment.parent))
+                if parent is not None or not segment.parent:
+                    self._parents[segment] = parent
+                    self._checkpoints[key].append(segment)
+                    if parent is None or (segment.history, segment.id) not in by_id:
+                        by_id[segment.history, segment.id] = segment
+            elif segment.kind in ("writes", "idle") or self._is_promoted(segment):
+                self._ranges[key].append(segment)
 
-    def _is_promoted(self, one: Segment) -> bool:
-        return one.kind == "tail" and _named(one) in self._promoted
+    def _is_promoted(self, segment: Segment) -> bool:
+        return segment.kind == "tail" and _named(segment) in self._promoted
 
     # What there is.
 
@@ -115,7 +119,9 @@ class Timeline:
         if nothing of it is here. There may be gaps below."""
         key = self.history, generation
         last = (*self._ranges.get(key, ())[-1:], *self._checkpoints.get(key, ())[-1:])
-        return max((one.through for one in (*last, self._links.get(key)) if one), default=0)
+        return max(
+            (segment.through for segment in (*last, self._links.get(key)) if segment), default=0
+        )
 
     def end(self, generation: int) -> int | None:
         """The index at which a generation ended; None if no successor is known."""
@@ -137,15 +143,19 @@ class Timeline:
         return next(filter(self._has, edges), None)
 
     def _edges(self) -> list[Position]:
-        own = (one for one in self.segments if one.history == self.history and one.kind != "pin")
-        return sorted({one.position for one in own})
+        own = (
+            segment
+            for segment in self.segments
+            if segment.history == self.history and segment.kind != "pin"
+        )
+        return sorted({segment.position for segment in own})
 
     def _has(self, position: Position) -> bool:
         return self.holds(Origin(self.history, position))
 
     def checkpoints(self) -> list[Segment]:
         """The complete checkpoints of this history, in ascending order."""
-        return [one for one in self._parents if one.history == self.history]
+        return [checkpoint for checkpoint in self._parents if checkpoint.history == self.history]
 
     def chain(self, checkpoint: Segment) -> tuple[Segment, ...]:
         """A complete checkpoint and its ancestors, the base first."""
@@ -163,7 +173,9 @@ class Timeline:
         while index:
             index, steps = _reach(ranges, index, 0)
             found += steps
-            index = max((one.through for one in ranges if one.through < index), default=0)
+            index = max(
+                (segment.through for segment in ranges if segment.through < index), default=0
+            )
         return found[::-1]
 
     def covers(self, generation: int, after: int, through: int) -> bool:
@@ -190,11 +202,15 @@ class Timeline:
         while origin.history:
             key, index = (origin.history, origin.position.generation), origin.position.index
             link = self._links.get(key)
-            starts = [one for one in self._checkpoints.get(key, ()) if one.through <= index]
+            starts = [
+                checkpoint
+                for checkpoint in self._checkpoints.get(key, ())
+                if checkpoint.through <= index
+            ]
             floor = starts[-1].through if starts else link.through if link else 0
             low, found = index, list[Step]()
             if floor < index and (tails := self._tails.get(origin)):
-                low = max(floor, (tail := min(tails, key=lambda one: one.after)).after)
+                low = max(floor, (tail := min(tails, key=lambda segment: segment.after)).after)
                 found.append(Step(tail, low, index))
             low, more = _reach(self._ranges.get(key, []), low, floor)
             steps += (*found, *more)
@@ -206,7 +222,9 @@ class Timeline:
             assert link is not None
             links.append(link)
             origin = link.origin
-        links += [self._promoted[_named(one)] for one, *_ in steps if self._is_promoted(one)]
+        links += [
+            self._promoted[_named(segment)] for segment, *_ in steps if self._is_promoted(segment)
+        ]
         return Plan(chain, tuple(reversed(steps)), tuple(links))
 
     def _explain(self, origin: Origin, missing: Origin) -> Gap:
@@ -224,8 +242,12 @@ class Timeline:
         if (oldest := whole.oldest()) is not None and position < oldest:
             return Expired(f"{position} is no longer kept: history begins at {oldest}")
         number, low = missing.position
-        known = (one for one in self.segments if one.history == missing.history)
-        before = [one.through for one in known if one.generation == number and one.through < low]
+        known = (segment for segment in self.segments if segment.history == missing.history)
+        before = [
+            segment.through
+            for segment in known
+            if segment.generation == number and segment.through < low
+        ]
         lacks = f"the writes from {number}.{max(before) + 1} to" if before else "all up to"
         return Gap(f"{position} cannot be restored: history lacks {lacks} {missing.position}")
 
@@ -235,18 +257,20 @@ class Timeline:
         """What is history: no pins, no tails that no link names, and no idle range that nothing
         follows. So a wake without a write adds nothing."""
         last = defaultdict[_Key, int](int)
-        for one in self.segments:
-            if one.kind in ("writes", "checkpoint"):
-                last[one.history, one.generation] = one.through
+        for segment in self.segments:
+            if segment.kind in ("writes", "checkpoint"):
+                last[segment.history, segment.generation] = segment.through
         for origin in self._promoted:
             key = origin.history, origin.position.generation
             last[key] = max(last[key], origin.position.index)
         return [
-            one
-            for one in self.segments
-            if one.kind in ("writes", "checkpoint", "link")
-            or self._is_promoted(one)
-            or (one.kind == "idle" and one.after < last[one.history, one.generation])
+            segment
+            for segment in self.segments
+            if segment.kind in ("writes", "checkpoint", "link")
+            or self._is_promoted(segment)
+            or (
+                segment.kind == "idle" and segment.after < last[segment.history, segment.generation]
+            )
         ]
 
     def needless(self, cutoff: int, bookmarks: Iterable[Position]) -> list[Segment]:
@@ -256,53 +280,66 @@ class Timeline:
         if head is None:  # what is here may be half of a transfer
             return []
         current = self.generations()[-1]
-        needed = {one for one in self.segments if self._is_wanted(one, cutoff, head, current)}
-        for one in [*needed]:
-            if one in self._parents:
-                needed.update(self.chain(one))
-        positions = (Origin(self.history, one) for one in (head, *bookmarks))
+        needed = {
+            segment for segment in self.segments if self._is_wanted(segment, cutoff, head, current)
+        }
+        for segment in [*needed]:
+            if segment in self._parents:
+                needed.update(self.chain(segment))
+        positions = (Origin(self.history, position) for position in (head, *bookmarks))
         for origin in {*positions, *self._starts(needed)}:
             with suppress(Gap):
                 needed.update(self.plan(origin).segments)
         # A link also says where the generation before it ended, and promotes its tail.
-        first = min((one.generation for one in needed if one.history == self.history), default=0)
-        tails = {_named(one) for one in needed if one.term}
+        first = min(
+            (segment.generation for segment in needed if segment.history == self.history), default=0
+        )
+        tails = {_named(segment) for segment in needed if segment.term}
         lowest = defaultdict[_Key, int](lambda: 1 << 64)
-        for one in needed:
-            if one.time > cutoff:
-                key = one.history, one.generation
-                lowest[key] = min(lowest[key], one.after)
+        for segment in needed:
+            if segment.time > cutoff:
+                key = segment.history, segment.generation
+                lowest[key] = min(lowest[key], segment.after)
 
-        def stays(one: Segment) -> bool:
-            if one.kind == "link":
-                own = one.history == self.history and one.generation >= first
-                return own or bool(tails & {one.origin, ended(one)})
-            return one.kind == "idle" and one.through > lowest[one.history, one.generation]
+        def stays(segment: Segment) -> bool:
+            if segment.kind == "link":
+                own = segment.history == self.history and segment.generation >= first
+                return own or bool(tails & {segment.origin, ended(segment)})
+            return (
+                segment.kind == "idle"
+                and segment.through > lowest[segment.history, segment.generation]
+            )
 
         return [
-            one for one in self.segments if not (one in needed or one.time > cutoff or stays(one))
+            segment
+            for segment in self.segments
+            if not (segment in needed or segment.time > cutoff or stays(segment))
         ]
 
-    def _is_wanted(self, one: Segment, cutoff: int, head: Position, current: int) -> bool:
-        if one.history != self.history:
+    def _is_wanted(self, segment: Segment, cutoff: int, head: Position, current: int) -> bool:
+        if segment.history != self.history:
             return False
-        if one.kind == "pin":
-            return one.generation > current or one.position > head
-        if one.kind == "tail" and not self._is_promoted(one):
-            return one.generation >= current and one.through >= self.archived(one.generation)
-        return one.time > cutoff or one.position > head
+        if segment.kind == "pin":
+            return segment.generation > current or segment.position > head
+        if segment.kind == "tail" and not self._is_promoted(segment):
+            return segment.generation >= current and segment.through >= self.archived(
+                segment.generation
+            )
+        return segment.time > cutoff or segment.position > head
 
     def _starts(self, wanted: Iterable[Segment]) -> Iterator[Origin]:
         """The positions on which these segments build."""
         reached = dict[int, int]()
-        for one in sorted(wanted, key=lambda one: (one.generation, one.after)):
-            if one.kind in ("link", "pin"):
-                yield from filter(None, (one.origin, ended(one)))
-            elif one.kind != "checkpoint":
-                if one.after > reached.get(one.generation, -1):
-                    yield Origin(one.history, Position(one.generation, one.after))
-                if one.kind != "tail":
-                    reached[one.generation] = max(one.through, reached.get(one.generation, 0))
+        for segment in sorted(wanted, key=lambda segment: (segment.generation, segment.after)):
+            if segment.kind in ("link", "pin"):
+                yield from filter(None, (segment.origin, ended(segment)))
+            elif segment.kind != "checkpoint":
+                if segment.after > reached.get(segment.generation, -1):
+                    yield Origin(segment.history, Position(segment.generation, segment.after))
+                if segment.kind != "tail":
+                    reached[segment.generation] = max(
+                        segment.through, reached.get(segment.generation, 0)
+                    )
 
 
 def _reach(ranges: list[Segment], index: int, floor: int) -> tuple[int, list[Step]]:

@@ -29,13 +29,13 @@ _DOWNLOADS: Final = 4
 log = structlog.stdlib.get_logger("history")
 
 
-async def each(
+async def run_for_each(
     items: Iterable[T], work: Callable[[T], Awaitable[bool | None]]
 ) -> list[HistoryError | OSError]:
     """Run ``work`` for all items at once, until one returns True. Returns the errors."""
     errors: list[HistoryError | OSError] = []
 
-    async def one(item: T) -> None:
+    async def run_item(item: T) -> None:
         try:
             if await work(item):
                 nursery.cancel_scope.cancel()
@@ -44,7 +44,7 @@ async def each(
 
     async with trio.open_nursery() as nursery:
         for item in items:
-            nursery.start_soon(one, item)
+            nursery.start_soon(run_item, item)
     return errors
 
 
@@ -66,23 +66,23 @@ class Transfer:
         """Take note of what is in ``into``, and in these other directories of this node."""
 
         def listed() -> list[tuple[History, list[Segment]]]:
-            return [(one, one.segments()) for one in (self.into, *histories)]
+            return [(history, history.segments()) for history in (self.into, *histories)]
 
         (_, here), *others = await self._archiver.thread(listed)
         self._here = set(here)
-        self._local = {one: history for history, found in others for one in found}
+        self._local = {segment: history for history, found in others for segment in found}
 
     async def list_remote(
         self, places: Sequence[tuple[Source, str]], enough: Callable[[], bool] = lambda: False
     ) -> None:
         """List these histories of these sources, all at once, until ``enough()``."""
 
-        async def one(place: tuple[Source, str]) -> bool:
+        async def list_place(place: tuple[Source, str]) -> bool:
             for segment in await place[0].segments(place[1]):
                 self._remote[segment].append(place)
             return enough()
 
-        self.errors += await each(places, one)
+        self.errors += await run_for_each(places, list_place)
 
     def cutoff(self) -> int:
         """See :meth:`Archiver.cutoff`."""
@@ -114,33 +114,35 @@ class Transfer:
     def _missing(self, origin: Origin) -> list[Segment]:
         near = {*self._here, *self._local}
         # A few more writes are less to copy than the checkpoints of another member.
-        writes = [one for one in self._remote if one.kind != "checkpoint"]
+        writes = [segment for segment in self._remote if segment.kind != "checkpoint"]
         choices = [self._here, near]
-        if any(one.kind == "checkpoint" for one in near):
+        if any(segment.kind == "checkpoint" for segment in near):
             choices.append({*near, *writes})
         timelines = (Timeline(origin.history, choice) for choice in choices)
-        best = next((one for one in timelines if one.holds(origin)), None)
+        best = next((timeline for timeline in timelines if timeline.holds(origin)), None)
         plan = (best or self.timeline(origin.history)).plan(origin)
-        return [one for one in plan.segments if one not in self._here]
+        return [segment for segment in plan.segments if segment not in self._here]
 
     async def store(self, wanted: Iterable[Segment]) -> bool:
         """Returns False if one of them could not be had. That one is then forgotten. Raises OSError
         if this node's disk fails."""
-        wanted = [one for one in wanted if one not in self._here]
+        wanted = [segment for segment in wanted if segment not in self._here]
 
         def adopt() -> None:
             self.into.create()
-            for one in wanted:
-                if one.empty or one in self._local:
+            for segment in wanted:
+                if segment.empty or segment in self._local:
                     try:
-                        self.into.adopt(self._local.get(one, self.into), [one])
-                        self._here.add(one)
+                        self.into.adopt(self._local.get(segment, self.into), [segment])
+                        self._here.add(segment)
                     except FileNotFoundError:  # retention has just deleted it
-                        del self._local[one]
+                        del self._local[segment]
 
         if wanted:
             await self._archiver.thread(adopt)
-        if errors := await each([one for one in wanted if one not in self._here], self._download):
+        if errors := await run_for_each(
+            [segment for segment in wanted if segment not in self._here], self._download
+        ):
             raise errors[0]
         complete = self._here.issuperset(wanted)
         self.lost = self.lost or not complete

@@ -87,12 +87,12 @@ class _Figures(Collector):
                 if figures[name] is not None:
                     yield family(f"torpor_{name}", text, figures[name])
         for what, text in HISTOGRAMS.items():
-            one = figures["durations"][what]
+            histogram = figures["durations"][what]
             bounds = [*(str(float(bound)) for bound in BOUNDS), "+Inf"]
-            counts: list[int] = one["counts"]
+            counts: list[int] = histogram["counts"]
             buckets = list(zip(bounds, accumulate(counts), strict=True))
             name = f"torpor_{what}_duration_seconds"
-            yield HistogramMetricFamily(name, text, buckets, one["seconds"])
+            yield HistogramMetricFamily(name, text, buckets, histogram["seconds"])
         yield from self._labelled()
 
     def _labelled(self) -> Iterator[Metric]:

@@ -34,16 +34,16 @@ Sets = tuple[MigrationSet, ...]
 
 
 def find(sets: Sets, match: str) -> MigrationSet:
-    for one in sets:
-        if one.match == match:
-            return one
-    known = ", ".join(repr(one.match) for one in sets) or "none"
+    for migration_set in sets:
+        if migration_set.match == match:
+            return migration_set
+    known = ", ".join(repr(migration_set.match) for migration_set in sets) or "none"
     raise Rejected(f"no migrations were pushed for {match!r}; the sets are: {known}", "not-found")
 
 
 def put(sets: Sets, new: MigrationSet) -> Sets:
-    others = [one for one in sets if one.match != new.match]
-    return tuple(sorted([*others, new], key=lambda one: one.match))
+    others = [migration_set for migration_set in sets if migration_set.match != new.match]
+    return tuple(sorted([*others, new], key=lambda migration_set: migration_set.match))
 
 
 def overlap(left: str, right: str) -> bool:
@@ -77,7 +77,7 @@ def pushed(
         eager: Also wake and migrate the hibernating databases.
         force: Go on without the databases on which it fails.
     """
-    old = next((one for one in sets if one.match == match), None)
+    old = next((migration_set for migration_set in sets if migration_set.match == match), None)
     for other in () if old else sets:
         if overlap(match, other.match):
             raise Rejected(
@@ -190,67 +190,94 @@ def _squashed(old: MigrationSet, squash: Sequence[Migration], names: list[str]) 
     return replace(old, plan=plan, previous=max(old.previous, last.number), withdrawn=())
 
 
-def with_baseline(one: MigrationSet, database: str, baseline: str) -> MigrationSet:
+def with_baseline(migration_set: MigrationSet, database: str, baseline: str) -> MigrationSet:
     """The set with a baseline for the database of this name, which need not exist yet."""
-    _check_baseline(baseline, one.plan.names)
-    plan = replace(one.plan, baselines=one.plan.baselines | {database: baseline})
-    failures = {name: error for name, error in one.failures.items() if name != database}
-    return replace(one, plan=plan, failures=failures)
+    _check_baseline(baseline, migration_set.plan.names)
+    plan = replace(
+        migration_set.plan, baselines=migration_set.plan.baselines | {database: baseline}
+    )
+    failures = {name: error for name, error in migration_set.failures.items() if name != database}
+    return replace(migration_set, plan=plan, failures=failures)
 
 
-def _check_not_undoing(one: MigrationSet) -> None:
-    if one.state == "undoing":
+def _check_not_undoing(migration_set: MigrationSet) -> None:
+    if migration_set.state == "undoing":
         raise Rejected("an undo is under way: wait for it, see `torpor migrate status`", "conflict")
 
 
-def paused(one: MigrationSet) -> MigrationSet:
-    _check_not_undoing(one)
-    if one.state == "undone":
+def paused(migration_set: MigrationSet) -> MigrationSet:
+    _check_not_undoing(migration_set)
+    if migration_set.state == "undone":
         raise Rejected("nothing to pause: the last push was undone", "conflict")
-    return replace(one, state="paused")
+    return replace(migration_set, state="paused")
 
 
-def resumed(one: MigrationSet, *, force: bool) -> MigrationSet:
-    _check_not_undoing(one)
-    if one.state == "paused":
-        return replace(one, state="rolling", wave=one.wave or "awake", force=force, failures={})
-    return replace(one, force=one.force or force) if one.state == "rolling" else one
+def resumed(migration_set: MigrationSet, *, force: bool) -> MigrationSet:
+    _check_not_undoing(migration_set)
+    if migration_set.state == "paused":
+        return replace(
+            migration_set,
+            state="rolling",
+            wave=migration_set.wave or "awake",
+            force=force,
+            failures={},
+        )
+    return (
+        replace(migration_set, force=migration_set.force or force)
+        if migration_set.state == "rolling"
+        else migration_set
+    )
 
 
-def noted(one: MigrationSet, errors: Mapping[str, Fault]) -> MigrationSet:
+def noted(migration_set: MigrationSet, errors: Mapping[str, Fault]) -> MigrationSet:
     """The set with these errors of its databases, which only a status shows."""
-    failures = one.failures | dict(errors)
-    return replace(one, failures=dict([*failures.items()][-FAILURES:]))
+    failures = migration_set.failures | dict(errors)
+    return replace(migration_set, failures=dict([*failures.items()][-FAILURES:]))
 
 
-def failed(one: MigrationSet, errors: Mapping[str, Fault]) -> MigrationSet:
+def failed(migration_set: MigrationSet, errors: Mapping[str, Fault]) -> MigrationSet:
     """Once a schema is released, programs depend on it. One database must not take it from all
     that have yet to wake, so its failure then pauses nothing."""
-    pauses = bool(errors) and one.state == "rolling" and not (one.force or one.released)
-    return replace(noted(one, errors), state="paused" if pauses else one.state)
+    pauses = (
+        bool(errors)
+        and migration_set.state == "rolling"
+        and not (migration_set.force or migration_set.released)
+    )
+    return replace(noted(migration_set, errors), state="paused" if pauses else migration_set.state)
 
 
-def advanced(one: MigrationSet) -> MigrationSet:
+def advanced(migration_set: MigrationSet) -> MigrationSet:
     """After a wave, or after the restores of an undo."""
-    if one.state == "undoing":
-        return replace(one, state="undone", force=False)
-    wave = _NEXT.get(one.wave)
-    if wave is None or (wave == "rest" and not one.eager):
-        return replace(one, state="done", wave="", released=True, eager=False, force=False)
-    return replace(one, wave=wave)
+    if migration_set.state == "undoing":
+        return replace(migration_set, state="undone", force=False)
+    wave = _NEXT.get(migration_set.wave)
+    if wave is None or (wave == "rest" and not migration_set.eager):
+        return replace(
+            migration_set, state="done", wave="", released=True, eager=False, force=False
+        )
+    return replace(migration_set, wave=wave)
 
 
-def withdrawn(one: MigrationSet, *, force: bool) -> MigrationSet:
+def withdrawn(migration_set: MigrationSet, *, force: bool) -> MigrationSet:
     """Without the migrations of the last push. A second undo only repeats the restores."""
-    kept = tuple(each for each in one.plan.migrations if each.number <= one.previous)
-    removed = one.plan.migrations[len(kept) :] or one.withdrawn
+    kept = tuple(
+        migration
+        for migration in migration_set.plan.migrations
+        if migration.number <= migration_set.previous
+    )
+    removed = migration_set.plan.migrations[len(kept) :] or migration_set.withdrawn
     if not removed:
         raise Rejected("nothing to undo: the last push was a squash", "conflict")
-    plan, valid = one.plan, (NO_MIGRATION, *(each.name for each in kept)) if kept else ()
+    plan, valid = (
+        migration_set.plan,
+        (NO_MIGRATION, *(migration.name for migration in kept)) if kept else (),
+    )
     plan = Plan(
         kept,
         plan.baseline if plan.baseline in valid else "",
         {database: name for database, name in plan.baselines.items() if name in valid},
         plan.squash if kept else None,
     )
-    return MigrationSet(one.match, plan, one.previous, "undoing", force=force, withdrawn=removed)
+    return MigrationSet(
+        migration_set.match, plan, migration_set.previous, "undoing", force=force, withdrawn=removed
+    )

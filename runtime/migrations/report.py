@@ -22,8 +22,8 @@ class Report(Struct):
     @property
     def failures(self) -> list[Finding]:
         """The databases on which a migration fails, and those that could not be read."""
-        return [one for one in self.databases if one.error]
+        return [database for database in self.databases if database.error]
 
     @property
     def drifted(self) -> list[Finding]:
-        return [one for one in self.databases if one.drift]
+        return [database for database in self.databases if database.drift]

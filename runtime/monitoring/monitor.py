@@ -189,9 +189,9 @@ class Monitor:
             **self._consumption.sample(),
             **{name: read() for name, read in self.gauges.items()},
             "peers_unhealthy": [
-                (self.names.shown().get(one.peer, one.peer), one.unhealthy, 1)
-                for one in views.peers(self._state, self._clock())
-                if one.unhealthy
+                (self.names.shown().get(view.peer, view.peer), view.unhealthy, 1)
+                for view in views.peers(self._state, self._clock())
+                if view.unhealthy
             ],
             "stored_bytes": sum(self.sizes.values()),
         }
@@ -205,11 +205,13 @@ class Monitor:
         steps = range(self.usage.step - STEPS, self.usage.step)
         return {
             "machines": {
-                peer: {"awake": one.awake, "most_awake": one.most_awake, **one.machine}
-                for peer, one in fresh.items()
+                peer: {"awake": report.awake, "most_awake": report.most_awake, **report.machine}
+                for peer, report in fresh.items()
             },
             "step_s": STEP,
-            "requests": [sum(one.recent.get(at, 0) for one in reports.values()) for at in steps],
+            "requests": [
+                sum(report.recent.get(at, 0) for report in reports.values()) for at in steps
+            ],
             "awake": list(self._awake),
         }
 
@@ -218,7 +220,9 @@ class Monitor:
         a listing only once: it is not queried again before the ``first`` page of the next one."""
         live = self.live()
         queried = live if first else live - self._unresponsive
-        answers = await self._count.send(queried, " ".join(one.incarnation for one in records))
+        answers = await self._count.send(
+            queried, " ".join(record.incarnation for record in records)
+        )
         self._unresponsive = live - answers.keys()
         for peer, counts in answers.items():
             kept = self._counts.setdefault(peer, {})
@@ -231,7 +235,7 @@ class Monitor:
     def problems(self) -> list[Finding]:
         """What the runtime of this node finds, beside the engine's findings."""
         found = [*status.of_monitors(self._about())]
-        return found + [one for part in self.findings for one in part()]
+        return found + [finding for part in self.findings for finding in part()]
 
     async def problems_elsewhere(self) -> list[Finding]:
         """What only other nodes know to be wrong. A node stays live for some time after its last
@@ -242,10 +246,10 @@ class Monitor:
         alike = backups.MISSING, backups.SUPERSEDED  # one line is enough for the whole cluster
         shared = [finding for finding in self.problems() if finding.kind in alike]
         return [
-            attrs.evolve(one, summary=f"{peer}: {one.summary}", node=peer)
+            attrs.evolve(finding, summary=f"{peer}: {finding.summary}", node=peer)
             for peer in sorted(others)
-            for one in reported.get(peer, unresponsive)
-            if one not in shared
+            for finding in reported.get(peer, unresponsive)
+            if finding not in shared
         ]
 
     def _row(self, record: Record, live: set[str], cut_off: set[str]) -> dict[str, Any]:
@@ -258,7 +262,7 @@ class Monitor:
         }
         queries, last_used, wakes, sizes, _, _ = zip(nothing, *counts.values(), strict=True)
         lacking = {peer for peer, (*_, incomplete, _) in counts.items() if incomplete}
-        replacing = any(one[-1] for peer, one in counts.items() if peer in live)
+        replacing = any(peer_counts[-1] for peer, peer_counts in counts.items() if peer in live)
         replicas, verdict = health.replicas(record, live - lacking, cut_off)
         return {
             "incarnation": creation.incarnation,
@@ -298,7 +302,9 @@ class Monitor:
     async def lacking(self, record: Record) -> tuple[str, ...]:
         """The members that report that they have no complete replica, or have lost their store."""
         members = (await self.replicas(record))["members"]
-        return tuple(one["peer"] for one in members if one["lacking"] or one["forgotten"])
+        return tuple(
+            member["peer"] for member in members if member["lacking"] or member["forgotten"]
+        )
 
     async def sole_writes(self, peer: str) -> tuple[str, ...] | None:
         """The first database, as APP/NAME, whose newest log only this node has; None if the
@@ -312,7 +318,9 @@ class Monitor:
                 return None
             replicates = len(record.peers) > 1 and record.phase == "active"
             deadline = trio.current_time() + CATCH_UP_S * replicates
-            while newest({one: ends.get(one, ()) for one in record.peers} | {peer: last}) == [peer]:
+            while newest(
+                {member: ends.get(member, ()) for member in record.peers} | {peer: last}
+            ) == [peer]:
                 if trio.current_time() >= deadline:
                     return (f"{record.creation.app}/{record.creation.name}",)
                 await trio.sleep(CATCH_UP_S / 20)
@@ -333,8 +341,10 @@ class Monitor:
         for key in incarnations.split():
             use, size = self.usage.databases.get(key, Use()), self.sizes.get(key, 0)
             replacing = key in self._state.awake and self._state.replicas[key].state == "replacing"
-            if any(one := (use.queries, use.last_used, use.wakes, size, key in lacking, replacing)):
-                counts[key] = one
+            if any(
+                figures := (use.queries, use.last_used, use.wakes, size, key in lacking, replacing)
+            ):
+                counts[key] = figures
         return counts
 
     def _own_report(self, _subject: str) -> Report:
@@ -366,7 +376,11 @@ class Monitor:
             self.sizes.get(incarnation, 0),
             tuple(hourly.get(hour - ago, 0) for ago in reversed(range(HOURS))),
             tuple(
-                ((now - one.at) / 1e6, one.decision.event, with_names(one.decision.because, names))
-                for one in replica.decisions
+                (
+                    (now - recorded.at) / 1e6,
+                    recorded.decision.event,
+                    with_names(recorded.decision.because, names),
+                )
+                for recorded in replica.decisions
             ),
         )

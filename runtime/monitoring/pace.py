@@ -37,12 +37,14 @@ class Pace:
     def _done(self, left: set[str], living: Container[str]) -> int:
         """One that was dropped is not left, but was not repaired either."""
         before = self._samples[-1][1] if self._samples else 0
-        return before + sum(one in living for one in self._left - left)
+        return before + sum(incarnation in living for incarnation in self._left - left)
 
     def forecast(self, now: int, left: set[str], living: Container[str]) -> list[Finding]:
         """One sentence, or none while nothing gets done. The wait before the first repair does not
         count for the pace."""
-        since, before = min(self._samples, key=lambda one: (one[1], -one[0]), default=(now, 0))
+        since, before = min(
+            self._samples, key=lambda sample: (sample[1], -sample[0]), default=(now, 0)
+        )
         done, took = self._done(left, living) - before, now - since
         if not (done and left):
             return []

@@ -50,7 +50,7 @@ class PeerQuery(Generic[T]):
         """The answers that came, by peer. This node may be among the peers."""
         answers: dict[str, T] = {}
 
-        async def one(peer: str) -> None:
+        async def query_peer(peer: str) -> None:
             with suppress(PeerUnreachable, PeerRejected, msgspec.MsgspecError, UnicodeDecodeError):
                 response = await self._network.request(peer, self._name, subject.encode(), WITHIN)
                 answers[peer] = msgspec.msgpack.decode(response, type=self._kind)
@@ -60,5 +60,5 @@ class PeerQuery(Generic[T]):
                 if peer == self._me:
                     answers[peer] = await self._own(subject)
                 else:
-                    nursery.start_soon(one, peer)
+                    nursery.start_soon(query_peer, peer)
         return answers

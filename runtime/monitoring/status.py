@@ -21,13 +21,13 @@ def database(view: views.DatabaseView, now: int) -> dict[str, Any]:
     """A database with its decisions, each with its age. ``now`` is the engine's clock (µs)."""
     decisions = [
         {
-            "ago_s": round((now - one.at) / 1e6, 3),
-            "event": one.decision.event,
-            "because": one.decision.because,
-            "invariant": one.decision.invariant,
-            "fields": dict(one.decision.fields),
+            "ago_s": round((now - recorded.at) / 1e6, 3),
+            "event": recorded.decision.event,
+            "because": recorded.decision.because,
+            "invariant": recorded.decision.invariant,
+            "fields": dict(recorded.decision.fields),
         }
-        for one in view.decisions
+        for recorded in view.decisions
     ]
     return {**of(attrs.evolve(view, decisions=())), "decisions": decisions}
 
@@ -64,21 +64,21 @@ def problems(
         affects), ``since`` (Unix seconds, or None) and ``text``, with times in the local zone.
     """
     rows: list[dict[str, Any]] = []
-    for one in worst_first(findings):
-        since = None if one.age is None else round(now - one.age / 1e6)
-        summary = one.summary
+    for finding in worst_first(findings):
+        since = None if finding.age is None else round(now - finding.age / 1e6)
+        summary = finding.summary
         if since is not None:
             today = time.localtime(since)[:3] == time.localtime(now)[:3]
             form = "%H:%M" if today else "%Y-%m-%d %H:%M"
             summary += f" since {time.strftime(form, time.localtime(since))}"
         rows.append(
             {
-                "severity": one.severity,
-                "kind": one.kind,
-                "node": names.get(one.node, one.node),
-                "databases": one.databases,
+                "severity": finding.severity,
+                "kind": finding.kind,
+                "node": names.get(finding.node, finding.node),
+                "databases": finding.databases,
                 "since": since,
-                "text": with_names(str(attrs.evolve(one, summary=summary)), names),
+                "text": with_names(str(attrs.evolve(finding, summary=summary)), names),
             }
         )
     return rows
@@ -87,11 +87,11 @@ def problems(
 def of_monitors(about: Mapping[str, Any]) -> Iterator[Finding]:
     """What the monitors of the rqlited processes, the disk and the certificate report now,
     and what the kernel lacks."""
-    for one in about["stalled"]:
-        process = f"The rqlited of {one['database']} (pid {one['pid']})"
-        then = "It survives SIGKILL: check the disk." if one["killed"] else "Check the disk."
+    for stall in about["stalled"]:
+        process = f"The rqlited of {stall['database']} (pid {stall['pid']})"
+        then = "It survives SIGKILL: check the disk." if stall["killed"] else "Check the disk."
         yield Finding(
-            "warning", "stalled", f"{process} is stalled for {one['seconds']:.0f} s", then
+            "warning", "stalled", f"{process} is stalled for {stall['seconds']:.0f} s", then
         )
     if about["shortage"]:
         yield Finding("critical", "disk-full", about["shortage"])

@@ -138,7 +138,7 @@ class Usage:
         self._erased = {
             name: at for name, at in self._erased.items() if at > time.monotonic() - HOUR
         }
-        for internal in [one for one in self._falling if one not in state.by_name]:
+        for internal in [name for name in self._falling if name not in state.by_name]:
             del self._falling[internal]
         self.recent = Counter({at: count for at, count in self.recent.items() if at >= oldest})
 
@@ -149,7 +149,9 @@ class Usage:
             "requests": [[*outcome, count] for outcome, count in self._requests.items()],
             "request_bytes": self._bytes["received"],
             "response_bytes": self._bytes["sent"],
-            "durations": {what: attrs.asdict(one) for what, one in self._durations.items()},
+            "durations": {
+                what: attrs.asdict(histogram) for what, histogram in self._durations.items()
+            },
             "wakes_failed": self._failed_wakes,
             "database_hourly_wakes_max": max(wakes),
         }

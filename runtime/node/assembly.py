@@ -156,7 +156,7 @@ class Monitors:
     async def run(self) -> None:
         """Until cancelled."""
         async with trio.open_nursery() as nursery:
-            for each in (
+            for service in (
                 self.stalls,
                 self.logs,
                 self.bounds,
@@ -167,7 +167,7 @@ class Monitors:
                 self.program,
                 self.raft_ports,
             ):
-                nursery.start_soon(each.run)
+                nursery.start_soon(service.run)
 
 
 @frozen
@@ -675,7 +675,7 @@ def _about(
 
     def named(found: Mapping[str, Any]) -> list[dict[str, Any]]:
         """What a monitor has found, with the names of the databases."""
-        return [{"database": name(key), **asdict(one)} for key, one in found.items()]
+        return [{"database": name(key), **asdict(details)} for key, details in found.items()]
 
     return {
         "version": __version__,

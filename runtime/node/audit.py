@@ -158,7 +158,7 @@ class AuditLog:
         limit = min(wanted.limit, PAGE)
         subject = msgspec.json.encode(msgspec.structs.replace(wanted, limit=limit + 1)).decode()
         answers = await self._query.send(self._live() | {self._me}, subject)
-        found = [(at, peer, one) for peer, rows in answers.items() for at, one in rows or ()]
+        found = [(at, peer, entry) for peer, rows in answers.items() for at, entry in rows or ()]
         found.sort(key=lambda row: row[:2], reverse=True)
         cursor = "{}-{}".format(*found[limit - 1]) if len(found) > limit else None
         missing = sorted(name for peer, name in self._names().items() if answers.get(peer) is None)

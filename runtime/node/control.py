@@ -168,7 +168,9 @@ class Control:
             "wake": self._wake,
             "databases": self._databases,
             "database list": self._database_list,
-            "inspect": lambda request: [self._shown(one) for one in self._named(request.given)],
+            "inspect": lambda request: [
+                self._shown(record) for record in self._named(request.given)
+            ],
             "join token": self._join_token,
             "retire": self._retire,
             "decommission": self._decommission,
@@ -238,7 +240,7 @@ class Control:
             server.setblocking(False)
             slots = trio.CapacityLimiter(CONNECTIONS)
 
-            async def one(stream: trio.SocketStream) -> None:
+            async def serve_connection(stream: trio.SocketStream) -> None:
                 async with slots, stream:
                     with (
                         trio.move_on_after(READ_S) as scope,
@@ -249,7 +251,7 @@ class Control:
             listener = trio.SocketListener(trio.socket.from_stdlib_socket(server))
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._audit.run)
-                nursery.start_soon(trio.serve_listeners, one, [listener])
+                nursery.start_soon(trio.serve_listeners, serve_connection, [listener])
                 task_status.started()
                 async for frame in self._frames[1]:
                     nursery.start_soon(self._respond, frame)
@@ -400,8 +402,8 @@ class Control:
     def _node(self, view: views.NodeView) -> dict[str, Any]:
         node, names = status.of(view), self._names()
         del node["advice"]
-        for one in (node, *node["peers"]):
-            one["name"] = names[one["peer"]]
+        for described in (node, *node["peers"]):
+            described["name"] = names[described["peer"]]
         return node
 
     def _figures(self, _request: object) -> Any:
@@ -436,10 +438,12 @@ class Control:
         records, _ = self._page(request.given)
         rows = await self._monitor.uses(records, first=not request.given.cursor)
         uses = {row["incarnation"]: row for row in rows}
-        for one in known.rows:
-            use = uses[one["incarnation"]]
-            one.update({key: use[key] for key in _COUNTED}, cluster_state=use["state"])
-            one["nodes"] = sorted(names.get(each["peer"], "(retired)") for each in one["members"])
+        for row in known.rows:
+            use = uses[row["incarnation"]]
+            row.update({key: use[key] for key in _COUNTED}, cluster_state=use["state"])
+            row["nodes"] = sorted(
+                names.get(member["peer"], "(retired)") for member in row["members"]
+            )
         return known
 
     def _shown(self, view: views.DatabaseView) -> dict[str, Any]:
@@ -519,8 +523,8 @@ class Control:
             with contextlib.suppress(Rejected):  # no such database: it was dropped before
                 dropped.append(self._chosen(given))
         for chosen in dropped:
-            one = operations.OneDatabase(app=given.app, name=given.name, incarnation=chosen)
-            await self._drop(_Request(one, request.caller, request.sent_at))
+            target = operations.OneDatabase(app=given.app, name=given.name, incarnation=chosen)
+            await self._drop(_Request(target, request.caller, request.sent_at))
         return await self._erasures.erase(given, dropped)
 
     def _of_database(self, run: Callable[[Record, Any], Any]) -> Callable[[_Request[Any]], Any]:
@@ -533,11 +537,11 @@ class Control:
         """The incarnation for which the name stands, or the one that the request names: after a
         split there may be several. Raises :class:`Rejected`."""
         found, wanted = self._named(given), given.incarnation
-        if wanted and wanted not in {one.incarnation for one in found}:
+        if wanted and wanted not in {record.incarnation for record in found}:
             raise Rejected(
                 f"no incarnation {wanted} of this name is known here", "no-such-database"
             )
-        view = next((one for one in found if one.phase != "quarantined"), found[0])
+        view = next((record for record in found if record.phase != "quarantined"), found[0])
         return wanted or view.incarnation
 
     def _peer(self, text: str) -> str:
@@ -548,8 +552,8 @@ class Control:
         if not meant:
             raise Rejected(f"{text} is no known node; torpor nodes lists those that are")
         if len(meant) > 1:
-            each = " or ".join(self._names()[peer] for peer in meant)
-            raise Rejected(f"{len(meant)} nodes are called {text}: write {each}")
+            choices = " or ".join(self._names()[peer] for peer in meant)
+            raise Rejected(f"{len(meant)} nodes are called {text}: write {choices}")
         return meant[0]
 
     def _join_token(self, request: _Request[operations.JoinToken]) -> Any:

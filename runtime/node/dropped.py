@@ -91,14 +91,14 @@ def origins_of(record: Record) -> tuple[str, ...]:
 def newest(notes: Mapping[str, Note]) -> tuple[LogEnd | None, bool]:
     """The end of the newest log, and whether it is sure to have every acknowledged write."""
     members = latest(notes).members
-    ends = {peer: one.end for peer, one in notes.items() if one.end is not None}
+    ends = {peer: note.end for peer, note in notes.items() if note.end is not None}
     counted = sum(peer in ends and notes[peer].complete for peer in members)
     return max(ends.values(), default=None), 2 * counted > len(members)
 
 
 def latest(notes: Mapping[str, Note]) -> Note:
     """The note with the last list of members. Of several, that of the first to drop its replica."""
-    return max(notes.values(), key=lambda one: (one.stamp, -one.time))
+    return max(notes.values(), key=lambda note: (note.stamp, -note.time))
 
 
 class Dropped:
@@ -151,7 +151,7 @@ class Dropped:
             note = replace(
                 note,
                 stamp=record.stamp,
-                members=tuple(one.peer for one in record.joined),
+                members=tuple(member.peer for member in record.joined),
                 replicas=record.wanted,
                 sleep_after=record.preference.sleep_after,
                 expires=record.creation.expires,
@@ -211,10 +211,10 @@ class Dropped:
             if end is None or unstarted is not None:
                 self._directories.set_aside(files)
             else:
-                for one in (
+                for needed in (
                     history.timeline().plan(Origin(history.id, end.position, end.term)).segments
                 ):
-                    segment.verify(history.file(one), one)
+                    segment.verify(history.file(needed), needed)
         except HistoryError as error:
             place = self._directories.set_aside(files)
             log.warning(
@@ -236,9 +236,9 @@ class Dropped:
     def _own(self, app: str) -> list[Note]:
         """``app`` may also be APP/NAME."""
         found = [
-            one for one in self.notes.values() if app in ("", one.app, f"{one.app}/{one.name}")
+            note for note in self.notes.values() if app in ("", note.app, f"{note.app}/{note.name}")
         ]
-        return sorted(found, key=lambda one: one.time)[-_LISTED:]
+        return sorted(found, key=lambda note: note.time)[-_LISTED:]
 
     # On the node that has the request.
 
@@ -253,10 +253,10 @@ class Dropped:
 
     async def listed(self, given: operations.OfApp) -> list[dict[str, str | int]]:
         return [
-            {"app": one.app, "name": one.name, "incarnation": one.incarnation}
-            | {"dropped": int(one.time), "size": one.size, "complete": newest(notes)[1]}
+            {"app": note.app, "name": note.name, "incarnation": note.incarnation}
+            | {"dropped": int(note.time), "size": note.size, "complete": newest(notes)[1]}
             for notes in await self.everywhere(given.app)
-            for one in [latest(notes)]
+            for note in [latest(notes)]
         ]
 
     async def undrop(self, given: operations.Undrop) -> dict[str, str]:
@@ -273,7 +273,7 @@ class Dropped:
                 "unavailable",
             )
         sources = tuple(sorted(notes, key=lambda peer: notes[peer].end != end))
-        size = max(one.size for one in notes.values())
+        size = max(note.size for note in notes.values())
         origin = Origin(note.incarnation, end.position, end.term)
         replicas = note.replicas if note.replicas <= len(self._live()) else 0
         incarnation, undo = await self._origins.put(
@@ -298,14 +298,16 @@ class Dropped:
         state = self._origins.state
         while True:
             every = await self.everywhere(f"{given.app}/{given.name}")
-            found = [one for one in every if given.incarnation in ("", latest(one).incarnation)]
+            found = [
+                notes for notes in every if given.incarnation in ("", latest(notes).incarnation)
+            ]
             if not given.incarnation:
-                used = {history for one in every for history in latest(one).origins}
+                used = {history for notes in every for history in latest(notes).origins}
                 used.update(*map(origins_of, state.living(internal)))
-                found = [one for one in found if latest(one).incarnation not in used] or found
-            if found and all(newest(one)[1] for one in found):
+                found = [notes for notes in found if latest(notes).incarnation not in used] or found
+            if found and all(newest(notes)[1] for notes in found):
                 break
-            archived = all(note.archived for one in found for note in one.values())
+            archived = all(note.archived for notes in found for note in notes.values())
             if trio.current_time() > began + (_SETTLES_S if archived else _ARCHIVES_S):
                 break
             await trio.sleep(_POLL_S)
@@ -320,7 +322,9 @@ class Dropped:
 
 
 def _choices(found: Iterable[Notes]) -> str:
-    return ", or ".join(f"{one.incarnation} (dropped {_when(one)})" for one in map(latest, found))
+    return ", or ".join(
+        f"{note.incarnation} (dropped {_when(note)})" for note in map(latest, found)
+    )
 
 
 def _when(note: Note) -> str:

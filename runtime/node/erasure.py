@@ -79,10 +79,10 @@ class Erasures:
         now, which their members may not have noted yet. Raises :class:`Rejected`."""
         internal, database = internal_of(given.app, given.name), f"{given.app}/{given.name}"
         notes = [*map(latest, await self._dropped.everywhere(given.app))]
-        pending = [one for one in self._orders.values() if one.internal == internal]
+        pending = [earlier for earlier in self._orders.values() if earlier.internal == internal]
         # An incarnation is erased only if it is known to belong to this name, whoever names it.
-        known = {one.incarnation for one in notes if one.internal == internal}
-        known = known.union(dropped, *(one.incarnations for one in pending))
+        known = {note.incarnation for note in notes if note.internal == internal}
+        known = known.union(dropped, *(earlier.incarnations for earlier in pending))
         erased = known & {given.incarnation} if given.incarnation else known
         before = 0.0 if given.incarnation else time.time()
         order = Order(secrets.token_hex(8), database, internal, tuple(sorted(erased)), before)
@@ -94,10 +94,10 @@ class Erasures:
             if trio.current_time() > until:
                 break
             await trio.sleep(_POLL_S)
-        children = [(one.incarnation, one.origins, one.name) for one in notes] + [
-            (one.incarnation, origins_of(one), one.creation.name)
-            for one in self._state.records.values()
-            if one.creation.app == given.app
+        children = [(note.incarnation, note.origins, note.name) for note in notes] + [
+            (record.incarnation, origins_of(record), record.creation.name)
+            for record in self._state.records.values()
+            if record.creation.app == given.app
         ]
         detail = f"it is erased on all {len(self._state.known)} nodes"
         if waiting:
@@ -107,7 +107,7 @@ class Erasures:
         return {"detail": detail, "done": not waiting, "forks": _descendants(erased, children)}
 
     def problems(self) -> list[Finding]:
-        waiting = {one.database: self._waiting(one) for one in self._orders.values()}
+        waiting = {order.database: self._waiting(order) for order in self._orders.values()}
         return [
             Finding(
                 "warning", "erasing", f"{name} is not erased yet: {self._why(left)}", databases=1
@@ -161,20 +161,25 @@ class Erasures:
     async def _erase_here(self, order: Order) -> str:
         state, directories = self._state, self._directories
         if state.syncing or any(
-            one in state.records or one in state.replicas for one in order.incarnations
+            incarnation in state.records or incarnation in state.replicas
+            for incarnation in order.incarnations
         ):
             return "has not dropped it yet"
         self._usage.erase(*order.database.split("/"))
         aside = await trio.to_thread.run_sync(directories.aside)
         since: dict[str, float] = {
-            one.files.incarnation: one.since for one in aside if one.files.name == order.internal
+            directory.files.incarnation: directory.since
+            for directory in aside
+            if directory.files.name == order.internal
         }
         since |= {
-            one.incarnation: one.time
-            for one in self._dropped.notes.values()
-            if one.internal == order.internal
+            note.incarnation: note.time
+            for note in self._dropped.notes.values()
+            if note.internal == order.internal
         }
-        earlier = {one for one, at in since.items() if at < order.before} - state.records.keys()
+        earlier = {
+            incarnation for incarnation, at in since.items() if at < order.before
+        } - state.records.keys()
         erased = earlier.union(order.incarnations)
         for file in [*directories.histories.glob(f"staged-*/{STAGED_FOR}")]:
             if file.read_text() == order.internal and file.stat().st_mtime < order.before:
@@ -190,7 +195,9 @@ class Erasures:
 def _descendants(erased: set[str], children: list[tuple[str, tuple[str, ...], str]]) -> list[str]:
     """The names of the databases that have begun with their rows, also through other forks."""
     found, names = set(erased), set[str]()
-    while new := [one for one in children if one[0] not in found and found.intersection(one[1])]:
+    while new := [
+        child for child in children if child[0] not in found and found.intersection(child[1])
+    ]:
         found.update(incarnation for incarnation, _, _ in new)
         names.update(name for _, _, name in new)
     return sorted(names)

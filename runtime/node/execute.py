@@ -169,11 +169,11 @@ class Executor:
             log.debug("action", **_fields(action))
             self._do[type(action)](action)
         if self._transport is not None:
-            for each in wanted.sends:
-                kind = type(each.message).__name__
-                log.debug("action", kind=kind, to=each.to)
+            for send in wanted.sends:
+                kind = type(send.message).__name__
+                log.debug("action", kind=kind, to=send.to)
                 self.sent["direct"][kind] += 1
-                self._transport.send(each.to, each.message)
+                self._transport.send(send.to, send.message)
             for message in wanted.broadcasts:
                 kind = type(message).__name__
                 self.sent["broadcast"][kind] += 1
@@ -579,8 +579,8 @@ class Executor:
         self._gateway.send(action.worker, frames.Trusted(self._admitted(action.fingerprints)))
 
     def _set_limits(self, action: effects.Limits) -> None:
-        for one in action.changed:
-            self._limits[one.kind][one.app] = max(0, one.value)  # unset: no limit
+        for limit in action.changed:
+            self._limits[limit.kind][limit.app] = max(0, limit.value)  # unset: no limit
         self._gateway.allow(AppLimits(dict(self._limits["databases"]), dict(self._limits["rate"])))
 
     def _described(self, action: effects.Described) -> None:

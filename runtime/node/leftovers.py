@@ -72,11 +72,17 @@ def over_limit(
         needed: Incarnations that never go.
     """
     held = Counter[str]()
-    for one in sorted(kept, key=lambda one: (one.incarnation in living, -one.since)):
-        first = one.app not in held
-        held[one.app] += max(MIN_BYTES, one.size, one.files // FILES)
-        if not first and 0 < limit(one.app) < held[one.app] and one.incarnation not in needed:
-            yield one
+    for leftover in sorted(
+        kept, key=lambda leftover: (leftover.incarnation in living, -leftover.since)
+    ):
+        first = leftover.app not in held
+        held[leftover.app] += max(MIN_BYTES, leftover.size, leftover.files // FILES)
+        if (
+            not first
+            and 0 < limit(leftover.app) < held[leftover.app]
+            and leftover.incarnation not in needed
+        ):
+            yield leftover
 
 
 @define
@@ -113,9 +119,9 @@ class Leftovers:
         if scan:
             found = await trio.to_thread.run_sync(self.directories.aside)
             self._aside = {
-                one.place: self._aside.get(one.place)
-                or await trio.to_thread.run_sync(_measure, one)
-                for one in found
+                aside.place: self._aside.get(aside.place)
+                or await trio.to_thread.run_sync(_measure, aside)
+                for aside in found
             }
         self._files = {
             key: self._files.get(key) or await trio.to_thread.run_sync(self.histories.usage, key)
@@ -123,26 +129,30 @@ class Leftovers:
             if note.archived
         }
         kept = [*self._aside.values()] + [
-            Kept(one.app, key, one.time, one.size, self._files.get(key, 0))
-            for key, one in notes.items()
+            Kept(note.app, key, note.time, note.size, self._files.get(key, 0))
+            for key, note in notes.items()
             if key not in records
         ]
         needless, now = list[Kept](), time.time()
         needed = views.scarce(self.state, monotonic())
         short = self.reserve.spare() < self.reserve.wanted
-        for one in kept:
-            keep_s = self.keep_s if one.aside is None else max(self.keep_s, _ASIDE_S)
-            moved = short and views.replicated_elsewhere(self.state, monotonic(), one.incarnation)
-            if one.incarnation not in needed and (
-                moved or one.since + keep_s <= now or await self._superseded(one)
+        for leftover in kept:
+            keep_s = self.keep_s if leftover.aside is None else max(self.keep_s, _ASIDE_S)
+            moved = short and views.replicated_elsewhere(
+                self.state, monotonic(), leftover.incarnation
+            )
+            if leftover.incarnation not in needed and (
+                moved or leftover.since + keep_s <= now or await self._superseded(leftover)
             ):
-                needless.append(one)
-        first = records.keys() | {key for key, one in notes.items() if one.expires}
-        for one in (*needless, *over_limit({*kept} - {*needless}, self.limit, first, needed)):
+                needless.append(leftover)
+        first = records.keys() | {key for key, note in notes.items() if note.expires}
+        for leftover in (*needless, *over_limit({*kept} - {*needless}, self.limit, first, needed)):
             try:
-                await self._delete(one)
+                await self._delete(leftover)
             except OSError as error:
-                log.warning("leftover not deleted", incarnation=one.incarnation, because=str(error))
+                log.warning(
+                    "leftover not deleted", incarnation=leftover.incarnation, because=str(error)
+                )
 
     async def _superseded(self, kept: Kept) -> bool:
         """Otherwise each restore would leave a whole copy."""

@@ -59,7 +59,10 @@ class Migrations:
         folder = await self._parsed(given)
         pushed = partial(await self._pushing(given, folder), eager=given.eager, force=given.force)
         new, rehearsal = pushed(stored := self._stored(given)), None
-        old = next((one.plan for one in stored if one.match == given.match), Plan())
+        old = next(
+            (migration_set.plan for migration_set in stored if migration_set.match == given.match),
+            Plan(),
+        )
         is_same = (old.digest(old.last), old.baseline) == (
             new.plan.digest(new.plan.last),
             new.plan.baseline,
@@ -69,11 +72,14 @@ class Migrations:
             if rehearsal.new_database or (rehearsal.failed and not given.force):
                 raise Rejected(_why_not(rehearsal), "migration-failed")
         stored = await self._store.change(given.app, lambda now: changes.put(now, pushed(now)))
-        one = changes.find(stored, given.match)
+        migration_set = changes.find(stored, given.match)
         what = "was pushed before" if is_same else "is stored"
-        what = "is being rolled out" if one.state == "rolling" else what
-        detail = f"schema {one.plan.last} ({one.plan.names[-1]}) of {_label(given)} {what}"
-        return operations.Pushed(detail, one.plan.last, rehearsal)
+        what = "is being rolled out" if migration_set.state == "rolling" else what
+        detail = (
+            f"schema {migration_set.plan.last} ({migration_set.plan.names[-1]}) "
+            f"of {_label(given)} {what}"
+        )
+        return operations.Pushed(detail, migration_set.plan.last, rehearsal)
 
     async def _parsed(self, given: operations.CheckMigrations) -> list[Migration]:
         _check(given)
@@ -97,7 +103,9 @@ class Migrations:
         await self._store.load()
         pushed = partial(changes.pushed, match=given.match, folder=folder, baseline=given.baseline)
         plan, stored = pushed(self._stored(given)).plan, self._stored(given)
-        if not plan.through(given.baseline) or any(one.match == given.match for one in stored):
+        if not plan.through(given.baseline) or any(
+            migration_set.match == given.match for migration_set in stored
+        ):
             return pushed
         # After `migrate forget`, only the databases know which migrations a baseline replaces:
         # those of the one that is furthest. Any that lags behind it then fails in the rehearsal.
@@ -117,13 +125,18 @@ class Migrations:
         task = Task(plan, True, self._timeout_s, order if order != plan.names else [])
         report = await self._rehearsals.run(self._databases(given), task)
         slowest = max(report.databases, key=lambda found: found.expected_seconds, default=None)
-        failures = [DatabaseError(one.database, one.error) for one in report.failures]
-        drift = [DatabaseError(one.database, "; ".join(one.drift)) for one in report.drifted]
+        failures = [DatabaseError(failure.database, failure.error) for failure in report.failures]
+        drift = [
+            DatabaseError(database.database, "; ".join(database.drift))
+            for database in report.drifted
+        ]
         return Rehearsal(
             number=plan.last,
             databases=len(report.databases),
-            behind=sum(one.number != plan.last for one in report.databases),
-            adopted=sum((one.number or 0) > one.recorded for one in report.databases),
+            behind=sum(database.number != plan.last for database in report.databases),
+            adopted=sum(
+                (database.number or 0) > database.recorded for database in report.databases
+            ),
             failed=len(failures),
             failures=failures[:LISTED],
             new_database=report.on_empty,
@@ -142,17 +155,18 @@ class Migrations:
         The set's baseline describes the databases that the set had when it was given. It says
         nothing about this file, which therefore has to pass without it too."""
         await self._store.load()
-        one = sets.set_of(self._store.of_app.get(database.app, ()), database.name)
-        if one is None or not one.plan.migrations:
+        migration_set = sets.set_of(self._store.of_app.get(database.app, ()), database.name)
+        if migration_set is None or not migration_set.plan.migrations:
             return
-        tasks = [Task(one.plan, True, self._timeout_s)]
-        if one.plan.baseline and database.name not in one.plan.baselines:
-            tasks.insert(0, Task(replace(one.plan, baseline=""), runs=False))
+        tasks = [Task(migration_set.plan, True, self._timeout_s)]
+        if migration_set.plan.baseline and database.name not in migration_set.plan.baselines:
+            tasks.insert(0, Task(replace(migration_set.plan, baseline=""), runs=False))
         for task in tasks:
             finding = await self._rehearsals.of_file(database, file, task)
-            if finding.error and finding.recorded < one.plan.last:
+            if finding.error and finding.recorded < migration_set.plan.last:
                 raise Rejected(
-                    f"nothing was imported, because the migrations of {database.app}/{one.match} "
+                    f"nothing was imported, because the migrations of "
+                    f"{database.app}/{migration_set.match} "
                     f"cannot be applied to the file: {finding.error}",
                     "migration-failed",
                 )
@@ -160,14 +174,26 @@ class Migrations:
     async def baseline(self, given: operations.SetBaseline) -> Changed:
         """The baseline is checked against the database, if that exists already."""
         await self._store.load()
-        label, one = f"{given.app}/{given.name}", sets.set_of(self._stored(given), given.name)
-        if one is None:
+        label, migration_set = (
+            f"{given.app}/{given.name}",
+            sets.set_of(self._stored(given), given.name),
+        )
+        if migration_set is None:
             raise Rejected(f"{label} is in no migration set: push the folder first", "not-found")
-        of_set = operations.OfSet(app=given.app, match=one.match)
+        of_set = operations.OfSet(app=given.app, match=migration_set.match)
         changed = partial(changes.with_baseline, database=given.name, baseline=given.migration)
-        plan = changed(one).plan
-        number = next((each.number for each in plan.migrations if each.name == given.migration), 0)
-        records = [each for each in self._databases(of_set) if each.creation.name == given.name]
+        plan = changed(migration_set).plan
+        number = next(
+            (
+                migration.number
+                for migration in plan.migrations
+                if migration.name == given.migration
+            ),
+            0,
+        )
+        records = [
+            record for record in self._databases(of_set) if record.creation.name == given.name
+        ]
         report = await self._rehearsals.run(records, Task(plan, True, self._timeout_s))
         for finding in report.databases:
             if finding.error:
@@ -189,22 +215,24 @@ class Migrations:
         return changes.find(await self._store.change(given.app, of_all), given.match)
 
     async def pause(self, given: operations.OfSet) -> Changed:
-        one = await self._change(given, changes.paused)
-        return Changed(f"{_label(given)} is paused: no database goes beyond schema {one.allowed}")
+        migration_set = await self._change(given, changes.paused)
+        return Changed(
+            f"{_label(given)} is paused: no database goes beyond schema {migration_set.allowed}"
+        )
 
     async def resume(self, given: operations.ResumeMigrations) -> Changed:
-        one = await self._change(given, partial(changes.resumed, force=given.force))
-        what = "is being rolled out" if one.state == "rolling" else "was not paused"
-        return Changed(f"schema {one.plan.last} of {_label(given)} {what}")
+        migration_set = await self._change(given, partial(changes.resumed, force=given.force))
+        what = "is being rolled out" if migration_set.state == "rolling" else "was not paused"
+        return Changed(f"schema {migration_set.plan.last} of {_label(given)} {what}")
 
     async def undo(self, given: operations.UndoMigrations) -> Changed:
-        one = await self._change(given, partial(changes.withdrawn, force=given.force))
-        return Changed(f"withdrawn from {_label(given)}: {_withdrawn(one)}")
+        migration_set = await self._change(given, partial(changes.withdrawn, force=given.force))
+        return Changed(f"withdrawn from {_label(given)}: {_withdrawn(migration_set)}")
 
     async def forget(self, given: operations.OfSet) -> Changed:
         def without(now: Sets) -> Sets:
             forgotten = changes.find(now, given.match)
-            return tuple(one for one in now if one is not forgotten)
+            return tuple(migration_set for migration_set in now if migration_set is not forgotten)
 
         _check(given)
         await self._store.change(given.app, without)
@@ -214,13 +242,18 @@ class Migrations:
         """A worker reports a database that it could not migrate for a client."""
 
         def noted(now: Sets) -> Sets:
-            one = sets.set_of(now, given.name)
-            if one is None or one.state == "undoing":
+            migration_set = sets.set_of(now, given.name)
+            if migration_set is None or migration_set.state == "undoing":
                 return now
             # A database may fail in ever new ways, and each would be a write that all nodes read.
-            known = given.name in one.failures or len(one.failures) >= changes.FAILURES
+            known = (
+                given.name in migration_set.failures
+                or len(migration_set.failures) >= changes.FAILURES
+            )
             return (
-                now if known else changes.put(now, changes.failed(one, {given.name: given.fault}))
+                now
+                if known
+                else changes.put(now, changes.failed(migration_set, {given.name: given.fault}))
             )
 
         if noted(stored := self._store.of_app.get(given.app, ())) != stored:
@@ -230,38 +263,41 @@ class Migrations:
     async def status(self, given: operations.ListMigrations) -> list[operations.MigrationStatus]:
         """What this says of a set, all live nodes know."""
         found = [
-            (app, one)
+            (app, migration_set)
             for app, of_app in sorted((await self._store.announced()).items())
-            for one in of_app
-            if given.app in ("", app) and given.match in ("", one.match)
+            for migration_set in of_app
+            if given.app in ("", app) and given.match in ("", migration_set.match)
         ]
-        return [await self._status(app, one) for app, one in found]
+        return [await self._status(app, migration_set) for app, migration_set in found]
 
-    async def _status(self, app: str, one: MigrationSet) -> operations.MigrationStatus:
-        last, task = one.plan.last, Task(one.plan, runs=False)
-        found = (await self._rehearsals.run(databases(self._state, app, one.match), task)).databases
-        numbers = Counter(each.number for each in found if each.number is not None)
+    async def _status(self, app: str, migration_set: MigrationSet) -> operations.MigrationStatus:
+        last, task = migration_set.plan.last, Task(migration_set.plan, runs=False)
+        found = (
+            await self._rehearsals.run(databases(self._state, app, migration_set.match), task)
+        ).databases
+        numbers = Counter(database.number for database in found if database.number is not None)
         current, failures = 0, list[DatabaseError]()
-        for each in found:
-            if each.number == last and not each.error and (last or not each.unknown[0]):
+        for database in found:
+            if database.number == last and not database.error and (last or not database.unknown[0]):
                 current += 1
-            elif error := _error(one, each):
-                failures.append(DatabaseError(each.database, error))
+            elif error := _error(migration_set, database):
+                failures.append(DatabaseError(database.database, error))
         return operations.MigrationStatus(
             app=app,
-            match=one.match,
-            state=one.state,
-            wave=one.wave,
-            migrations=one.plan.names,
-            first=one.plan.migrations[0].number if last else 1,
-            previous=one.previous,
-            target=one.target,
+            match=migration_set.match,
+            state=migration_set.state,
+            wave=migration_set.wave,
+            migrations=migration_set.plan.names,
+            first=migration_set.plan.migrations[0].number if last else 1,
+            previous=migration_set.previous,
+            target=migration_set.target,
             databases=len(found),
             current=current,
             schemas=[operations.SchemaCount(*pair) for pair in sorted(numbers.items())],
             unknown=len(found) - numbers.total(),
             failures=failures[:LISTED],
-            detail=f"{current} of {len(found)} databases have schema {last}; {_doing(one)}",
+            detail=f"{current} of {len(found)} databases have schema {last}; "
+            f"{_doing(migration_set)}",
         )
 
 
@@ -283,19 +319,19 @@ def _error(of_set: MigrationSet, finding: Finding) -> str:
     )
 
 
-def _doing(one: MigrationSet) -> str:
-    if one.state == "rolling":
-        return _WAVES[one.wave]
-    if one.state == "paused":
-        return f"it is paused, and no further database goes beyond schema {one.allowed}"
-    if one.state == "done":
+def _doing(migration_set: MigrationSet) -> str:
+    if migration_set.state == "rolling":
+        return _WAVES[migration_set.wave]
+    if migration_set.state == "paused":
+        return f"it is paused, and no further database goes beyond schema {migration_set.allowed}"
+    if migration_set.state == "done":
         return "any other is migrated before its next statement"
-    restored = "are being restored" if one.state == "undoing" else "were to be restored"
-    return f"those that had {_withdrawn(one)} {restored}"
+    restored = "are being restored" if migration_set.state == "undoing" else "were to be restored"
+    return f"those that had {_withdrawn(migration_set)} {restored}"
 
 
-def _withdrawn(one: MigrationSet) -> str:
-    return ", ".join(migration.name for migration in one.withdrawn)
+def _withdrawn(migration_set: MigrationSet) -> str:
+    return ", ".join(migration.name for migration in migration_set.withdrawn)
 
 
 def _label(given: operations.OfSet) -> str:
@@ -315,7 +351,7 @@ def _check(given: operations.OfSet) -> None:
 def _why_not(rehearsal: Rehearsal) -> str:
     if rehearsal.new_database:
         return f"nothing was pushed: it fails on a new database: {rehearsal.new_database}"
-    lines = [f"{one.database}: {one.error}" for one in rehearsal.failures[:_NAMED]]
+    lines = [f"{failure.database}: {failure.error}" for failure in rehearsal.failures[:_NAMED]]
     summary = (
         f"nothing was pushed: it fails on {rehearsal.failed} of {rehearsal.databases} databases. "
         "Fix their data or the migration, or leave them behind with --force"

@@ -66,7 +66,7 @@ class Origins:
             Rejected: ``not-empty`` if the name is taken, ``quota-reached``, and the engine's.
         """
         living = [*self.state.living(internal_of(app, name))]
-        there = next((one.incarnation for one in living if one.phase != "quarantined"), "")
+        there = next((record.incarnation for record in living if record.phase != "quarantined"), "")
         if only and there != only:
             raise Rejected(f"{app}/{name} was dropped meanwhile", "conflict")
         if there and not replace:

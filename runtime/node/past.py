@@ -113,9 +113,13 @@ class Past:
             )
         entries = [
             operations.HistoryEntry(
-                str(one.position), one.time / 1e9, [*one.statements], [*one.keys], [*one.requests]
+                str(entry.position),
+                entry.time / 1e9,
+                [*entry.statements],
+                [*entry.keys],
+                [*entry.requests],
             )
-            for one in page.entries
+            for entry in page.entries
         ]
         return operations.HistoryPage(entries, [*page.gaps], page.cursor and str(page.cursor))
 
@@ -167,7 +171,7 @@ class Past:
     def _change(self, incarnation: str, name: str) -> int:
         record = self._state.records.get(incarnation)
         bookmarks = record.bookmarks if record else ()
-        return max((one.change for one in bookmarks if one.name == name), default=0)
+        return max((bookmark.change for bookmark in bookmarks if bookmark.name == name), default=0)
 
     async def _knows(self, subject: str) -> bool:
         with suppress(ValueError), trio.move_on_after(WITHIN):
@@ -206,7 +210,7 @@ class Past:
         incarnation = record.incarnation
         client = _digest(given.key or secrets.token_hex())
         key = f"{client}/{_digest(f'{given.at}/{given.before}')}"
-        used = {one.key for one in record.receipts if one.key.startswith(client)}
+        used = {receipt.key for receipt in record.receipts if receipt.key.startswith(client)}
         if used and key not in used:
             raise Rejected("this key was used for another restore", "idempotency-key-reused")
         if (receipt := record.receipt(key)) is None:
@@ -225,7 +229,7 @@ class Past:
                 for record in self._expired():
                     self._expiring.add(record.incarnation)
                     nursery.start_soon(self._drop, record)
-                for path in [one for one, at in self._handed.items() if at < trio.current_time()]:
+                for path in [key for key, at in self._handed.items() if at < trio.current_time()]:
                     del self._handed[path]
                     with suppress(OSError):
                         await trio.to_thread.run_sync(path.unlink)
@@ -233,12 +237,15 @@ class Past:
     def _expired(self) -> Iterable[Record]:
         """Those of which this node is the first live member, a few at a time."""
         now, me = time.time(), self._state.config.peer
-        due = [one for one in self._state.records.values() if 0 < one.creation.expires <= now]
+        due = [
+            record for record in self._state.records.values() if 0 < record.creation.expires <= now
+        ]
         live = self._live() if due else set[str]()
         return [
-            one
-            for one in due
-            if one.incarnation not in self._expiring and min(live & {*one.peers}, default="") == me
+            record
+            for record in due
+            if record.incarnation not in self._expiring
+            and min(live & {*record.peers}, default="") == me
         ][: max(0, _DROPS - len(self._expiring))]
 
     async def _drop(self, record: Record) -> None:

@@ -211,10 +211,14 @@ class Recorder:
             if self._ring.failure is not None:
                 self._stop(str(self._ring.failure))
             if self.steps:
-                each = round(self.spent / self.steps / 1e3, 1)
+                step_us = round(self.spent / self.steps / 1e3, 1)
                 left_out, written = self.left_out, self._ring.written
                 log.info(
-                    "recorded", steps=self.steps, left_out=left_out, bytes=written, us_a_step=each
+                    "recorded",
+                    steps=self.steps,
+                    left_out=left_out,
+                    bytes=written,
+                    us_a_step=step_us,
                 )
 
     def record(self, given: Input, outcome: Effects | Exception) -> None:

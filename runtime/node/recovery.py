@@ -60,11 +60,11 @@ class Recovery:
         if not (given.all or records or missed):
             raise Rejected(f"no database {given.app}/{given.name} is known", "no-such-database")
         lost = await self._lost(records) if given.all or given.dry_run or missed else []
-        lost += [(one, "only the bucket has it") for one in missed]
+        lost += [(record, "only the bucket has it") for record in missed]
         if given.dry_run:
             return [
-                _result(one, False, _DROPPED if one.incarnation in catalog.dropped else why)
-                for one, why in lost
+                _result(record, False, _DROPPED if record.incarnation in catalog.dropped else why)
+                for record, why in lost
             ]
         if not given.all:
             return [await self._one(lost[0][0] if lost else records[0], given, catalog)]
@@ -82,18 +82,19 @@ class Recovery:
         async with trio.open_nursery() as nursery:
             for _ in range(_AT_ONCE):
                 nursery.start_soon(work)
-        return sorted(results, key=lambda one: (one.app, one.name))
+        return sorted(results, key=lambda result: (result.app, result.name))
 
     def _chosen(self, given: operations.Recover) -> list[Record]:
         state = self._state
         if given.all:
             return [
-                one
-                for one in state.records.values()
-                if given.app in ("", one.creation.app) and one.phase in ("active", "hibernating")
+                record
+                for record in state.records.values()
+                if given.app in ("", record.creation.app)
+                and record.phase in ("active", "hibernating")
             ]
         found = state.living(internal_of(given.app, given.name))
-        return sorted(found, key=lambda one: one.phase == "quarantined")[:1]
+        return sorted(found, key=lambda record: record.phase == "quarantined")[:1]
 
     async def _catalog(self, given: operations.Recover) -> Catalog:
         if self._bucket is None or given.without_bucket:
@@ -104,13 +105,13 @@ class Recovery:
     def _missed(self, given: operations.Recover, catalog: Catalog) -> list[Record]:
         """The databases in the bucket of which this node has never heard."""
         return [
-            one.latest
-            for key, one in sorted(catalog.databases.items())
+            database.latest
+            for key, database in sorted(catalog.databases.items())
             if key not in self._state.records
             and not directory.dropped(self._state, key)
-            and one.record.phase != "quarantined"
-            and given.app in ("", one.app)
-            and given.name in ("", one.name)
+            and database.record.phase != "quarantined"
+            and given.app in ("", database.app)
+            and given.name in ("", database.name)
         ]
 
     async def _lost(self, records: Sequence[Record]) -> list[tuple[Record, str]]:
@@ -118,23 +119,25 @@ class Recovery:
         lost: list[tuple[Record, str]] = []
         for at in range(0, len(records), PAGE):
             page = records[at : at + PAGE]
-            subject = " ".join(one.incarnation for one in page)
+            subject = " ".join(record.incarnation for record in page)
             answers = await self._lacking.send(self._live(), subject)
             lacking = {peer: set(keys) for peer, keys in answers.items()}
-            for one in page:
-                without = tuple(peer for peer in lacking if one.incarnation in lacking[peer])
-                if quorum_lost(self._state, one, without):
-                    left = len({*one.peers}.difference(self._state.retired, without))
-                    lost.append((one, f"{left} of its {len(one.peers)} replicas are left"))
-        return sorted(lost, key=lambda one: one[0].creation.internal)
+            for record in page:
+                without = tuple(peer for peer in lacking if record.incarnation in lacking[peer])
+                if quorum_lost(self._state, record, without):
+                    left = len({*record.peers}.difference(self._state.retired, without))
+                    lost.append((record, f"{left} of its {len(record.peers)} replicas are left"))
+        return sorted(lost, key=lambda item: item[0].creation.internal)
 
     def _own(self, incarnations: str) -> list[str]:
         """Those of which this node has lost the data, or its promises (P62)."""
         state, lacking = self._state, advice.lacking(self._state)
         return [
-            one
-            for one in incarnations.split()
-            if one in lacking or one in state.forgotten or one not in state.replicas
+            incarnation
+            for incarnation in incarnations.split()
+            if incarnation in lacking
+            or incarnation in state.forgotten
+            or incarnation not in state.replicas
         ] * (not state.syncing)
 
     async def _one(self, record: Record, given: operations.Recover, catalog: Catalog) -> Recovered:

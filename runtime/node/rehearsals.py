@@ -235,7 +235,7 @@ class Rehearsals:
         wakes only if all its members have stopped uncleanly, since then no file is known to be
         current."""
         began, plan = time.monotonic(), hashlib.sha256(encode(task.plan)).digest()
-        asked = {one.incarnation: one for one in records}
+        asked = {record.incarnation: record for record in records}
         found: dict[str, Finding] = {}
         for key, record in asked.items():
             valid_for, finding = self._known.get(key, (None, None))
@@ -243,7 +243,7 @@ class Rehearsals:
                 found[key] = finding
         report = Report([])
         await self._share(
-            [one for key, one in asked.items() if key not in found], task, found, report
+            [record for key, record in asked.items() if key not in found], task, found, report
         )
         for key in self._known.keys() - self._state.records.keys():
             del self._known[key]
@@ -252,7 +252,7 @@ class Rehearsals:
             report.databases.append(replace(finding, database=record.creation.name))
             if record.phase == "hibernating" and finding.number is not None and not task.runs:
                 self._known[key] = (record.version, plan), finding
-        report.databases.sort(key=lambda one: one.database)
+        report.databases.sort(key=lambda database: database.database)
         report.seconds = time.monotonic() - began
         return report
 
@@ -295,7 +295,9 @@ class Rehearsals:
         me = self._state.config.peer
         live = self._live() | {me}
         # Without a live member, the bucket may still have it.
-        untried = {one.incarnation: [p for p in one.peers if p in live] or [me] for one in records}
+        untried = {
+            record.incarnation: [p for p in record.peers if p in live] or [me] for record in records
+        }
 
         async def job(peer: Peer, order: _Order) -> None:
             try:
@@ -307,7 +309,7 @@ class Rehearsals:
                 for key in order.databases:
                     found.setdefault(key, Finding(error=f"it could not be read: {error}"))
 
-        versions = {one.incarnation: one.version for one in records}
+        versions = {record.incarnation: record.version for record in records}
         leaders: dict[str, Peer] = {}
         first = True
         while untried or (first and task.runs):
@@ -324,7 +326,7 @@ class Rehearsals:
                     share = {key: versions[key] for key in keys}
                     nursery.start_soon(job, peer, _Order(app, task, share, first))
             for peer, keys in shares.items():
-                for key in (one for one in keys if one not in leaders):
+                for key in (incarnation for incarnation in keys if incarnation not in leaders):
                     untried[key].remove(peer)
                     finding = found.setdefault(key, Finding(error="its member gave no result"))
                     if finding.number is not None or not untried[key]:

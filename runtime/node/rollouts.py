@@ -53,15 +53,21 @@ def databases(state: NodeState, app: str, match: str) -> list[Record]:
     """The databases of a set, by name."""
     records, _ = views.page(state, f"{app}/{match.partition('*')[0]}", "", limits.BOUNDLESS)
     return [
-        one
-        for one in records
-        if one.phase != "quarantined" and fnmatchcase(one.creation.name, match)
+        record
+        for record in records
+        if record.phase != "quarantined" and fnmatchcase(record.creation.name, match)
     ]
 
 
-def _stage(one: MigrationSet) -> object:
+def _stage(migration_set: MigrationSet) -> object:
     """While this is the same, the work that was begun for a set is still wanted."""
-    return one.match, one.state, one.wave, one.force, one.plan.digest(one.plan.last)
+    return (
+        migration_set.match,
+        migration_set.state,
+        migration_set.wave,
+        migration_set.force,
+        migration_set.plan.digest(migration_set.plan.last),
+    )
 
 
 class Rollouts:
@@ -88,91 +94,111 @@ class Rollouts:
             nursery.start_soon(self._store.run)
             while True:
                 await trio.sleep(_POLL_S)
-                for app, one in self._ours("rolling", "undoing"):
-                    if (app, one.match) not in self._running:
-                        self._running.add((app, one.match))
-                        nursery.start_soon(self._step, app, one)
+                for app, migration_set in self._ours("rolling", "undoing"):
+                    if (app, migration_set.match) not in self._running:
+                        self._running.add((app, migration_set.match))
+                        nursery.start_soon(self._step, app, migration_set)
 
     def problems(self) -> list[Finding]:
         return [
             Finding(
                 "warning",
                 "migration",
-                f"the migration of {app}/{one.match} is paused: see torpor migrate status",
+                f"the migration of {app}/{migration_set.match} is paused: "
+                "see torpor migrate status",
             )
-            for app, one in self._ours("paused")
+            for app, migration_set in self._ours("paused")
         ]
 
     def _ours(self, *states: str) -> list[tuple[str, MigrationSet]]:
         every = self._store.of_app.items()
-        found = [(app, one) for app, sets in every for one in sets if one.state in states]
+        found = [
+            (app, migration_set)
+            for app, sets in every
+            for migration_set in sets
+            if migration_set.state in states
+        ]
         return found if found and self._coordinates() else []
 
     def _coordinates(self) -> bool:
         return not self._state.syncing and min(self._live()) == self._state.config.peer
 
-    async def _step(self, app: str, one: MigrationSet) -> None:
+    async def _step(self, app: str, migration_set: MigrationSet) -> None:
         """One wave, or the restores of an undo. After an error it begins again."""
 
         def wanted() -> bool:
             """Once it is not, databases are skipped, so it must not count as done later."""
             nonlocal given_up
             stages = map(_stage, self._store.of_app.get(app, ()))
-            given_up = given_up or _stage(one) not in stages or not self._coordinates()
+            given_up = given_up or _stage(migration_set) not in stages or not self._coordinates()
             return not given_up
 
         async def change(changed: Callable[[MigrationSet], MigrationSet]) -> None:
             def of_all(sets: Sets) -> Sets:
-                return tuple(changed(now) if _stage(now) == _stage(one) else now for now in sets)
+                return tuple(
+                    changed(now) if _stage(now) == _stage(migration_set) else now for now in sets
+                )
 
             await self._store.change(app, of_all)
 
         async def work(records: Iterable[Record]) -> None:
             for record in records:
                 try:
-                    error = await self._until_done(partial(do, one, record), wanted)
+                    error = await self._until_done(partial(do, migration_set, record), wanted)
                 except Rejected as rejected:
                     unreached[record.creation.name] = Fault(rejected.problem)
                     continue
                 if error is not None:
                     errors[record.creation.name] = error
-                    if changes.failed(one, errors).state == "paused":
+                    if changes.failed(migration_set, errors).state == "paused":
                         nursery.cancel_scope.cancel()
 
-        do = self._restore if one.state == "undoing" else self._migrate
+        do = self._restore if migration_set.state == "undoing" else self._migrate
         errors, unreached, given_up = dict[str, Fault](), dict[str, Fault](), False
         try:
             await self._store.load()
-            records = iter(await self._due(app, one))
+            records = iter(await self._due(app, migration_set))
             async with trio.open_nursery() as nursery:
                 for _ in range(AT_A_TIME):
                     nursery.start_soon(work, records)
             if wanted():
                 await change(partial(_after, errors=errors, unreached=unreached))
-                log.info("wave ended", app=app, match=one.match, wave=one.wave, failed=len(errors))
+                log.info(
+                    "wave ended",
+                    app=app,
+                    match=migration_set.match,
+                    wave=migration_set.wave,
+                    failed=len(errors),
+                )
         except Rejected as rejected:
-            log.warning("wave interrupted", app=app, match=one.match, because=str(rejected))
+            log.warning(
+                "wave interrupted", app=app, match=migration_set.match, because=str(rejected)
+            )
             await trio.sleep(_RETRY_S)
         except Exception:  # it would end this node, and then each of its successors
-            log.exception("wave failed", app=app, match=one.match)
+            log.exception("wave failed", app=app, match=migration_set.match)
             await trio.sleep(UNAVAILABLE_S)
         finally:
-            self._running.remove((app, one.match))
+            self._running.remove((app, migration_set.match))
 
-    async def _due(self, app: str, one: MigrationSet) -> list[Record]:
+    async def _due(self, app: str, migration_set: MigrationSet) -> list[Record]:
         """The databases of this stage. Those that are awake come first."""
-        records = databases(self._state, app, one.match)
+        records = databases(self._state, app, migration_set.match)
         records.sort(key=lambda record: record.phase != "active")
-        if one.wave in _FIRST:
-            return records[_FIRST[one.wave]]
-        if one.wave == "awake":
+        if migration_set.wave in _FIRST:
+            return records[_FIRST[migration_set.wave]]
+        if migration_set.wave == "awake":
             return [record for record in records if record.phase == "active"]
-        found = await self._rehearsals.run(records, _survey(one))
-        reached = range(one.previous + 1) if one.state == "undoing" else (one.plan.last,)
+        found = await self._rehearsals.run(records, _survey(migration_set))
+        reached = (
+            range(migration_set.previous + 1)
+            if migration_set.state == "undoing"
+            else (migration_set.plan.last,)
+        )
         done = {
-            each.database
-            for each in found.databases
-            if each.number is not None and each.recorded in reached
+            database.database
+            for database in found.databases
+            if database.number is not None and database.recorded in reached
         }
         return [record for record in records if record.creation.name not in done]
 
@@ -193,9 +219,9 @@ class Rollouts:
             await trio.sleep(_RETRY_S)
         return None
 
-    async def _migrate(self, one: MigrationSet, record: Record) -> Fault | None:
+    async def _migrate(self, migration_set: MigrationSet, record: Record) -> Fault | None:
         """A database that wakes for this hibernates again at once, unless a client comes."""
-        app, name, last = record.creation.app, record.creation.name, one.plan.last
+        app, name, last = record.creation.app, record.creation.name, migration_set.plan.last
         woken = self._state.records.get(record.incarnation, record).phase == "hibernating"
         body = msgspec.json.encode(Migrate(name, last))
         try:
@@ -210,33 +236,40 @@ class Rollouts:
             raise Rejected("its leader's node does not know the migration yet", "unavailable")
         return result.fault
 
-    async def _restore(self, one: MigrationSet, record: Record) -> Fault | None:
+    async def _restore(self, migration_set: MigrationSet, record: Record) -> Fault | None:
         """The schema is read anew: another node may have restored the database meanwhile."""
         record = self._state.records.get(record.incarnation, record)
-        found = next(iter((await self._rehearsals.run([record], _survey(one))).databases), None)
+        found = next(
+            iter((await self._rehearsals.run([record], _survey(migration_set))).databases), None
+        )
         if found is None:  # it was dropped
             return None
         if found.number is None:
             raise Rejected(found.error, "unavailable")
-        if found.recorded <= one.previous:
+        if found.recorded <= migration_set.previous:
             return None
         return await undo.restore_before(
             self._state,
             self._histories,
             self._operate,
             record.incarnation,
-            one.withdrawn,
-            force=one.force,
+            migration_set.withdrawn,
+            force=migration_set.force,
         )
 
 
-def _survey(one: MigrationSet) -> Task:
+def _survey(migration_set: MigrationSet) -> Task:
     """Reads which of the set's migrations a database has, including those that are withdrawn."""
-    return Task(replace(one.plan, migrations=one.plan.migrations + one.withdrawn), runs=False)
+    return Task(
+        replace(
+            migration_set.plan, migrations=migration_set.plan.migrations + migration_set.withdrawn
+        ),
+        runs=False,
+    )
 
 
 def _after(
-    one: MigrationSet, errors: dict[str, Fault], unreached: dict[str, Fault]
+    migration_set: MigrationSet, errors: dict[str, Fault], unreached: dict[str, Fault]
 ) -> MigrationSet:
-    one = changes.failed(changes.noted(one, unreached), errors)
-    return one if one.state == "paused" else changes.advanced(one)
+    migration_set = changes.failed(changes.noted(migration_set, unreached), errors)
+    return migration_set if migration_set.state == "paused" else changes.advanced(migration_set)

@@ -157,8 +157,8 @@ class Rotation:
                 f"the secret is not rotated: {len(reports)} of {len(state.known)} nodes respond, "
                 "and the others may know of a retirement; start them, or retire them",
             )
-        retired = state.retired.union(*(one.retired for one in reports))
-        members = set(state.known).union(*(one.known for one in reports)) - retired
+        retired = state.retired.union(*(report.retired for report in reports))
+        members = set(state.known).union(*(report.known for report in reports)) - retired
         if doubtful := members - self._trusted - trust:
             raise Rejected(
                 f"the secret is not rotated: {self._names(doubtful)} may have joined with a secret "
@@ -185,7 +185,7 @@ class Rotation:
         keyring, known = self._keyring, set(self._state.known)
         ends = [key.until for key in self.credentials.token_keys]
         until = max((at for at in ends if at > time.time()), default=None)
-        opens = [str(one) for one in self._findings() if one.kind != "secret-untrusted"]
+        opens = [str(finding) for finding in self._findings() if finding.kind != "secret-untrusted"]
         if until:
             opens.append(
                 "tokens that an older secret has signed, real or forged, are valid until "
@@ -245,7 +245,7 @@ class Rotation:
     def _awake(self) -> Counter[str]:
         """For each database with an older secret, on how many live nodes it runs with one."""
         every = self._stale | {self._me: self._report().stale}
-        return Counter(one for peer in self._live() for one in every.get(peer, ()))
+        return Counter(fingerprint for peer in self._live() for fingerprint in every.get(peer, ()))
 
     def _names(self, peers: Iterable[str]) -> str:
         return ", ".join(sorted(self._shown().get(peer, peer) for peer in peers))
@@ -278,7 +278,7 @@ class Rotation:
         known with an older secret."""
         self._gateways, views = fingerprints, self._state.peers
         admitted = {view.fingerprint for peer, view in views.items() if self._keyring.admits(peer)}
-        return tuple(one for one in fingerprints if one in admitted)
+        return tuple(fingerprint for fingerprint in fingerprints if fingerprint in admitted)
 
     def _report(self, to: str = "") -> _Report:
         keyring, state, known = self._keyring, self._state, frozenset(self._state.known)
@@ -304,7 +304,7 @@ class Rotation:
         """The reports of the other nodes that respond."""
         reports: dict[str, _Report] = {}
 
-        async def one(peer: str) -> None:
+        async def exchange_with(peer: str) -> None:
             own = self._report(peer)
             with suppress(PeerUnreachable, PeerRejected):
                 payload = msgspec.msgpack.encode(own)
@@ -315,7 +315,7 @@ class Rotation:
         async with trio.open_nursery() as nursery:
             for peer in set(peers) - {self._me}:
                 if self._keyring.entitled(peer):
-                    nursery.start_soon(one, peer)
+                    nursery.start_soon(exchange_with, peer)
         return reports
 
     async def _on_exchange(self, sender: str, payload: bytes) -> bytes:
@@ -389,7 +389,9 @@ class Rotation:
             lower = [peer for peer in self._live() if peer < self._me]
             own = self._report().stale.difference(*(self._stale.get(peer, ()) for peer in lower))
             counts, until = self._awake(), trio.current_time() + RETRY_S
-            queue = sorted(own, key=lambda one: (one not in self._tried, -counts[one]))
+            queue = sorted(
+                own, key=lambda incarnation: (incarnation not in self._tried, -counts[incarnation])
+            )
             async with trio.open_nursery() as nursery:
                 for _ in range(_AT_ONCE):
                     nursery.start_soon(self._restart_some, queue, until)

@@ -128,7 +128,7 @@ class SealedFiles:
     def compared(self, place: ReplicaFiles, applied: int, digest: bytes, *, thorough: bool) -> None:
         """The run has reported this digest at this index."""
         rest = self._rest(place)
-        rest.digests = {key: one for key, one in rest.digests.items() if key[0] == applied}
+        rest.digests = {key: known for key, known in rest.digests.items() if key[0] == applied}
         rest.digests[applied, thorough] = digest
 
     def keep(self, place: ReplicaFiles, seal: Seal) -> Kept | None:
@@ -138,7 +138,9 @@ class SealedFiles:
         stamp = _stamp(place.database)
         kept = Kept(seal, stamp) if stamp else None
         if kept is not None and FileStat(*stamp).size >= LARGE:
-            quick, thorough = (rest.digests.get((seal.applied, one), b"") for one in (False, True))
+            quick, thorough = (
+                rest.digests.get((seal.applied, is_thorough), b"") for is_thorough in (False, True)
+            )
             kept = Kept(seal, stamp, _snapshot_stamp(place), (quick.hex(), thorough.hex()))
         self._rests[place.incarnation] = _Rest(rest.suspended, kept)
         return kept
@@ -205,7 +207,9 @@ def load(place: ReplicaFiles) -> Kept | None:
     """What ``seal.json`` says, if the database file still has its stamp."""
     try:
         stored = json.loads(place.seal.read_bytes())
-        kept = Kept(Seal(*stored.pop("seal")), **{key: tuple(one) for key, one in stored.items()})
+        kept = Kept(
+            Seal(*stored.pop("seal")), **{key: tuple(value) for key, value in stored.items()}
+        )
     except (OSError, ValueError, TypeError, KeyError, AttributeError):
         return None
     return kept if is_sealed(str(place.database), kept.stamp) else None

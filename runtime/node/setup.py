@@ -238,7 +238,7 @@ def join(config: Path | None, changes: Sequence[str], url: str, text: str) -> st
             _write_secret(keys / HISTORY_SECRET, welcome.history_secret)
         _save(settings, data_dir)
         command.join_cluster(data_dir, None)
-    taken = "".join(f"  {one}\n" for one in welcome.settings)
+    taken = "".join(f"  {setting}\n" for setting in welcome.settings)
     return f"torpor: joined the cluster of {url}, in {data_dir}\n" + (
         taken and f"Its settings, unless you gave others:\n{taken}"
     )

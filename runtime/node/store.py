@@ -175,14 +175,14 @@ class Store:
         writes."""
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
-            for each in writes:
-                if each.value is None:
-                    self._db.execute("DELETE FROM rows WHERE key = ?", (each.key,))
+            for write in writes:
+                if write.value is None:
+                    self._db.execute("DELETE FROM rows WHERE key = ?", (write.key,))
                 else:
-                    if each.key == upgrade.KEY:
-                        self._copy_version(each.value)
+                    if write.key == upgrade.KEY:
+                        self._copy_version(write.value)
                     self._db.execute(
-                        "INSERT OR REPLACE INTO rows VALUES (?, ?)", (each.key, each.value)
+                        "INSERT OR REPLACE INTO rows VALUES (?, ?)", (write.key, write.value)
                     )
 
     async def commit(self, writes: Iterable[Write]) -> None:

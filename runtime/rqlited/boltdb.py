@@ -95,15 +95,15 @@ def between(path: Path, first: int, last: int) -> Iterator[Entry]:
     failures = 0
     with path.open("rb", 0) as file:
         while first <= last:
-            (one, complete), (other, confirmed) = (_chunk(file, first, last) for _ in range(2))
-            pairs = zip(one, other, strict=False)
+            (chunk, complete), (other, confirmed) = (_chunk(file, first, last) for _ in range(2))
+            pairs = zip(chunk, other, strict=False)
             agreed = [pair[0] for pair in takewhile(lambda pair: pair[0] == pair[1], pairs)]
             try:
                 entries = [_decode(value) for value in agreed]
             except _MALFORMED as error:
                 raise Unreadable(str(error)) from None
             yield from entries
-            if complete and confirmed and one == other:
+            if complete and confirmed and chunk == other:
                 return
             if entries:
                 first, failures = entries[-1].index + 1, 0
@@ -164,7 +164,8 @@ def _values(file: BinaryIO, since: bytes | None = None) -> Iterator[tuple[bytes,
     magic, _, size, *_ = meta(0)
     if magic != _MAGIC:
         raise ValueError("no file of BoltDB")
-    root = max(meta(0), meta(size), key=lambda one: one[-1])[4]  # that of the later transaction
+    # The current root is in the meta page with the later transaction.
+    root = max(meta(0), meta(size), key=lambda fields: fields[-1])[4]
     if (bucket := _items(page(root)).get(b"logs")) is not None:
         number, _ = _BUCKET.unpack_from(bucket)
         # A small bucket stands in its parent.

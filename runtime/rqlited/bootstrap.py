@@ -75,7 +75,9 @@ def _finish(directories: Directories, spec: StartSpec, database: Path, empty: bo
     files, snapshot = directories.replica(spec.name, spec.incarnation), database.with_suffix("")
     if empty:
         database.write_bytes(empty_file())
-    servers = [{"Suffrage": 0, "ID": one, "Address": address} for one, address in spec.voters]
+    servers = [
+        {"Suffrage": 0, "ID": node_id, "Address": address} for node_id, address in spec.voters
+    ]
     meta = {
         "Version": 1,
         "ID": snapshot.name,

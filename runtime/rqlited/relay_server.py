@@ -243,8 +243,8 @@ class Server:
             else:
                 del self._deadlines[connection]
                 connection.admission.close()
-                for each in connection.ends:
-                    self._watch(each, select.EPOLLIN)
+                for either_end in connection.ends:
+                    self._watch(either_end, select.EPOLLIN)
 
     def _connect(self, connection: _Connection, backend: _Backend) -> None:
         """On loopback, the kernel accepts or refuses a connection within the call. Only a full

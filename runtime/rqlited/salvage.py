@@ -105,7 +105,7 @@ def _await(process: subprocess.Popen[bytes], http: int, log: str) -> None:
     while time.monotonic() < deadline:
         if process.poll() is not None:
             lines = Path(log).read_text("utf-8", "replace").strip().split("\n")
-            cause = next((one for one in lines if one.startswith(_CRASHED)), lines[-1])[:300]
+            cause = next((line for line in lines if line.startswith(_CRASHED)), lines[-1])[:300]
             raise SalvageFailed(f"rqlited does not start on this copy, it may be damaged: {cause}")
         try:
             if (

@@ -116,7 +116,7 @@ def _repair(files: ReplicaFiles) -> str:
             f"snapshot {path.name} was cut off while it was made: set aside, the log has "
             "what it holds"
         )
-    before = max(intact, key=lambda one: (intact[one]["Term"], intact[one]["Index"]))
+    before = max(intact, key=lambda snapshot: (intact[snapshot]["Term"], intact[snapshot]["Index"]))
     if (intact[before]["Term"], intact[before]["Index"]) > order:
         return ""
     term, index = order

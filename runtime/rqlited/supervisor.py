@@ -129,15 +129,15 @@ class Supervisor:
     def terminate(self, incarnation: str, run: int, kill_after: float) -> None:
         """Send SIGTERM now, and SIGKILL ``kill_after`` seconds later. Does nothing if ``run`` is
         not the present run. A second call cannot put off the earlier deadline."""
-        one = self._runs.get(incarnation)
-        if one is not None and one.spec.run == run:
-            one.terminate(kill_after)
+        current = self._runs.get(incarnation)
+        if current is not None and current.spec.run == run:
+            current.terminate(kill_after)
 
     def kill(self, incarnation: str, run: int) -> None:
         """Send SIGKILL now. Does nothing if ``run`` is not the present run."""
-        one = self._runs.get(incarnation)
-        if one is not None and one.spec.run == run:
-            one.kill()
+        current = self._runs.get(incarnation)
+        if current is not None and current.spec.run == run:
+            current.kill()
 
     async def probe(
         self,
@@ -149,65 +149,65 @@ class Supervisor:
     ) -> Probe:
         """Read counters and indexes of a running rqlited, after a strong read if ``strong``. All of
         it may take ``timeout`` seconds."""
-        one = self._runs.get(incarnation)
-        if one is None or one.process is None:
+        current = self._runs.get(incarnation)
+        if current is None or current.process is None:
             return Probe(ok=False, error="not running")
-        return await one.probe(strong=strong, within=timeout, reads=reads)
+        return await current.probe(strong=strong, within=timeout, reads=reads)
 
     def last_index(self, incarnation: str) -> Probe:
         """The applied index that the last probe saw, without a new request."""
-        one = self._runs.get(incarnation)
-        if one is None or one.applied is None:
+        current = self._runs.get(incarnation)
+        if current is None or current.applied is None:
             return Probe(ok=False, error="not running, or not probed yet")
-        return Probe(ok=True, applied_index=one.applied)
+        return Probe(ok=True, applied_index=current.applied)
 
     async def campaign(self, incarnation: str, run: int, within: float, leader: str) -> bool:
         """Have this run start a Raft election, if that can be done in ``within`` seconds. Returns
         whether it has taken the request. This deposes any leader, so see
         :mod:`protocol.replica.election` first."""
-        one = self._runs.get(incarnation)
-        if one is None or one.spec.run != run or one.process is None:
+        current = self._runs.get(incarnation)
+        if current is None or current.spec.run != run or current.process is None:
             return False
-        return await raft.campaign(one, trio.current_time() + within, leader)
+        return await raft.campaign(current, trio.current_time() + within, leader)
 
     async def reaches(self, incarnation: str, address: str) -> bool:
         """False if the member at this Raft address does not answer for as long as a leader's lease
         lasts."""
-        one = self._runs.get(incarnation)
-        return one is None or await raft.reachable(one, address, self._config.timers.lease)
+        current = self._runs.get(incarnation)
+        return current is None or await raft.reachable(current, address, self._config.timers.lease)
 
     async def remove_voters(
         self, incarnation: str, node_ids: tuple[str, ...], within: float
     ) -> Removal:
         """Take these node ids out of the Raft configuration that this member leads. All of it may
         take ``within`` seconds."""
-        one = self._runs.get(incarnation)
-        if one is None or one.process is None:
+        current = self._runs.get(incarnation)
+        if current is None or current.process is None:
             return Removal(ok=False, error="not running")
-        return await remove(one, node_ids, within)
+        return await remove(current, node_ids, within)
 
     async def snapshot(self, incarnation: str, timeout: float) -> Snapshot:  # noqa: ASYNC109 (as above)
         """Fold the WAL into the database file and read the applied index. This comes before a stop
         that shall leave a sealed file."""
-        one = self._runs.get(incarnation)
-        if one is None or one.process is None:
+        current = self._runs.get(incarnation)
+        if current is None or current.process is None:
             return Snapshot(ok=False, error="not running")
-        if one.spec.replicated and (need := self._reserve.critical()):
+        if current.spec.replicated and (need := self._reserve.critical()):
             # A statement may have failed already. The log still has it, but a snapshot would not.
-            one.abort("disk", need)
+            current.abort("disk", need)
             return Snapshot(ok=False, error=need)
-        return await one.snapshot(timeout)
+        return await current.snapshot(timeout)
 
     def no_snapshot(self, incarnation: str) -> AbstractAsyncContextManager[object]:
         """Waits for a snapshot that is under way, and keeps others from beginning. A snapshot moves
         pages from the WAL to the database file, so a digest would be of neither state."""
-        one = self._runs.get(incarnation)
-        return nullcontext() if one is None else one.snapshot_lock
+        current = self._runs.get(incarnation)
+        return nullcontext() if current is None else current.snapshot_lock
 
     def keep_quiet(self, incarnation: str, *, quiet: bool) -> None:
         """The gate of this database has closed, or has opened again."""
-        if (one := self._runs.get(incarnation)) is not None:
-            one.quiet = quiet and one.ready
+        if (current := self._runs.get(incarnation)) is not None:
+            current.quiet = quiet and current.ready
 
     def spare(self) -> int:
         """Bytes of the disk that are free beyond the reserve."""
@@ -219,16 +219,16 @@ class Supervisor:
 
     def running(self) -> tuple[Run, ...]:
         """All runs that have a process."""
-        return tuple(one for one in self._runs.values() if one.process is not None)
+        return tuple(run for run in self._runs.values() if run.process is not None)
 
     def outdated(self) -> list[Run]:
         """The runs whose TLS identity follows from an older secret than the current one."""
         current = self._config.secret()
-        return [one for one in self._runs.values() if one.secret not in (b"", current)]
+        return [run for run in self._runs.values() if run.secret not in (b"", current)]
 
     def pids(self) -> dict[str, int]:
         """The running processes, by incarnation."""
-        return {key: one.process.pid for key, one in self._runs.items() if one.process is not None}
+        return {key: run.process.pid for key, run in self._runs.items() if run.process is not None}
 
     def resources(self) -> dict[str, Resources]:
         """What each process uses now, by incarnation."""

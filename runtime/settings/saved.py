@@ -35,8 +35,8 @@ def text(settings: Settings) -> str:
     """The file for :data:`runtime.settings.load.SAVED`: all that differs from the defaults. Paths
     are absolute, and the data directory itself is left out, so that it can be moved."""
     lines = ["# Saved when this node was set up. Edit it, and restart with `torpor start`."]
-    changed = (one for one in _changed(settings) if one[:2] != ("node", "data_dir"))
-    for section, entries in groupby(changed, lambda one: one[0]):
+    changed = (change for change in _changed(settings) if change[:2] != ("node", "data_dir"))
+    for section, entries in groupby(changed, lambda change: change[0]):
         lines.append(f"{section}:")
         for _, name, kind, value in entries:
             plain = value.absolute() if isinstance(value, Path) else value

@@ -404,7 +404,7 @@ class GatewaySettings:
     def uses_cluster_ca(self) -> bool:
         """Whether its certificate comes from the cluster's CA. No key travels in clear text to an
         address that other machines reach, unless a proxy is declared."""
-        public = any(one and not one.local for one in (self.listen, self.rqlite_listen))
+        public = any(address and not address.local for address in (self.listen, self.rqlite_listen))
         return public and self.tls_certificate is None and not self.tls_by_proxy
 
 

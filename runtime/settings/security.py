@@ -83,7 +83,7 @@ def _read_keys(value: Value) -> tuple[ApiKey, ...]:
 
 def _write_keys(keys: tuple[ApiKey, ...]) -> str:
     return _written(
-        [{"application": one.application, "sha256": one.sha256, "scope": one.scope} for one in keys]
+        [{"application": key.application, "sha256": key.sha256, "scope": key.scope} for key in keys]
     )
 
 
@@ -106,13 +106,13 @@ def _read_issuer(value: Value) -> JwtIssuer:
 
 
 def _write_issuers(issuers: tuple[JwtIssuer, ...]) -> str:
-    return _written([asdict(one) for one in issuers])
+    return _written([asdict(issuer) for issuer in issuers])
 
 
 def _written(entries: list[dict[str, Any]]) -> str:
     texts = [
-        "{" + ", ".join(f"{name}: {_scalar(value)}" for name, value in one.items()) + "}"
-        for one in entries
+        "{" + ", ".join(f"{name}: {_scalar(value)}" for name, value in entry.items()) + "}"
+        for entry in entries
     ]
     return "[" + ", ".join(texts) + "]"
 

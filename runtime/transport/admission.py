@@ -31,7 +31,7 @@ class Pending:
         """Count a connection from ``address`` during the block. ``evict`` is called to close it if
         the pool overflows."""
         while self._count >= bounds.PENDING:
-            busiest = max(self._by_address, key=lambda each: len(self._by_address[each]))
+            busiest = max(self._by_address, key=lambda host: len(self._by_address[host]))
             oldest = self._by_address[busiest][0]
             self._leave(busiest, oldest)
             oldest()
@@ -67,7 +67,7 @@ class Slots:
     def enter(self, handle: Any, peer: str, close: Close) -> None:
         """Admit a connection, evicting another if needed. Raises :class:`Rejected`."""
         known = self._known()
-        own = [each for each, (whose, _) in self._held.items() if whose == peer]
+        own = [connection for connection, (whose, _) in self._held.items() if whose == peer]
         if len(own) >= bounds.CONNECTIONS_PER_PEER:
             self._evict(own[0])
         elif peer not in known:

@@ -53,7 +53,12 @@ class AddressBook:
         for peer, addresses in cast("dict[str, Any]", content).items():
             if isinstance(addresses, list):
                 self.learn(
-                    peer, [each for each in cast("list[Any]", addresses) if isinstance(each, str)]
+                    peer,
+                    [
+                        address
+                        for address in cast("list[Any]", addresses)
+                        if isinstance(address, str)
+                    ],
                 )
         self._unsaved = False
 
@@ -69,7 +74,10 @@ class AddressBook:
     def addresses(self, peer: str) -> tuple[str, ...]:
         """The addresses that the peer reported, then those from the settings."""
         reported = self._reported.get(peer, ())
-        return (*reported, *(each for each in self._given.get(peer, ()) if each not in reported))
+        return (
+            *reported,
+            *(address for address in self._given.get(peer, ()) if address not in reported),
+        )
 
     def learn(self, peer: str, addresses: Iterable[str]) -> bool:
         """Take the addresses that ``peer`` reports for itself. Returns whether they are new. An

@@ -268,33 +268,39 @@ class Host:
     def connections(self, peer: str) -> list[Any]:
         """Living connections to a peer, the newest last."""
         return [
-            each
-            for each in self._all()
-            if str(each.muxed_conn.peer_id) == peer and not each.is_closed
+            connection
+            for connection in self._all()
+            if str(connection.muxed_conn.peer_id) == peer and not connection.is_closed
         ]
 
     def connected(self) -> set[str]:
         """Peers with a living connection."""
-        return {str(each.muxed_conn.peer_id) for each in self._all() if not each.is_closed}
+        return {
+            str(connection.muxed_conn.peer_id)
+            for connection in self._all()
+            if not connection.is_closed
+        }
 
     def _all(self) -> list[Any]:
-        return [each for several in self.network.connections.values() for each in several]
+        return [
+            connection for several in self.network.connections.values() for connection in several
+        ]
 
     def close_soon(self, muxed: Any) -> None:
         self._nursery.start_soon(_close, muxed)
 
     def disconnect(self, peer: str) -> None:
         """Close all connections to a peer, without waiting for it."""
-        for each in self.connections(peer):
-            self.close_soon(each.muxed_conn)
+        for connection in self.connections(peer):
+            self.close_soon(connection.muxed_conn)
 
     async def close(self) -> None:
         """Close all connections at the same time (libp2p closes one after the other, 0.1 s each),
         then release the ports. The time is bounded."""
         with trio.move_on_after(bounds.GRACEFUL_CLOSE):
             async with trio.open_nursery() as closing:
-                for each in self._all():
-                    closing.start_soon(_close, each.muxed_conn)
+                for connection in self._all():
+                    closing.start_soon(_close, connection.muxed_conn)
         with trio.move_on_after(bounds.GRACEFUL_CLOSE), suppress(Exception):
             await self.libp2p.close()
 

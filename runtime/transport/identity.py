@@ -120,11 +120,11 @@ def _write_missing(data_dir: Path, keyring: Keyring) -> None:
         write_atomic(directory / KEY, text, durable=True, private=True)
     if not (directory / SECRET).exists():
         store(data_dir, keyring)
-    for each in (
+    for folder in (
         directory,
         data_dir,
     ):  # also for files that an earlier start wrote and did not sync
-        sync_directory(each)
+        sync_directory(folder)
 
 
 def load(data_dir: Path) -> Identity:

@@ -46,7 +46,7 @@ class Bans:
         if offence is None:
             if len(self._offences) >= bounds.PEERS:
                 # Forget the oldest offence whose ban is over; with none of them, the oldest one.
-                over = (one for one, it in self._offences.items() if now >= it.until)
+                over = (offender for offender, it in self._offences.items() if now >= it.until)
                 del self._offences[next(over, next(iter(self._offences)))]
             offence = self._offences[peer] = _Offence(0, now)
         if now - offence.since > bounds.BAN:

@@ -97,7 +97,7 @@ class Keyring:
     def text(self) -> bytes:
         """The founding secret as libp2p's swarm key, then a line of JSON for inherited credentials,
         and one for each rotation."""
-        lines = [msgspec.json.encode(one) + b"\n" for one in self.rotations]
+        lines = [msgspec.json.encode(rotation) + b"\n" for rotation in self.rotations]
         if self.inherited is not None:
             lines.insert(0, _INHERITED.encode() + msgspec.json.encode(self.inherited) + b"\n")
         return f"{_HEAD}{self.founding.hex()}\n".encode() + b"".join(lines)
@@ -115,10 +115,14 @@ class Keyring:
         """A keyring that has these rotations too. Only the newest keeps its lists of peers: an
         older one never becomes current again. One that has ended tokens is kept for ever, or those
         would be valid again."""
-        every = {one.id: one for one in (*others, *self.rotations) if one.number}
-        ordered = sorted(every.values(), key=lambda one: (one.number, one.id))
+        every = {
+            rotation.id: rotation for rotation in (*others, *self.rotations) if rotation.number
+        }
+        ordered = sorted(every.values(), key=lambda rotation: (rotation.number, rotation.id))
         kept = [secret for secret in ordered[:-KEPT] if secret.tokens_until] + ordered[-KEPT:]
-        older = [Secret(one.number, one.key, one.tokens_until) for one in kept[:-1]]
+        older = [
+            Secret(rotation.number, rotation.key, rotation.tokens_until) for rotation in kept[:-1]
+        ]
         return Keyring(self.founding, (*older, *kept[-1:]), self.inherited)
 
     def entitled(self, peer: str) -> bool:
@@ -133,14 +137,14 @@ class Keyring:
 
     def greeting(self, me: str, peer: str) -> bytes:
         standing = _RETIRED if peer in self.retired() else _UNKNOWN
-        proofs = [_proof(one, me, peer) for one in self.secrets]
+        proofs = [_proof(secret, me, peer) for secret in self.secrets]
         return bytes((_ADMITTED if self.admits(peer) else standing, len(proofs))) + b"".join(proofs)
 
     def greeted(self, me: str, peer: str, greeting: bytes) -> bool:
         """Take the greeting of ``peer``. Returns whether the connection may go on."""
         proofs = [greeting[at : at + PROOF_BYTES] for at in range(2, len(greeting), PROOF_BYTES)]
         expected = _proof(self.current, peer, me)
-        proved = [hmac.compare_digest(expected, one) for one in proofs]
+        proved = [hmac.compare_digest(expected, proof) for proof in proofs]
         if any(proved):
             self.holders.add(peer)
             # Only a peer that knows all that this node knows is believed.

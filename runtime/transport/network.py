@@ -105,7 +105,7 @@ class Network:
     def counters(self) -> Counter[str]:
         """How often each event has happened so far, losses included."""
         return self._inbox.counters + Counter(
-            unsent=sum(each.dropped for each in self._outboxes.values()),
+            unsent=sum(outbox.dropped for outbox in self._outboxes.values()),
             unbroadcast=self._broadcasts.dropped,
         )
 
@@ -179,7 +179,9 @@ def _listen_taken(error: BaseException) -> CannotListen | None:
         return error
     if isinstance(error, BaseExceptionGroup):
         several = cast("BaseExceptionGroup[BaseException]", error).exceptions
-        return next((found for each in several if (found := _listen_taken(each)) is not None), None)
+        return next(
+            (found for inner in several if (found := _listen_taken(inner)) is not None), None
+        )
     return None
 
 

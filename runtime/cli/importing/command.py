@@ -61,15 +61,17 @@ def import_(
             if dry_run:
                 with tempfile.TemporaryDirectory(prefix="torpor-import-") as place:
                     build(source.file, Path(place) / "built")
-                click.echo("\n".join([*changes, *(f"would create {one}" for one in contents)]))
+                click.echo(
+                    "\n".join([*changes, *(f"would create {created}" for created in contents)])
+                )
                 return
             undo = _upload(where, source, replace=replace)
     except TorporError as error:
         unknown = "it is not known whether the import has happened; see torpor history"
         outcome = unknown if error.may_have_committed else "nothing was imported"
         raise type(failed(error))(f"{outcome}: {error.type}: {error.detail}") from None
-    for one in contents:
-        click.echo(f"created {one}")
+    for created in contents:
+        click.echo(f"created {created}")
     undone = f"; to undo it: torpor restore {database} --at {undo}" if undo and replace else ""
     click.echo(f"{database}: imported{undone}")
 
@@ -112,8 +114,8 @@ def _contents(source: Source) -> list[str]:
     """The checks are the gateway's own, so most files that it would reject are not sent."""
     kinds = definitions(source.database)
     return [
-        f"{one.kind} {one.name}"
-        + (f", rows: {count(source.database, one.name):,}" if kind == "table" else "")
+        f"{definition.kind} {definition.name}"
+        + (f", rows: {count(source.database, definition.name):,}" if kind == "table" else "")
         for kind in ("table", "virtual", "index", "view", "trigger")
-        for one in kinds[kind]
+        for definition in kinds[kind]
     ]

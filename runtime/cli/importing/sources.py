@@ -171,10 +171,11 @@ def _of_directory(directory: Path, place: Path, trust: Trust | None) -> Path:
 
 def _difference(replayed: Path, file: Path) -> str:
     by_log, in_file = _counts(replayed), _counts(file)
-    tables = [one for one in by_log | in_file if by_log.get(one) != in_file.get(one)]
+    tables = [table for table in by_log | in_file if by_log.get(table) != in_file.get(table)]
     sentences = [
-        f"{one} has {by_log.get(one, 'no')} rows by the log, {in_file.get(one, 'no')} in the file"
-        for one in tables[:_NAMED]
+        f"{table} has {by_log.get(table, 'no')} rows by the log, "
+        f"{in_file.get(table, 'no')} in the file"
+        for table in tables[:_NAMED]
     ]
     more = [f"{len(tables) - _NAMED} more tables differ"] if len(tables) > _NAMED else []
     return (

@@ -336,7 +336,7 @@ def manage(
 
 def made(kind: type[T], members: Mapping[str, Any]) -> T:
     """A result class from its JSON. A gateway may send more members than this client knows."""
-    return kind(**{one.name: members[one.name] for one in fields(kind)})
+    return kind(**{field.name: members[field.name] for field in fields(kind)})
 
 
 def _point(at: Point) -> str:
@@ -348,7 +348,7 @@ def _point(at: Point) -> str:
 
 def _history(body: bytes) -> History:
     members = orjson.loads(body)
-    entries = tuple(made(HistoryEntry, one) for one in members["entries"])
+    entries = tuple(made(HistoryEntry, entry) for entry in members["entries"])
     return History(entries, tuple(members["gaps"]), members["next_cursor"])
 
 
@@ -358,8 +358,10 @@ def _position(body: bytes) -> str:
 
 def _queries(statements: Iterable[Statement]) -> list[Any]:
     return [
-        one if isinstance(one, str) else {"sql": one[0], "args": json_of(one[1])}
-        for one in statements
+        statement
+        if isinstance(statement, str)
+        else {"sql": statement[0], "args": json_of(statement[1])}
+        for statement in statements
     ]
 
 
@@ -390,7 +392,7 @@ def _results(body: bytes) -> tuple[Rows | Written, ...]:
 
 def _results_in(members: Mapping[str, Any], tagged: bool) -> tuple[Rows | Written, ...]:
     results = cast("list[Mapping[str, Any]]", members["results"])
-    return tuple(result_of(one, tagged=tagged) for one in results)
+    return tuple(result_of(result, tagged=tagged) for result in results)
 
 
 def _session_step(body: bytes) -> SessionStep:
@@ -438,7 +440,9 @@ def _affected(body: bytes) -> int:
 def _schema(body: bytes) -> Schema:
     tables = orjson.loads(body)["tables"]
     return Schema(
-        tuple(Table(one["name"], tuple(one["columns"]), one.get("sql", "")) for one in tables)
+        tuple(
+            Table(table["name"], tuple(table["columns"]), table.get("sql", "")) for table in tables
+        )
     )
 
 

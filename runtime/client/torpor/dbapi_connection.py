@@ -246,7 +246,7 @@ class Cursor:
         if sql is None or sql.kind not in (Kind.DML, Kind.WRITE):
             raise ProgrammingError("executemany() can only execute DML statements.")
         affected = 0
-        for batch in _batches((sql, _adapted(one)) for one in seq_of_parameters):
+        for batch in _batches((sql, _adapted(parameters)) for parameters in seq_of_parameters):
             with _errors():
                 affected += self.connection.drive(
                     session.execute_batch(batch, self.connection.begin_for(sql))
@@ -289,7 +289,9 @@ class Cursor:
                 raise StopIteration
         row = buffer.rows.popleft()
         if (factory := self.connection.text_factory) is not str:
-            row = tuple(factory(one.encode()) if isinstance(one, str) else one for one in row)
+            row = tuple(
+                factory(value.encode()) if isinstance(value, str) else value for value in row
+            )
         return row if self.row_factory is None else self.row_factory(self, row)
 
     def fetchone(self) -> Any:

@@ -26,7 +26,7 @@ Force: TypeAlias = Literal["running", "lose-writes"]
 
 def _each(kind: type[T]) -> Callable[[list[Any]], tuple[T, ...]]:
     return lambda items: tuple(
-        one if isinstance(one, kind) else calls.made(kind, one) for one in items
+        item if isinstance(item, kind) else calls.made(kind, item) for item in items
     )
 
 
@@ -452,7 +452,7 @@ def with_files(path: str, kind: type[T], folder: Folder, **arguments: object) ->
 
 def set_limits(app: str, **limits: Limit) -> Call[str]:
     """Raises ValueError for 0, by which some would mean no limit and others nothing allowed."""
-    if any(isinstance(one, int) and one < 1 for one in limits.values()):
+    if any(isinstance(limit, int) and limit < 1 for limit in limits.values()):
         raise ValueError("a limit is at least 1, or 'none', or 'default'")
     words: dict[Limit, int] = {"none": 0, "default": -1}
     return change("app/set", app=app, **{k: words.get(v, v) for k, v in limits.items()})

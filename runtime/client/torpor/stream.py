@@ -18,7 +18,7 @@ class Pages:
     def __init__(
         self, database: str, sql: str, args: Arguments, consistency: Consistency | None, size: int
     ) -> None:
-        if [one.kind for one in split(sql)] != [Kind.READ]:
+        if [statement.kind for statement in split(sql)] != [Kind.READ]:
             raise ValueError("a stream is for one statement that only reads")
         self.columns: tuple[str, ...] = ()
         self.types: tuple[str, ...] = ()

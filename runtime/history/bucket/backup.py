@@ -72,7 +72,9 @@ def locate(url: str, secret: Secret) -> Address:
 
     def shown(cluster: str) -> str:
         objects = Objects(url, cluster, secret)
-        times = [one.time for folder in ("catalog", "journal") for one in objects.list(folder)]
+        times = [
+            stored.time for folder in ("catalog", "journal") for stored in objects.list(folder)
+        ]
         origin = "".join(f", restored from {old.stem}" for old in objects.list(_RESTORED))
         return f"{url}/{cluster} (last changed {utc(max(times, default=0))}{origin})"
 
@@ -113,17 +115,17 @@ def spool(prefix: Prefix, directory: Path) -> tuple[Catalog, list[Serial]]:
         for history, ranges in by_history(entry.ranges).items():
             if HISTORY_ID.fullmatch(history):
                 History(directory / history).create()
-                for one in merged(ranges):
-                    write_entries(directory / history, *one)
+                for entry_range in merged(ranges):
+                    write_entries(directory / history, *entry_range)
     return changes, serials
 
 
 def _missing(serials: list[Serial], compacted: dict[str, int]) -> list[str]:
     """The objects that a later one names, and that are neither there nor compacted."""
-    there = {(one.node, one.number) for one in serials}
+    there = {(serial.node, serial.number) for serial in serials}
     return [
         f"the journal lacks what the node …{node} wrote at {utc(number / 1e9)}"
-        for node, number in sorted({(one.node, one.previous) for one in serials} - there)
+        for node, number in sorted({(serial.node, serial.previous) for serial in serials} - there)
         if number > compacted.get(node, 0)
     ]
 
@@ -142,7 +144,7 @@ def survey(
     catalog, serials = spool(prefix, scratch)
     catalog.merge(prefix.catalog()[0])  # after the journal, which is compacted into it
     found = Survey(
-        keys=[one for one in catalog.keys.values() if not one.revoked],
+        keys=[api_key for api_key in catalog.keys.values() if not api_key.revoked],
         limits=[*catalog.limits.values()],
         profile=next(iter(catalog.profiles.values()), None),
         dropped=catalog.dropped,
@@ -162,13 +164,15 @@ def survey(
             # writes of the lost majority that are no part of the present.
             timeline = Timeline(key, (*listed, *History(scratch / key).segments()))
             name, head = f"{database.app}/{database.name}", timeline.head()
-            own = [one for one in timeline.segments if one.history == key]
-            last = max([database.start, *(one.position for one in own if one.kind != "idle")])
+            own = [segment for segment in timeline.segments if segment.history == key]
+            last = max(
+                [database.start, *(segment.position for segment in own if segment.kind != "idle")]
+            )
             if head is None:
                 found.losses.append(f"{name} has no complete history, and is left out")
             else:
                 found.databases.append((database, Origin(key, head)))
-                times = [one.time / 1e9 for one in own if one.position <= head]
+                times = [segment.time / 1e9 for segment in own if segment.position <= head]
                 found.newest = max([found.newest, *times])
                 if head < last:
                     found.gaps[key] = f"{name} had reached {last}, but has a gap after {head}"

@@ -122,7 +122,9 @@ class Catalog(msgspec.Struct):
         dropped = _merge(self.dropped, other.dropped, min)
         for incarnation in dropped:
             self.databases.pop(incarnation, None)
-        living = {key: one for key, one in other.databases.items() if key not in self.dropped}
+        living = {
+            key: database for key, database in other.databases.items() if key not in self.dropped
+        }
         return Catalog(
             _merge(self.databases, living, Database.join),
             dropped,
@@ -134,13 +136,17 @@ class Catalog(msgspec.Struct):
 
     def named(self) -> dict[str, Database]:
         """By incarnation, the databases that have their name: one for each (P15)."""
-        ordered = sorted(self.databases.items(), key=lambda one: (one[1].attempt, one[0]))
-        return dict({(one.app, one.name): (key, one) for key, one in ordered}.values())
+        ordered = sorted(self.databases.items(), key=lambda item: (item[1].attempt, item[0]))
+        return dict(
+            {(database.app, database.name): (key, database) for key, database in ordered}.values()
+        )
 
 
 def _merge(ours: dict[str, T], theirs: dict[str, T], join: Callable[[T, T], T]) -> dict[str, T]:
-    joined = {key: join(ours[key], one) if key in ours else one for key, one in theirs.items()}
-    changed = {key: one for key, one in joined.items() if ours.get(key) != one}
+    joined = {
+        key: join(ours[key], value) if key in ours else value for key, value in theirs.items()
+    }
+    changed = {key: value for key, value in joined.items() if ours.get(key) != value}
     ours.update(changed)
     return changed
 

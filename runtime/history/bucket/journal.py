@@ -101,7 +101,7 @@ class Journal:
     @property
     def errors(self) -> list[str]:
         """Why logs cannot be read."""
-        return [one.because for one in self._behind.values() if one.because]
+        return [lag.because for lag in self._behind.values() if lag.because]
 
     async def run(self, lag: float) -> None:
         """Until cancelled."""
@@ -109,7 +109,7 @@ class Journal:
             due, recent = trio.current_time() + lag, time.time() - RETRY_S
             if not await self.flush():
                 due = trio.current_time() + RETRY_S
-            elif any(not one.because or one.since > recent for one in self._behind.values()):
+            elif any(not lag.because or lag.since > recent for lag in self._behind.values()):
                 due = min(due, trio.current_time() + RETRY_S / 10)
             await trio.sleep_until(due)
 
@@ -143,17 +143,21 @@ class Journal:
 
     def omit(self, incarnation: str) -> None:
         """Send nothing more of a database that is erased. The caller holds ``lock``."""
-        self._entry.ranges = [one for one in self._entry.ranges if one.history != incarnation]
+        self._entry.ranges = [
+            entry_range for entry_range in self._entry.ranges if entry_range.history != incarnation
+        ]
         self._entry.catalog.databases.pop(incarnation, None)
 
     async def _collect(self) -> None:
         applying, entry = self._applying(), self._entry
         self._cursors = {
-            key: one for key, one in self._cursors.items() if applying.get(key) == one.generation
+            key: cursor
+            for key, cursor in self._cursors.items()
+            if applying.get(key) == cursor.generation
         }
-        self._behind = {key: one for key, one in self._behind.items() if key in applying}
+        self._behind = {key: lag for key, lag in self._behind.items() if key in applying}
         # If there is more than one object takes, those go first that have waited longest.
-        waiting = {key: one.since for key, one in self._behind.items()}
+        waiting = {key: lag.since for key, lag in self._behind.items()}
         queue = iter(sorted(applying, key=lambda key: waiting.get(key, time.time())))
 
         async def read() -> None:
@@ -171,7 +175,7 @@ class Journal:
         """Whatever keeps it from the log's end leaves the database in ``_behind``."""
         began, ranges = time.time(), self._entry.ranges
         try:
-            while sum(one.size for one in ranges) < BATCH:
+            while sum(entry_range.size for entry_range in ranges) < BATCH:
                 with trio.fail_after(_READ_S):
                     if (cursor := self._cursors.get(incarnation)) is None:
                         cursor = await self._begin(incarnation, generation)

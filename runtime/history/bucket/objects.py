@@ -126,8 +126,12 @@ class Objects:
             # obstore's types name Arrow, which is not installed.
             found = self._store.list(self._path(folder)).collect()  # pyright: ignore[reportUnknownMemberType]
         return sorted(
-            Stored(one["path"].partition("/")[2], one["size"], one["last_modified"].timestamp())
-            for one in found
+            Stored(
+                metadata["path"].partition("/")[2],
+                metadata["size"],
+                metadata["last_modified"].timestamp(),
+            )
+            for metadata in found
         )
 
     def folders(self, folder: str) -> Sequence[str]:
@@ -150,7 +154,7 @@ class Objects:
     def _folders(self, prefix: str | None) -> Sequence[str]:
         with self._request("list"):
             found = self._store.list_with_delimiter(prefix)["common_prefixes"]  # pyright: ignore[reportUnknownMemberType]
-        return sorted(one.rpartition("/")[2] for one in found)
+        return sorted(path.rpartition("/")[2] for path in found)
 
     def _path(self, name: str) -> str:
         return f"{self.cluster}/{name}"

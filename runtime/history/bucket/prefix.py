@@ -46,7 +46,7 @@ class Range(NamedTuple):
 
     @property
     def size(self) -> int:
-        return sum(len(one.command) for one in self.writes)
+        return sum(len(write.command) for write in self.writes)
 
 
 class Serial(NamedTuple):
@@ -119,12 +119,12 @@ class Prefix:
         lists (H8). Returns what is left."""
         found = self.listing(history)
         for segment in Timeline(history, found).needless(cutoff, bookmarks):
-            self._delete(one.name for one in found.pop(segment))
+            self._delete(stored.name for stored in found.pop(segment))
         return Timeline(history, found)
 
     def erase(self, history: str) -> None:
         """Delete all segments of a history."""
-        self._delete(one.name for one in self.objects.list(f"db/{history}"))
+        self._delete(stored.name for stored in self.objects.list(f"db/{history}"))
 
     # The journal.
 
@@ -147,7 +147,7 @@ class Prefix:
                     joined.ranges += entry.ranges
                     joined.serials += entry.serials
                     joined.catalog.merge(entry.catalog)
-                    size += sum(one.size for one in entry.ranges)
+                    size += sum(entry_range.size for entry_range in entry.ranges)
             if size >= BATCH:
                 yield read, joined
                 read, joined, size = [], Entry(), 0
@@ -162,20 +162,26 @@ class Prefix:
         objects that have nothing of that incarnation stay."""
 
         def wanted(entry: Entry) -> bool:
-            named = {one.history for one in entry.ranges} | entry.catalog.databases.keys()
+            named = {
+                entry_range.history for entry_range in entry.ranges
+            } | entry.catalog.databases.keys()
             return not only or only in named
 
         for read, entry in self.batches(objects, wanted):
             for history, ranges in by_history(entry.ranges).items():
                 if history not in erased:
                     there = Timeline(history, self.listing(history))
-                    for one in merged(one for one in ranges if not there.covers(*one[1:4])):
-                        segment, data = pack_entries(*one)
+                    for entry_range in merged(
+                        entry_range for entry_range in ranges if not there.covers(*entry_range[1:4])
+                    ):
+                        segment, data = pack_entries(*entry_range)
                         self.objects.put(f"db/{history}/{segment.name}", [data])
-            entry.catalog.compacted = {one.node: one.number for one in sorted(entry.serials)}
+            entry.catalog.compacted = {
+                serial.node: serial.number for serial in sorted(entry.serials)
+            }
             if entry.catalog:
                 self.update(entry.catalog)
-            self._delete(one.name for one in read)
+            self._delete(stored.name for stored in read)
 
     # The catalog.
 
@@ -203,18 +209,20 @@ class Prefix:
         written: it shows other nodes whether they have the same secret."""
         found, read = self.catalog()
         changed = bool(found.merge(changes))
-        forgotten = [found.dropped.pop(one) for one in forget if one in found.dropped]
+        forgotten = [
+            found.dropped.pop(incarnation) for incarnation in forget if incarnation in found.dropped
+        ]
         if changed or forgotten or len(read) != 1:
             self.objects.put(f"catalog/{timestamp()}", [_pack(found)])
-            self._delete(one.name for one in read)
+            self._delete(stored.name for stored in read)
         return found
 
     def _list(self, folder: str) -> list[Stored]:
         found = self.objects.list(folder)
-        for name in self.unreadable.keys() - {one.name for one in found}:
+        for name in self.unreadable.keys() - {stored.name for stored in found}:
             if name.startswith(f"{folder}/"):  # an operator has deleted it
                 self.unreadable.pop(name, None)
-        return [one for one in found if one.name not in self.unreadable]
+        return [stored for stored in found if stored.name not in self.unreadable]
 
     def _read(self, stored: Stored, kind: type[T]) -> T | None:
         try:
@@ -242,20 +250,20 @@ def _unpack(data: bytes, kind: type[T], stored: Stored) -> T:
 
 def by_history(ranges: Iterable[Range]) -> dict[str, list[Range]]:
     found = defaultdict[str, list[Range]](list)
-    for one in ranges:
-        found[one.history].append(one)
+    for entry_range in ranges:
+        found[entry_range.history].append(entry_range)
     return found
 
 
 def merged(ranges: Iterable[Range]) -> list[Range]:
     """Ranges that touch or overlap, each as one. Overlaps are equal, whoever sent them (H1)."""
     found: list[Range] = []
-    for one in sorted(ranges, key=lambda one: one[:4]):
-        if not found or found[-1][:2] != one[:2] or found[-1].through < one.after:
-            found.append(one._replace(writes=list(one.writes)))
-        elif (last := found[-1]).through < one.through:
-            last.writes.extend(write for write in one.writes if write.index > last.through)
-            found[-1] = last._replace(through=one.through)
+    for entry_range in sorted(ranges, key=lambda entry_range: entry_range[:4]):
+        if not found or found[-1][:2] != entry_range[:2] or found[-1].through < entry_range.after:
+            found.append(entry_range._replace(writes=list(entry_range.writes)))
+        elif (last := found[-1]).through < entry_range.through:
+            last.writes.extend(write for write in entry_range.writes if write.index > last.through)
+            found[-1] = last._replace(through=entry_range.through)
     return found
 
 
@@ -273,26 +281,31 @@ def lacking(
         checkpoints: Also those that only make a restore faster, or let older ones expire.
     """
     history, there = ours.history, set(theirs.segments)
-    newest = max((one.position for one in theirs.checkpoints()), default=None)
-    base = max((one.position for one in theirs.checkpoints() if not one.parent), default=None)
+    newest = max((checkpoint.position for checkpoint in theirs.checkpoints()), default=None)
+    base = max(
+        (checkpoint.position for checkpoint in theirs.checkpoints() if not checkpoint.parent),
+        default=None,
+    )
     oldest = theirs.oldest()
     chosen: set[Segment] = set()
-    for one in ours.segments:
-        if one.history != history or one in there:
+    for segment in ours.segments:
+        if segment.history != history or segment in there:
             continue
-        if one.kind == "link":
-            chosen.update([one] if theirs.link(one.generation) is None else [])
-        elif one.kind != "checkpoint":
-            expired = oldest is not None and one.position <= oldest
-            if not (expired or theirs.covers(one.generation, one.after, one.through)):
-                chosen.add(one)
-    for one in ours.checkpoints() if checkpoints else ():
-        rebases = not one.parent and one.position == newest != base
-        if newest is None or one.position > newest or rebases:
-            chosen.update(ours.chain(one))
-    starts = [one.position for one in chosen if one.kind == "link"]
-    for origin in (Origin(history, one) for one in (*starts, *positions)):
+        if segment.kind == "link":
+            chosen.update([segment] if theirs.link(segment.generation) is None else [])
+        elif segment.kind != "checkpoint":
+            expired = oldest is not None and segment.position <= oldest
+            if not (expired or theirs.covers(segment.generation, segment.after, segment.through)):
+                chosen.add(segment)
+    for segment in ours.checkpoints() if checkpoints else ():
+        rebases = not segment.parent and segment.position == newest != base
+        if newest is None or segment.position > newest or rebases:
+            chosen.update(ours.chain(segment))
+    starts = [segment.position for segment in chosen if segment.kind == "link"]
+    for origin in (Origin(history, position) for position in (*starts, *positions)):
         if not Timeline(history, there | chosen).holds(origin):
             with suppress(Gap):
                 chosen.update(ours.plan(origin).segments)
-    return sorted(chosen - there, key=lambda one: (one.kind == "checkpoint", one.position))
+    return sorted(
+        chosen - there, key=lambda segment: (segment.kind == "checkpoint", segment.position)
+    )

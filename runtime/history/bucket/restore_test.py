@@ -52,7 +52,11 @@ def run(prefix: Prefix, history: str, least: Position, scratch: Path, spare: int
         restored = {head: rows(whole, head)}
         for checkpoint in whole.checkpoints()[-1:]:
             at = checkpoint.position
-            before = [one for one in found if one.kind != "checkpoint" or one.position != at]
+            before = [
+                segment
+                for segment in found
+                if segment.kind != "checkpoint" or segment.position != at
+            ]
             if not (earlier := Timeline(history, before)).holds(Origin(history, at)):
                 continue
             if rows(earlier, at) != (restored.get(at) or rows(whole, at)):
@@ -68,13 +72,13 @@ def _rows(
     prefix: Prefix, found: Listing, timeline: Timeline, origin: Origin, scratch: Path, spare: int
 ) -> bytes:
     needed = timeline.plan(origin).segments
-    if _ROOM * sum(found[one][0].size for one in needed) > spare:
+    if _ROOM * sum(found[segment][0].size for segment in needed) > spare:
         raise Inconclusive("the disk is short")
     history = History(scratch / origin.history)
     try:
         history.create()
-        for one in needed:
-            prefix.get(found[one], history.file(one))
+        for segment in needed:
+            prefix.get(found[segment], history.file(segment))
         history.materialize(origin, file := scratch / "restored.sqlite")
         return contents.digest_of_file(file, scratch)
     finally:

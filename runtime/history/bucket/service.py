@@ -231,7 +231,7 @@ class Bucket:
         known to have. None: unknown."""
         if self._unknown():
             return None
-        due = (one.since for one in self._due.values())
+        due = (upload.since for upload in self._due.values())
         times = (self._lag.oldest, self._journal.waiting_since, *due)
         return max(0.0, time.time() - min(filter(None, times), default=math.inf))
 
@@ -361,7 +361,7 @@ class Bucket:
         known, whole = self._uploaded.get(history), own.timeline()
         ours = Timeline(history, whole.published())
         files, head = _digest(ours), ours.head()
-        if verify and head is None and all(one.empty for one in ours.segments):
+        if verify and head is None and all(segment.empty for segment in ours.segments):
             return known, None
         if through is None:
             through = head
@@ -393,8 +393,11 @@ class Bucket:
         if not self._state.syncing and theirs.needless(cutoff, bookmarks):
             theirs = prefix.prune(history, cutoff, bookmarks)
         if verify:
-            self._read_back(history, [one for one in wanted if one == through or _has(ours, one)])
-        newest = max((one.time for one in theirs.segments), default=0)
+            self._read_back(
+                history,
+                [position for position in wanted if position == through or _has(ours, position)],
+            )
+        newest = max((segment.time for segment in theirs.segments), default=0)
         expires = newest / 1e9 + self._schedule.keep if newest > cutoff else 0.0
         return _Uploaded(reached, files, expires), their_head
 
@@ -402,8 +405,8 @@ class Bucket:
         """H7. A put that was acknowledged is not believed: this is about to be the only copy."""
         found = self._prefix.listing(history)
         theirs = Timeline(history, found)
-        plans = (theirs.plan(Origin(history, one)) for one in positions)
-        for segment in {one for plan in plans for one in plan.segments}:
+        plans = (theirs.plan(Origin(history, position)) for position in positions)
+        for segment in {needed for plan in plans for needed in plan.segments}:
             self._prefix.get(found[segment], None)
 
     async def evict(self, incarnation: str, generation: int) -> bool:
@@ -413,13 +416,13 @@ class Bucket:
 
         def delete() -> bool:
             found = history.segments()
-            if any(one.kind == "pin" and one.generation > generation for one in found):
+            if any(segment.kind == "pin" and segment.generation > generation for segment in found):
                 return False  # this member has promised a reconfiguration to keep them (H6)
             # First, since only the segments show that an old replica has nothing else.
             self._histories.archiver.delete_superseded(incarnation, generation)
-            for one in sorted(found, key=lambda one: one.position, reverse=True):
-                if one.kind != "link":
-                    history.file(one).unlink(missing_ok=True)
+            for segment in sorted(found, key=lambda segment: segment.position, reverse=True):
+                if segment.kind != "link":
+                    history.file(segment).unlink(missing_ok=True)
             return True
 
         async with self._histories.archiver.files_lock(incarnation):
@@ -443,7 +446,9 @@ class Bucket:
             node, now = self._state.config.peer[-8:], time.time()
             found = self._prefix.journal()
             old = [
-                one for one in found if now - one.time > self._age * (2 - one.stem.endswith(node))
+                stored
+                for stored in found
+                if now - stored.time > self._age * (2 - stored.stem.endswith(node))
             ]
             self._prefix.compact(old, self._erased)
             if old or self._prefix.unreadable:
@@ -542,8 +547,8 @@ class Bucket:
         live, me = self._live(), self._state.config.peer
         return [
             key
-            for key, one in self._state.replicas.items()
-            if min(live.intersection(one.record.peers), default=me) == me
+            for key, replica in self._state.replicas.items()
+            if min(live.intersection(replica.record.peers), default=me) == me
         ]
 
     def _is_stale(self, history: str) -> bool:
@@ -598,8 +603,10 @@ class Bucket:
                 continue
             self._errors.pop(_SURVEY, None)
             if trio.current_time() >= due:
-                own = [one for one in self._own() if one in self._uploaded]
-                self._failed_tests = {k: one for k, one in self._failed_tests.items() if k in own}
+                own = [incarnation for incarnation in self._own() if incarnation in self._uploaded]
+                self._failed_tests = {
+                    k: failure for k, failure in self._failed_tests.items() if k in own
+                }
                 for history in {*self._failed_tests, *random.sample(own, min(1, len(own)))}:
                     await self._test_restore(history)
                 due = trio.current_time() + (min(every, JOURNAL_S) if self._failed_tests else every)
@@ -680,5 +687,5 @@ def _has(timeline: Timeline, position: Position) -> bool:
 
 
 def _digest(timeline: Timeline) -> str:
-    names = " ".join(one.name for one in timeline.segments)
+    names = " ".join(segment.name for segment in timeline.segments)
     return hashlib.sha256(names.encode()).hexdigest()[:16]

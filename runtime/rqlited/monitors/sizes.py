@@ -128,11 +128,11 @@ class SizeMonitor:
             changed += islice(new, SLEEPING_BATCH)
         for key in changed:
             self._logs.pop(key, None)
-            if (one := self._replicas.get(key)) is None:
+            if (replica := self._replicas.get(key)) is None:
                 continue
-            files = self._directories.replica(one.internal, key)
+            files = self._directories.replica(replica.internal, key)
             try:
-                found = await trio.to_thread.run_sync(self._size_at_rest, one.record, files)
+                found = await trio.to_thread.run_sync(self._size_at_rest, replica.record, files)
             except OSError:  # it has no data yet, or its process was killed
                 found = self.sizes.get(key, 0)
             if key in self._replicas:

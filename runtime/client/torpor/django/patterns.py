@@ -43,8 +43,8 @@ TIMES: Final = {
     "second": "strftime('%%H:%%M:%%S', {0})",
 }
 DATETIMES: Final = {
-    **{kind: f"({each} || ' 00:00:00')" for kind, each in DATES.items()},
-    **{kind: f"(date({{0}}) || ' ' || {each})" for kind, each in TIMES.items()},
+    **{kind: f"({template} || ' 00:00:00')" for kind, template in DATES.items()},
+    **{kind: f"(date({{0}}) || ' ' || {template})" for kind, template in TIMES.items()},
 }
 
 # SQLite rounds to milliseconds, so the fraction of a second is cut off first, and kept apart.
@@ -89,7 +89,7 @@ _STEP: Final = 3 * 86400
 def made(pattern: str, *arguments: Expression) -> tuple[str, tuple[Any, ...]]:
     """The pattern with these expressions in its places."""
     used = [arguments[int(number)] for number in re.findall(r"\{(\d)}", pattern)]
-    sql = pattern.format(*(f"({one})" for one, _ in arguments))
+    sql = pattern.format(*(f"({expression})" for expression, _ in arguments))
     return sql, tuple(value for _, values in used for value in values)
 
 
@@ -118,6 +118,6 @@ def _offsets(name: str) -> str:
     for begin in range(first, last, _STEP):
         if (then := ahead(begin + _STEP)) != ahead(begin):
             seconds = range(begin, begin + _STEP + 1)
-            change = seconds[bisect_left(seconds, True, key=lambda one: ahead(one) == then)]
+            change = seconds[bisect_left(seconds, True, key=lambda second: ahead(second) == then)]
             offsets[f"{datetime.fromtimestamp(change, UTC):%Y-%m-%d %H:%M:%S}"] = then
     return json.dumps(offsets, separators=(",", ":"))
