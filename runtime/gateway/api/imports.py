@@ -161,8 +161,8 @@ class Imports:
 
     async def _check_empty(self, call: Call, name: str, **at: str) -> None:
         read = _derived(call, "query", database=name, sql=_CONTENTS, **at)
-        for one in orjson.loads(await self.sql.query(read))["items"]:
-            raise _not_empty(f"it has the {one['type']} {one['name']!r}")
+        for definition in orjson.loads(await self.sql.query(read))["items"]:
+            raise _not_empty(f"it has the {definition['type']} {definition['name']!r}")
 
     async def _check_metadata(self, call: Call, name: str, foreign_keys: bool) -> None:
         """Raises :class:`ApiError` unless the database has the metadata of the new file: this

@@ -43,19 +43,19 @@ class Management:
     def table(self) -> list[Endpoint]:
         return [
             Endpoint(
-                f"admin/{one.path}",
-                (one.method,),
-                "read" if one.access == "any" else "admin",
-                partial(self._run, one),
-                Bounds(operations.timeout_of(one.name), _body_bytes(one)),
-                one.takes,
-                _list_of(one.gives) if one.many else one.gives,
-                writes=one.changes,
+                f"admin/{operation.path}",
+                (operation.method,),
+                "read" if operation.access == "any" else "admin",
+                partial(self._run, operation),
+                Bounds(operations.timeout_of(operation.name), _body_bytes(operation)),
+                operation.takes,
+                _list_of(operation.gives) if operation.many else operation.gives,
+                writes=operation.changes,
                 keyed=None,
-                problems=_PROBLEMS + _OF_SETS * one.name.startswith("migrate"),
+                problems=_PROBLEMS + _OF_SETS * operation.name.startswith("migrate"),
             )
-            for one in OPERATIONS.values()
-            if one.path
+            for operation in OPERATIONS.values()
+            if operation.path
         ]
 
     async def _run(self, operation: Operation, call: Call) -> bytes:

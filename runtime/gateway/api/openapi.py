@@ -27,7 +27,9 @@ OF_CONNECTIONS: Final = ("head-too-large", "request-timeout")
 KEYED: Final = ("unauthorized", "forbidden", "rate-limited", "unavailable", "internal-error")
 """Problem types of every endpoint that needs a key."""
 
-_MANAGED: Final = {f"admin/{one.path}": one for one in OPERATIONS.values() if one.path}
+_MANAGED: Final = {
+    f"admin/{operation.path}": operation for operation in OPERATIONS.values() if operation.path
+}
 _ACCESS: Final = {
     "any": "any key or token",
     "admin": "an operator key, or the application's API key of scope admin for all its databases",
@@ -136,14 +138,19 @@ def describe(endpoints: Sequence[Endpoint]) -> dict[str, Any]:
     import runtime
 
     types = {
-        kind for each in endpoints for kind in (each.takes, each.gives) if kind is not None
+        kind
+        for endpoint in endpoints
+        for kind in (endpoint.takes, endpoint.gives)
+        if kind is not None
     } | {Problem}
-    types -= {each.takes for each in endpoints if _has_parameters(each)}
+    types -= {endpoint.takes for endpoint in endpoints if _has_parameters(endpoint)}
     types |= {
-        each.takes for each in endpoints if each.takes and "POST" in each.methods and not each.file
+        endpoint.takes
+        for endpoint in endpoints
+        if endpoint.takes and "POST" in endpoint.methods and not endpoint.file
     }
     ordered = sorted(types, key=lambda kind: kind.__name__)
-    in_order = sorted(endpoints, key=lambda each: list(EXAMPLES).index(each.path))
+    in_order = sorted(endpoints, key=lambda endpoint: list(EXAMPLES).index(endpoint.path))
     _refs, components = schema_components(ordered, ref_template=_REF)
     return {
         "openapi": "3.1.0",
@@ -158,7 +165,7 @@ def describe(endpoints: Sequence[Endpoint]) -> dict[str, Any]:
             "the header X-Torpor-Application is refused. An operator key names it there.",
             "license": {"name": "MIT", "identifier": "MIT"},
         },
-        "paths": {_path(each): _operations(each) for each in in_order},
+        "paths": {_path(endpoint): _operations(endpoint) for endpoint in in_order},
         "components": {
             "schemas": components,
             "securitySchemes": {

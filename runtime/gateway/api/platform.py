@@ -168,9 +168,12 @@ class Platform:
             )
             found += [
                 self._shown(
-                    request, one["name"], one["incarnation"], one["cluster_state"] == "hibernating"
+                    request,
+                    database["name"],
+                    database["incarnation"],
+                    database["cluster_state"] == "hibernating",
                 )
-                for one in page["items"]
+                for database in page["items"]
             ]
             cursor = page["next_cursor"]
         return {"databases": found}
@@ -185,7 +188,9 @@ class Platform:
         page = await self._run(
             request, "admin/database/list", app=request.call.app, prefix=request.name, limit=1
         )
-        sizes = [one["size"] for one in page["items"] if one["incarnation"] == info["id"]]
+        sizes = [
+            database["size"] for database in page["items"] if database["incarnation"] == info["id"]
+        ]
         if not sizes or sizes[0] is None:
             raise ApiError("unavailable", "no member has reported the size yet: retry")
         usage = {"storage_bytes": sizes[0]}

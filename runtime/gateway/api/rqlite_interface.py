@@ -193,11 +193,11 @@ def _results(parsed: list[Statement], outcome: Outcome, atomic: bool) -> dict[in
     if error is not None and not (atomic and error.type in _STATEMENT_ERRORS):
         raise statements.error_of(error)
     results: dict[int, bytes] = {}
-    for one, result in zip(parsed, outcome.results, strict=False):
+    for statement, result in zip(parsed, outcome.results, strict=False):
         # rqlite's counts are its connection's, so they outlast a COMMIT.
-        keeps = one.verb in lexer.CONTROL and not result.is_error
-        if one.entry >= 0 and not (keeps and one.entry in results):
-            results[one.entry] = result.json()
+        keeps = statement.verb in lexer.CONTROL and not result.is_error
+        if statement.entry >= 0 and not (keeps and statement.entry in results):
+            results[statement.entry] = result.json()
     if error is not None:
         entry = parsed[min(len(outcome.results), len(parsed) - 1)].entry
         # The error of our own COMMIT is that of the last text.

@@ -89,10 +89,10 @@ def in_transaction(statements: list[Statement]) -> list[Statement]:
     needs. The client may bring these itself. Raises :class:`ApiError` for any other ones."""
     first = bool(statements) and statements[0].verb in lexer.BEGINS
     last = bool(statements) and statements[-1].verb == "commit"
-    for one in statements[first : len(statements) - last]:
-        if one.verb in lexer.BEGINS | lexer.ENDS:
+    for statement in statements[first : len(statements) - last]:
+        if statement.verb in lexer.BEGINS | lexer.ENDS:
             detail = "a transaction cannot begin or end within this one: use a script or a session"
-            raise ApiError("sql-refused", f"queries[{one.entry}]: {detail}")
+            raise ApiError("sql-refused", f"queries[{statement.entry}]: {detail}")
     return ([] if first else [BEGIN]) + statements + ([] if last else [COMMIT])
 
 
@@ -146,10 +146,12 @@ def answers(statements: Sequence[Statement], outcome: Outcome, *more: bytes) -> 
     if len(outcome.results) < len(statements):
         by_entry.pop(statements[len(outcome.results)].entry, None)
     return [
-        each[-1].json(*more, b'"results":[%b]' % b",".join(one.json() for one in each))
-        if len(each) > 1
-        else each[0].json(*more)
-        for each in by_entry.values()
+        entry_results[-1].json(
+            *more, b'"results":[%b]' % b",".join(result.json() for result in entry_results)
+        )
+        if len(entry_results) > 1
+        else entry_results[0].json(*more)
+        for entry_results in by_entry.values()
     ]
 
 
@@ -180,7 +182,7 @@ def check(statements: Sequence[Statement], outcome: Outcome, *, numbered: bool =
     where, done = "", len(outcome.results)
     if done < len(statements) and statements[done].entry >= 0 and (done or outcome.error.code):
         entry = statements[done].entry
-        same = [n for n, one in enumerate(statements) if one.entry == entry]
+        same = [n for n, statement in enumerate(statements) if statement.entry == entry]
         where = f"queries[{entry}]: " * numbered
         where += f"statement {done - same[0] + 1}: " * (len(same) > 1)
     raise error_of(outcome.error, where)

@@ -175,11 +175,15 @@ class Tokens:
             header = jwt.get_unverified_header(token)
         except jwt.InvalidTokenError:
             raise unauthorized("the token is malformed") from None
-        own = next((one for one in self._keys if one.secret == header.get("secret", "")), None)
+        own = next(
+            (own_key for own_key in self._keys if own_key.secret == header.get("secret", "")), None
+        )
         if own is None and "secret" in header:
             raise UnknownSecret
         issuers = self._issuers if own is None else [*self._issuers, (_OWN, own.key)]
-        candidates = [one for one in issuers if one[0].algorithm == header.get("alg")]
+        candidates = [
+            candidate for candidate in issuers if candidate[0].algorithm == header.get("alg")
+        ]
         if not candidates:
             raise unauthorized("the token's algorithm is none of those of security.jwt")
         problem: ApiError | None = None
@@ -228,7 +232,11 @@ class Tokens:
                 f"the token's claim {issuer.application_claim!r} names no application"
             ) from None
         scope = claims.get(issuer.scope_claim)
-        named = [one for one in SCOPES if isinstance(scope, str) and one in scope.split()]
+        named = [
+            known_scope
+            for known_scope in SCOPES
+            if isinstance(scope, str) and known_scope in scope.split()
+        ]
         if not named:
             raise unauthorized(
                 f"the token's claim {issuer.scope_claim!r} names none of {', '.join(SCOPES)}"

@@ -100,7 +100,7 @@ class Listener:
 
     def close_idle(self) -> None:
         """After :meth:`leave`: close the connections on which nothing is in flight."""
-        for connection in [one for one in self.connections if one.idle]:
+        for connection in [candidate for candidate in self.connections if candidate.idle]:
             connection.transport.close()
 
     def abort(self) -> None:
@@ -168,13 +168,21 @@ class Listener:
             task.cancel()
         if stuck:
             return
-        waiting = [one for one in self.connections if one.anonymous and one.created_at <= before]
-        waiting = waiting or [
-            one for one in self.connections if one.unserved and one.since <= before
+        waiting = [
+            connection
+            for connection in self.connections
+            if connection.anonymous and connection.created_at <= before
         ]
-        waiting = waiting or [one for one in self.connections if one.too_slow(before)]
+        waiting = waiting or [
+            connection
+            for connection in self.connections
+            if connection.unserved and connection.since <= before
+        ]
+        waiting = waiting or [
+            connection for connection in self.connections if connection.too_slow(before)
+        ]
         several = max(1, min(_AT_ONCE, self._limit // 100))
-        for connection in heapq.nsmallest(several, waiting, key=lambda one: one.since):
+        for connection in heapq.nsmallest(several, waiting, key=lambda candidate: candidate.since):
             connection.transport.abort()
         if not waiting:
             self._shed_at = self._loop.time()
@@ -237,14 +245,15 @@ class Listener:
     def limit_unread(self) -> None:
         """Close connections until the responses that wait for slow clients fit into their limit."""
         slow = sorted(
-            (one for one in self.connections if one.unread_bytes), key=lambda one: one.blocked_since
+            (connection for connection in self.connections if connection.unread_bytes),
+            key=lambda connection: connection.blocked_since,
         )
         sizes = Counter[str]()
-        for one in slow:
-            sizes[one.application] += one.unread_bytes
+        for connection in slow:
+            sizes[connection.application] += connection.unread_bytes
         while len(slow) > 1 and sizes.total() > UNREAD_BYTES:
             ((limit, _),) = sizes.most_common(1)
-            oldest = next(one for one in slow if one.application == limit)
+            oldest = next(connection for connection in slow if connection.application == limit)
             slow.remove(oldest)
             sizes[limit] -= oldest.unread_bytes
             oldest.transport.abort()

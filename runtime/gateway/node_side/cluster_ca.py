@@ -127,8 +127,12 @@ def own_hosts() -> frozenset[str]:
     except OSError:  # a sandbox without netlink
         interfaces = {}
     for addresses in interfaces.values():
-        ips = [one.address for one in addresses if one.family in (socket.AF_INET, socket.AF_INET6)]
-        found |= {one for one in ips if not ipaddress.ip_address(one).is_link_local}
+        ips = [
+            interface_address.address
+            for interface_address in addresses
+            if interface_address.family in (socket.AF_INET, socket.AF_INET6)
+        ]
+        found |= {ip for ip in ips if not ipaddress.ip_address(ip).is_link_local}
     return frozenset(found)
 
 

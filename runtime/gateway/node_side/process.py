@@ -161,7 +161,7 @@ async def start(
     ours, theirs = socket.socketpair()
     try:
         given = {"channel": theirs, **sockets}
-        fds = [each.fileno() for each in given.values()]
+        fds = [sock.fileno() for sock in given.values()]
         command = [sys.executable, "-m", "runtime.gateway.worker"]
         for name, fd in zip(given, fds, strict=True):
             command += [f"--{name}", str(fd)]

@@ -66,7 +66,7 @@ def worker_config(settings: Settings) -> WorkerConfig:
 
 def read(issuers: tuple[JwtIssuer, ...]) -> tuple[Issuer, ...]:
     """The issuers with their keys. Raises :class:`runtime.gateway.node_side.bind.GatewayFailed`."""
-    return tuple(_read(one) for one in issuers)
+    return tuple(_read(issuer) for issuer in issuers)
 
 
 def _read(issuer: JwtIssuer) -> Issuer:

@@ -242,9 +242,9 @@ class GatewayHost:
         return f"{'http' if self.tls is None else 'https'}://{Address(*listener.getsockname()[:2])}"
 
     def _close(self) -> None:
-        for each in (self.internal, self.rqlite):
-            if each is not None:
-                each.close()
+        for listener in (self.internal, self.rqlite):
+            if listener is not None:
+                listener.close()
 
     async def restart(self) -> int:
         """Replace each worker by a new one, one after another. Returns their number when all new
@@ -316,13 +316,15 @@ class GatewayHost:
         which are only the ones that have joined and still run."""
         data = pack(frame)
         receivers = [
-            one for one in self._running.values() if one.joined and worker in (None, one.number)
+            process
+            for process in self._running.values()
+            if process.joined and worker in (None, process.number)
         ]
-        for one in receivers:
+        for receiver in receivers:
             if isinstance(frame, SealedReplica):
-                one.expect_closed(frame)
-            one.send(data)
-        return [one.number for one in receivers]
+                receiver.expect_closed(frame)
+            receiver.send(data)
+        return [receiver.number for receiver in receivers]
 
     def take_writes(self, taken: bool) -> None:
         """Whether this node accepts writes from now on."""
@@ -356,14 +358,14 @@ class GatewayHost:
         """Have a worker answer a request of the node itself; see :class:`Submit`. Returns the body
         of the response. Raises :class:`ApiError`, after which a write may have happened."""
         frame = Submit(next(self._numbers), app, endpoint, body, timeout_s)
-        workers = [one.worker for one in self._slots if one.worker and one.worker.joined]
+        workers = [slot.worker for slot in self._slots if slot.worker and slot.worker.joined]
         if not workers:
             raise ApiError("unavailable", "no gateway worker serves on this node")
         return await self._submit(workers[frame.number % len(workers)], frame)
 
     async def flush(self) -> None:
         """Wait until each worker has applied the frames that were sent to it, or has ended."""
-        for worker in [one for one in self._running.values() if one.joined]:
+        for worker in [process for process in self._running.values() if process.joined]:
             with suppress(ApiError):
                 await self._submit(worker, Submit(next(self._numbers), "", "", b"", 0.0))
 
@@ -463,7 +465,7 @@ class GatewayHost:
     def _sockets(self) -> dict[str, socket.socket]:
         """The sockets, under the names of the worker's options."""
         given = {"listen": self._listener, "internal": self.internal, "rqlite": self.rqlite}
-        return {name: each for name, each in given.items() if each is not None}
+        return {name: sock for name, sock in given.items() if sock is not None}
 
     def _on_frame(self, worker: WorkerProcess, slot: Slot, frame: Any) -> None:
         if isinstance(frame, WorkerLeft) or not isinstance(frame, FromWorker | ToHost):

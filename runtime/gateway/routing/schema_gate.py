@@ -63,7 +63,7 @@ class KnownSets:
         """The application and name of databases whose migration has just failed."""
 
     def learn(self, frame: MigrationSets) -> None:
-        self.failed = {one for one in self.failed if one[0] != frame.app}
+        self.failed = {key for key in self.failed if key[0] != frame.app}
         if found := sets.decode(frame.sets):
             self.of_app[frame.app] = found
         else:

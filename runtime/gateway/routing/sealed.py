@@ -123,7 +123,7 @@ class SealedReader:
         if known is not None and known.incarnation == replica.incarnation:
             del self._open[name]
         self._visited.discard(replica.incarnation)
-        inside = [one for one in self._readings if one.incarnation == replica.incarnation]
+        inside = [other for other in self._readings if other.incarnation == replica.incarnation]
         for reading in inside:
             reading.result.cancel()
             if not reading.void.done():
@@ -146,7 +146,7 @@ class SealedReader:
         self._readings.discard(reading)
         closed = self._closed.get(reading.incarnation)
         if closed is not None and not any(
-            one.incarnation == reading.incarnation for one in self._readings
+            other.incarnation == reading.incarnation for other in self._readings
         ):
             del self._closed[reading.incarnation]
             self._acknowledge(closed, 0)
@@ -177,7 +177,7 @@ class SealedReader:
             return None
         if not self._fresh(replica, max_stale_s):
             return None
-        if sum(one.app == call.app for one in self._readings) >= READERS:
+        if sum(other.app == call.app for other in self._readings) >= READERS:
             if max_stale_s is None:
                 return None  # an awake database can answer more
             raise ApiError("busy", f"this application has {READERS} reads of sleeping databases")

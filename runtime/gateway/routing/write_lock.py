@@ -125,7 +125,9 @@ class _Write:
 
 def origin(call: Call, statements: Sequence[Statement]) -> dict[str, object]:
     """What the Raft log records of a request: no arguments, and only the beginning of each text."""
-    texts = dict.fromkeys(one.sql[:_ORIGIN_CHARACTERS] for one in statements if one.entry >= 0)
+    texts = dict.fromkeys(
+        statement.sql[:_ORIGIN_CHARACTERS] for statement in statements if statement.entry >= 0
+    )
     return {
         "request": call.request_id,
         "key": call.caller.key_id,

@@ -107,8 +107,8 @@ def _tables(old: Database, new: Database, source: Path, kinds: Kinds) -> None:
     # SQLite attaches only a file of the same encoding. The rows of others pass through Python.
     attached = old.execute("PRAGMA encoding").fetchall() == [("UTF-8",)]
     tables = [*kinds["table"], *kinds["shadow"]]
-    for one in tables:
-        new.execute(one.sql)
+    for table in tables:
+        new.execute(table.sql)
     if attached:
         new.execute("PRAGMA trusted_schema = OFF; ATTACH ? AS upload", [immutable(source)])
     new.execute("BEGIN")
@@ -130,19 +130,20 @@ def _tables(old: Database, new: Database, source: Path, kinds: Kinds) -> None:
 def _after_the_rows(old: Database, new: Database, kinds: Kinds) -> None:
     """Sequences, virtual tables, indexes, views, triggers, statistics, and the header's fields."""
     if _has(old, "sqlite_sequence") and _has(new, "sqlite_sequence"):
-        counted = {one.name for one in kinds["table"] + kinds["shadow"]}
+        counted = {table.name for table in kinds["table"] + kinds["shadow"]}
         for name, last in old.execute("SELECT name, seq FROM sqlite_sequence").fetchall():
             if name in counted and isinstance(last, int):
                 new.execute("DELETE FROM sqlite_sequence WHERE name = ?", [name])
                 new.execute("INSERT INTO sqlite_sequence VALUES (?, ?)", [name, last])
     new.execute(_WRITABLE)
-    for one in kinds["virtual"]:
+    for definition in kinds["virtual"]:
         new.execute(
-            "INSERT INTO sqlite_schema VALUES ('table', ?1, ?1, 0, ?2)", [one.name, one.sql]
+            "INSERT INTO sqlite_schema VALUES ('table', ?1, ?1, 0, ?2)",
+            [definition.name, definition.sql],
         )
     new.execute(_RELOAD)
-    for one in (*kinds["index"], *kinds["view"], *kinds["trigger"]):
-        new.execute(one.sql)
+    for definition in (*kinds["index"], *kinds["view"], *kinds["trigger"]):
+        new.execute(definition.sql)
     if _has(old, "sqlite_stat1"):
         new.execute(f"{_WRITABLE}; CREATE TABLE sqlite_stat1(tbl,idx,stat)")
         rows = old.execute("SELECT rowid, tbl, idx, stat FROM sqlite_stat1")

@@ -92,10 +92,10 @@ def definitions(database: Database, *, admin: bool = True) -> Kinds:
             )
     tables = {name: kind for _place, name, kind, *_ in database.execute("PRAGMA main.table_list")}
     kinds: Kinds = defaultdict(list)
-    for one in schema:
-        if one.kind == "table" and one.name not in tables:
-            raise ApiError("invalid-file", f"its table {one.name!r} was renamed by hand")
-        kinds[tables[one.name] if one.kind == "table" else one.kind].append(one)
+    for entry in schema:
+        if entry.kind == "table" and entry.name not in tables:
+            raise ApiError("invalid-file", f"its table {entry.name!r} was renamed by hand")
+        kinds[tables[entry.name] if entry.kind == "table" else entry.kind].append(entry)
     for (finding,) in database.execute("PRAGMA quick_check(2147483647)"):
         if finding != "ok" and not finding.startswith(_HARMLESS):
             raise ApiError("invalid-file", f"it is damaged: {' '.join(finding[:200].split())}")

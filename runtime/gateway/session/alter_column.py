@@ -75,11 +75,11 @@ class AlterColumn:
         before = f"{name} before ALTER COLUMN"
         table, old = f"main.{quoted(name)}", f"main.{quoted(before)}"
         described = query(f"PRAGMA main.table_xinfo({quoted(name)})", ())
-        columns = [one[1] for one in described if not one[6]]
+        columns = [column[1] for column in described if not column[6]]
         if "as" in _inherited(self.definition):  # it becomes a generated column
-            columns = [one for one in columns if one != unquoted(self._name)]
+            columns = [column for column in columns if column != unquoted(self._name)]
         if not query(f"PRAGMA main.index_xinfo({quoted(name)})", ()):  # it has row ids
-            taken = {one[1].lower() for one in described}
+            taken = {column[1].lower() for column in described}
             columns[:0] = [rowid for rowid in lexer.ROWIDS if rowid not in taken][:1]
         listed = ", ".join(map(quoted, columns))
         created = self._edited(sql)

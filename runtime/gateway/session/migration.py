@@ -308,7 +308,9 @@ class Migrator:
         for name, more in (now - counts).items():
             if name.startswith("foreign key mismatch"):
                 raise Failed("sql-error", name, "SQLITE_ERROR")
-            own = sorted((one for one in new if one[0] == name), key=lambda one: one[1] or 0)
+            own = sorted(
+                (orphan for orphan in new if orphan[0] == name), key=lambda orphan: orphan[1] or 0
+            )
             _, rowid, parent = own[0] if own else (name, None, "the table that it references")
             row = "a row" if rowid is None else f"the row {self._key_of(name, rowid)}"
             raise Failed(
@@ -324,7 +326,9 @@ class Migrator:
         """An expression for a row's primary key as text, such as ``id = 7``. A table without one
         has its first columns instead: the row ids of a rebuilt table mean nothing to the reader."""
         columns = self._db.execute(f"PRAGMA main.table_info({quoted(table)})").fetchall()
-        key = [one[1] for one in columns if one[5]] or [one[1] for one in columns[:3]]
+        key = [column[1] for column in columns if column[5]] or [
+            column[1] for column in columns[:3]
+        ]
         parts = (f"{literal(f'{name} = ')} || quote({row}{quoted(name)})" for name in key)
         return " || ', ' || ".join(parts)
 

@@ -263,7 +263,7 @@ def _formats(plan: Plan) -> list[tuple[str, _Format]]:
     return [
         (form.table or plan.migrations[0].keys[form.tool]["table"], form)
         for form in _FORMATS
-        if plan.migrations and all(form.tool in each.keys for each in plan.migrations)
+        if plan.migrations and all(form.tool in migration.keys for migration in plan.migrations)
     ]
 
 

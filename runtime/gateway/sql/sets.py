@@ -50,7 +50,9 @@ class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
 
 def set_of(sets: Iterable[MigrationSet], name: str) -> MigrationSet | None:
     """The set of a database, among those of its application. No two of them overlap."""
-    return next((one for one in sets if fnmatchcase(name, one.match)), None)
+    return next(
+        (migration_set for migration_set in sets if fnmatchcase(name, migration_set.match)), None
+    )
 
 
 decode: Final = msgspec.json.Decoder(tuple[MigrationSet, ...]).decode

@@ -114,21 +114,23 @@ class Upstream:
     def _sweep(self) -> None:
         """End the requests that are too late."""
         now = self._loop.time()
-        for connection in [one for one in self._sent if one.until <= now]:
+        for connection in [sent for sent in self._sent if sent.until <= now]:
             connection.late()
         self._sweep_timer = self._loop.call_later(SWEEP_S, self._sweep) if self._sent else None
 
     def leader_changed(self, url: str) -> None:
         """The database at ``url`` has a new leader. Requests in flight may have gone to the old
         one, and raise :class:`Broken` unless it responds soon."""
-        waiting = [(one, one.answer) for one in self._sent if one.url == url]
+        waiting = [
+            (connection, connection.answer) for connection in self._sent if connection.url == url
+        ]
         if waiting:
             self._loop.call_later(OLD_LEADER_S, _detach, waiting)
 
     def unanswered(self, seconds: float) -> set[str]:
         """The URLs of servers that have left a request without a response for this long."""
         before = self._loop.time() - seconds
-        return {one.url for one in self._sent if one.sent_at <= before}
+        return {connection.url for connection in self._sent if connection.sent_at <= before}
 
     def abandon(self, url: str) -> None:
         """The server at ``url`` is stalled. Its requests raise :class:`Broken`, and those that
@@ -137,9 +139,9 @@ class Upstream:
         if pool is not None:
             self.retire(url)
             pool.fail_waiters(NotSent(_STALLED))
-        for one in tuple(self._sent):
-            if one.url == url:
-                one.detach(_STALLED)
+        for connection in tuple(self._sent):
+            if connection.url == url:
+                connection.detach(_STALLED)
 
     def _give_back(self, pool: Pool, connection: Connection) -> None:
         """Return a connection: the other side has finished with the request on it."""

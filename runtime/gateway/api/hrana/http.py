@@ -34,7 +34,7 @@ SOCKET: Final = "/db/NAME/"
 _UPLOAD: Final = "v1/upload"
 """Not Hrana: Turso's import into an empty database, which is at the same address."""
 _OPERATIONS: Final = ("v2/pipeline", "v3/pipeline", "v3/cursor", "v1/execute", "v1/batch", _UPLOAD)
-PATHS: Final = frozenset(SOCKET + one for one in ("", *_OPERATIONS))
+PATHS: Final = frozenset(SOCKET + operation for operation in ("", *_OPERATIONS))
 """What logs and metrics show in place of the paths."""
 _PROBES: Final = ("v2", "v3", "health")
 _REPLICATION: Final = r"info|pull-updates|(?:sync|export|wal_log\.ReplicationLog|proxy\.Proxy)/.*"

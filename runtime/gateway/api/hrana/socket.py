@@ -184,7 +184,8 @@ class Socket:
     def holding(self) -> bool:
         """It has something that closing the socket would undo."""
         return bool(self._cursors) or any(
-            one.stream.saved.session is not None for one in self._streams.values()
+            socket_stream.stream.saved.session is not None
+            for socket_stream in self._streams.values()
         )
 
     def opened(self, socket: WebSocket) -> None:

@@ -122,24 +122,24 @@ class Texts:
     def resolve(self, request: messages.StreamRequest, limit: int) -> int:
         """Check a request, and put the stored texts into it. Returns the length of all its texts,
         which may be ``limit`` at most. Raises :class:`ApiError`."""
-        each: list[messages.Sql] = []
+        statements: list[messages.Sql] = []
         if isinstance(request, messages.Execute):
-            each = [request.stmt]
+            statements = [request.stmt]
         elif isinstance(request, messages.Batch):
             for n, step in enumerate(request.batch.steps):
                 messages.check_condition(step.condition, n)
-                each.append(step.stmt)
+                statements.append(step.stmt)
         elif isinstance(request, messages.Sql):
-            each = [request]
+            statements = [request]
         length = 0
-        for one in each:
-            if (one.sql is None) == (one.sql_id is None):
+        for statement in statements:
+            if (statement.sql is None) == (statement.sql_id is None):
                 raise violation("a statement needs either sql or sql_id")
-            if one.sql_id is not None:
-                one.sql = self.by_id.get(one.sql_id)
-            if one.sql is None:
-                raise violation(f"the SQL text {one.sql_id} is not stored")
-            length += len(one.sql)
+            if statement.sql_id is not None:
+                statement.sql = self.by_id.get(statement.sql_id)
+            if statement.sql is None:
+                raise violation(f"the SQL text {statement.sql_id} is not stored")
+            length += len(statement.sql)
         if length > limit:
             raise ApiError("body-too-large", "its SQL texts are too long: send fewer at a time")
         return length
@@ -294,10 +294,10 @@ class Stream:
             elif (failed := await self._run(steps, answers, max(until, n + 1))) is not None:
                 until = failed
         return [
-            Result(one.counts, b'"rows":[]')
-            if isinstance(one, Result) and not step.want_rows
-            else one
-            for step, one in zip(steps, answers, strict=True)
+            Result(answer.counts, b'"rows":[]')
+            if isinstance(answer, Result) and not step.want_rows
+            else answer
+            for step, answer in zip(steps, answers, strict=True)
         ]
 
     async def _without_database(self, step: Step) -> Result | Error | None:
@@ -363,7 +363,9 @@ class Stream:
         """Execute the next run, and append its answers. Returns the step that has failed."""
         saved = self.saved
         run, in_session = self._plan(steps, answers, until)
-        statements = [one for n in run if isinstance(one := steps[n].statement, Statement)]
+        statements = [
+            candidate for n in run if isinstance(candidate := steps[n].statement, Statement)
+        ]
         has_pragma = "pragma" in map(verb_of, statements)
         ends_request = run[-1] == len(steps) - 1 and not in_session
         closes = has_pragma and ends_request and await self._is_closing()
@@ -497,12 +499,12 @@ class Stream:
 
 def _commits(statements: list[Statement], is_open: bool, in_session: bool) -> bool:
     """Whether a run may commit something."""
-    for one in statements:
-        if in_session and one.verb in ("commit", "release"):
+    for statement in statements:
+        if in_session and statement.verb in ("commit", "release"):
             return True
-        if in_session and one.verb in lexer.BEGINS | lexer.ENDS:
-            is_open = one.verb in lexer.BEGINS
-        elif one.verb in lexer.WRITES and not is_open:
+        if in_session and statement.verb in lexer.BEGINS | lexer.ENDS:
+            is_open = statement.verb in lexer.BEGINS
+        elif statement.verb in lexer.WRITES and not is_open:
             return True
     return False
 
@@ -518,8 +520,8 @@ def _json(result: Result) -> bytes:
 
 def batch_result(answers: list[Answer]) -> bytes:
     """Hrana's ``BatchResult``."""
-    results = [_json(one) if isinstance(one, Result) else b"null" for one in answers]
-    errors = [one.json() if isinstance(one, Error) else b"null" for one in answers]
+    results = [_json(answer) if isinstance(answer, Result) else b"null" for answer in answers]
+    errors = [answer.json() if isinstance(answer, Error) else b"null" for answer in answers]
     return b'{"step_results":[%b],"step_errors":[%b]}' % (b",".join(results), b",".join(errors))
 
 
