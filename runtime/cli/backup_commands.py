@@ -25,7 +25,8 @@ def status(admin: Admin) -> None:
     table = new_table("node", "bucket", "lag", "last restore test")
     for node in answer["nodes"]:
         table.add_row(node["name"], *_cells(node))
-    admin.show(answer, *["An operator has waived the backup."] * answer["waived"], table)
+    notes = ["An operator has waived the backup."] if answer["waived"] else []
+    admin.show(answer, *notes, table)
 
 
 def _cells(node: Mapping[str, Any]) -> tuple[str, str, str]:

@@ -180,5 +180,5 @@ def list_profiles(admin: Admin, use: str | None) -> None:
     table, rows = new_table("profile", "url", "current"), list[dict[str, object]]()
     for name, profile in sorted(saved.profiles.items()):
         rows.append({"name": name, "url": profile.url, "current": name == saved.current})
-        table.add_row(name, profile.url, "yes" * (name == saved.current))
+        table.add_row(name, profile.url, "yes" if name == saved.current else "")
     admin.show(rows, table)

@@ -260,4 +260,6 @@ def _status(migration_set: Answered) -> list[Any]:
         f"{migration_set['app']}/{migration_set['match']} "
         f"is {migration_set['state']}: {migration_set['detail']}"
     )
-    return [heading, *[table] * bool(migration_set["schemas"]), *failures]
+    if not migration_set["schemas"]:
+        return [heading, *failures]
+    return [heading, table, *failures]

@@ -45,7 +45,7 @@ def request(profile: Profile, do: str, arguments: dict[str, object]) -> Any:
     except (Unauthorized, Forbidden) as error:
         raise Unusable(error.detail) from None
     except TorporError as error:
-        unknown = "; it may have happened all the same" * error.may_have_committed
+        unknown = "; it may have happened all the same" if error.may_have_committed else ""
         raise click.ClickException(error.detail + unknown) from None
     finally:
         client.disconnect()

@@ -153,8 +153,11 @@ def _set_up(
     """Call ``do`` with the file and the changes. Then run the node, with these ``arguments``."""
     from runtime.node.command import WILL_NOT_START, refuse
 
-    options = [f"node.advertise_host={address}"] * bool(address)
-    options += [f"gateway.tls_names={json.dumps(names)}"] * bool(names)
+    options: list[str] = []
+    if address:
+        options.append(f"node.advertise_host={address}")
+    if names:
+        options.append(f"gateway.tls_names={json.dumps(names)}")
     config, changes = _chosen(config, [*options, *changes])
     if config is not None and options:
         raise click.UsageError(
@@ -177,19 +180,22 @@ def start(config: Path | None, changes: Sequence[str], *, check: bool) -> None:
 
     It has the settings that `torpor init` or `torpor join` saved in its data directory, except for
     those that --config or --set changes."""
-    _become_node(*_chosen(config, changes), *["--check"] * check)
+    arguments = ["--check"] if check else []
+    _become_node(*_chosen(config, changes), *arguments)
 
 
 def _become_node(config: Path | None, changes: Sequence[str], *arguments: str) -> NoReturn:
     """The node takes over this process, so it gets the signals of whoever has started it."""
     # -P: no code is loaded from the working directory.
     command = [sys.executable, "-P", "-m", "runtime.node", *arguments]
-    command += [f"--config={config}"] * bool(config) + [f"--set={change}" for change in changes]
+    if config:
+        command.append(f"--config={config}")
+    command += [f"--set={change}" for change in changes]
     os.execv(sys.executable, command)  # noqa: S606
 
 
 def _chosen(config: Path | None, changes: Sequence[str]) -> tuple[Path | None, list[str]]:
     """The file and the changes, with the options before the command's name."""
     before = click.get_current_context().find_root().params
-    data_dir = [f"node.data_dir={before['data_dir']}"] * bool(before["data_dir"])
+    data_dir = [f"node.data_dir={before['data_dir']}"] if before["data_dir"] else []
     return config or before["config"], [*data_dir, *changes]

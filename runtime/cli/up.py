@@ -185,4 +185,5 @@ async def _greet(
     say(f"\nTry each request in a browser: {url}/docs")
     local = await node_rpc(nodes[0], "gateway")
     say(f"Browse your databases:         {local['url']}/console/#key={local['key']}")
-    say("Ctrl-C ends it." + (" The next `torpor up` goes on with the same data." * stays))
+    afterwards = " The next `torpor up` goes on with the same data." if stays else ""
+    say(f"Ctrl-C ends it.{afterwards}")

@@ -145,8 +145,11 @@ def _replaced(plan: Plan) -> tuple[tuple[str, str], ...]:
 
 
 def _put_back(old: MigrationSet, stored: Migration, wrong: str) -> Rejected:
-    undo = ", or take it back with `torpor migrate undo`" * (stored.number > old.previous)
-    squash = ". To squash migrations, name the new one with --baseline" * (wrong == "is missing")
+    undo = squash = ""
+    if stored.number > old.previous:
+        undo = ", or take it back with `torpor migrate undo`"
+    if wrong == "is missing":
+        squash = ". To squash migrations, name the new one with --baseline"
     return Rejected(
         f"nothing was pushed: {stored.name} {wrong}. Databases may have it already, so put it back "
         f"as it was and add a new migration after the others{undo}{squash}",

@@ -317,7 +317,7 @@ class Monitor:
             if (last := (ends := await query()).get(peer)) is None:
                 return None
             replicates = len(record.peers) > 1 and record.phase == "active"
-            deadline = trio.current_time() + CATCH_UP_S * replicates
+            deadline = trio.current_time() + (CATCH_UP_S if replicates else 0)
             while newest(
                 {member: ends.get(member, ()) for member in record.peers} | {peer: last}
             ) == [peer]:

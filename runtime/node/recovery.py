@@ -130,15 +130,17 @@ class Recovery:
         return sorted(lost, key=lambda item: item[0].creation.internal)
 
     def _own(self, incarnations: str) -> list[str]:
-        """Those of which this node has lost the data, or its promises (P62)."""
+        """Return the incarnations of which this node has lost the data, or its promises (P62)."""
         state, lacking = self._state, advice.lacking(self._state)
+        if state.syncing:
+            return []
         return [
             incarnation
             for incarnation in incarnations.split()
             if incarnation in lacking
             or incarnation in state.forgotten
             or incarnation not in state.replicas
-        ] * (not state.syncing)
+        ]
 
     async def _one(self, record: Record, given: operations.Recover, catalog: Catalog) -> Recovered:
         key, name = record.incarnation, f"{record.creation.app}/{record.creation.name}"

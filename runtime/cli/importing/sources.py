@@ -201,7 +201,9 @@ def _digest(file: Path) -> bytes:
         digest.update(repr(database.execute(schema).fetchall()).encode())
         for table, without_rowid in database.execute(_STORED).fetchall():
             names = database.execute("SELECT name FROM pragma_table_info(?)", [table]).fetchall()
-            columns = [quoted(name) for (name,) in names] + ["_rowid_"] * (not without_rowid)
+            columns = [quoted(name) for (name,) in names]
+            if not without_rowid:
+                columns.append("_rowid_")
             # Text need not be Unicode, so it is read as hexadecimal digits, marked as text.
             values = ",".join(f"iif(typeof({c}) = 'text', hex({c}), {c})" for c in columns[:2000])
             for row in database.execute(f"SELECT {values} FROM {quoted(table)} NOT INDEXED"):  # noqa: S608 (quoted)

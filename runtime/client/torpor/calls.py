@@ -331,7 +331,8 @@ def manage(
     given = {name: value for name, value in arguments.items() if value is not None}
     if method == "POST":
         return Call(method, f"{_ADMIN}{path}", read, orjson.dumps(given), writes=True)
-    return Call(method, f"{_ADMIN}{path}{'?' * bool(given)}{urlencode(given)}", read)
+    query_string = f"?{urlencode(given)}" if given else ""
+    return Call(method, f"{_ADMIN}{path}{query_string}", read)
 
 
 def made(kind: type[T], members: Mapping[str, Any]) -> T:
