@@ -1,6 +1,5 @@
 """What every test may rely on: its tier, the shared cluster, hypothesis profiles that give the same
-examples everywhere, and the check that a test run leaves no process behind (F61).
-"""
+examples everywhere, and the check that a test run leaves no process behind."""
 
 from __future__ import annotations
 

@@ -67,7 +67,7 @@ def imports(tree: ast.AST) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("path", modules("protocol"), ids=lambda path: path.stem)
-def test_the_core_imports_nothing_but_what_computes(path: Path) -> None:
+def test_engine_imports_only_pure_modules(path: Path) -> None:
     tree = ast.parse(path.read_text(encoding="utf-8"))
     allowed = PURE | DESCRIBE if path.name == "describe.py" else PURE
     assert {name.partition(".")[0] for name in imports(tree)} <= allowed
@@ -157,7 +157,7 @@ def test_a_step_touches_no_clock_entropy_file_or_socket() -> None:
     assert len(life) > 50
 
 
-def test_the_tripwires_are_live() -> None:
+def test_tripwires_detect_clock_entropy_socket_and_file_access() -> None:
     with tripwires():
         for touch in (time.monotonic, lambda: os.urandom(1), socket.socket, random.random):
             with pytest.raises(Touched):
@@ -167,7 +167,7 @@ def test_the_tripwires_are_live() -> None:
 
 
 @pytest.mark.parametrize("path", modules(*PACKAGES), ids=lambda path: str(path.relative_to(ROOT)))
-def test_a_file_has_one_concern_and_says_it_first(path: Path) -> None:
+def test_every_module_has_a_descriptive_name_and_a_docstring(path: Path) -> None:
     text = path.read_text(encoding="utf-8")
     assert path == NAMED_BY_DJANGO or not NAMELESS.fullmatch(path.stem), (
         f"{path.name}: name what it does"
@@ -182,7 +182,7 @@ DECOMPRESSING = {
 }
 
 
-def test_only_the_function_with_a_limit_decompresses() -> None:
+def test_only_the_listed_modules_decompress_data() -> None:
     compressing = {"compress", "crc32", "ZstdCompressor"}
     libraries = {"zlib", "gzip", "zstandard", "bz2", "lzma", "zipfile", "tarfile", "brotli"}
 
@@ -205,8 +205,9 @@ def test_only_the_function_with_a_limit_decompresses() -> None:
     } == DECOMPRESSING
 
 
-def test_no_test_borrows_from_another_one() -> None:
-    """Whoever changes a test changes that one alone: what several need has a file of its own."""
+def test_no_test_module_imports_another_test_module() -> None:
+    """A change to one test must not affect others, so shared helpers belong in a file of their
+    own."""
     statement = re.compile(r"^ *(?:from|import) tests\.(?:\w+\.)*test_\w+", re.MULTILINE)
     borrowed = [
         f"{path.relative_to(ROOT)}: {found}"

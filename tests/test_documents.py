@@ -144,7 +144,7 @@ def test_the_column_of_tests_is_fresh(page: Path) -> None:
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
-def test_what_a_page_names_is_there(page: Path) -> None:
+def test_tests_files_and_links_named_in_a_page_exist(page: Path) -> None:
     missing: list[str] = []
     generated = page.name == "settings.md"  # there, such a name is a setting's
     for text in _QUOTED.findall(_prose(page)):
@@ -267,7 +267,7 @@ def test_the_reference_and_the_client_name_the_sqlite_that_runs_statements() -> 
     assert dbapi.sqlite_version == version
 
 
-def test_nothing_points_to_the_machine_it_was_written_on() -> None:
+def test_no_file_refers_to_a_local_path_or_a_registry_host() -> None:
     # Put together from halves, or this file would be the first to be found.
     forbidden = [f"/{name}/" for name in ("work", "farm", "root", "home", "Users")] + [
         "../" + "shared",
@@ -293,14 +293,14 @@ def test_nothing_points_to_the_machine_it_was_written_on() -> None:
     assert not found, found
 
 
-def test_each_problem_of_the_gateway_is_in_the_page_for_clients() -> None:
+def test_http_reference_lists_every_problem_type() -> None:
     page = (ROOT / "specs/reference/http.md").read_text("utf-8").partition("\n## Problems\n")[2]
     rows = re.findall(r"^\| `([a-z-]+)` \| (\d+) \| (.+) \|$", page, re.MULTILINE)
     listed = {kind: (int(status), title) for kind, status, title in rows}
     assert listed == {kind: status_and_title(kind) for kind in TYPES}
 
 
-def test_each_limit_of_the_gateway_is_in_the_page_for_clients() -> None:
+def test_http_reference_lists_every_gateway_limit() -> None:
     page = (
         (ROOT / "specs/reference/http.md")
         .read_text("utf-8")
@@ -315,7 +315,7 @@ def test_each_limit_of_the_gateway_is_in_the_page_for_clients() -> None:
     assert bounds - {"wake_timeout"} <= set(re.findall(r"`(\w+)`", page))
 
 
-def test_each_management_operation_is_in_the_page_for_clients() -> None:
+def test_http_reference_lists_every_management_operation() -> None:
     page = (ROOT / "specs/reference/http.md").read_text("utf-8")
     assert set(re.findall(r"^\| `(\w+) /v1/admin/(\S+)` \| (\w+)", page, re.MULTILINE)) == {
         (one.method, one.path, one.access) for one in OPERATIONS.values() if one.path

@@ -7,8 +7,7 @@ Torpor's dialects, so that all meet the same machine. A figure is the median of 
 CPU time is that of all workers, sandboxes, relays and rqlited, including what they take when idle.
 
 Two cases have no baseline. ``overload`` offers a worker twice the reads that it can serve, while a
-quiet application sends a few. ``flood`` sends a thousand reads to a hibernating database (F51).
-"""
+quiet application sends a few. ``flood`` sends a thousand reads to a hibernating database."""
 
 from __future__ import annotations
 
@@ -327,7 +326,7 @@ async def _overload(ours: Measured, rounds: int, seconds: int) -> list[Figure]:
 
 
 async def _flood(ours: Measured) -> list[Figure]:
-    """A thousand reads wake a database once (F51)."""
+    """A thousand reads wake a database once."""
     await ours.put_to_sleep(DATABASE, _WITHIN_S)
     before = await _intents(ours)
     result = await generate(closed_loop, _native(ours.nodes[0], "read"), FLOOD, 0)

@@ -37,7 +37,9 @@ async def bench(directory: Path, *arguments: str) -> tuple[int, Any]:
 @pytest.mark.real
 @pytest.mark.slow
 @pytest.mark.long
-async def test_R40_R42_R43_R63_lifecycle_counts_the_messages_of_real_nodes(tmp_path: Path) -> None:
+async def test_R40_R42_R43_R63_lifecycle_benchmark_counts_the_messages_of_real_nodes(
+    tmp_path: Path,
+) -> None:
     code, report = await bench(tmp_path, "lifecycle", "--rf", "3", "--runs", "1")
     assert code == 0, report
     figures = report["figures"]
@@ -62,7 +64,7 @@ async def test_R40_R42_R43_R63_lifecycle_counts_the_messages_of_real_nodes(tmp_p
 @pytest.mark.real
 @pytest.mark.slow
 @pytest.mark.long
-async def test_R63_R65_a_node_joins_many_databases_and_the_recordings_replay(
+async def test_R63_R65_scale_benchmark_joins_a_node_to_many_databases_and_its_recordings_replay(
     tmp_path: Path,
 ) -> None:
     code, report = await bench(tmp_path, "scale", "--databases", "1500", "--window", "1")
@@ -75,7 +77,7 @@ async def test_R63_R65_a_node_joins_many_databases_and_the_recordings_replay(
 @pytest.mark.real
 @pytest.mark.slow
 @pytest.mark.long
-async def test_F51_F93_R63_queries_beside_the_raw_rqlited_and_a_flood_that_wakes_once(
+async def test_R63_query_benchmark_reports_its_figures_and_a_flood_wakes_once(
     tmp_path: Path,
 ) -> None:
     code, report = await bench(tmp_path, "query", "--rounds", "1", "--seconds", "1")

@@ -1,5 +1,5 @@
-"""``torpor extract`` on what a killed node has left: its data directory and its bucket. Python's own
-SQLite reads the results."""
+"""These tests run ``torpor extract`` on the data directory and the bucket that a killed node has
+left. Python's own SQLite reads the results."""
 
 from __future__ import annotations
 
@@ -137,7 +137,7 @@ def overwrite(file: Path, old: bytes, new: bytes) -> None:
     file.write_bytes(contents.replace(old, new))
 
 
-def test_commands_of_the_guide_extract_the_present_and_change_nothing(
+def test_extract_commands_of_the_guide_give_current_rows_and_leave_the_source_unchanged(
     remains: Remains, tmp_path: Path
 ) -> None:
     data, bucket = remains.place / "data", remains.place / "bucket"
@@ -205,7 +205,7 @@ def test_file_with_its_write_ahead_log_is_extracted(data: Path, tmp_path: Path) 
     assert extracted(tmp_path / "out") == {"copy": EXPECTED["reused"]}
 
 
-def test_each_database_that_cannot_be_extracted_is_named_and_the_others_are_written(
+def test_extract_names_each_database_that_fails_and_writes_the_others(
     data: Path, tmp_path: Path
 ) -> None:
     overwrite(snapshot_file(replica(data, "asleep")), b"only in the", b"ONLY in the")
@@ -261,7 +261,9 @@ def test_damaged_object_in_the_bucket_affects_only_its_database(
     assert extracted(tmp_path / "out") == {"imported": [1, 2]}
 
 
-def test_files_of_0_2_0_are_refused_in_one_line_that_says_what_to_do(tmp_path: Path) -> None:
+def test_files_of_version_0_2_0_are_rejected_with_advice_to_export_and_import(
+    tmp_path: Path,
+) -> None:
     unpack(formats.HERE / "0.2.0", tmp_path)
     data, bucket, secret = tmp_path / "data", tmp_path / "bucket", tmp_path / "history.secret"
     before = [*entries(data, bucket)]

@@ -21,14 +21,14 @@ CLUSTER = "c" * 32
 
 
 @pytest.mark.parametrize("size", [0, 1, BLOCK - 1, BLOCK, BLOCK + 1, 17 * BLOCK])
-def test_an_object_is_read_as_it_was_put(url: str, size: int) -> None:
+def test_object_is_read_back_unchanged(url: str, size: int) -> None:
     objects, data = Objects(url, CLUSTER, SECRET), os.urandom(size)
     objects.put("db/x/one", (data[at : at + 700_001] for at in range(0, size, 700_001)))
     (stored,) = objects.list("db")
     assert (stored.stem, objects.read(stored)) == ("one", data)
 
 
-def test_H8_a_second_put_of_a_name_overwrites_nothing(url: str) -> None:
+def test_H8_second_put_of_an_object_name_does_not_overwrite_the_first(url: str) -> None:
     objects = Objects(url, CLUSTER, SECRET)
     names = [objects.put("db/x/one", [text]) for text in (b"first", b"second")]
     objects.put("db/xy/one", [b"of another"])
@@ -41,7 +41,7 @@ def test_H8_a_second_put_of_a_name_overwrites_nothing(url: str) -> None:
         objects.read(found[0])
 
 
-def test_every_change_of_an_object_is_detected() -> None:
+def test_every_modification_of_an_encrypted_object_is_detected() -> None:
     data = b"a row of a tenant " * (BLOCK // 8)
     whole = b"".join(SECRET.encrypt("name", [data]))
     assert b"tenant" not in whole
@@ -61,7 +61,7 @@ def test_every_change_of_an_object_is_detected() -> None:
         list(OTHER.decrypt("name", [whole]))
 
 
-def test_the_clusters_secret_and_a_readable_file_are_no_history_secret(tmp_path: Path) -> None:
+def test_history_secret_must_be_a_private_file_of_64_hex_digits(tmp_path: Path) -> None:
     identity.mint(tmp_path)
     with pytest.raises(WrongSecret, match="64 hex digits"):
         Secret.read(tmp_path / identity.DIRECTORY / identity.SECRET)
@@ -87,7 +87,7 @@ def test_a_directory_that_is_not_mounted_is_an_error_and_is_not_created(tmp_path
 @pytest.mark.parametrize(
     "url", ["bucket", "./bucket", "file://", "/", "s3://", "gs://a/b", "/a/../b"]
 )
-def test_a_bucket_is_never_relative_to_the_working_directory(url: str) -> None:
+def test_bucket_url_must_not_be_a_relative_path(url: str) -> None:
     with pytest.raises(SettingsError, match="is not a bucket"):
         load(None, [f"history.url={url}", "history.secret_file=/secret"])
 
@@ -98,7 +98,7 @@ def test_a_bucket_needs_a_secret() -> None:
 
 
 @pytest.mark.tools
-def test_a_server_that_hangs_or_rejects_the_key_is_a_clear_error(
+def test_s3_server_that_hangs_or_rejects_the_key_gives_a_clear_error(
     s3: str, server: Seaweed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     server.process.send_signal(signal.SIGSTOP)
@@ -113,7 +113,8 @@ def test_a_server_that_hangs_or_rejects_the_key_is_a_clear_error(
 
 
 def test_obstore_is_loaded_before_a_thread_can_make_the_first_request() -> None:
-    """A node's threads begin to use the bucket at the same moment, and their imports raced."""
+    """The threads of a node begin to use the bucket at the same moment, and their imports of
+    obstore would race."""
     program = (
         "import sys; from runtime.history.bucket.objects import Objects, Secret; "
         "Objects('/bucket', '', Secret(bytes(32))); "

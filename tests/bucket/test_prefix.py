@@ -113,10 +113,11 @@ def test_catalogs_merge_in_any_order_and_neither_a_drop_nor_a_revocation_is_undo
         assert not any(map(whole.merge, parts))
 
 
-def test_H8_the_journal_is_deleted_only_after_segments_and_catalog_have_it(
+def test_H8_journal_is_deleted_only_after_segments_and_catalog_hold_its_entries(
     prefix: Prefix, directory: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A compaction is cut off before each of its requests. Two leaders' ranges overlap."""
+    """The test interrupts a compaction before each of its requests in turn. The journal has
+    overlapping ranges of writes from two leaders."""
     prefix.update(Catalog())
     put(prefix, tmp_path, link(), writes(1, 4))
     prefix.append("a", Entry([writes(1, 3)], Catalog({ONE: database("a")})))
@@ -148,7 +149,7 @@ def test_H8_the_journal_is_deleted_only_after_segments_and_catalog_have_it(
     assert stored(prefix, tmp_path) == [*range(2, 10)]
 
 
-def test_an_erasure_keeps_the_writes_of_others_that_shared_an_object(
+def test_erasure_keeps_writes_of_other_databases_in_the_same_journal_object(
     prefix: Prefix, tmp_path: Path
 ) -> None:
     prefix.append("a", Entry([writes(1, 3), writes(1, 5, TWO)]))
@@ -166,7 +167,7 @@ def span(after: int, through: int) -> Segment:
     return Segment(ONE, 1, after, through, "writes", through)
 
 
-def test_another_member_uploads_only_what_is_new_although_its_files_differ() -> None:
+def test_another_member_uploads_only_missing_writes_although_its_segments_differ() -> None:
     theirs = Timeline(ONE, [link(), span(1, 5), span(5, 9), checkpoint(9, "a")])
     base, delta = checkpoint(7, "b"), checkpoint(12, "c", "b")
     same = [Segment(ONE, 1, 1, 1, "link", 2), span(1, 7), base, span(7, 9)]
@@ -183,9 +184,11 @@ def test_a_fork_is_uploaded_with_its_origin() -> None:
     assert {*new} == {*origin, forked}
 
 
-def test_H8_retention_deletes_only_what_the_buckets_own_segments_make_needless(
+def test_H8_retention_deletes_only_segments_that_a_checkpoint_in_the_bucket_replaces(
     prefix: Prefix, tmp_path: Path
 ) -> None:
+    """A checkpoint that only a member has must not count, because the bucket has to be enough for a
+    restore after all members are lost."""
     put(prefix, tmp_path, link(), writes(1, 4), writes(4, 8))
     assert len(prefix.prune(ONE, 100, []).segments) == 3  # only the member has a checkpoint
     prefix.objects.put(f"db/{ONE}/{checkpoint(8, 'a').name}", [b"pages"])
@@ -195,7 +198,7 @@ def test_H8_retention_deletes_only_what_the_buckets_own_segments_make_needless(
     assert {one.kind for one in prefix.listing(ONE)} == {"link", "checkpoint"}
 
 
-def test_a_file_that_the_disk_has_changed_is_not_uploaded(prefix: Prefix, tmp_path: Path) -> None:
+def test_damaged_segment_file_is_not_uploaded(prefix: Prefix, tmp_path: Path) -> None:
     file = tmp_path / (segment := write_entries(tmp_path, *writes(1, 3))).name
     file.write_bytes(file.read_bytes()[:-1])
     with pytest.raises(Damaged):
@@ -203,7 +206,7 @@ def test_a_file_that_the_disk_has_changed_is_not_uploaded(prefix: Prefix, tmp_pa
     assert prefix.listing(ONE) == {}
 
 
-def test_F419_writes_of_a_lost_majority_are_not_spliced_into_a_recovered_database(
+def test_writes_of_a_lost_majority_are_not_spliced_into_a_recovered_database(
     prefix: Prefix, tmp_path: Path
 ) -> None:
     prefix.update(Catalog({ONE: database("a")}))
@@ -220,7 +223,7 @@ def test_F419_writes_of_a_lost_majority_are_not_spliced_into_a_recovered_databas
 
 
 @pytest.mark.parametrize("compacted", [0, 1, 2])
-def test_F418_a_journal_object_that_is_missing_is_noticed_unless_it_was_compacted(
+def test_missing_journal_object_is_reported_unless_it_was_compacted(
     prefix: Prefix, tmp_path: Path, compacted: int
 ) -> None:
     prefix.update(Catalog(keys={KEY.digest: KEY}))
@@ -234,7 +237,7 @@ def test_F418_a_journal_object_that_is_missing_is_noticed_unless_it_was_compacte
     assert ["the journal lacks" in one for one in losses] == [True] * (compacted < 2)
 
 
-def test_F418_init_names_all_that_is_missing_and_goes_on_only_if_the_operator_accepts_that(
+def test_restore_lists_all_missing_data_and_continues_only_if_partial_is_allowed(
     prefix: Prefix, directory: str, tmp_path: Path
 ) -> None:
     names = {
@@ -261,7 +264,7 @@ def test_F418_init_names_all_that_is_missing_and_goes_on_only_if_the_operator_ac
         assert text in report
 
 
-def test_damaged_segment_stops_a_restore_and_the_attempt_is_no_backup(
+def test_damaged_segment_stops_a_restore_and_the_failed_attempt_is_not_listed_as_a_backup(
     prefix: Prefix, directory: str, tmp_path: Path
 ) -> None:
     prefix.update(Catalog({ONE: database("a")}))
@@ -290,7 +293,7 @@ def test_restore_never_writes_into_an_existing_backup(prefix: Prefix, tmp_path: 
     assert sorted(Path(prefix.objects.url).rglob("*")) == files
 
 
-def test_restore_to_a_time_names_each_database_that_cannot_have_its_rows(
+def test_restore_to_a_time_names_each_database_that_has_no_state_at_that_time(
     prefix: Prefix, tmp_path: Path
 ) -> None:
     young, expired, dropped = "aa-2-x", "aa-3-x", "aa-4-x"
@@ -316,7 +319,7 @@ def test_restore_to_a_time_names_each_database_that_cannot_have_its_rows(
     assert any("shop/expired" in line and "left out" in line for line in prepared.report)
 
 
-def test_F418_a_wrong_secret_opens_nothing_and_writes_nothing(
+def test_wrong_history_secret_can_neither_read_nor_write_the_bucket(
     prefix: Prefix, directory: str, tmp_path: Path
 ) -> None:
     prefix.update(Catalog())
@@ -330,7 +333,9 @@ def test_F418_a_wrong_secret_opens_nothing_and_writes_nothing(
     assert not wrong.objects.requests.keys() & {"put", "delete"}
 
 
-def test_init_never_guesses_which_cluster_is_meant(prefix: Prefix, directory: str) -> None:
+def test_init_from_a_bucket_with_several_clusters_requires_choosing_one(
+    prefix: Prefix, directory: str
+) -> None:
     with pytest.raises(BucketError, match="no cluster has a backup"):
         backup.locate(directory, SECRET)
     prefix.update(Catalog())

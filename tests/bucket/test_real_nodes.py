@@ -173,7 +173,7 @@ async def lose(*nodes: Node) -> None:
     [pytest.param("directory", marks=pytest.mark.long), pytest.param("s3", marks=S3)],
     indirect=True,
 )
-async def test_F420_cluster_that_is_lost_twice_stays_the_same_to_its_clients(
+async def test_cluster_restored_twice_from_its_bucket_keeps_rows_keys_and_tokens(
     tmp_path: Path, url: str
 ) -> None:
     init, status, _, restore = guide(url)
@@ -269,7 +269,7 @@ async def test_F420_cluster_that_is_lost_twice_stays_the_same_to_its_clients(
         assert await read(key["key"], "crashed") == [3, 4]
 
 
-async def test_rehearsal_leaves_the_bucket_alone_and_a_restore_warns_the_old_cluster(
+async def test_restore_rehearsal_does_not_write_to_the_bucket_and_a_real_restore_warns_the_old_cluster(
     tmp_path: Path, directory: str
 ) -> None:
     init, _, waive, restore = guide(directory)
@@ -312,7 +312,7 @@ async def test_rehearsal_leaves_the_bucket_alone_and_a_restore_warns_the_old_clu
         assert (await node_rpc(new, "status"))["problems"] == []
 
 
-async def test_F418_a_bucket_that_is_down_stops_no_write_and_an_idle_database_costs_no_request(
+async def test_bucket_outage_blocks_no_write_and_an_idle_database_sends_no_requests(
     tmp_path: Path, directory: str
 ) -> None:
     async with single_node(tmp_path, history=settings(tmp_path, directory)) as node:
@@ -362,7 +362,7 @@ async def test_F418_a_bucket_that_is_down_stops_no_write_and_an_idle_database_co
 
 @pytest.mark.tools
 @pytest.mark.long
-async def test_F418_a_bucket_that_hangs_delays_neither_a_write_nor_a_wake_nor_the_nodes_end(
+async def test_hanging_bucket_delays_no_write_wake_or_shutdown(
     tmp_path: Path, s3: str, server: Seaweed
 ) -> None:
     async with single_node(tmp_path, history=settings(tmp_path, s3)) as node:
@@ -448,7 +448,7 @@ def contents(prefix: Prefix) -> bytes:
     return b"".join([*plain, *(one.name.encode() for one in found[2])])
 
 
-async def test_F421_a_node_finds_and_repairs_damage_and_F425_erases_a_tenant(
+async def test_node_repairs_damaged_objects_in_the_bucket_and_erases_a_tenant_there(
     tmp_path: Path, directory: str
 ) -> None:
     async with single_node(tmp_path) as node:
@@ -517,7 +517,7 @@ async def test_F421_a_node_finds_and_repairs_damage_and_F425_erases_a_tenant(
         assert (await about(node))["faults"]
 
 
-async def test_H7_H8_the_bucket_keeps_only_the_window_and_an_evicted_database_comes_back(
+async def test_H7_H8_bucket_keeps_only_the_retention_window_and_an_evicted_database_is_downloaded_again(
     tmp_path: Path, directory: str
 ) -> None:
     history = settings(tmp_path, directory, keep="1s", evict_after="1s")
@@ -560,7 +560,7 @@ async def test_H7_H8_the_bucket_keeps_only_the_window_and_an_evicted_database_co
 
 
 @pytest.mark.long
-async def test_H7_an_evicted_database_is_used_like_any_other_and_outlasts_its_cluster(
+async def test_H7_evicted_database_supports_all_operations_and_survives_the_loss_of_its_cluster(
     tmp_path: Path, directory: str
 ) -> None:
     history = settings(tmp_path, directory, evict_after="2s")
@@ -622,7 +622,7 @@ async def test_H7_an_evicted_database_is_used_like_any_other_and_outlasts_its_cl
 
 
 @pytest.mark.long
-async def test_F424_a_recovery_takes_from_the_bucket_what_its_survivor_has_missed(
+async def test_recovery_takes_from_the_bucket_the_writes_that_the_surviving_replica_missed(
     tmp_path: Path, directory: str
 ) -> None:
     async with cluster(tmp_path, history=settings(tmp_path, directory)) as nodes:
@@ -651,7 +651,7 @@ async def test_F424_a_recovery_takes_from_the_bucket_what_its_survivor_has_misse
 
 
 @pytest.mark.long
-async def test_F422_a_recovery_finds_in_the_bucket_what_was_created_and_dropped_meanwhile(
+async def test_recovery_learns_from_the_bucket_of_creations_and_drops_that_the_survivor_missed(
     tmp_path: Path, directory: str
 ) -> None:
     history = settings(tmp_path, directory)

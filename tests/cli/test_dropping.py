@@ -19,7 +19,7 @@ from tests.waits import until_asleep
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
-async def test_R8_F10_F263_a_dropped_database_is_gone_and_can_be_brought_back(
+async def test_R8_dropped_database_is_not_found_until_undrop_restores_it(
     tmp_path: Path,
 ) -> None:
     async with single_node(tmp_path, hibernation_timeout="1h") as w:
@@ -92,7 +92,7 @@ async def test_R8_R80_export_import_and_undrop_keep_the_setting_and_virtual_tabl
         await features.check(w, "orders")
 
 
-async def test_F332_a_blob_of_more_than_half_the_limit_of_its_database_comes_back(
+async def test_blob_larger_than_half_the_size_limit_survives_import_and_undrop(
     tmp_path: Path,
 ) -> None:
     settings = {"database": {"max_size": "2MiB"}}
@@ -111,7 +111,11 @@ async def test_F332_a_blob_of_more_than_half_the_limit_of_its_database_comes_bac
 
 
 @pytest.mark.long
-async def test_F264_a_node_that_has_stood_still_begins_no_old_drop(tmp_path: Path) -> None:
+async def test_stalled_node_does_not_start_a_drop_that_was_requested_long_ago(
+    tmp_path: Path,
+) -> None:
+    """The client has given up by the time the node resumes, so a drop that began then would
+    surprise it."""
     async with single_node(tmp_path, hibernation_timeout="1h") as w, w.client() as client:
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")
 

@@ -1,4 +1,4 @@
-"""Imports on real nodes: all of a file or nothing, whatever its size."""
+"""An import on real nodes takes all of a file or none of it, whatever the size of the file."""
 
 from __future__ import annotations
 
@@ -162,7 +162,7 @@ def an_export_keeps_vectors_and_settings_but_no_keys(where: Target, place: Path)
 
 
 def turso_uploads_into_an_empty_database(where: Target, place: Path) -> None:
-    """Its definitions can do no more than those of a statement (F85)."""
+    """The definitions in an uploaded file can do no more than those of a statement."""
     script = f"{NEW}; CREATE VIEW w AS SELECT load_extension('x')"
     file, where = made(place, script).read_bytes(), evolve(where, database="up")
     api, key = f"/v1/organizations/{APP}/databases", {"authorization": f"Bearer {where.key}"}
@@ -179,11 +179,11 @@ def turso_uploads_into_an_empty_database(where: Target, place: Path) -> None:
         assert values(where) == [2, 3]
         assert post(where, "query", sql="SELECT * FROM w").status_code == 400
         assert http.delete(f"{api}/up").is_success
-        assert upload(writes) == 401, "a token creates nothing (F398)"
+        assert upload(writes) == 401, "a token creates nothing"
 
 
 def a_write_during_the_last_step_stays(where: Target, place: Path) -> None:
-    """The steps of a gateway that has found the database empty, and has died since (F122)."""
+    """These are the steps of a gateway that has found the database empty, and has died since."""
     where, data = evolve(where, database="late"), min(place.glob("node*/data"))
     named, file = {"app": APP, "name": "late"}, made(place, NEW)
     assert post(where, "create").is_success
@@ -201,8 +201,9 @@ def a_write_during_the_last_step_stays(where: Target, place: Path) -> None:
     assert values(where) == [2, 3]
 
 
-async def test_R80_F122_F232_F85_an_import_happens_whole_or_not_at_all(tmp_path: Path) -> None:
-    """Each story goes on with what the one before has left. One of the two nodes has no copy."""
+async def test_R80_import_is_atomic(tmp_path: Path) -> None:
+    """Each step continues with the state that the previous step has left. One of the two nodes has
+    no replica of the database."""
     settings = {"database": {"replication_factor": 1}}
     async with cluster(tmp_path, 2, hibernation_timeout="10m", **settings) as nodes:
         stories = (

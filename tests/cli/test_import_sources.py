@@ -1,4 +1,5 @@
-"""What ``torpor import`` reads: every write is there, and the source stays as it is."""
+"""``torpor import`` reads every committed write of each kind of source, and never modifies the
+source."""
 
 from __future__ import annotations
 
@@ -30,7 +31,9 @@ def rows(path: Path, trust: Trust | None = None) -> list[object]:
 
 
 @pytest.mark.real
-async def test_R80_F233_F267_the_directory_and_the_backups_of_an_rqlite(tmp_path: Path) -> None:
+async def test_R80_import_reads_the_data_directory_and_the_backups_of_rqlite(
+    tmp_path: Path,
+) -> None:
     rqlited = Rqlited(tmp_path / "data", ("-fk",), plain=True)
     rqlited.start()
     try:
@@ -86,7 +89,7 @@ async def test_R80_F233_F267_the_directory_and_the_backups_of_an_rqlite(tmp_path
 
 
 @pytest.mark.real
-async def test_F319_a_dump_of_rqlite_comes_whole_or_is_refused(tmp_path: Path) -> None:
+async def test_sql_dump_of_rqlite_is_imported_completely_or_rejected(tmp_path: Path) -> None:
     wide = ", ".join(f"c{n}" for n in range(500))
     rqlited, dump = Rqlited(tmp_path / "data", plain=True), tmp_path / "dumps" / "dump.sql"
     dump.parent.mkdir()
@@ -121,7 +124,9 @@ async def test_F319_a_dump_of_rqlite_comes_whole_or_is_refused(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("mode", ["WAL", "DELETE"])
-def test_F233_of_a_file_with_a_log_exactly_what_was_committed(mode: str, tmp_path: Path) -> None:
+def test_import_of_a_file_with_an_open_transaction_reads_only_committed_rows(
+    mode: str, tmp_path: Path
+) -> None:
     with closing(sqlite3.connect(tmp_path / "a?b#.db", isolation_level=None)) as database:
         database.executescript(
             f"""PRAGMA journal_mode = {mode}; PRAGMA cache_size = 1;
@@ -132,7 +137,9 @@ def test_F233_of_a_file_with_a_log_exactly_what_was_committed(mode: str, tmp_pat
         assert rows(tmp_path / "link") == [1]
 
 
-def test_what_is_no_database_gets_one_line_and_writes_no_file(tmp_path: Path) -> None:
+def test_import_of_a_file_that_is_not_a_database_gives_a_one_line_error_and_writes_nothing(
+    tmp_path: Path,
+) -> None:
     attaches = f"PRAGMA foreign_keys=OFF;\nVACUUM INTO '{tmp_path}/other';\n".encode()
     for data in (
         b"",
@@ -149,7 +156,9 @@ def test_what_is_no_database_gets_one_line_and_writes_no_file(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("change", ["type = 'TABLE'", "name = 'T'", "sql = CAST(sql AS BLOB)"])
-def test_F245_no_table_is_left_out_without_a_word(change: str, tmp_path: Path) -> None:
+def test_import_rejects_a_hand_edited_schema_instead_of_omitting_a_table(
+    change: str, tmp_path: Path
+) -> None:
     with closing(sqlite3.connect(tmp_path / "file")) as database:
         database.executescript(
             f"CREATE TABLE t (a); PRAGMA writable_schema = ON; UPDATE sqlite_schema SET {change}"

@@ -10,7 +10,9 @@ from click.testing import CliRunner
 from runtime.cli.torpor import main
 
 
-def test_without_the_package_it_says_how_to_install_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mcp_command_without_its_package_names_the_extra_to_install(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setitem(sys.modules, "mcp", None)
     done = CliRunner().invoke(main, ["mcp", "shop"])
     assert done.exit_code == 1

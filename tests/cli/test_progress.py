@@ -10,7 +10,9 @@ from runtime.cli.progress import progress
 
 
 @pytest.mark.parametrize("terminal", [False, True])
-def test_a_bar_is_drawn_only_at_a_terminal(monkeypatch: pytest.MonkeyPatch, terminal: bool) -> None:
+def test_progress_bar_is_drawn_only_on_a_terminal(
+    monkeypatch: pytest.MonkeyPatch, terminal: bool
+) -> None:
     class Stream(io.StringIO):
         def isatty(self) -> bool:
             return terminal

@@ -1,5 +1,5 @@
-"""``torpor sql``, ``export`` and ``import``: what ends a statement, what a script reads, and all of
-it against a real node (R61)."""
+"""Tests of ``torpor sql``, ``export`` and ``import``: how input is split into statements, how
+results are printed, and how the commands work against a real node (R61)."""
 
 from __future__ import annotations
 
@@ -45,12 +45,12 @@ TRIGGER = "CREATE TRIGGER t AFTER INSERT ON a BEGIN DELETE FROM b; DELETE FROM c
         (" ;; \n ; ", []),
     ],
 )
-def test_where_a_statement_ends(text: str, expected: list[str]) -> None:
+def test_shell_splits_its_input_at_the_ends_of_statements(text: str, expected: list[str]) -> None:
     assert list(statements(text.splitlines(keepends=True))) == expected
     assert list(statements([text])) == expected
 
 
-def test_only_constant_rows_of_one_table_in_a_transaction_are_joined() -> None:
+def test_shell_merges_only_constant_inserts_into_one_table_within_a_transaction() -> None:
     two = ["INSERT INTO t VALUES(1);", "INSERT INTO t VALUES('a''b');"]
     others = ["INSERT INTO t VALUES((SELECT count(*) FROM t));", "INSERT INTO u VALUES(1);"]
     assert list(joined(two, lambda: False)) == two
@@ -72,7 +72,7 @@ def shown(mode: str, rows: Any = ROWS) -> str:
     return out.getvalue()
 
 
-def test_what_a_program_reads_is_exact() -> None:
+def test_json_and_csv_output_represent_values_exactly() -> None:
     assert json.loads(shown("json")) == [
         {"n": 1, "t": None, "u": "", "b": {"base64": "AP8="}, "r": 1.5},
         {"n": 2, "t": "a,b", "u": 'say "x"', "b": {"base64": ""}, "r": -1.0},
@@ -85,19 +85,19 @@ def test_what_a_program_reads_is_exact() -> None:
 
 
 @pytest.mark.parametrize("mode", ["table", "line"])
-def test_what_a_person_sees_does_not_steer_the_terminal(mode: str) -> None:
+def test_displayed_values_cannot_inject_terminal_escapes_or_markup(mode: str) -> None:
     assert "\x1b" not in shown(mode, [(1, "\x1b[2J[bold]red[/]", "", b"", 1.0)])
     assert "[bold]red[/]" in shown(mode, [(1, "\x1b[2J[bold]red[/]", "", b"", 1.0)])
 
 
-def test_the_history_is_for_its_owner_alone(tmp_path: Path) -> None:
+def test_shell_history_file_is_readable_only_by_its_owner(tmp_path: Path) -> None:
     for _ in range(2):
         path = terminal.history_file(tmp_path / "state")
         assert stat.S_IMODE(path.stat().st_mode) == 0o600
         path.chmod(0o644)
 
 
-def test_words_are_completed() -> None:
+def test_shell_completes_table_names_keywords_and_dot_commands() -> None:
     words = terminal.Words()
     words.names = ("people", "photo")
 
@@ -269,7 +269,7 @@ def _out_and_in(node: Node, tmp_path: Path) -> None:
 
 
 def _another_application(node: Node, tmp_path: Path) -> None:
-    """F142: a key of one application and a name of another one."""
+    """The key belongs to one application, and the name to another."""
     file = tmp_path / "out.sqlite"
     assert torpor(node, "sql", f"{APP}/users", "-c", "CREATE TABLE t (a)")[0] == 0
     assert torpor(node, "export", f"{APP}/users", str(file))[0] == 0
@@ -294,6 +294,6 @@ def _another_application(node: Node, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "story", [_typed, _scripts, _a_session, _a_large_dump, _out_and_in, _another_application]
 )
-async def test_R61_the_shell_on_a_real_node(story: Any, tmp_path: Path) -> None:
+async def test_R61_shell_export_and_import_work_on_a_real_node(story: Any, tmp_path: Path) -> None:
     async with single_node(tmp_path) as node:
         await trio.to_thread.run_sync(story, node, tmp_path)

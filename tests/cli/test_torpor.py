@@ -1,5 +1,5 @@
-"""``torpor`` against a real node: what it says, what it refuses, and that whatever is wrong is one
-line with its cause (R61)."""
+"""Tests of the ``torpor`` command against a real node. Every error is one line that names its cause
+(R61)."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.waits import until_named
 
 
 @pytest.mark.real
-async def test_R60_R61_status_nodes_databases_and_inspect_show_what_is_and_why(
+async def test_R60_R61_status_nodes_databases_and_inspect_report_the_state_and_its_reasons(
     tmp_path: Path,
 ) -> None:
     async with single_node(tmp_path, hibernation_timeout="300ms") as w:
@@ -80,7 +80,7 @@ async def test_R60_R61_status_nodes_databases_and_inspect_show_what_is_and_why(
 
 
 @pytest.mark.real
-async def test_F129_an_operator_lets_a_database_fall_asleep(tmp_path: Path) -> None:
+async def test_sleep_command_and_sleep_after_setting_hibernate_a_database(tmp_path: Path) -> None:
     async with single_node(tmp_path, hibernation_timeout="1h") as w:
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")
         code, text = await torpor(w, "sleep", f"{APP}/orders")
@@ -106,7 +106,7 @@ async def test_F129_an_operator_lets_a_database_fall_asleep(tmp_path: Path) -> N
 
 
 @pytest.mark.real
-async def test_R61_the_control_socket_is_its_users_own_survives_nonsense_and_ends_with_the_node(
+async def test_R61_control_socket_is_private_survives_malformed_requests_and_is_removed_at_shutdown(
     tmp_path: Path,
 ) -> None:
     deep = tmp_path / ("long" * 30)  # longer than the address of a Unix socket may be
@@ -142,7 +142,7 @@ def _all_of(connection: socket.socket) -> bytes:
     return said
 
 
-def test_R61_without_a_node_or_with_bad_settings_there_is_one_line(tmp_path: Path) -> None:
+def test_R61_missing_node_or_invalid_settings_give_a_one_line_error(tmp_path: Path) -> None:
     run = CliRunner().invoke(main, ["--data-dir", str(tmp_path / "none"), "status"])
     assert (run.exit_code, run.output.count("\n")) == (2, 1)
     bad = tmp_path / "node.yaml"
@@ -153,7 +153,7 @@ def test_R61_without_a_node_or_with_bad_settings_there_is_one_line(tmp_path: Pat
 
 @pytest.mark.real
 @pytest.mark.long
-async def test_P64_F33_a_node_that_is_gone_for_good_is_retired_and_ends_should_it_return(
+async def test_P64_dead_node_can_be_retired_and_exits_if_it_starts_again(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, 2, database={"replication_factor": 1}) as (first, second):

@@ -1,4 +1,4 @@
-"""A database into a file: what stands there already stays, whoever is faster."""
+"""An export never overwrites an existing file, even if that file appears during the export."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from runtime.cli.target import Failed, Target
 TARGET = Target("app", "db", "http://127.0.0.1:1", "key")
 
 
-def test_a_file_that_appears_during_the_export_is_not_replaced(
+def test_export_does_not_overwrite_a_file_that_appears_meanwhile(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file = tmp_path / "out.sqlite"
@@ -29,7 +29,7 @@ def test_a_file_that_appears_during_the_export_is_not_replaced(
     assert list(tmp_path.iterdir()) == [file]
 
 
-def test_two_exports_to_two_files_of_one_directory_leave_each_other_alone(
+def test_concurrent_exports_into_one_directory_do_not_interfere(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fetch(_target: Target, into: BinaryIO, _at: None) -> int:

@@ -1,4 +1,4 @@
-"""``torpor up``: a cluster of one's own, whose data stays."""
+"""``torpor up`` runs a local cluster whose data is kept between runs."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def up(directory: Path, *arguments: str) -> Iterator[Client]:
 
 @pytest.mark.slow
 @pytest.mark.long
-def test_R66_the_example_with_fifty_tenants(tmp_path: Path) -> None:
+def test_R66_tenants_example_runs_with_fifty_tenants(tmp_path: Path) -> None:
     example = Path(__file__).parents[2] / "specs" / "examples" / "tenants.py"
     place = {"XDG_DATA_HOME": str(tmp_path), "PATH": str(Path(sys.executable).parent)}
     with running(tmp_path / "torpor") as words:
@@ -66,7 +66,7 @@ def test_R66_the_example_with_fifty_tenants(tmp_path: Path) -> None:
     assert said.endswith(f"staging has 16700 cents\n49 tenants have {49 * 16700} cents\n")
 
 
-def test_R66_what_was_written_is_there_the_next_time(tmp_path: Path) -> None:
+def test_R66_up_keeps_its_data_between_runs(tmp_path: Path) -> None:
     place = tmp_path / "home"
     with up(place) as client:
         client.database("first").execute("CREATE TABLE t (a)")
@@ -82,7 +82,7 @@ def test_R66_what_was_written_is_there_the_next_time(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_R66_three_nodes_go_on_as_three(tmp_path: Path) -> None:
+def test_R66_up_keeps_its_number_of_nodes_between_runs(tmp_path: Path) -> None:
     place = tmp_path / "home"
     for count, arguments in enumerate((["--nodes", "3"], []), 1):
         with up(place, *arguments) as client:
@@ -101,7 +101,7 @@ def test_R66_three_nodes_go_on_as_three(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_F230_without_its_key_no_node_accepts_an_empty_one(tmp_path: Path) -> None:
+def test_up_without_its_key_file_does_not_configure_an_empty_key(tmp_path: Path) -> None:
     place = tmp_path / "home"
     with up(place):
         pass
@@ -129,7 +129,7 @@ def error_of_command(*arguments: str | Path, **options: Any) -> str:
 
 
 @pytest.mark.long
-def test_F253_F256_nodes_outlive_each_other_but_not_their_terminal(tmp_path: Path) -> None:
+def test_nodes_of_up_survive_the_death_of_another_node_but_stop_on_sighup(tmp_path: Path) -> None:
     command = ["env", "--default-signal=HUP", *TORPOR, "up", "--dir", tmp_path, "--nodes", "2"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:
@@ -146,7 +146,7 @@ def test_F253_F256_nodes_outlive_each_other_but_not_their_terminal(tmp_path: Pat
     assert load(tmp_path / "node2" / "node.yaml").database.replication_factor == 1, "2 is no choice"
 
 
-def test_F254_the_folder_data_of_a_project_is_not_taken_for_a_node(tmp_path: Path) -> None:
+def test_local_data_folder_is_used_only_if_it_holds_a_node_store(tmp_path: Path) -> None:
     first, own = tmp_path / "torpor" / "node1" / "data", tmp_path / "data"
     first.mkdir(parents=True)
     own.mkdir()
@@ -156,7 +156,7 @@ def test_F254_the_folder_data_of_a_project_is_not_taken_for_a_node(tmp_path: Pat
     assert f"no node serves {own};" in error_of_command("status", **there)
 
 
-def test_F255_a_directory_that_cannot_be_used_is_refused_in_one_line(tmp_path: Path) -> None:
+def test_up_rejects_a_copied_or_unusable_directory_with_a_one_line_error(tmp_path: Path) -> None:
     settings = tmp_path / "copy" / "node1" / "node.yaml"
     settings.parent.mkdir(parents=True)
     settings.write_text(f"node:\n  data_dir: {tmp_path}/original/node1/data\n")

@@ -1,5 +1,5 @@
-"""R20 and F86 against a real gateway and a real rqlited: both clients, both event loops, and
-workers that end under them."""
+"""Both Python clients run against a real gateway and a real rqlited, on both event loops, and while
+workers exit under them (R20)."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def speak(world: World) -> Client:
     return Client(app="one", peers=[world.address], key=world.keys["one"])
 
 
-async def test_R20_the_synchronous_client(tmp_path: Path) -> None:
+async def test_R20_synchronous_client_manages_and_queries_a_database(tmp_path: Path) -> None:
     async with users(tmp_path) as world:
         await trio.to_thread.run_sync(_a_life, world)
 
@@ -91,12 +91,12 @@ def _a_life(world: World) -> None:
         assert "people" not in users.schema()
 
 
-async def test_R20_the_asynchronous_client_on_trio(tmp_path: Path) -> None:
+async def test_R20_asynchronous_client_works_on_trio(tmp_path: Path) -> None:
     async with users(tmp_path) as world:
         await _an_async_life(world)
 
 
-async def test_R20_the_asynchronous_client_on_asyncio(tmp_path: Path) -> None:
+async def test_R20_asynchronous_client_works_on_asyncio(tmp_path: Path) -> None:
     async with users(tmp_path) as world:
         await trio.to_thread.run_sync(asyncio.run, _an_async_life(world))
 
@@ -148,7 +148,7 @@ TIMES = [
 ]
 
 
-async def test_what_is_stored_is_what_comes_back(tmp_path: Path) -> None:
+async def test_stored_values_are_read_back_unchanged(tmp_path: Path) -> None:
     async with users(tmp_path) as world:
         await trio.to_thread.run_sync(_values_and_back, world)
 
@@ -187,7 +187,7 @@ def _values_and_back(world: World) -> None:
 
 
 @pytest.mark.parametrize("value", [1 << 63, object(), {1: 2}, ["x"]])
-def test_what_sqlite_cannot_store_is_refused_before_it_is_sent(value: object) -> None:
+def test_value_that_sqlite_cannot_store_is_rejected_before_sending(value: object) -> None:
     client = Client("one", ["http://127.0.0.1:1"], "torpor_key")
     with pytest.raises((TypeError, ValueError)):
         client.database("users").execute("INSERT INTO t VALUES (?)", [value])
@@ -200,7 +200,7 @@ async def test_R36_a_wrong_key_is_reported_at_once(tmp_path: Path) -> None:
                 pass
 
 
-async def test_F142_a_key_of_another_application_is_refused_at_once(tmp_path: Path) -> None:
+async def test_a_key_of_another_application_is_refused_at_once(tmp_path: Path) -> None:
     async with users(tmp_path) as world:
         for app in ("two", "one ", "One", "", "öne", "one\r\nx-api-key: y"):
             with pytest.raises(Forbidden, match="this key is of the application one, and"):
@@ -222,7 +222,7 @@ async def test_F142_a_key_of_another_application_is_refused_at_once(tmp_path: Pa
         await trio.to_thread.run_sync(blocking)
 
 
-async def test_an_idempotency_key_makes_one_write_of_two(tmp_path: Path) -> None:
+async def test_write_repeated_with_its_idempotency_key_is_applied_once(tmp_path: Path) -> None:
     async with (
         users(tmp_path) as world,
         AsyncClient("one", [world.address], world.keys["one"]) as client,
@@ -248,7 +248,7 @@ async def test_the_next_gateway_is_tried_when_one_is_down(tmp_path: Path) -> Non
         assert down in caught.value.detail
 
 
-async def test_F86_a_connection_that_ends_under_a_write_is_not_tried_again() -> None:
+async def test_write_whose_connection_breaks_is_retried_only_with_an_idempotency_key() -> None:
     taken: list[bytes] = []
 
     async def take_and_leave(stream: trio.SocketStream) -> None:
@@ -272,7 +272,7 @@ async def test_F86_a_connection_that_ends_under_a_write_is_not_tried_again() -> 
         nursery.cancel_scope.cancel()
 
 
-async def test_R37_an_answer_that_never_ends_is_given_up() -> None:
+async def test_R37_response_that_never_completes_times_out() -> None:
     async def begin_and_wait(stream: trio.SocketStream) -> None:
         await stream.receive_some(65536)
         await stream.send_all(b"HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\n{")
@@ -299,7 +299,7 @@ LANES = 8
 
 
 @pytest.mark.long
-async def test_F86_workers_that_are_ended_one_after_the_other_lose_no_request(
+async def test_restarting_workers_one_after_another_loses_no_request(
     tmp_path: Path,
 ) -> None:
     async with users(tmp_path, workers=2) as world:
@@ -338,7 +338,7 @@ async def test_F86_workers_that_are_ended_one_after_the_other_lose_no_request(
         await client.disconnect()
 
 
-def test_the_client_brings_no_node_with_it() -> None:
+def test_client_imports_no_server_packages() -> None:
     program = "import torpor, sys; print(*sorted({name.partition('.')[0] for name in sys.modules}))"
     done = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, check=True

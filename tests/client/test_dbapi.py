@@ -351,7 +351,9 @@ def _cursors_stream(connect: Connections) -> None:
         pytest.param(_cursors_stream, marks=pytest.mark.long),
     ],
 )
-async def test_R20_a_dbapi_connection(story: Callable[[Connections], None], tmp_path: Path) -> None:
+async def test_R20_dbapi_connection_behaves_as_specified_on_a_real_gateway(
+    story: Callable[[Connections], None], tmp_path: Path
+) -> None:
     def run(address: str) -> None:
         with Connections(address) as connect:
             story(connect)
@@ -371,7 +373,9 @@ async def test_R20_a_dbapi_connection(story: Callable[[Connections], None], tmp_
         (Problem("timeout", "", may_have_committed=True), dbapi.InternalError),
     ],
 )
-def test_the_class_of_a_problem(problem: Problem, expected: type[dbapi.Error]) -> None:
+def test_problem_is_translated_to_its_dbapi_exception_class(
+    problem: Problem, expected: type[dbapi.Error]
+) -> None:
     assert type(translated(error_of(problem))) is expected
 
 
@@ -392,7 +396,7 @@ def test_statements_are_split_and_classified(text: str, kinds: list[Kind]) -> No
     assert [sql.kind for sql in split(text)] == kinds
 
 
-def test_pep_249_names_are_there() -> None:
+def test_module_defines_the_names_that_pep_249_requires() -> None:
     assert (dbapi.apilevel, dbapi.threadsafety, dbapi.paramstyle) == ("2.0", 1, "qmark")
     assert dbapi.Timestamp(2026, 1, 31, 12, 0) == dt.datetime.fromisoformat("2026-01-31 12:00:00")
     assert issubclass(dbapi.IntegrityError, dbapi.DatabaseError)
@@ -400,7 +404,7 @@ def test_pep_249_names_are_there() -> None:
     assert dbapi.NUMBER != "text"
 
 
-def test_an_address_says_all() -> None:
+def test_connection_url_is_parsed_with_all_its_options() -> None:
     where = parsed(
         "torpor://k%2Fey@host:1/app/db?peer=other:2&tls=true&autocommit=false&timeout=5&consistency=strong"
         "&transaction_mode=immediate&foreign_keys=false"
@@ -431,12 +435,12 @@ def test_an_address_says_all() -> None:
         "torpor://key@host/app/db?transaction_mode=soon",
     ],
 )
-def test_an_address_that_is_not_understood_is_refused(address: str) -> None:
+def test_malformed_connection_url_is_rejected(address: str) -> None:
     with pytest.raises(dbapi.InterfaceError):
         dbapi.connect(address)
 
 
 @pytest.mark.parametrize("timeout", ["0", "-1", "nan", "inf"])
-def test_a_timeout_that_is_none_is_refused(timeout: str) -> None:
+def test_invalid_timeout_in_a_connection_url_is_rejected(timeout: str) -> None:
     with pytest.raises(ValueError, match="timeout"):
         parsed(f"torpor://key@host:1/app/db?timeout={timeout}")

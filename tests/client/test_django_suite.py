@@ -47,7 +47,9 @@ RELATIONS = """
         pytest.param(RELATIONS, 1300, id="relations"),
     ],
 )
-async def test_R21_djangos_own_suite(tmp_path: Path, labels: str, passed: int) -> None:
+async def test_R21_django_test_suite_passes_except_for_the_listed_differences(
+    tmp_path: Path, labels: str, passed: int
+) -> None:
     assert THEIRS.is_dir(), "make django-tests"
     report = tmp_path / "report.json"
     async with single_node(tmp_path, hibernation_timeout="1h", logging={"level": "info"}) as node:

@@ -1,5 +1,5 @@
-"""F86, as the client keeps it: what is sent again, what never is, where to, and until when. No
-socket: the conversation is played."""
+"""The client's retry policy decides which requests are sent again, to which gateway, and for how
+long. These tests use no socket: they feed scripted responses to the policy."""
 
 from __future__ import annotations
 
@@ -119,7 +119,7 @@ def play(
     return played
 
 
-def test_a_good_answer_ends_it() -> None:
+def test_successful_response_is_returned_without_a_retry() -> None:
     played = play(READ, rows)
     assert played.sent == [ONE]
     assert played.value.rows == ((1,),)
@@ -130,7 +130,7 @@ def test_a_good_answer_ends_it() -> None:
     "nothing_done",
     [unsent, says("stopping"), says("busy"), says("unavailable"), says("not-a-member")],
 )
-def test_F86_what_surely_did_not_happen_is_sent_to_the_next(
+def test_request_that_certainly_did_not_run_is_sent_to_the_next_gateway(
     call: Call[Any], nothing_done: Any
 ) -> None:
     played = play(call, nothing_done, rows if call is READ else done)
@@ -149,7 +149,7 @@ UNCLEAR = [
 @pytest.mark.parametrize(
     "unclear", UNCLEAR, ids=["broken", "reported", "reported timeout", "proxy"]
 )
-def test_F86_a_write_of_which_nothing_is_known_is_never_sent_again(unclear: Any) -> None:
+def test_write_with_unknown_outcome_is_not_retried_without_an_idempotency_key(unclear: Any) -> None:
     played = play(WRITE, unclear, done)
     assert played.sent == [ONE]
     assert isinstance(played.error, MayHaveCommitted)
@@ -159,7 +159,7 @@ def test_F86_a_write_of_which_nothing_is_known_is_never_sent_again(unclear: Any)
 @pytest.mark.parametrize(
     "unclear", UNCLEAR, ids=["broken", "reported", "reported timeout", "proxy"]
 )
-def test_F86_with_an_idempotency_key_it_is(unclear: Any) -> None:
+def test_write_with_unknown_outcome_is_retried_with_an_idempotency_key(unclear: Any) -> None:
     played = play(KEYED, unclear, done)
     assert played.sent == [ONE, TWO]
     assert played.value.rows_affected == 1
@@ -172,13 +172,16 @@ def test_a_read_is_sent_again_after_a_broken_connection() -> None:
 @pytest.mark.parametrize(
     "last", [unsent, says("stopping"), says("unauthorized", 401), says("sql-error", 400)]
 )
-def test_F86_doubt_about_an_earlier_try_outlives_the_last_one(last: Any) -> None:
+def test_unknown_outcome_of_an_earlier_attempt_is_reported_after_the_last_attempt_fails(
+    last: Any,
+) -> None:
+    """The first attempt may have committed, whatever error a later attempt gets."""
     played = play(KEYED, broken, last)
     assert isinstance(played.error, MayHaveCommitted)
     assert played.error.idempotency_key == "k"
 
 
-def test_F86_a_write_that_runs_out_of_time_may_have_committed_and_says_its_key() -> None:
+def test_write_that_times_out_raises_may_have_committed_with_its_key() -> None:
     played = play(KEYED, late)
     assert played.sent == [ONE]
     assert isinstance(played.error, MayHaveCommitted)
@@ -186,7 +189,7 @@ def test_F86_a_write_that_runs_out_of_time_may_have_committed_and_says_its_key()
     assert played.error.idempotency_key == "k"
 
 
-def test_a_read_that_runs_out_of_time_says_so() -> None:
+def test_read_that_times_out_raises_timeout() -> None:
     assert isinstance(play(READ, late).error, Timeout)
 
 
@@ -205,20 +208,20 @@ def test_a_read_that_runs_out_of_time_says_so() -> None:
         (lambda now: Answered(now, 500, {}, b"[]"), TorporError),
     ],
 )
-def test_a_final_answer_is_not_retried(final: Any, expected: type[TorporError]) -> None:
+def test_permanent_error_is_not_retried(final: Any, expected: type[TorporError]) -> None:
     played = play(READ, final)
     assert played.sent == [ONE]
     assert isinstance(played.error, expected)
     assert not played.error.may_have_committed
 
 
-def test_a_good_answer_that_is_not_understood_may_be_of_a_write() -> None:
+def test_unparsable_success_response_to_a_write_raises_may_have_committed() -> None:
     assert isinstance(
         play(WRITE, lambda now: Answered(now, 200, {}, b"<html>")).error, MayHaveCommitted
     )
 
 
-def test_rounds_through_all_gateways_end_with_the_retry_timeout() -> None:
+def test_retries_cycle_through_all_gateways_with_backoff_until_the_retry_timeout() -> None:
     played = play(WRITE, unsent, retry_timeout=5.0)
     assert isinstance(played.error, Unreachable)
     assert played.sent == [ONE, TWO] * (len(played.pauses) + 1)
@@ -240,13 +243,13 @@ def test_the_error_is_the_most_informative_one_whichever_gateway_was_last(vague:
         assert error.type == "busy"
 
 
-def test_no_try_begins_after_the_total_time() -> None:
+def test_no_attempt_starts_after_the_total_timeout() -> None:
     played = play(READ, broken, takes=8.0, timeout=10.0, retry_timeout=60.0)
     assert played.sent == [ONE, TWO]
     assert isinstance(played.error, Timeout)
 
 
-def test_a_pause_is_as_long_as_the_gateway_asks() -> None:
+def test_backoff_follows_the_retry_after_header() -> None:
     played = play(READ, says("busy", retry_after="2"), retry_timeout=5.0)
     assert played.pauses == [2.0, 2.0]
     played = play(
@@ -265,7 +268,7 @@ def test_the_gateway_that_answered_is_tried_first_and_one_that_failed_last() -> 
 
 
 @pytest.mark.parametrize("peers", ["http://one:1", [], ["one:8080"], ["ftp://one"]])
-def test_what_is_no_gateway_is_refused(peers: Any) -> None:
+def test_invalid_gateway_addresses_are_rejected(peers: Any) -> None:
     with pytest.raises(ValueError, match="gateway"):
         Gateways(peers)
 

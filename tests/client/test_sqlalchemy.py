@@ -1,4 +1,4 @@
-"""The SQLAlchemy dialect where SQLAlchemy's own suite does not look (R20, R21)."""
+"""Tests of the SQLAlchemy dialect for what SQLAlchemy's own suite does not cover (R20, R21)."""
 
 from __future__ import annotations
 
@@ -120,7 +120,7 @@ def _asynchronous(world: World) -> None:
                 while await connection.scalar(text("SELECT 1")):
                     begun.set()
 
-        for _ in range(MANY):  # each gives its place back (F313)
+        for _ in range(MANY):  # each gives its place back
             task = asyncio.create_task(request(begun := asyncio.Event()))
             task.add_done_callback(lambda _, begun=begun: begun.set())
             await begun.wait()
@@ -191,12 +191,14 @@ def _alembic_keeps_child_rows(world: World) -> None:
         _alembic_keeps_child_rows,
     ],
 )
-async def test_R20_sqlalchemy(story: Callable[[World], None], tmp_path: Path) -> None:
+async def test_R20_sqlalchemy_dialect_works_on_a_real_gateway(
+    story: Callable[[World], None], tmp_path: Path
+) -> None:
     async with users(tmp_path) as world:
         await trio.to_thread.run_sync(story, world)
 
 
-def test_the_package_announces_the_dialects() -> None:
+def test_package_registers_the_dialects_as_entry_points() -> None:
     project = tomllib.loads((ROOT / "runtime/client/pyproject.toml").read_text("utf-8"))["project"]
     for address in project["entry-points"]["sqlalchemy.dialects"].values():
         module, _, name = address.partition(":")
@@ -206,6 +208,6 @@ def test_the_package_announces_the_dialects() -> None:
 @pytest.mark.parametrize(
     "address", ["torpor://host/a/b", "torpor://key@host/a", "torpor://key@host/a/b?x=y"]
 )
-def test_an_address_that_is_not_understood_is_an_argument_error(address: str) -> None:
+def test_malformed_engine_url_raises_argument_error(address: str) -> None:
     with pytest.raises(exc.ArgumentError):
         create_engine(address).connect()

@@ -37,7 +37,7 @@ PASSED = 1165
 @pytest.mark.real
 @pytest.mark.slow
 @pytest.mark.long
-async def test_R20_sqlalchemys_own_suite_passes_on_three_nodes_that_sleep_now_and_then(
+async def test_R20_sqlalchemy_dialect_suite_passes_on_three_nodes_with_periodic_hibernation(
     tmp_path: Path,
 ) -> None:
     report = tmp_path / "report.xml"
@@ -97,7 +97,7 @@ async def test_R20_sqlalchemys_own_suite_passes_on_three_nodes_that_sleep_now_an
     assert sleeps == sum(counts(test.attrib["classname"]) for test in suite) // EVERY
 
 
-def test_what_the_suite_may_not_ask_is_named_once() -> None:
+def test_each_excluded_suite_requirement_is_listed_once_with_a_reason() -> None:
     names = [*WITHOUT, *NOT_SQLITE, *SQLITE]
     assert len(names) == len(set(names))
     assert all(len(reason) > 10 for reason in (*WITHOUT.values(), *REFUSED.values()))

@@ -1,4 +1,5 @@
-"""Open transactions in the hands of programs that do not wait, or do not give up (F312, F313)."""
+"""The client's open transactions stay correct when a program sends statements concurrently, or
+continues after an error."""
 
 from __future__ import annotations
 
@@ -57,7 +58,7 @@ def failing(client: AsyncClient, error: TorporError, *, sent: bool) -> Callable[
     return lossy
 
 
-async def test_F313_statements_that_are_sent_at_once_commit_together(tmp_path: Path) -> None:
+async def test_statements_that_are_sent_at_once_commit_together(tmp_path: Path) -> None:
     async with counter(tmp_path) as (_, database):
         async with database.begin() as transaction, trio.open_nursery() as nursery:
             for _ in range(3):
@@ -65,9 +66,11 @@ async def test_F313_statements_that_are_sent_at_once_commit_together(tmp_path: P
         assert await count(database) == 3
 
 
-async def test_F313_a_statement_without_an_answer_never_commits(
+async def test_transaction_cannot_commit_after_a_statement_got_no_response(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """The client cannot know whether that statement has run, so a commit could store a write that
+    the application saw fail."""
     async with counter(tmp_path) as (client, database):
         transaction = database.begin()
         await transaction.execute(ADD)
@@ -84,7 +87,7 @@ async def test_F313_a_statement_without_an_answer_never_commits(
 
 
 @pytest.mark.parametrize(("kind", "sent"), [(Unreachable, False), (MayHaveCommitted, True)])
-async def test_F313_a_commit_that_has_failed_can_be_repeated(
+async def test_a_commit_that_has_failed_can_be_repeated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: type[TorporError], sent: bool
 ) -> None:
     error = kind(Problem("", "", may_have_committed=sent))
@@ -105,7 +108,7 @@ async def test_F313_a_commit_that_has_failed_can_be_repeated(
         assert await count(database) == 1
 
 
-async def test_F196_a_commit_whose_response_is_lost_is_repeated(
+async def test_a_commit_whose_response_is_lost_is_repeated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def lose_one(call: Any, _timeout: float | None) -> None:
@@ -120,7 +123,7 @@ async def test_F196_a_commit_whose_response_is_lost_is_repeated(
         assert await count(database) == 1
 
 
-async def test_F313_a_transaction_that_sqlite_has_rolled_back_runs_nothing_more(
+async def test_a_transaction_that_sqlite_has_rolled_back_runs_nothing_more(
     tmp_path: Path,
 ) -> None:
     async with counter(tmp_path) as (_, database):
@@ -138,7 +141,7 @@ async def test_F313_a_transaction_that_sqlite_has_rolled_back_runs_nothing_more(
         assert await count(database) == 0
 
 
-async def test_a_transaction_that_has_only_read_ends_with_its_session(tmp_path: Path) -> None:
+async def test_read_only_transaction_fails_when_its_worker_dies(tmp_path: Path) -> None:
     async with (
         users(tmp_path) as world,
         AsyncClient("one", [world.address], world.keys["one"]) as client,
@@ -168,7 +171,7 @@ async def test_a_transaction_can_switch_foreign_keys_off_and_a_failed_commit_end
         assert (await database.query("SELECT k FROM c")).rows == (("nobody",),)
 
 
-async def test_F196_a_commit_whose_outcome_is_no_longer_stored_is_not_a_conflict(
+async def test_a_commit_whose_outcome_is_no_longer_stored_is_not_a_conflict(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     forgotten = MayHaveCommitted(Problem("transaction-gone", "", may_have_committed=True))
@@ -194,7 +197,9 @@ async def test_a_rollback_after_a_lost_commit_is_an_error(
             await transaction.rollback()
 
 
-async def test_F313_a_first_statement_fails_inside_the_transaction(tmp_path: Path) -> None:
+async def test_failed_first_statement_leaves_the_transaction_open_with_its_write_lock(
+    tmp_path: Path,
+) -> None:
     async with counter(tmp_path) as (_, database):
         transaction = database.begin()
         with pytest.raises(SQLError, match="UNIQUE"):

@@ -34,13 +34,13 @@ def address_of(world: World) -> str:
 
 
 @pytest.mark.real
-async def test_R20_R21_a_django_application(tmp_path: Path) -> None:
+async def test_R20_R21_django_application_runs_unchanged(tmp_path: Path) -> None:
     async with users(tmp_path) as world:
         await output_of("django_app.py", address_of(world))
 
 
 @pytest.mark.real
-async def test_R20_R21_a_to_do_list_with_sqlalchemy_says_the_same_as_on_sqlite(
+async def test_R20_R21_sqlalchemy_application_prints_the_same_as_on_sqlite(
     tmp_path: Path,
 ) -> None:
     expected = await output_of("sqlalchemy_app.py", "sqlite://")

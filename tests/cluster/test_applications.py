@@ -1,4 +1,5 @@
-"""An operator limits one application of a real cluster, and every node keeps to it (R69)."""
+"""An operator sets limits for one application of a real cluster, and every node enforces them
+(R69)."""
 
 from __future__ import annotations
 
@@ -31,7 +32,9 @@ async def until_limits(node: Node, **limits: int | None) -> None:
             await trio.sleep(POLL_INTERVAL)
 
 
-async def test_R69_a_burst_of_new_databases_ends_at_the_limit(tmp_path: Path) -> None:
+async def test_R69_concurrent_creations_stop_at_the_database_limit_of_the_application(
+    tmp_path: Path,
+) -> None:
     async with single_node(tmp_path) as w:
         said = await answer(w, "app", "set", APP, "--max-databases", "3")
         assert said["detail"] == f"the limits of {APP} are set; it has no database yet"
@@ -60,7 +63,9 @@ async def test_R69_a_burst_of_new_databases_ends_at_the_limit(tmp_path: Path) ->
         await w.execute("further", TABLE)
 
 
-async def test_R69_size_and_rate_of_one_application_leave_the_others_alone(tmp_path: Path) -> None:
+async def test_R69_size_and_rate_limits_of_one_application_do_not_affect_others(
+    tmp_path: Path,
+) -> None:
     async with single_node(tmp_path, database={"max_size_per_app": "100MiB"}) as w:
         await answer(w, "app", "set", APP, "--max-size", "1MiB")
         for app in (APP, ELSE):
@@ -81,7 +86,7 @@ async def test_R69_size_and_rate_of_one_application_leave_the_others_alone(tmp_p
 
 
 @pytest.mark.long
-async def test_F316_free_pages_count_for_an_application_until_a_vacuum(tmp_path: Path) -> None:
+async def test_free_pages_count_for_an_application_until_a_vacuum(tmp_path: Path) -> None:
     async with single_node(tmp_path, hibernation_timeout="300ms") as w:
         for sql in (TABLE, "INSERT INTO t(b) VALUES (zeroblob(9000000))", "DELETE FROM t"):
             await w.execute("users", sql)
@@ -94,7 +99,7 @@ async def test_F316_free_pages_count_for_an_application_until_a_vacuum(tmp_path:
 
 
 @pytest.mark.long
-async def test_F317_an_import_and_the_shell_get_through_a_low_rate(tmp_path: Path) -> None:
+async def test_import_and_shell_succeed_under_a_low_rate_limit(tmp_path: Path) -> None:
     with closing(sqlite3.connect(file := tmp_path / "many.sqlite")) as made:
         for n in range(12):
             made.executescript(f"CREATE TABLE t{n} (n); INSERT INTO t{n} VALUES ({n})")
@@ -140,7 +145,9 @@ async def test_R69_limits_reach_a_node_that_was_away_and_one_that_lost_its_disk(
         ((APP, "--max-rate", "fast"), "from 1 on, or none"),
     ],
 )
-def test_R69_a_wrong_limit_is_reported(arguments: tuple[str, ...], error: str) -> None:
+def test_R69_invalid_application_limit_is_a_usage_error(
+    arguments: tuple[str, ...], error: str
+) -> None:
     result = CliRunner().invoke(main, ["app", "set", *arguments])
     assert result.exit_code == 2
     assert error in result.output

@@ -1,4 +1,4 @@
-"""A sleeping database answers with its newest rows, in milliseconds, and sleeps on (R39, P35)."""
+"""A hibernating database answers reads with its newest rows, without waking (R39, P35)."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ async def test_R39_a_read_wakes_its_database_a_moment_later(three: list[Node]) -
 
 @pytest.mark.slow
 @pytest.mark.long
-async def test_F390_a_rolling_restart_leaves_a_hibernating_database_readable(
+async def test_a_rolling_restart_leaves_a_hibernating_database_readable(
     tmp_path: Path,
 ) -> None:
     database = {"replication_factor": 3, "wake_on": "write"}

@@ -130,7 +130,7 @@ async def healed(nodes: list[Node], database: str) -> None:
 
 async def dropped(nodes: list[Node], database: str) -> None:
     """However often it has to be requested. Nothing of it runs on any node. Data that a dead node
-    had not moved yet is given up later (F80)."""
+    had not moved yet is given up later."""
 
     async def gone() -> bool:
         for node in nodes:
@@ -143,8 +143,10 @@ async def dropped(nodes: list[Node], database: str) -> None:
 
 
 @most
-async def test_R8_F165_a_kill_at_each_effect_of_a_drop(tmp_path: Path, most: int) -> None:
-    """Afterwards the database is whole, or there is none of that name."""
+async def test_R8_drop_is_atomic_when_a_node_is_killed_at_any_of_its_effects(
+    tmp_path: Path, most: int
+) -> None:
+    """After the kill, the database either has all its rows or does not exist."""
     async with cluster(tmp_path, 3, hibernation_timeout="0") as nodes:
 
         async def drop(database: str, kind: str) -> dict[str, int]:
@@ -171,8 +173,8 @@ async def test_R8_F165_a_kill_at_each_effect_of_a_drop(tmp_path: Path, most: int
 
 @pytest.mark.long
 async def test_R44_P53_a_replacement_survives_kills_at_its_effects(tmp_path: Path) -> None:
-    """A machine dies, and then a node that replaces it. Afterwards the three that are left have
-    every row."""
+    """A machine dies, and then a node that takes part in its replacement is killed. Afterwards the
+    three remaining nodes have every row."""
     database_settings = {"replication_factor": 3, "replace_after": "2s"}
     async with cluster(tmp_path, 4, hibernation_timeout="0", database=database_settings) as nodes:
 

@@ -1,11 +1,10 @@
-"""SIGKILL of rqlited, of the gateway worker and of the node, each at each step of create, sleep and
-wake, on real processes: acknowledged writes are there afterwards, once, and nothing runs or exists
-twice (F9, F12, F41, F44, F46, F60, F61, F91).
+"""These tests kill rqlited, the gateway worker or the node with SIGKILL at each step of a creation,
+a hibernation and a wake. Afterwards every acknowledged write exists exactly once, and no process or
+replica exists twice.
 
 A step is a line of the node's log: the victim is killed the moment that it is read. The client
-behaves as a careful one does: a write whose outcome it does not know is never repeated (F86), it
-writes the next row instead.
-"""
+behaves as a careful one does: a write whose outcome it does not know is never repeated, it writes
+the next row instead."""
 
 from __future__ import annotations
 
@@ -194,7 +193,7 @@ async def asleep(client: Client) -> None:
 
 
 @pytest.mark.parametrize("victim", ["rqlited", "worker", "node"])
-async def test_F9_F12_F60_F61_a_kill_at_each_step_of_a_creation(
+async def test_acknowledged_writes_survive_a_kill_at_each_step_of_a_creation(
     tmp_path: Path, victim: str
 ) -> None:
     async with single_node(tmp_path) as w:
@@ -202,7 +201,7 @@ async def test_F9_F12_F60_F61_a_kill_at_each_step_of_a_creation(
 
 
 @pytest.mark.parametrize("victim", ["rqlited", "worker", "node"])
-async def test_F41_F44_F60_F61_a_kill_at_each_step_of_falling_asleep(
+async def test_acknowledged_writes_survive_a_kill_at_each_step_of_hibernation(
     tmp_path: Path, victim: str
 ) -> None:
     async with single_node(tmp_path, hibernation_timeout=HIBERNATION) as w:
@@ -210,6 +209,8 @@ async def test_F41_F44_F60_F61_a_kill_at_each_step_of_falling_asleep(
 
 
 @pytest.mark.parametrize("victim", ["rqlited", "worker", "node"])
-async def test_F46_F60_F61_a_kill_at_each_step_of_a_wake(tmp_path: Path, victim: str) -> None:
+async def test_acknowledged_writes_survive_a_kill_at_each_step_of_a_wake(
+    tmp_path: Path, victim: str
+) -> None:
     async with single_node(tmp_path, hibernation_timeout=HIBERNATION) as w:
         await story(w, victim, WAKE, asleep)

@@ -1,4 +1,4 @@
-"""A node loses its disk right after a creation, and what was acknowledged is still there."""
+"""Acknowledged writes survive when a node loses its disk right after a creation."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
 @pytest.mark.long
-async def test_F16_F34_the_first_node_loses_its_disk_right_after_a_creation_and_joins_again(
+async def test_founding_node_that_loses_its_disk_after_a_creation_rejoins_and_no_write_is_lost(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async with cluster(tmp_path, roomy=True) as nodes:

@@ -1,5 +1,5 @@
-"""The files of a replica are damaged, and too few others are left to make it anew (F330). An operator
-does what the status says."""
+"""The files of a replica are damaged, and too few other replicas are left to rebuild it. An
+operator follows the advice in the status."""
 
 from __future__ import annotations
 
@@ -46,7 +46,9 @@ async def brings_back(node: Node, *command: str) -> None:
 
 
 @pytest.mark.long
-async def test_F330_one_of_two_replicas_is_damaged(tmp_path: Path) -> None:
+async def test_database_with_one_of_two_replicas_damaged_is_recovered_as_the_status_advises(
+    tmp_path: Path,
+) -> None:
     async with cluster(tmp_path, 2, hibernation_timeout="2s") as nodes:
         place = await damage(nodes, "**/*.db", GARBAGE, f"move {APP}_users out of this node's data")
         place.rename(tmp_path / "damaged")
@@ -59,7 +61,9 @@ async def test_F330_one_of_two_replicas_is_damaged(tmp_path: Path) -> None:
     ("files", "content"), [("rsnapshots/*.db", GARBAGE), ("raft.db", b"")], ids=["snapshot", "log"]
 )
 @pytest.mark.long
-async def test_F330_an_only_replica_is_damaged(tmp_path: Path, files: str, content: bytes) -> None:
+async def test_database_whose_only_replica_is_damaged_is_imported_as_the_status_advises(
+    tmp_path: Path, files: str, content: bytes
+) -> None:
     async with cluster(tmp_path, 1, hibernation_timeout="2s") as nodes:
         place = await damage(nodes, files, content, "import that db.sqlite")
         (file,) = place.glob("*/rqlite/db.sqlite")

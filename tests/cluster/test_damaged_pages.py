@@ -31,7 +31,8 @@ async def sleep(nodes: list[Node]) -> None:
 
 
 async def test_replica_with_a_flipped_byte_is_not_served_and_is_rebuilt(three: list[Node]) -> None:
-    """The byte is in rqlited's snapshot too, so a restart does not help."""
+    """The flipped byte is also in the snapshot of rqlited, so a restart alone cannot repair the
+    replica."""
     await three[0].execute("users", "CREATE TABLE t AS SELECT ? AS v", [VALUE])
     damaged = await until_leader(three)
     await sleep(three)

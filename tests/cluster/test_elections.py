@@ -1,4 +1,4 @@
-"""Nodes start Raft elections themselves, and only those that are needed (F361, F362).
+"""Nodes start Raft elections themselves, and only those that are needed.
 
 Raft's timers are as long as the settings allow. The story is told by the nodes' logs: each leader
 is the member that a node has called."""
@@ -27,7 +27,9 @@ SLOW = (
 )
 
 
-async def test_F361_F362_every_leader_is_called_and_none_is_deposed(tmp_path: Path) -> None:
+async def test_nodes_start_every_raft_election_themselves_and_depose_no_healthy_leader(
+    tmp_path: Path,
+) -> None:
     timers = {"heartbeat_timeout": "10s"}
     async with cluster(tmp_path, hibernation_timeout="0", rqlite=timers) as nodes:
 

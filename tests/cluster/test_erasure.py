@@ -133,7 +133,9 @@ def statistics_after_values(nodes: list[Node], canary: str) -> str:
         return str(admin.top(limit=100))
 
 
-async def test_no_error_keeps_a_value_of_an_erased_database(tmp_path: Path) -> None:
+async def test_no_log_audit_entry_or_statistic_keeps_a_value_of_an_erased_database(
+    tmp_path: Path,
+) -> None:
     canary, bucket = secrets.token_hex(8), tmp_path / "bucket"
     bucket.mkdir()
     history, gateway = settings(tmp_path, str(bucket)), {"rqlite_listen": "127.0.0.1:0"}
@@ -159,7 +161,7 @@ async def test_no_error_keeps_a_value_of_an_erased_database(tmp_path: Path) -> N
     assert not any(canary in node.log.read_text() for node in nodes)
 
 
-async def test_F425_an_erased_database_is_on_no_disk_even_of_a_node_that_was_down(
+async def test_an_erased_database_is_on_no_disk_even_of_a_node_that_was_down(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, hibernation_timeout="1h") as nodes:

@@ -1,4 +1,4 @@
-"""An export that ends without an error is whole."""
+"""An export that ends without an error is complete."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ EXPORT = "/v1/database/export?database=users"
 
 
 @pytest.mark.long
-async def test_F261_an_export_through_a_follower_fails_if_the_leader_dies(tmp_path: Path) -> None:
+async def test_an_export_through_a_follower_fails_if_the_leader_dies(tmp_path: Path) -> None:
     database = {"replication_factor": 3}
     async with cluster(tmp_path, 3, hibernation_timeout="1h", database=database) as nodes:
         # The file has to be larger than the buffers on its way.

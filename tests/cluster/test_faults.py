@@ -1,5 +1,5 @@
-"""What dies, hangs or is in the way on a real cluster, and that its clients hardly notice: the rest
-serves, nothing that was acknowledged is lost, and what comes back follows."""
+"""When one member of a real cluster fails, the others keep serving, no acknowledged write is lost,
+and the member catches up when it returns."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ async def served(nodes: list[Node], first: int, before: list[int]) -> list[int]:
 
 
 @pytest.mark.long
-async def test_F24_F28_F50_a_dead_member_costs_seconds_and_follows_when_it_returns(
+async def test_database_serves_while_a_member_is_dead_and_the_member_catches_up_on_return(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, hibernation_timeout="2s") as nodes:
@@ -113,7 +113,7 @@ async def test_F24_F28_F50_a_dead_member_costs_seconds_and_follows_when_it_retur
 
 
 @pytest.mark.long
-async def test_F110_a_member_whose_data_another_major_wrote_leaves_the_others_to_serve(
+async def test_replica_written_by_another_major_version_of_rqlite_is_not_started_and_the_others_serve(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, hibernation_timeout="800ms") as nodes:

@@ -33,7 +33,7 @@ async def test_R7_R12_P60_three_nodes_form_a_cluster_and_report_replicas_that_sh
         assert any("(east, east, west). Add a node in" in text for text in texts)
 
 
-async def test_P60_R61_joining_without_the_clusters_secret_says_what_to_copy_from_where(
+async def test_P60_R61_joining_without_the_cluster_secret_fails_with_advice_on_what_to_copy(
     tmp_path: Path,
 ) -> None:
     peer = "/ip4/127.0.0.1/tcp/4001/p2p/12D3KooWBtg3aaRMjxwedh83aGiUkwSxDwUZkzuJcfaqUmo7R3pq"
@@ -52,7 +52,7 @@ async def test_P60_R61_joining_without_the_clusters_secret_says_what_to_copy_fro
     assert not (tmp_path / "data" / FILE).exists()
 
 
-def test_P60_a_node_joins_once_and_keeps_to_its_cluster(tmp_path: Path) -> None:
+def test_P60_node_joins_once_and_rejects_the_secret_of_another_cluster(tmp_path: Path) -> None:
     first, second, third = (tmp_path / name for name in ("first", "second", "third"))
     for one in (first, second, third):
         one.mkdir()

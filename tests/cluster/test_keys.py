@@ -1,6 +1,6 @@
-"""API keys of the directory on real nodes (R36, F87): made once, known everywhere, refused
-everywhere, also by who missed it. When the story is over, no recording has the text of a key in it
-(:func:`tests.launcher.check_recording`)."""
+"""API keys on real nodes are created once and accepted by every node. After a revocation every node
+rejects them, including one that was down at the time (R36). At the end of each test, no recording
+may contain the text of a key (:func:`tests.launcher.check_recording`)."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ async def until_answered(
             await trio.sleep(0.02)
 
 
-async def test_R36_F87_F128_a_key_is_shown_once_known_everywhere_and_revoked_everywhere(
+async def test_R36_a_key_is_shown_once_known_everywhere_and_revoked_everywhere(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, 3, database={"replication_factor": 1}) as (first, second, third):
@@ -75,7 +75,7 @@ async def test_R36_F87_F128_a_key_is_shown_once_known_everywhere_and_revoked_eve
             unknown = await client.post("/v1/database/query", json=read)
             assert (unknown.status_code, kind_of(unknown)) == (404, "no-such-database")
             assert (await query_with_key(first, key)).json() == {"databases": []}, (
-                "F128: it creates none"
+                "a read key creates no database"
             )
             async with first.client() as owner:
                 assert (await owner.post("/v1/database/create", json={"database": "d"})).is_success
@@ -115,7 +115,7 @@ async def test_R36_F87_F128_a_key_is_shown_once_known_everywhere_and_revoked_eve
                     assert not path.is_file() or secret.encode() not in path.read_bytes(), path
 
 
-async def test_R36_R61_what_an_operator_gets_wrong_is_one_line(three: list[Node]) -> None:
+async def test_R36_R61_mistakes_in_key_commands_give_one_line_errors(three: list[Node]) -> None:
     node = three[0]
     for command, why in (
         (

@@ -40,7 +40,7 @@ async def hashed_after(nodes: list[Node], sql: str) -> set[bool]:
 
 
 @pytest.mark.long
-async def test_F391_F392_F393_a_large_database_wakes_slowly_and_no_query_fails(
+async def test_no_query_fails_while_a_large_database_wakes_slowly(
     tmp_path: Path,
 ) -> None:
     settings = {

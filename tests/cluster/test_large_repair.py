@@ -1,4 +1,4 @@
-"""A member of a database of gigabytes is replaced while clients write (F391, R44).
+"""A member of a database of gigabytes is replaced while clients write (R44).
 
 ``TORPOR_TEST_MEGABYTES`` sets another size. The disk needs about fifteen times as much."""
 

@@ -43,7 +43,8 @@ def has_stages(node: Node) -> bool:
 async def test_leader_that_is_killed_between_two_stages_leaves_the_old_contents(
     three: list[Node],
 ) -> None:
-    """The gateway then repeats the write on the next leader, and readers see all of it at once."""
+    """The gateway then repeats the write on the next leader, and readers see either none of its
+    rows or all of them."""
     await three[0].execute("users", "CREATE TABLE t (v)")
     leader = await until_leader(three)
     follower = next(node for node in three if node is not leader)

@@ -1,5 +1,5 @@
-"""A database's life on a real cluster: created through one node, used through the others, asleep on
-all, woken through any; whatever clients do meanwhile, nothing that was acknowledged is lost."""
+"""A database on a real cluster is created through one node, used through the others, hibernates on
+all of them and is woken through any. No acknowledged write is lost on the way."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.waits import inspected, listening, until_asleep
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
-async def test_R1_R2_R3_R40_R41_R42_R43_two_databases_live_their_lives_on_three_nodes(
+async def test_R1_R2_R3_R40_R41_R42_R43_two_databases_are_created_used_hibernated_and_woken_on_three_nodes(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, hibernation_timeout="600ms") as nodes:
@@ -72,7 +72,7 @@ async def test_R1_R2_R3_R40_R41_R42_R43_two_databases_live_their_lives_on_three_
 
 
 @pytest.mark.long
-async def test_F3_F45_F51_three_clients_create_one_database_and_three_hundred_wake_it_once(
+async def test_concurrent_clients_create_a_database_once_and_wake_it_once(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, hibernation_timeout="2s") as nodes:
@@ -107,7 +107,7 @@ async def test_F3_F45_F51_three_clients_create_one_database_and_three_hundred_wa
 
 
 @pytest.mark.long
-async def test_F49_writers_to_more_databases_than_slots_wait_and_get_no_error(
+async def test_writers_to_more_databases_than_slots_wait_and_get_no_error(
     tmp_path: Path,
 ) -> None:
     async def write(nodes: list[Node], rng: random.Random) -> None:

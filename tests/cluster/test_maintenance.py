@@ -20,7 +20,7 @@ from torpor import AsyncClient
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
-async def test_R68_the_leader_s_machine_is_decommissioned_and_no_query_fails(
+async def test_R68_no_query_fails_while_the_node_of_the_leader_is_decommissioned(
     tmp_path: Path,
 ) -> None:
     three = {"replication_factor": 3}
@@ -55,7 +55,7 @@ async def test_R68_the_leader_s_machine_is_decommissioned_and_no_query_fails(
         assert [one["kind"] for one in problems if one["kind"] != "secret-exposed"] == []
 
 
-async def test_R68_all_nodes_are_restarted_in_turn_and_no_query_fails(tmp_path: Path) -> None:
+async def test_R68_no_query_fails_during_a_rolling_restart(tmp_path: Path) -> None:
     each = [{"gateway": {"listen": f"127.0.0.1:{free_port()}"}} for _ in range(3)]
     async with cluster(tmp_path, each=each) as nodes:
         await nodes[0].execute("users", "CREATE TABLE t (n INT)")

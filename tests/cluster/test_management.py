@@ -128,7 +128,7 @@ def torpor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Res
     return run
 
 
-def test_R70_a_cluster_is_managed_from_a_machine_that_is_no_node(
+def test_R70_cluster_is_managed_from_a_remote_machine_after_login(
     three: Cluster, torpor: Callable[..., Result], tmp_path: Path
 ) -> None:
     ca, saved = tmp_path / "ca.pem", tmp_path / "torpor" / "profiles.json"
@@ -237,7 +237,8 @@ def test_R70_an_admin_key_reaches_no_database_or_key_of_another_application(
     assert row.keys() == set(operations.DatabaseInfo.__struct_fields__), "no addresses of nodes"
 
 
-def test_R70_a_key_creates_none_that_outlives_it(three: Cluster) -> None:
+def test_R70_key_cannot_create_a_key_that_expires_later_than_itself(three: Cluster) -> None:
+    """Otherwise a short-lived key could extend its own access."""
     end = round(time.time()) + 3600
     with three.admin(three.key("brief", expires=end)) as admin:
         for expires in (0, end + 1):
@@ -270,7 +271,7 @@ def test_R70_malformed_requests_change_nothing(three: Cluster) -> None:
         assert (unnamed.status_code, "X-Torpor-Application" in unnamed.text) == (403, True)
 
 
-def test_R70_the_audit_log_has_all_nodes_in_order_and_no_secret(three: Cluster) -> None:
+def test_R70_audit_log_merges_all_nodes_in_order_and_contains_no_secret(three: Cluster) -> None:
     key, made = three.key("audited"), list[managed.NewKey]()
     for number in range(7):
         with three.admin(key, number % 3) as admin:
@@ -374,11 +375,11 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: 
 
 
 @pytest.mark.parametrize("generated", [0, pytest.param(5, marks=pytest.mark.long)])
-def test_R70_the_api_answers_as_its_document_says(
+def test_R70_management_api_conforms_to_its_openapi_document(
     three: Cluster, tmp_path: Path, generated: int
 ) -> None:
-    """Reads with an operator key, and changes with an application's, which spares the cluster.
-    Each operation gets its documented example, and so many generated requests."""
+    """Reads use an operator key. Changes use the key of an application, so that they cannot harm
+    the shared cluster. Each operation gets its documented example, and then generated requests."""
     three.create("fuzzed", "docs-example-copy")
     key = three.key("fuzzed")
     document = httpx.get(f"{three.urls[0]}/openapi.json", verify=TLS).json()
@@ -413,7 +414,7 @@ def test_R70_the_api_answers_as_its_document_says(
         run(headers=headers)
 
 
-def test_R70_a_reader_of_the_audit_log_learns_whose_entries_are_missing(three: Cluster) -> None:
+def test_R70_audit_log_names_the_nodes_whose_entries_are_missing(three: Cluster) -> None:
     last = three.shared[2]
     with three.admin(node=2) as there:
         key = there.create_key(app="durable")

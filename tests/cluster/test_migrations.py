@@ -239,7 +239,9 @@ def test_P72_every_way_to_send_sql_finds_the_newest_schema(fleet: Fleet) -> None
     assert fleet.schemas() == {2: 4}
 
 
-def test_P72_a_client_gets_no_older_schema_than_it_names(fleet: Fleet, tmp_path: Path) -> None:
+def test_P72_client_that_requires_a_schema_version_is_never_served_an_older_one(
+    fleet: Fleet, tmp_path: Path
+) -> None:
     fleet.torpor("push")
     fleet.database("t-imported").create()
     export, key = f"{fleet.url(0)}/v1/database/export?database=old", {"X-API-Key": fleet.key}
@@ -280,10 +282,11 @@ def test_P72_a_client_gets_no_older_schema_than_it_names(fleet: Fleet, tmp_path:
     assert (status.state, [one.database for one in status.failures]) == ("done", ["t-broken"])
 
 
-def test_database_without_a_record_is_not_migrated_however_it_enters_a_set(
+def test_database_without_a_migration_record_is_not_migrated_however_it_enters_a_set(
     fleet: Fleet, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """If the first migration ran, the user would be gone."""
+    """The first migration drops the table of users, so running it would destroy the row that the
+    database already has."""
     first = f"DROP TABLE IF EXISTS users; DROP TABLE IF EXISTS orders; {USERS}"
     by_hand, users = (
         f"{USERS} INSERT INTO users VALUES (7, 'eve@example.com');",
@@ -361,7 +364,9 @@ def test_R95_a_failure_pauses_the_rollout_and_an_undo_keeps_later_writes(fleet: 
     assert fleet.schemas() == {1: 3}
 
 
-def test_P73_pushes_are_ordered_and_what_was_pushed_cannot_change(fleet: Fleet) -> None:
+def test_P73_concurrent_pushes_have_one_winner_and_pushed_migrations_cannot_change(
+    fleet: Fleet,
+) -> None:
     def push(node: int) -> int | None:
         (folder := fleet.folder / str(node)).mkdir()
         (folder / "1_step.sql").write_text(USERS)
@@ -395,7 +400,7 @@ def test_P73_pushes_are_ordered_and_what_was_pushed_cannot_change(fleet: Fleet) 
 
 @pytest.mark.long
 @pytest.mark.parametrize("tenants", [14, 100])
-def test_R95_a_fleet_arrives_under_load_although_a_node_is_killed(
+def test_R95_rollout_completes_under_load_although_its_node_is_killed(
     fleet: Fleet, tenants: int
 ) -> None:
     """The node that dies is the one that executes the rollout. It dies while a transaction keeps

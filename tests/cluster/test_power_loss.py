@@ -15,7 +15,7 @@ from tests.waits import until_leader
 pytestmark = [pytest.mark.real, pytest.mark.long, pytest.mark.private_network]
 
 
-async def test_F50_requests_succeed_when_the_leaders_machine_loses_its_power(
+async def test_requests_succeed_when_the_leaders_machine_loses_its_power(
     tmp_path: Path,
 ) -> None:
     """The other members' gateways and that of a node without a replica all have connections to the

@@ -1,5 +1,5 @@
-"""A limit on three nodes: each of them refuses by the size of its own replica, and the replicas stay
-alike."""
+"""Each of three nodes enforces a size limit by the size of its own replica, and the replicas stay
+equal."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
 @pytest.mark.long
-async def test_F144_P37_a_full_database_is_full_on_every_node_and_its_replicas_stay_alike(
+async def test_P37_size_limit_holds_on_every_node_and_the_replicas_stay_equal(
     tmp_path: Path,
 ) -> None:
     limit = {"max_size": "2MiB"}

@@ -149,7 +149,9 @@ async def test_killing_the_relays_under_load_loses_no_write(three: list[Node]) -
 
 
 @pytest.mark.long
-async def test_P79_databases_follow_nodes_to_other_raft_ports(tmp_path: Path) -> None:
+async def test_P79_databases_keep_working_when_nodes_change_their_raft_ports(
+    tmp_path: Path,
+) -> None:
     """First one node gets a new port. Then each takes one that another member has had."""
     async with cluster(tmp_path) as nodes:
         await nodes[0].execute("users", "CREATE TABLE t AS SELECT 0 AS n")

@@ -1,5 +1,5 @@
-"""Members that lose what they have, on a real cluster: each is rebuilt from the others while their
-clients go on, and has every row again."""
+"""A member of a real cluster that loses its data is rebuilt from the others while clients keep
+writing, and then has every row again."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ async def _until_shown(node: Node, command: str, text: str) -> None:
     [(True, True), pytest.param(False, False, marks=pytest.mark.long)],
     ids=["killed leader", "running follower"],
 )
-async def test_F70_F120_P54_a_member_whose_directory_was_deleted_has_every_row_again(
+async def test_P54_replica_whose_directory_was_deleted_is_rebuilt_with_every_row(
     tmp_path: Path, leads: bool, kills: bool
 ) -> None:
     async with cluster(tmp_path, hibernation_timeout="3s") as nodes:
@@ -86,9 +86,8 @@ async def test_F70_F120_P54_a_member_whose_directory_was_deleted_has_every_row_a
 
 
 @pytest.mark.long
-async def test_F70_P62_a_node_that_lost_its_disk_has_its_databases_again(tmp_path: Path) -> None:
-    """All but its identity is lost. The rebuild is begun, and the node is killed in the middle of
-    it."""
+async def test_P62_node_that_lost_its_disk_rebuilds_its_replicas(tmp_path: Path) -> None:
+    """The node keeps only its identity. It is killed once more in the middle of the rebuild."""
     async with cluster(tmp_path, hibernation_timeout="4s") as nodes:
         await nodes[0].execute("users", "CREATE TABLE t (n INT)")
         await nodes[0].execute("users", "INSERT INTO t VALUES (7)")
@@ -117,7 +116,7 @@ async def test_F70_P62_a_node_that_lost_its_disk_has_its_databases_again(tmp_pat
 
 
 @pytest.mark.long
-async def test_F296_other_nodes_do_not_count_a_replica_that_is_not_there_yet(
+async def test_other_nodes_do_not_count_a_replica_until_it_is_rebuilt(
     tmp_path: Path,
 ) -> None:
     """The node that lost its disk has no room for a new replica at first."""
@@ -142,7 +141,7 @@ async def test_F296_other_nodes_do_not_count_a_replica_that_is_not_there_yet(
 
 @pytest.mark.parametrize("gone", ["shop_users", "shop_users/*/rqlite"])
 @pytest.mark.long
-async def test_F300_a_sleeping_database_whose_directory_was_deleted_gets_a_new_replica(
+async def test_a_sleeping_database_whose_directory_was_deleted_gets_a_new_replica(
     tmp_path: Path, gone: str
 ) -> None:
     async with cluster(tmp_path, hibernation_timeout="2s") as nodes:
@@ -158,7 +157,7 @@ async def test_F300_a_sleeping_database_whose_directory_was_deleted_gets_a_new_r
 
 
 @pytest.mark.long
-async def test_F329_a_replica_is_not_begun_on_a_disk_without_room(tmp_path: Path) -> None:
+async def test_rebuild_does_not_start_on_a_disk_without_enough_space(tmp_path: Path) -> None:
     async with cluster(tmp_path) as (*others, small):
         await others[0].execute("users", "CREATE TABLE t (n INT)")
         await die(small)

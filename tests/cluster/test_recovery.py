@@ -1,4 +1,4 @@
-"""Most replicas of a database are lost for good, and an operator brings it back (F67)."""
+"""Most replicas of a database are permanently lost, and an operator recovers it."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ async def lose(survivor: Node, *lost: Node) -> None:
         assert code == 0, text
 
 
-async def test_F67_F297_F299_all_databases_come_back_from_one_replica_while_clients_go_on(
+async def test_all_databases_are_recovered_from_one_replica_while_clients_keep_sending(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, 5, database={"replication_factor": 3}) as nodes:
@@ -111,7 +111,7 @@ async def test_F67_F297_F299_all_databases_come_back_from_one_replica_while_clie
 
 
 @pytest.mark.long
-async def test_F298_a_database_comes_back_where_two_members_have_lost_it(tmp_path: Path) -> None:
+async def test_database_is_recovered_after_two_members_lost_their_data(tmp_path: Path) -> None:
     async with cluster(tmp_path, hibernation_timeout="2s") as nodes:
         one, *wiped = nodes
         await fill(one, 7, 8)
@@ -128,7 +128,7 @@ async def test_F298_a_database_comes_back_where_two_members_have_lost_it(tmp_pat
 
 
 @pytest.mark.long
-async def test_F320_a_database_that_serves_and_cannot_be_repaired_comes_back_with_every_write(
+async def test_recovery_of_a_serving_database_that_cannot_be_repaired_keeps_every_write(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, 5, database={"replication_factor": 3}) as nodes:
@@ -158,7 +158,7 @@ async def test_F320_a_database_that_serves_and_cannot_be_repaired_comes_back_wit
 
 
 @pytest.mark.long
-async def test_F324_F325_the_only_node_with_the_last_writes_is_not_retired_and_recovers(
+async def test_only_node_with_the_last_writes_cannot_be_retired_and_recovery_uses_its_replica(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, 5, database={"replication_factor": 3}) as nodes:
@@ -187,7 +187,9 @@ async def test_F324_F325_the_only_node_with_the_last_writes_is_not_retired_and_r
 
 
 @pytest.mark.long
-async def test_F324_F326_F328_an_only_member_loses_its_store(tmp_path: Path) -> None:
+async def test_database_whose_only_member_lost_its_store_is_recovered_or_imported(
+    tmp_path: Path,
+) -> None:
     async with cluster(tmp_path, database={"replication_factor": 1}) as nodes:
         await fill(nodes[0], 1)
         view = await until_one(nodes[0], lambda one: one["phase"] == "active")
@@ -253,7 +255,7 @@ async def again(node: Node, *, wiped: bool = False) -> None:
 
 
 @pytest.mark.long
-async def test_F297_an_earlier_database_of_the_name_is_not_taken_for_the_lost_one(
+async def test_recovery_does_not_use_a_dropped_database_of_the_same_name(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, hibernation_timeout="2s") as nodes:
@@ -271,7 +273,7 @@ async def test_F297_an_earlier_database_of_the_name_is_not_taken_for_the_lost_on
 
 
 @pytest.mark.long
-async def test_F301_of_two_replicas_that_are_left_only_the_newer_one_is_taken(
+async def test_recovery_uses_the_newer_of_two_surviving_replicas(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, 5) as nodes:
@@ -298,7 +300,7 @@ async def test_F301_of_two_replicas_that_are_left_only_the_newer_one_is_taken(
 
 
 @pytest.mark.long
-async def test_F311_an_incomplete_replica_that_has_the_last_writes_is_taken(tmp_path: Path) -> None:
+async def test_recovery_uses_an_incomplete_replica_that_has_the_last_writes(tmp_path: Path) -> None:
     async with cluster(tmp_path) as (one, other, new):
         await fill(one, 0)
         await again(new, wiped=True)
@@ -319,7 +321,7 @@ async def test_F311_an_incomplete_replica_that_has_the_last_writes_is_taken(tmp_
 
 
 @pytest.mark.long
-async def test_F263_a_leader_that_stalled_does_not_take_its_replica_for_the_newest(
+async def test_undrop_does_not_use_the_outdated_replica_of_a_stalled_leader(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path) as nodes:

@@ -59,11 +59,11 @@ async def test_R44_P51_P53_a_dead_machine_is_replaced_and_its_old_replica_is_set
 
 
 @pytest.mark.long
-async def test_P69_F190_hibernating_databases_are_repaired_and_no_rqlited_starts(
+async def test_P69_hibernating_databases_are_repaired_and_no_rqlited_starts(
     tmp_path: Path,
 ) -> None:
-    """One machine dies, and then another loses its disk. In the end, the two that serve have got
-    their data only from repairs."""
+    """One machine dies, and then another loses its disk. The two replicas that serve at the end
+    have received their data only through repairs."""
     names = ["users", "orders", "books"]
     replaced = {"replace_after": "2s"}
     async with cluster(tmp_path, 4, hibernation_timeout="2s", database=replaced) as nodes:
@@ -103,11 +103,9 @@ async def test_P69_F190_hibernating_databases_are_repaired_and_no_rqlited_starts
 
 @pytest.mark.parametrize("step", ["new member", "copy complete"])
 @pytest.mark.long
-async def test_F71_a_replacement_that_dies_is_replaced_in_its_turn(
-    tmp_path: Path, step: str
-) -> None:
-    """It dies for good as soon as it is named, or as soon as it has joined. Six nodes, so that the
-    four that are left are most of them."""
+async def test_replacement_node_that_dies_is_replaced_too(tmp_path: Path, step: str) -> None:
+    """The replacement dies permanently, either when it is chosen or when it has joined. The cluster
+    has six nodes, so that the remaining four are a majority."""
     replaced = {"replication_factor": 3, "replace_after": "3s"}
     async with cluster(tmp_path, 6, database=replaced) as nodes:
         await nodes[0].execute("users", "CREATE TABLE t (n INT)")

@@ -1,4 +1,4 @@
-"""Somebody began with one machine, has three by now, and wants three replicas (R9)."""
+"""The number of replicas of a database can be changed while it is in use (R9)."""
 
 from __future__ import annotations
 
@@ -46,7 +46,9 @@ async def test_R9_one_replica_becomes_three_under_writes_and_the_first_machine_m
 
 
 @pytest.mark.long
-async def test_F174_two_replicas_become_one_and_the_only_one_moves(tmp_path: Path) -> None:
+async def test_replica_count_shrinks_to_one_and_decommission_moves_that_replica(
+    tmp_path: Path,
+) -> None:
     async with cluster(tmp_path, 2, hibernation_timeout="0", roomy=True) as nodes:
         first, second = nodes
         await first.execute("users", "CREATE TABLE t (n INT)")

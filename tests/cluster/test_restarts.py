@@ -1,5 +1,5 @@
-"""Machines that lose their power together, and a cluster of two that loses one: what can serve
-serves, and the rest says what to do."""
+"""All machines restart at once, or a cluster of two loses one. Databases that have a quorum serve,
+and the status explains what to do about the others."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.waits import until_asleep, until_down, until_named, until_one
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
-async def test_F33_three_machines_lose_their_power_at_once_and_serve_all_that_was_acknowledged(
+async def test_acknowledged_writes_survive_a_power_loss_of_all_three_nodes(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, hibernation_timeout="800ms") as nodes:
@@ -64,7 +64,7 @@ async def test_F33_three_machines_lose_their_power_at_once_and_serve_all_that_wa
 
 
 @pytest.mark.long
-async def test_F69_ten_nodes_restart_at_once_and_each_replica_runs_once(tmp_path: Path) -> None:
+async def test_ten_nodes_restart_at_once_and_each_replica_runs_once(tmp_path: Path) -> None:
     """Only the nodes are killed, so each of them finds its rqlited still running."""
     names = [f"d{number}" for number in range(6)]
     slower = [{"discovery": {"health_check_interval": "5s"}}] * 10  # they share one machine
@@ -113,7 +113,7 @@ async def readiness(node: Node, kind: str) -> dict[str, Any]:
 
 
 @pytest.mark.long
-async def test_P61_a_node_that_still_listens_lives_and_is_not_ready(tmp_path: Path) -> None:
+async def test_P61_syncing_node_is_healthy_but_not_ready(tmp_path: Path) -> None:
     async with cluster(tmp_path, 2) as nodes:
         first, second = nodes
         await readiness(second, "ready")
@@ -141,7 +141,9 @@ async def torpor(node: Node, command: str) -> str:
 
 
 @pytest.mark.long
-async def test_F33_R61_two_nodes_lose_one_and_the_other_says_what_to_do(tmp_path: Path) -> None:
+async def test_R61_survivor_of_two_nodes_rejects_requests_and_explains_the_missing_quorum(
+    tmp_path: Path,
+) -> None:
     async with cluster(tmp_path, 2, gateway={"wake_timeout": "2s", "query_timeout": "4s"}) as nodes:
         left, lost = nodes
         await left.execute("users", "CREATE TABLE t (n INT)")

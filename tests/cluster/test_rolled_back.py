@@ -42,7 +42,7 @@ def sockets(folder: Path, names: list[str]) -> list[str]:
 
 
 @pytest.mark.long
-async def test_F408_P71_a_rolled_back_member_is_rebuilt_and_nothing_is_lost(tmp_path: Path) -> None:
+async def test_P71_a_rolled_back_member_is_rebuilt_and_nothing_is_lost(tmp_path: Path) -> None:
     async with cluster(tmp_path, hibernation_timeout="1h") as nodes:
         witness, away, restored = nodes
         await roll_back(nodes, tmp_path / "backup")
@@ -57,7 +57,7 @@ async def test_F408_P71_a_rolled_back_member_is_rebuilt_and_nothing_is_lost(tmp_
 
 
 @pytest.mark.long
-async def test_F408_P71_writes_that_were_cut_off_are_kept_and_reported(tmp_path: Path) -> None:
+async def test_P71_writes_that_were_cut_off_are_kept_and_reported(tmp_path: Path) -> None:
     async with cluster(tmp_path, hibernation_timeout="1h") as nodes:
         witness, away, restored = nodes
         await roll_back(nodes, tmp_path / "backup")

@@ -115,7 +115,7 @@ async def rejections(nodes: list[Node], token: str) -> list[str | None]:
     return found
 
 
-async def test_P77_F479_F481_F482_two_rotations_under_load_lock_a_retired_machine_out(
+async def test_P77_two_secret_rotations_under_load_lock_out_a_retired_machine(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, 4, hibernation_timeout="10m") as (*nodes, gone):
@@ -199,7 +199,7 @@ async def test_P77_F479_F481_F482_two_rotations_under_load_lock_a_retired_machin
 
 
 @pytest.mark.long
-async def test_P77_F480_F483_a_node_that_was_down_catches_up_and_its_guest_does_not(
+async def test_P77_node_that_missed_a_rotation_gets_the_new_secret_but_a_peer_that_joined_through_it_does_not(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, 4, hibernation_timeout="10m") as (*nodes, gone):
@@ -246,7 +246,7 @@ async def test_P77_F480_F483_a_node_that_was_down_catches_up_and_its_guest_does_
 
 
 @pytest.mark.long
-async def test_F481_a_transaction_delays_the_restart_of_its_database_but_not_for_ever(
+async def test_open_transaction_delays_the_restart_for_a_rotation_only_until_a_deadline(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, hibernation_timeout="10m") as nodes, nodes[0].client() as http:
@@ -274,7 +274,9 @@ async def test_F481_a_transaction_delays_the_restart_of_its_database_but_not_for
 
 
 @pytest.mark.long
-async def test_F484_a_node_that_joined_after_a_retirement_has_to_be_named(tmp_path: Path) -> None:
+async def test_rotation_requires_explicit_trust_in_a_node_that_joined_after_a_retirement(
+    tmp_path: Path,
+) -> None:
     async with cluster(tmp_path, 2) as (first, gone):
         await stop(gone)
         await node_rpc(first, "retire", peer=gone.peer)

@@ -84,7 +84,7 @@ async def request_from_all(nodes: list[Node], first: int) -> dict[int, bool]:
 
 
 @pytest.mark.parametrize("who", ["leader", pytest.param("follower", marks=pytest.mark.long)])
-async def test_F160_F161_an_rqlited_that_stands_still_costs_seconds_and_is_started_again(
+async def test_rqlited_that_stalls_is_restarted_while_the_database_keeps_serving(
     tmp_path: Path, who: str
 ) -> None:
     async with cluster(tmp_path, hibernation_timeout="3s") as nodes:
@@ -118,7 +118,7 @@ async def test_F160_F161_an_rqlited_that_stands_still_costs_seconds_and_is_start
 
 @pytest.mark.skipif(not which("strace"), reason="nothing here can hold up a system call")
 @pytest.mark.long
-async def test_F163_the_leader_s_disk_hangs_and_the_others_elect_another_one(
+async def test_followers_elect_a_new_leader_when_the_disk_of_the_leader_hangs(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path) as nodes:

@@ -115,7 +115,7 @@ def test_P24_a_revoked_token_cannot_commit_its_open_transaction(three: list[Node
         assert database.query("SELECT count(*) FROM t").scalar() == 0
 
 
-def test_F398_F399_neither_a_token_nor_a_drop_reaches_a_newer_database(
+def test_token_and_drop_by_id_do_not_apply_to_a_newer_database_of_the_same_name(
     three: list[Node],
 ) -> None:
     first, second, _ = three
@@ -138,7 +138,7 @@ def test_F398_F399_neither_a_token_nor_a_drop_reaches_a_newer_database(
         assert {"again", "bystander"} <= set(admin.list())
 
 
-def test_R90_the_command_and_the_asynchronous_client(three: list[Node]) -> None:
+def test_R90_cli_and_asynchronous_client_create_and_revoke_tokens(three: list[Node]) -> None:
     first, second, _ = three
 
     async def story() -> None:
@@ -182,7 +182,9 @@ def test_R91_of_concurrent_creations_of_one_name_exactly_one_succeeds(three: lis
         assert [*threads.map(seeded, three)].count(200) == 1
 
 
-def test_R91_the_platform_api_rejects_what_it_cannot_honour(three: list[Node]) -> None:
+def test_R91_platform_api_rejects_unsupported_options_and_unauthorized_requests(
+    three: list[Node],
+) -> None:
     first = three[0]
     with client(first) as admin:
         admin.database("strict").create()

@@ -1,4 +1,4 @@
-"""Open transactions on a real cluster, whatever happens to its machines meanwhile (R21)."""
+"""Open transactions work on a real cluster, through any gateway and while machines fail (R21)."""
 
 from __future__ import annotations
 
@@ -24,8 +24,9 @@ def client(nodes: list[Node]) -> AsyncClient:
 
 
 @pytest.mark.long
-async def test_R21_a_transaction_wakes_its_database(tmp_path: Path) -> None:
-    """Each gateway is used alone, so none can leave the question to another one."""
+async def test_R21_transaction_wakes_its_database_through_any_gateway(tmp_path: Path) -> None:
+    """The test uses one gateway at a time, so that a retry on another gateway cannot hide a
+    failure."""
     async with cluster(tmp_path, hibernation_timeout="1s") as nodes:
         for node in nodes:
             async with AsyncClient(APP, [node.gateway], node.key) as made:
@@ -39,7 +40,7 @@ async def test_R21_a_transaction_wakes_its_database(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-async def test_R21_every_gateway_takes_each_step_and_the_database_sleeps_afterwards(
+async def test_R21_transaction_continues_through_any_gateway_and_the_database_hibernates_afterwards(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, hibernation_timeout="1s") as nodes:
@@ -59,7 +60,7 @@ async def test_R21_every_gateway_takes_each_step_and_the_database_sleeps_afterwa
 
 
 @pytest.mark.long
-async def test_F314_a_gateway_without_a_replica_reports_the_outcome_of_a_transaction(
+async def test_a_gateway_without_a_replica_reports_the_outcome_of_a_transaction(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, 4, database={"replication_factor": 3}) as nodes:
@@ -84,9 +85,11 @@ async def test_F314_a_gateway_without_a_replica_reports_the_outcome_of_a_transac
         assert await left.rows("users", "SELECT n FROM t") == [{"n": 1}]
 
 
-async def test_F315_a_transaction_does_not_commit_into_the_next_database_of_its_name(
+async def test_a_transaction_does_not_commit_into_the_next_database_of_its_name(
     three: list[Node],
 ) -> None:
+    """The database is dropped and created again under the same name while the transaction is
+    open."""
     node = three[0]
     async with client(three[:1]) as made:
         database = made.database("users")

@@ -1,4 +1,5 @@
-"""Disks are put back, a name gets two databases, and an operator chooses one of them (F11, P15)."""
+"""After disks are restored from backups, two databases have the same name, and an operator chooses
+one of them (P15)."""
 
 from __future__ import annotations
 
@@ -34,14 +35,14 @@ async def put_back(*nodes: Node) -> None:
 
 
 @pytest.mark.long
-async def test_F11_P15_an_operator_gets_the_rows_of_a_quarantined_database_and_chooses_it(
+async def test_P15_an_operator_gets_the_rows_of_a_quarantined_database_and_chooses_it(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, 3, database={"replication_factor": 1}) as nodes:
         kept, *others = nodes
         await back_up(*others)
         await until_eligible(nodes)  # so one store numbers both databases
-        await kept.execute("first", "CREATE TABLE t (n)")  # its number will be used again (F32)
+        await kept.execute("first", "CREATE TABLE t (n)")  # its number will be used again
         await kept.execute("users", "CREATE TABLE t AS SELECT 1 AS n")
         await answer(kept, "set", NAME, "--replicas", "3")
         old, *_ = await until_all(nodes, lambda one: one["open"])

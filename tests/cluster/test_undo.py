@@ -217,7 +217,7 @@ def test_H3_a_point_that_is_not_in_history_is_an_error_and_changes_nothing(
 
 
 @pytest.mark.long
-def test_H3_a_gap_is_named_and_no_other_state_is_given_instead(
+def test_H3_position_in_a_gap_of_history_is_an_error_for_reads_forks_and_restores(
     three: list[Node], clients: list[Client]
 ) -> None:
     database = clients[0].database("holed")
@@ -238,7 +238,9 @@ def test_H3_a_gap_is_named_and_no_other_state_is_given_instead(
     assert rows(database) == plain(*STORY)
 
 
-def test_R92_the_past_needs_the_scope_admin(three: list[Node], clients: list[Client]) -> None:
+def test_R92_access_to_history_requires_the_admin_scope(
+    three: list[Node], clients: list[Client]
+) -> None:
     node, owner = three[0], clients[0].database("private")
     owner.execute(";".join(STORY[:2]))
     at = owner.position()
@@ -329,7 +331,7 @@ def test_R93_a_fork_is_dropped_after_its_ttl(three: list[Node], clients: list[Cl
 
 
 @pytest.mark.long
-def test_F440_forks_that_never_woke_count_towards_the_quota(three: list[Node]) -> None:
+def test_forks_that_never_woke_count_towards_the_quota(three: list[Node]) -> None:
     node = three[0]
     blocking(node_rpc, node, "app set", app=ELSE, size=2_500_000)
 
@@ -392,7 +394,7 @@ def test_R94_a_restore_undoes_a_delete_and_prints_its_own_undo(
     assert rows(shop) == plain(*STORY[:DELETE], INSERT)
 
 
-def test_F439_a_repeated_restore_changes_nothing(three: list[Node], clients: list[Client]) -> None:
+def test_a_repeated_restore_changes_nothing(three: list[Node], clients: list[Client]) -> None:
     one, two, third = (client.database("again") for client in clients)
     one.execute(";".join(STORY[:2]))
     one.bookmark("good")
@@ -437,7 +439,7 @@ def test_R94_idempotency_keys_go_back_with_the_rows_and_open_transactions_end(
 
 
 @pytest.mark.long
-def test_R94_no_kind_of_read_gets_the_rows_of_before_a_restore(
+def test_R94_no_kind_of_read_returns_rows_from_before_a_restore(
     three: list[Node], clients: list[Client]
 ) -> None:
     """Each node has read the sealed file of the old generation, and may still have it open."""
@@ -507,7 +509,7 @@ def dumped(database: Database, **options: Any) -> list[Any]:
 
 
 @pytest.mark.long
-def test_R94_schemas_triggers_and_foreign_keys_go_back_and_work_afterwards(
+def test_R94_restore_brings_back_schema_triggers_and_foreign_keys_in_working_order(
     three: list[Node], clients: list[Client]
 ) -> None:
     database, positions = clients[0].database("schema"), list[str]()
@@ -647,7 +649,7 @@ def test_R94_history_forks_and_restores_need_only_a_majority(
 
 
 @pytest.mark.long
-def test_H3_a_time_means_the_contents_at_that_time_across_restores_and_forks(
+def test_H3_timestamp_selects_the_contents_at_that_time_across_restores_and_forks(
     clients: list[Client],
 ) -> None:
     written, database = write_story(clients, "times"), clients[0].database("times")

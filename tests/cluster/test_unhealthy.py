@@ -40,7 +40,7 @@ async def until_unhealthy(node: Node, expected: dict[str, str]) -> None:
             await trio.sleep(POLL_INTERVAL)
 
 
-async def test_F486_F490_a_node_whose_rqlited_breaks_is_named_avoided_and_replaced(
+async def test_a_node_whose_rqlited_breaks_is_named_avoided_and_replaced(
     tmp_path: Path,
 ) -> None:
     each: list[dict[str, Any]] = []
@@ -68,7 +68,7 @@ async def test_F486_F490_a_node_whose_rqlited_breaks_is_named_avoided_and_replac
         binary.with_name("away").rename(binary)
         await until_unhealthy(spare, {})
 
-        # On a disk that is short, the replica that has moved is deleted at once (F490).
+        # On a disk that is short, the replica that has moved is deleted at once.
         (aside,) = broken.data.glob(".history/*/aside/*")
         await die(broken)
         broken.configure(node={"disk_reserve": "1024GiB"})
@@ -157,7 +157,7 @@ async def test_leader_below_its_disk_reserve_hands_over_and_no_write_fails(tmp_p
 
 
 @pytest.mark.long
-async def test_F333_all_machines_are_back_at_new_addresses_and_keep_their_replicas(
+async def test_all_machines_are_back_at_new_addresses_and_keep_their_replicas(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path) as nodes:
@@ -187,7 +187,7 @@ async def test_F333_all_machines_are_back_at_new_addresses_and_keep_their_replic
             assert not node.count(event("copy begun"), since=at)
 
 
-async def test_P79_busy_databases_take_the_new_address_of_a_member(tmp_path: Path) -> None:
+async def test_P79_busy_databases_adopt_the_new_address_of_a_member(tmp_path: Path) -> None:
     async with cluster(tmp_path) as (one, other, moved):
         written = dict.fromkeys(("a", "b", "c", "d"), 1)
 
@@ -221,8 +221,8 @@ def ip(arguments: str) -> None:
 
 @pytest.mark.long
 @pytest.mark.private_network
-async def test_F331_a_node_behind_a_firewall_is_named_and_gets_no_replica(tmp_path: Path) -> None:
-    """Routing rules are the firewall."""
+async def test_a_node_behind_a_firewall_is_named_and_gets_no_replica(tmp_path: Path) -> None:
+    """Routing rules play the part of the firewall."""
     for command in ("link set lo up", "rule add pref 100 lookup local", "rule del pref 0"):
         ip(command)
     each = [{"node": {"listen_addresses": [f"/ip4/127.0.0.{n}/tcp/4001"]}} for n in (2, 3, 4)]

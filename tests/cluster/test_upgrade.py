@@ -104,7 +104,7 @@ async def until_up(nodes: list[Node], versions: list[str]) -> None:
                 await trio.sleep(POLL_INTERVAL)
 
 
-async def test_F465_three_nodes_are_upgraded_under_load_and_one_is_rolled_back(
+async def test_three_nodes_are_upgraded_under_load_and_one_is_rolled_back(
     tmp_path: Path,
 ) -> None:
     upgraded = of_tree(next_release.make(tmp_path / "next"))

@@ -67,7 +67,7 @@ def story(alert: str, series: dict[str, Any], firing: dict[int, int]) -> dict[st
 
 
 @pytest.mark.tools
-def test_R64_each_alert_fires_in_its_minute_and_not_without_its_cause(tmp_path: Path) -> None:
+def test_R64_each_alert_fires_after_its_delay_and_only_with_its_cause(tmp_path: Path) -> None:
     promtool("check", "config", CONFIGS / "prometheus.yaml")
     rules = CONFIGS / "alerts.yaml"
     (group,) = yaml.safe_load(rules.read_text())["groups"]

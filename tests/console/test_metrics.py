@@ -1,4 +1,5 @@
-"""What real nodes count is what their clients did (R62), and a flood of scrapes harms nothing (F200)."""
+"""The metrics of real nodes agree with what their clients did (R62), and a flood of scrapes does no
+harm."""
 
 from __future__ import annotations
 
@@ -104,7 +105,7 @@ async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
 
 
 @pytest.mark.real
-async def test_F200_hostile_clients_of_the_metrics_stop_nothing(
+async def test_hostile_clients_of_the_metrics_endpoint_do_not_disturb_the_node(
     tmp_path: Path,
 ) -> None:
     async with single_node(tmp_path) as w:
@@ -136,7 +137,7 @@ async def test_F200_hostile_clients_of_the_metrics_stop_nothing(
         assert [one["name"] for one in await answer(w, "databases")] == ["users"]
 
 
-def test_F200_a_thousand_scrapes_are_one_question_to_the_node() -> None:
+def test_concurrent_scrapes_share_one_request_to_the_node() -> None:
     asked: list[int] = []
 
     async def make() -> int:
@@ -151,7 +152,7 @@ def test_F200_a_thousand_scrapes_are_one_question_to_the_node() -> None:
 
 
 @pytest.mark.real
-async def test_F252_the_status_shows_what_is_wrong_on_another_machine(tmp_path: Path) -> None:
+async def test_cluster_status_shows_the_problems_of_other_nodes(tmp_path: Path) -> None:
     default = {"health_check_interval": "10s"}  # A dead node counts as live for three of these.
     async with cluster(tmp_path, hibernation_timeout="1h", discovery=default) as (first, second, _):
 

@@ -1,4 +1,4 @@
-"""A name that is shown stands for one node (F202)."""
+"""A node name that is shown to an operator identifies exactly one node."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from tests.waits import until_down, until_named
 PEER = "12D3KooWBtg3aaRMjxwedh83aGiUkwSxDwUZkzuJcfaqUmo7R3pq"
 
 
-def test_F202_an_address_keeps_its_peer_id() -> None:
+def test_peer_id_is_replaced_by_the_node_name_except_inside_an_address() -> None:
     said = with_names(f"{PEER} is at /tcp/1/p2p/{PEER}", {PEER: "db1"})
     assert said == f"db1 is at /tcp/1/p2p/{PEER}"
 
 
 @pytest.mark.real
-async def test_F202_a_name_that_two_nodes_have_retires_neither(tmp_path: Path) -> None:
+async def test_retire_rejects_a_name_that_two_nodes_share(tmp_path: Path) -> None:
     async with cluster(tmp_path, 2) as (first, second):
         await until_named(first, "node0", "node1")
         with pytest.raises(Rejected, match="nod1 is no known node"):

@@ -17,12 +17,12 @@ def sampled(*left: int) -> Pace:
     return pace
 
 
-def test_R44_the_wait_before_the_first_repair_does_not_count() -> None:
+def test_R44_repair_forecast_ignores_the_wait_before_the_first_repair() -> None:
     (line,) = sampled(5, 0, 900, 900, 870).forecast(50 * SECOND, *short(840))
     assert "60 in the last 20 s, 840 to go. At this pace that takes about 5 min" in str(line)
 
 
-def test_R44_nothing_is_promised_while_nothing_gets_done() -> None:
+def test_R44_repair_forecast_is_omitted_without_progress() -> None:
     assert not Pace().forecast(0, *short(5))
     assert not sampled(5, 5).forecast(20 * SECOND, *short(5))
     assert not sampled(5, 3).forecast(20 * SECOND, *short(0))

@@ -111,7 +111,7 @@ def run(page: Page, sql: str) -> None:
     page.keyboard.press("Control+Enter")
 
 
-def test_R67_by_keyboard_a_hibernating_database_is_browsed_and_queried_and_sleeps_on(
+def test_R67_hibernating_database_is_browsed_and_queried_by_keyboard_without_waking(
     browser: Browser, site: Site
 ) -> None:
     before = site.state("shop")
@@ -176,7 +176,7 @@ def test_R67_by_keyboard_a_hibernating_database_is_browsed_and_queried_and_sleep
 
 
 @pytest.mark.long
-def test_R67_every_page_fits_a_phone_in_the_dark_and_wakes_nothing(
+def test_R67_every_page_fits_a_phone_in_dark_mode_and_wakes_nothing(
     browser: Browser, site: Site
 ) -> None:
     before = site.state("shop")
@@ -238,9 +238,7 @@ def test_backup_is_shown_with_its_lag_and_last_restore_test(
                 expect(page.locator(".stats")).to_contain_text(text)
 
 
-def test_F494_F495_hostile_names_and_values_are_shown_as_they_are(
-    browser: Browser, site: Site
-) -> None:
+def test_hostile_names_and_values_are_shown_as_they_are(browser: Browser, site: Site) -> None:
     table, column = '<img src=x onerror=alert(1)>"; DROP TABLE t; --', "a\"' <b>?1 :x %s #&"
     quoted = ['"' + name.replace('"', '""') + '"' for name in (table, column)]
     values = {
@@ -331,7 +329,7 @@ def test_F494_F495_hostile_names_and_values_are_shown_as_they_are(
 
 
 @pytest.mark.long
-def test_R67_a_mistake_is_found_looked_at_forked_restored_and_the_restore_undone(
+def test_R67_console_finds_a_bad_write_forks_and_restores_before_it_and_undoes_the_restore(
     browser: Browser, site: Site
 ) -> None:
     site.execute("cafe", "CREATE TABLE t (n); INSERT INTO t VALUES (1), (2)")
@@ -387,7 +385,9 @@ def test_R67_a_mistake_is_found_looked_at_forked_restored_and_the_restore_undone
         expect_rows(2)
 
 
-def test_F201_a_viewer_can_do_what_their_key_can_and_no_more(browser: Browser, site: Site) -> None:
+def test_console_allows_exactly_what_the_key_of_its_user_allows(
+    browser: Browser, site: Site
+) -> None:
     site.execute("secret", "CREATE TABLE t (n)", app=ELSE)
     with console(browser, site.url, site.key("admin")) as owner:
         expect(owner.get_by_role("link", name="shop", exact=True)).to_be_visible()
@@ -469,7 +469,7 @@ def test_R67_a_rollout_names_the_tenant_that_fails_and_is_undone(
         expect(page.locator(".rollout h2")).to_contain_text("Undone")
 
 
-def test_F201_only_the_consoles_own_files_need_no_key(site: Site) -> None:
+def test_only_the_consoles_own_files_need_no_key(site: Site) -> None:
     with httpx.Client(base_url=site.url) as client:
         page = client.get("/console", follow_redirects=True)
         assert page.content == (FILES / "index.html").read_bytes()
@@ -481,7 +481,7 @@ def test_F201_only_the_consoles_own_files_need_no_key(site: Site) -> None:
 
 
 @pytest.mark.long
-def test_F496_F497_any_node_reads_without_a_wake_and_a_dead_one_comes_first(
+def test_console_reads_through_any_node_without_a_wake_and_lists_a_dead_node_first(
     browser: Browser, tmp_path: Path
 ) -> None:
     options: dict[str, Any] = {"hibernation_timeout": "1h", "database": {"replication_factor": 1}}
@@ -538,7 +538,7 @@ def test_R62_R67_five_thousand_databases_are_listed_and_found(
 
 
 @pytest.mark.long
-def test_R67_the_bundled_libraries_are_what_their_lock_gives(tmp_path: Path) -> None:
+def test_R67_bundled_libraries_match_a_build_from_their_lock_file(tmp_path: Path) -> None:
     script = FILES.parents[1] / "configs" / "console" / "build.sh"
     subprocess.run([script, sys.prefix, tmp_path], check=True)
     built, vendored = (

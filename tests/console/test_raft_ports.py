@@ -1,5 +1,5 @@
-"""A firewall lets nodes talk, and not their rqlited (F331). ``tests/cluster/test_unhealthy.py`` has
-a real one."""
+"""A node detects a firewall that lets nodes connect but blocks their Raft ports.
+``tests/cluster/test_unhealthy.py`` has a test with a real firewall."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def rejecting() -> Iterator[Address]:
 
 @pytest.mark.parametrize("firewall", [dropping, rejecting])
 @pytest.mark.parametrize("responses", [1, 2])
-async def test_F331_a_closed_port_counts_only_if_its_node_responds_afterwards(
+async def test_closed_raft_port_is_reported_only_if_its_node_still_responds(
     monkeypatch: pytest.MonkeyPatch, firewall: type, responses: int
 ) -> None:
     monkeypatch.setattr(raft_ports, "WITHIN_S", 0.2)
@@ -54,7 +54,7 @@ async def test_F331_a_closed_port_counts_only_if_its_node_responds_afterwards(
     assert changes == ([("p2", False), ("p2", True)] if responses == 2 else [])
 
 
-async def test_F331_port_is_open_only_while_a_relay_serves_it(
+async def test_port_is_open_only_while_a_relay_serves_it(
     monkeypatch: pytest.MonkeyPatch, nursery: trio.Nursery
 ) -> None:
     """The kernel accepts connections for a frozen relay too."""

@@ -1,4 +1,5 @@
-"""What a node remembers of each database, and what it forgets (R62)."""
+"""A node keeps usage statistics for each database, and discards those that it no longer needs
+(R62)."""
 
 from __future__ import annotations
 
@@ -13,7 +14,7 @@ from tests.protocol.setups import formed
 from tests.protocol.solo import Solo
 
 
-def test_R62_a_creation_is_no_wake_and_old_hours_are_forgotten() -> None:
+def test_R62_usage_does_not_count_a_creation_as_a_wake_and_discards_old_hours() -> None:
     solo, now = Solo().awake(), [0]
     usage = Usage(solo.node, {}, lambda: now[0])
     woken = Decision("woken", solo.db.internal, "", "", (("wakeup_ms", 400),))
@@ -42,7 +43,7 @@ def test_R62_the_first_start_of_a_fork_is_a_wake() -> None:
     assert [use.wakes for use in usage.databases.values()] == [1]
 
 
-def test_R62_databases_that_do_not_exist_take_no_memory() -> None:
+def test_R62_usage_keeps_no_entry_for_a_database_that_does_not_exist() -> None:
     usage = Usage(Solo().node, {"dropped": Use(1)}, lambda: 0)
     usage.forget()
     usage.served(Served(1, (), (("shop", "typo", 1),), tuple(Histogram().counts), 0.0, 0, 0))

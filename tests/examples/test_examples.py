@@ -1,5 +1,5 @@
 """Other projects' clients against three real nodes: the examples of the guide, typed as their pages
-show them (F143), libsql-client-go's own suite, and ``torpor mcp`` with the official client.
+show them, libsql-client-go's own suite, and ``torpor mcp`` with the official client.
 
 All tests share one cluster. Each uses databases of its own, and leaves three running nodes."""
 
@@ -52,14 +52,14 @@ def url_of(node: Node, database: str, scheme: str) -> str:
 # The pages.
 
 
-def test_F143_the_typescript_of_the_readme_runs(here: Project, client: Client) -> None:
+def test_the_typescript_of_the_readme_runs(here: Project, client: Client) -> None:
     (block,) = blocks("ts")
     (here.directory / "readme.ts").write_text(block.text)
     assert "name: 'Ada'" in here.run("node readme.ts")
     assert client.database("acme-inc").query("SELECT name FROM users").scalar() == "Ada"
 
 
-def test_F143_a_drizzle_service_signs_up_tenants_and_migrates_them(
+def test_a_drizzle_service_signs_up_tenants_and_migrates_them(
     here: Project, client: Client
 ) -> None:
     installs, starts, uses, migrates = of_page("typescript.md")
@@ -110,7 +110,7 @@ def test_F143_a_drizzle_service_signs_up_tenants_and_migrates_them(
     assert "No changes detected" in here.run(drizzle_kit.format("acme", "push"))
 
 
-def test_F143_the_prisma_example_runs_and_all_typescript_has_the_right_types(here: Project) -> None:
+def test_the_prisma_example_runs_and_all_typescript_has_the_right_types(here: Project) -> None:
     migrates, runs = of_page("prisma.md")
     here.follow(migrates)
     assert here.follow(runs).splitlines()[-4:] == [
@@ -122,14 +122,14 @@ def test_F143_the_prisma_example_runs_and_all_typescript_has_the_right_types(her
     here.run("node_modules/.bin/tsc")
 
 
-def test_F143_the_go_example_runs(here: Project) -> None:
+def test_the_go_example_runs(here: Project) -> None:
     (runs,) = of_page("/go.md")
     output = here.follow(runs)
     assert "CHECK constraint failed" in output
     assert output.endswith("ada 30\ngrace 70\n")
 
 
-def test_F143_the_python_example_runs(here: Project) -> None:
+def test_the_python_example_runs(here: Project) -> None:
     (runs,) = of_page("python-libsql.md")
     assert here.follow(runs) == "one 01\ntwo ff\n"
 
@@ -168,7 +168,7 @@ def test_libsql_client_cannot_lose_child_rows_in_a_rebuild(
     here.run(f"node rebuilds.mjs {url_of(three[0], f'rebuilt-{scheme}', scheme)} $TORPOR_KEY")
 
 
-def test_an_embedded_replica_gets_an_error_that_says_why(here: Project) -> None:
+def test_embedded_replica_gets_an_error_that_says_it_is_unsupported(here: Project) -> None:
     (here.directory / "replica.mjs").write_text(
         """import { createClient } from "@libsql/client";
         const { TORPOR_URL, TORPOR_KEY: authToken } = process.env;
@@ -264,7 +264,7 @@ async def error(agent: mcp.Client, tool: str, **arguments: Any) -> str:
     return called.content[0].text
 
 
-def test_F143_by_default_an_agent_can_only_read_and_wakes_nothing(
+def test_mcp_agent_is_read_only_by_default_and_wakes_nothing(
     three: list[Node], client: Client
 ) -> None:
     table = "CREATE TABLE t (n, at DEFAULT CURRENT_TIMESTAMP)"
@@ -337,7 +337,7 @@ def test_F143_by_default_an_agent_can_only_read_and_wakes_nothing(
     assert client.list(prefix="read-") == ("read-me", "read-too")
 
 
-def test_an_agent_creates_writes_and_drops_if_it_is_allowed_to(
+def test_mcp_agent_creates_writes_and_drops_only_with_permission(
     three: list[Node], client: Client
 ) -> None:
     async def story() -> None:

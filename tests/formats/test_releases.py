@@ -46,7 +46,7 @@ def release(request: pytest.FixtureRequest, own: Path) -> Path:
     return own
 
 
-def test_each_release_has_fixtures_and_this_one_works_with_the_last() -> None:
+def test_each_release_has_fixtures_and_this_tree_supports_the_protocol_of_the_last() -> None:
     released = re.findall(r"^## \[(.+)\] - \d", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
     assert {*released} - {*FOLDERS} == {"0.2.0"}, "only 0.2.0 is refused instead of read"
     assert OLDEST <= max(map(fixtures.protocol, releases()), default=NEWEST) <= NEWEST
@@ -55,7 +55,7 @@ def test_each_release_has_fixtures_and_this_one_works_with_the_last() -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_F470_declarations_messages_and_rows_are_unchanged(name: str, own: Path) -> None:
+def test_declarations_messages_and_rows_are_unchanged(name: str, own: Path) -> None:
     changes = fixtures.changes(FOLDERS.get(name, own))
     assert not changes, "\n".join([*changes, HOW])
 
@@ -73,7 +73,7 @@ def changes_in(tree: Path, release: Path) -> list[str]:
 
 
 @pytest.mark.slow
-def test_F470_a_new_field_is_noticed_unless_it_is_marked(own: Path, tmp_path: Path) -> None:
+def test_new_field_without_a_since_marker_is_detected(own: Path, tmp_path: Path) -> None:
     tree = next_release.make(tmp_path / "next")
     # The record's new field stays marked, so it must not be reported.
     mark = f"Annotated[str, Since({next_release.PROTOCOL})]"
@@ -83,7 +83,7 @@ def test_F470_a_new_field_is_noticed_unless_it_is_marked(own: Path, tmp_path: Pa
     assert message.startswith("CreateRequest cannot be read")
 
 
-def test_F470_another_meaning_or_encoding_of_a_row_is_noticed(own: Path, tmp_path: Path) -> None:
+def test_changed_meaning_or_encoding_of_a_row_is_detected(own: Path, tmp_path: Path) -> None:
     shutil.copy(own / "declarations.json", tmp_path)
     sample = json.loads((own / "messages.json").read_text())["ClusterVersion"]
     fields = sample["fields"]
@@ -98,7 +98,7 @@ def test_F470_another_meaning_or_encoding_of_a_row_is_noticed(own: Path, tmp_pat
 
 
 @pytest.mark.real
-def test_F470_a_history_segment_is_read(release: Path) -> None:
+def test_history_segment_of_each_release_is_readable(release: Path) -> None:
     (path,) = release.glob("*.writes")
     batches = directory.statements(path)
     assert batches == json.loads((release / "segment.json").read_text())
@@ -110,7 +110,9 @@ async def rows(client: AsyncClient, name: str, at: str | None = None) -> list[tu
 
 
 @pytest.mark.real
-async def test_F470_a_node_starts_on_the_data_directory(release: Path, tmp_path: Path) -> None:
+async def test_node_starts_on_the_data_directory_of_each_release(
+    release: Path, tmp_path: Path
+) -> None:
     key = directory.unpack(release, tmp_path)
     async with directory.running(tmp_path) as node, AsyncClient(APP, [node.gateway], key) as client:
         for name in ("asleep", "awake"):
@@ -125,7 +127,9 @@ async def test_F470_a_node_starts_on_the_data_directory(release: Path, tmp_path:
 
 
 @pytest.mark.real
-async def test_F470_a_cluster_is_rebuilt_from_the_bucket(release: Path, tmp_path: Path) -> None:
+async def test_cluster_is_restored_from_the_bucket_of_each_release(
+    release: Path, tmp_path: Path
+) -> None:
     key = directory.unpack(release, tmp_path)
     await trio.to_thread.run_sync(shutil.rmtree, tmp_path / "data")
     (old,) = await trio.Path(tmp_path / "bucket").iterdir()

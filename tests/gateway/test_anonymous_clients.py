@@ -1,4 +1,4 @@
-"""What clients can do to a worker before they are authenticated (F282, F283)."""
+"""Clients that are not authenticated yet cannot exhaust the connections or the time of a worker."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def never_reading(served: Served, size: int) -> socket.socket:
 
 
 @pytest.mark.parametrize("size", [50_000, 5_000_000])
-def test_F282_who_does_not_take_his_answer_makes_room(size: int) -> None:
+def test_client_that_does_not_read_its_response_is_closed_to_make_room(size: int) -> None:
     with (
         serve(keyed, client_timeout=600, limit=1) as served,
         never_reading(served, size),
@@ -59,7 +59,7 @@ def test_F282_who_does_not_take_his_answer_makes_room(size: int) -> None:
 
 
 @pytest.mark.timeout(60)
-def test_F282_a_closed_connection_ends_although_its_last_bytes_are_never_taken() -> None:
+def test_closing_connection_ends_even_if_the_client_never_reads_its_last_bytes() -> None:
     with serve(app, client_timeout=1) as served, never_reading(served, 50_000):
         while served.listener.connections:
             time.sleep(0.1)
@@ -79,15 +79,15 @@ def chunked(size: int) -> bytes:
     ],
     ids=["tiny chunks", "chunks", "headers"],
 )
-def test_F283_a_request_has_only_so_many_parts(sent: bytes, told: bytes) -> None:
+def test_request_with_too_many_headers_or_chunks_is_rejected(sent: bytes, told: bytes) -> None:
     with serve(app) as served, served.client() as client:
         with contextlib.suppress(ConnectionError):
             client.sendall(b"POST /0 HTTP/1.1\r\nConnection: close\r\n" + sent)
         assert told in rest(client)
 
 
-def test_F287_an_ordinary_request_passes_a_crowd_of_costly_ones() -> None:
-    """All bytes are there before the server looks at any, and the ordinary request is the last."""
+def test_ordinary_request_overtakes_many_requests_that_are_costly_to_parse() -> None:
+    """All bytes have arrived before the server reads any, and the ordinary request arrives last."""
     one = b"POST /0 HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n" + b"1\r\na\r\n" * 4000
     parsed: list[int] = []
 
@@ -114,7 +114,9 @@ def test_F287_an_ordinary_request_passes_a_crowd_of_costly_ones() -> None:
 
 
 @pytest.mark.parametrize("application", ["", "one"])
-def test_F290_who_always_has_a_request_under_way_makes_room(application: str) -> None:
+def test_client_that_always_has_a_request_in_flight_is_closed_to_make_room(
+    application: str,
+) -> None:
     async def slow(scope: Scope, receive: Receive, send: Send) -> None:
         authenticate(scope, application)
         await asyncio.sleep(0.1)
@@ -126,14 +128,16 @@ def test_F290_who_always_has_a_request_under_way_makes_room(application: str) ->
         assert answer(second).startswith(b"HTTP/1.1 200")
 
 
-def test_F149_who_never_begins_his_handshake_makes_room(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_client_that_never_starts_its_tls_handshake_is_closed_to_make_room(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(listener, "HANDSHAKE_S", 600.0)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     with serve(app, limit=1, tls=tls) as served, served.client() as silent, served.client():
         assert rest(silent) == b""
 
 
-def test_F290_who_has_no_key_makes_room_in_the_middle_of_a_request() -> None:
+def test_unauthenticated_client_is_closed_in_mid_request_to_make_room() -> None:
     with serve(app, client_timeout=600, limit=1) as served, served.client() as first:
         first.sendall(b"POST /0 HTTP/1.1\r\nContent-Length: 9\r\n\r\n{")
         with served.client() as second:
@@ -141,7 +145,7 @@ def test_F290_who_has_no_key_makes_room_in_the_middle_of_a_request() -> None:
             assert answer(second).startswith(b"HTTP/1.1 200")
 
 
-def test_F283_a_refused_body_in_chunks_is_discarded_in_large_steps() -> None:
+def test_chunked_body_of_a_rejected_request_is_discarded_in_large_pieces() -> None:
     async def refuse(scope: Scope, receive: Receive, send: Send) -> None:
         await Response(status_code=401)(scope, receive, send)
 
@@ -151,7 +155,7 @@ def test_F283_a_refused_body_in_chunks_is_discarded_in_large_steps() -> None:
 
 
 @pytest.mark.parametrize("secure", [False, True])
-def test_F293_a_slow_client_is_counted_and_gets_all_of_its_last_answer(
+def test_slow_client_stays_counted_and_receives_all_of_its_last_response(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, secure: bool
 ) -> None:
     monkeypatch.setattr(listener, "TLS_CLOSE_S", 0.01)
@@ -176,7 +180,7 @@ def test_F293_a_slow_client_is_counted_and_gets_all_of_its_last_answer(
             time.sleep(0.001)
 
 
-def test_F290_nobody_makes_room_while_nobody_waits() -> None:
+def test_no_connection_is_closed_at_the_limit_while_no_other_client_waits() -> None:
     with serve(app, limit=2) as served, served.client() as first:
         first.sendall(b"GET /0 HTTP/1.1\r\n\r\n")
         answer(first)

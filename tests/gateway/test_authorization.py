@@ -168,7 +168,7 @@ async def routes() -> set[str]:
     return {route for route in found if not route.startswith("HEAD")}
 
 
-def test_every_route_has_a_case() -> None:
+def test_every_route_has_an_authorization_test_case() -> None:
     assert asyncio.run(routes()) == {case.route for case in CASES}
 
 

@@ -1,4 +1,4 @@
-"""A node whose loop turns slowly does not make its worker late, or take it for late (F279)."""
+"""A node with a slow event loop neither delays its worker nor mistakes it for unresponsive."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ async def slow_iteration(seconds: float) -> None:
     await trio.lowlevel.checkpoint()
 
 
-async def test_F279_many_frames_take_few_loop_iterations() -> None:
+async def test_node_reads_many_frames_in_few_loop_iterations() -> None:
     async with gateway({("one", "users"): "http://127.0.0.1:1"}) as world:
         for _ in range(200):
             world.engine.gate("one", "users", is_open=False)
@@ -28,7 +28,7 @@ async def test_F279_many_frames_take_few_loop_iterations() -> None:
         assert turns < 200
 
 
-async def test_F51_a_worker_that_is_seconds_late_to_close_a_sealed_replica_is_not_killed() -> None:
+async def test_a_worker_that_is_seconds_late_to_close_a_sealed_replica_is_not_killed() -> None:
     async with gateway() as world:
         (worker,) = world.workers()
         worker.suspend()
@@ -40,7 +40,7 @@ async def test_F51_a_worker_that_is_seconds_late_to_close_a_sealed_replica_is_no
         assert not world.engine.of(WorkerLeft)
 
 
-async def test_F279_a_worker_is_not_killed_for_an_answer_that_its_node_has_not_read(
+async def test_worker_is_not_killed_while_its_acknowledgement_waits_unread_at_the_node(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(process, "REVOKE_S", 1.0)  # less than the lease, which ends a worker too

@@ -1,5 +1,5 @@
-"""Who calls (R36, F87): each way to be rejected has one clear detail, and nothing that a token says
-of itself decides how it is verified."""
+"""Tests of authentication and rate limits (R36). Each reason for a rejection has one clear message,
+and no field of a token decides how that token is verified."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ def problem(call: Callable[[], object]) -> str:
 # --- tokens ---------------------------------------------------------------------------------------
 
 
-def test_R24_a_token_can_be_for_some_databases() -> None:
+def test_R24_token_can_be_limited_to_one_database_or_a_pattern() -> None:
     tokens = Tokens((SHARED,), Clock())
     names = ["t-4", "t-42", "at-4"]
     for claim, opened in ((None, names), ("t-4", ["t-4"]), ("t-*", ["t-4", "t-42"])):
@@ -178,9 +178,9 @@ def test_R36_each_bad_token_has_one_clear_error() -> None:
     )
 
 
-def test_F87_a_public_key_is_never_taken_for_a_secret() -> None:
-    """The old attack: what verifies EdDSA is known to everybody, so a token signed by HMAC under it
-    must be rejected."""
+def test_public_key_is_never_used_as_an_hmac_secret() -> None:
+    """This is the algorithm confusion attack. An EdDSA verification key is public, so anyone could
+    use it to sign a token with HMAC."""
     for header in (
         {"alg": "HS256"},
         {"alg": "EdDSA"},
@@ -206,7 +206,7 @@ def test_F87_a_public_key_is_never_taken_for_a_secret() -> None:
             verification_key(algorithm, data)
 
 
-def test_R36_a_verified_token_is_remembered_no_longer_than_it_is_valid() -> None:
+def test_R36_verified_token_is_cached_only_until_it_expires() -> None:
     clock = Clock()
     tokens = Tokens((SHARED,), clock)
     short = token(exp=NOW + 5)
@@ -217,7 +217,7 @@ def test_R36_a_verified_token_is_remembered_no_longer_than_it_is_valid() -> None
     assert problem(lambda: tokens.verified(short).caller) == "the token has expired"
 
 
-def test_R36_while_a_key_is_replaced_both_are_trusted() -> None:
+def test_R36_old_and_new_issuer_keys_are_both_trusted_during_a_rollover() -> None:
     old = Issuer("HS256", b"the old secret, of more than 32 bytes", "torpor", "app", "scope")
     tokens = Tokens((old, SHARED), Clock())
     assert (
@@ -229,7 +229,7 @@ def test_R36_while_a_key_is_replaced_both_are_trusted() -> None:
     )
 
 
-def test_R61_F87_key_files_that_cannot_be_used_name_file_and_cause(tmp_path: Path) -> None:
+def test_R61_unusable_issuer_key_file_is_reported_with_its_path_and_cause(tmp_path: Path) -> None:
     path = tmp_path / "secret"
     wanted = JwtIssuer("HS256", path, "torpor")
     with pytest.raises(GatewayFailed, match=f"security.jwt: {path} cannot be read: No such file"):
@@ -267,7 +267,7 @@ def callers(
     return made
 
 
-def test_R36_F87_each_bad_key_has_one_clear_error() -> None:
+def test_R36_each_bad_key_has_one_clear_error() -> None:
     text, digest = new_key()
     key_id, sha256 = text[7:15], bytes.fromhex(digest)
     good = Key(sha256, "shop", "read", 0, False)
@@ -313,24 +313,26 @@ def test_R36_a_request_presents_exactly_one_key() -> None:
         assert problem(lambda headers=headers: presented(dict(headers))) == why
 
 
-def test_F142_a_request_that_names_two_applications_is_refused() -> None:
+def test_a_request_that_names_two_applications_is_refused() -> None:
     for names in ((b"shop", b"other"), (b"other", b"shop")):
         headers = {b"x-torpor-application": b", ".join(names)}
         with pytest.raises(ApiError, match="forbidden"):
             check_application(headers, Caller("shop"))
 
 
-def test_R36_a_key_that_may_not_have_arrived_yet_is_not_called_unknown() -> None:
+def test_R36_unknown_key_gives_unavailable_while_the_key_list_is_incomplete() -> None:
+    """The key may be valid and not have reached this node yet, so the client should retry instead
+    of giving up."""
     text, _ = new_key()
     with pytest.raises(ApiError, match="unavailable"):
         of(callers(complete=False), text)
 
 
 @pytest.mark.parametrize("complete", [True, False])
-def test_P61_a_worker_that_has_no_keys_yet_waits_before_it_says_that_it_is_not_ready(
+def test_P61_readiness_check_waits_for_the_first_key_list_of_a_new_worker(
     complete: bool,
 ) -> None:
-    """Else a load balancer would leave a gateway whenever its workers are replaced."""
+    """Otherwise a load balancer would remove a gateway whenever its workers are replaced."""
     made = Callers(WorkerConfig({}), Clock(), no_directory)
 
     async def ready() -> bool:
@@ -340,7 +342,7 @@ def test_P61_a_worker_that_has_no_keys_yet_waits_before_it_says_that_it_is_not_r
     assert asyncio.run(ready()) == complete
 
 
-def test_R36_a_worker_that_has_no_keys_yet_waits_for_it() -> None:
+def test_R36_authentication_waits_for_the_first_key_list_of_a_new_worker() -> None:
     text, digest = new_key()
     made = Callers(WorkerConfig({}), Clock(), no_directory)
 
@@ -357,7 +359,7 @@ def test_R36_a_worker_that_has_no_keys_yet_waits_for_it() -> None:
 # --- allowances -----------------------------------------------------------------------------------
 
 
-def test_F92_a_key_has_its_rate_and_takes_nothing_from_another() -> None:
+def test_each_key_has_its_own_rate_limit() -> None:
     clock = Clock(0.0)
     rate_limits = RateLimits(2, 0, clock)
     one, two = Caller("shop", key_id="1"), Caller("shop", key_id="2")
@@ -381,7 +383,7 @@ def test_F92_a_key_has_its_rate_and_takes_nothing_from_another() -> None:
     assert [request(one), request(one)] == ["ok", "rate-limited 429, again in 1 s"]
 
 
-def test_F92_a_key_has_so_many_requests_at_one_time_and_gets_them_back() -> None:
+def test_each_key_has_its_own_concurrency_limit_and_finished_requests_free_it() -> None:
     rate_limits = RateLimits(0, 1, Clock(0.0))
     one, two = Caller("shop", key_id="1"), Caller("shop", key_id="2")
     with (
@@ -402,7 +404,7 @@ def test_F92_a_key_has_so_many_requests_at_one_time_and_gets_them_back() -> None
 
 
 @pytest.mark.real
-async def test_R36_F87_scopes_revocation_and_tokens_at_a_real_gateway(tmp_path: Path) -> None:
+async def test_R36_real_gateway_enforces_scopes_revocation_and_tokens(tmp_path: Path) -> None:
     texts = {scope: new_key() for scope in ("read", "write", "admin")}
     known = tuple(
         Key(bytes.fromhex(digest), "one", scope, 0, False) for scope, (_, digest) in texts.items()
@@ -445,7 +447,7 @@ async def test_R36_F87_scopes_revocation_and_tokens_at_a_real_gateway(tmp_path: 
 
 
 @pytest.mark.real
-async def test_F92_a_key_that_exceeds_its_rate_gets_retry_after(tmp_path: Path) -> None:
+async def test_a_key_that_exceeds_its_rate_gets_retry_after(tmp_path: Path) -> None:
     async with (
         gateway({}, requests_per_second=1) as world,
         world.client() as client,
@@ -499,7 +501,8 @@ def test_R69_the_keys_of_an_application_share_its_rate() -> None:
 def test_R69_databases_share_the_rate_of_their_application_fairly(
     rate: int, sent: list[int], accepted: list[float]
 ) -> None:
-    """Requests a second, for each database. The first ten seconds are for the bursts."""
+    """The parameters are requests per second for each database. The first ten seconds are not
+    counted, because they include the initial bursts."""
     clock, caller = Clock(0.0), Caller("shop", key_id="1")
     rate_limits = RateLimits(0, 0, clock, lambda _: rate)
     counts = [0] * len(sent)
@@ -520,7 +523,7 @@ def test_R69_a_tenant_at_its_limit_leaves_room_for_the_first_request_of_another(
     assert passes(rate_limits, two, "t-2")
 
 
-def test_R69_tokens_have_the_limits_of_a_key_for_each_database_claim() -> None:
+def test_R69_tokens_are_rate_limited_like_one_key_per_database_claim() -> None:
     tokens = Tokens((SHARED,), Clock())
     one, again, two = (
         tokens.verified(token(database=name, sub=user)).caller
@@ -533,7 +536,7 @@ def test_R69_tokens_have_the_limits_of_a_key_for_each_database_claim() -> None:
             assert passes(rate_limits, two, "t-2")
 
 
-def test_F482_a_token_waits_for_its_secret_and_ends_after_the_next_rotation() -> None:
+def test_token_of_a_new_secret_waits_for_the_rotation_and_old_tokens_end_at_its_deadline() -> None:
     clock, old, new = Clock(), TokenKey("", b"o" * 32), TokenKey("1-a", b"n" * 32)
     database = Described(None, "i1", "active")
     before, after = (

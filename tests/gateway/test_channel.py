@@ -1,5 +1,5 @@
-"""Frames between node and worker, keys, and problem documents: what both sides must agree on, byte
-for byte."""
+"""Tests of the formats on which a node and its workers must agree: frames, API keys and problem
+documents."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ ANY_FRAME = st.one_of(
 
 @given(st.lists(ANY_FRAME, max_size=6), st.integers(1, 50))
 @settings(max_examples=40)
-def test_frames_survive_the_wire_in_any_pieces(
+def test_frames_are_decoded_however_their_bytes_are_split(
     sent: list[frames.ToWorker | frames.FromWorker], piece: int
 ) -> None:
     wire = b"".join(map(pack, sent))
@@ -125,16 +125,16 @@ def changed(frame: frames.Frame, *fields: object) -> bytes:
         changed(ROUTED, *PARTS[:-1], [["p", "g", "text"]]),
     ],
 )
-def test_bytes_that_are_no_frame_break_the_channel(payload: bytes) -> None:
+def test_malformed_frame_breaks_the_channel(payload: bytes) -> None:
     with pytest.raises(ChannelBroken):
         decode(payload)
 
 
-def test_a_whole_number_of_seconds_is_one() -> None:
+def test_integer_is_accepted_for_a_float_field_of_a_frame() -> None:
     assert decode(encode(frames.WorkerConfig({}, drain_s=2))).drain_s == 2.0
 
 
-def test_a_frame_is_bounded_on_both_sides() -> None:
+def test_oversized_frame_is_rejected_by_sender_and_receiver() -> None:
     with pytest.raises(ChannelBroken):
         FrameReader().feed((FRAME_BYTES + 1).to_bytes(4, "big"))
     with pytest.raises(ChannelBroken):
@@ -142,7 +142,7 @@ def test_a_frame_is_bounded_on_both_sides() -> None:
 
 
 @given(NUMBERS, NUMBERS)
-def test_a_request_names_its_worker(worker: int, n: int) -> None:
+def test_request_number_identifies_its_worker(worker: int, n: int) -> None:
     assert worker_of(request_of(worker, n)) == worker
     assert request_of(worker, n) != request_of(worker + 1, n)
 
@@ -166,7 +166,7 @@ def test_R36_a_key_is_found_by_its_digest_alone_and_carries_its_application() ->
     ] * 6
 
 
-def test_R36_a_digest_that_shares_the_index_is_no_match() -> None:
+def test_R36_key_does_not_match_another_digest_with_the_same_prefix() -> None:
     key, digest = new_key()
     neighbour = digest[:8] + "0" * 56
     assert KeyRing({neighbour: "theirs"}, {}).find(key) is None
@@ -174,7 +174,7 @@ def test_R36_a_digest_that_shares_the_index_is_no_match() -> None:
     assert ring.find(key) == frames.Key(bytes.fromhex(digest), "ours", "read", 0, False)
 
 
-def test_F87_what_the_directory_says_of_a_key_counts() -> None:
+def test_later_key_update_from_the_directory_replaces_the_earlier_one() -> None:
     key, digest = new_key()
     ring = KeyRing({}, {})
     ring.put([frames.Key(bytes.fromhex(digest), "app", "write", 0, False)])

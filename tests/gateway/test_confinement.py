@@ -138,18 +138,23 @@ def take_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Takeo
 
 
 @pytest.mark.parametrize("start", KINDS)
-def test_a_compromised_sandbox_reaches_nothing(take_over: Takeover, start: Start) -> None:
+def test_compromised_sandbox_cannot_reach_anything_outside(
+    take_over: Takeover, start: Start
+) -> None:
     assert take_over(start) == set()
 
 
 @pytest.mark.parametrize("start", KINDS)
-def test_without_landlock_only_file_programs_reach_files(take_over: Takeover, start: Start) -> None:
+def test_without_landlock_only_sandboxes_that_open_files_by_path_can_reach_files(
+    take_over: Takeover, start: Start
+) -> None:
     allowed = set() if start in (run_sql, run_rehearsal) else BY_PATH
     assert take_over(start, "landlock") <= allowed
 
 
-def test_the_attempts_succeed_on_a_kernel_that_cannot_confine(take_over: Takeover) -> None:
-    """Otherwise the tests above could not fail."""
+def test_escape_attempts_succeed_on_a_kernel_that_cannot_confine(take_over: Takeover) -> None:
+    """This is the control. If the attempts failed even without confinement, the tests above would
+    prove nothing."""
     succeeded = take_over(run_import, "landlock", "seccomp")
     assert succeeded > BY_PATH
     assert len(succeeded) == 18  # all but those for memory, the environment and descriptors
@@ -170,7 +175,7 @@ def test_every_program_that_confines_itself_is_attacked() -> None:
     ("abi", "has_seccomp", "expected"),
     [(2, True, []), (0, True, ["Landlock"]), (2, False, ["seccomp"])],
 )
-def test_the_status_names_what_the_kernel_lacks(
+def test_status_names_the_confinement_features_that_the_kernel_lacks(
     monkeypatch: pytest.MonkeyPatch, abi: int, has_seccomp: bool, expected: list[str]
 ) -> None:
     monkeypatch.setattr(landlock, "abi", lambda: abi)
@@ -232,7 +237,7 @@ def test_each_awake_database_keeps_a_sandbox_of_its_own(tmp_path: Path) -> None:
     asyncio.run(run())
 
 
-def test_a_sandbox_that_has_closed_its_database_gets_no_other(tmp_path: Path) -> None:
+def test_sandbox_is_never_reused_for_another_database(tmp_path: Path) -> None:
     """The pool stays bounded although each hibernating database takes a new process."""
 
     async def run() -> None:

@@ -1,5 +1,5 @@
-"""F85 at the connection: slow, flooding and garbled clients end by themselves, and others are served
-meanwhile."""
+"""The gateway closes the connections of slow, flooding and malformed clients, and serves other
+clients meanwhile."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def problem(said: bytes, status: int, kind: str) -> None:
     "garbage",
     [b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", b"hello\r\n\r\n", b"GET  / HTTP/9\r\n\r\n"],
 )
-def test_F85_bytes_that_are_no_HTTP_end_in_a_problem_document(garbage: bytes) -> None:
+def test_malformed_http_gets_a_problem_document(garbage: bytes) -> None:
     with serve(ok) as served, served.client() as client:
         client.sendall(garbage)
         problem(rest(client), 400, "bad-request")
@@ -77,9 +77,9 @@ def test_F85_bytes_that_are_no_HTTP_end_in_a_problem_document(garbage: bytes) ->
 @pytest.mark.parametrize(
     "begin", [b"GET / HTTP/1.1\r\nHost: x\r\nX-", GET + b"GET / HTTP/1.1\r\nX-"]
 )
-def test_F85_a_head_that_does_not_come_to_its_end_is_not_waited_for(begin: bytes) -> None:
-    """On a new connection, and on one that was used: there, one byte of the next request ends what
-    bounds an idle one."""
+def test_incomplete_request_head_times_out(begin: bytes) -> None:
+    """The test covers a new and a reused connection. On a reused one, the first byte of the next
+    request stops the idle timer, so another timer has to take over."""
     with serve(ok, stopped_clock=True) as served, served.client() as client:
         client.sendall(begin)
         if begin.startswith(GET):
@@ -90,12 +90,12 @@ def test_F85_a_head_that_does_not_come_to_its_end_is_not_waited_for(begin: bytes
         problem(rest(client), 408, "request-timeout")
 
 
-def test_F85_a_connection_without_a_request_is_ended() -> None:
+def test_connection_without_a_request_is_closed() -> None:
     with serve(ok, client_timeout=0.3) as served, served.client() as client:
         assert rest(client) == b""
 
 
-def test_F85_a_connection_that_is_used_no_more_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_idle_keep_alive_connection_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connection_module, "KEEP_ALIVE_S", 0.3)
     with serve(ok) as served, served.client() as client:
         client.sendall(GET)
@@ -103,7 +103,7 @@ def test_F85_a_connection_that_is_used_no_more_is_ended(monkeypatch: pytest.Monk
         assert rest(client) == b""
 
 
-def test_requests_that_do_not_wait_for_the_answer_before_are_answered_in_their_order() -> None:
+def test_pipelined_requests_are_answered_in_order() -> None:
     with serve(ok) as served, served.client() as client:
         posts = [
             b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s" % (n, bytes(n))
@@ -116,7 +116,7 @@ def test_requests_that_do_not_wait_for_the_answer_before_are_answered_in_their_o
         assert [each[-1:] for each in answers] == [b"1", b"2", b"3"]
 
 
-def test_F85_a_body_that_trickles_is_ended_and_one_that_flows_takes_as_long_as_it_needs(
+def test_request_body_times_out_only_below_the_minimum_rate(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     with serve(ok, stopped_clock=True) as served, served.client() as client:
@@ -132,7 +132,7 @@ def test_F85_a_body_that_trickles_is_ended_and_one_that_flows_takes_as_long_as_i
         assert answer(client).endswith(b"\r\n\r\n2000")
 
 
-def test_F85_an_endless_head_and_endless_trailers_are_ended() -> None:
+def test_oversized_head_and_trailers_are_rejected() -> None:
     with serve(ok) as served:
         for begin in (
             b"GET / HTTP/1.1\r\nX: ",
@@ -156,7 +156,7 @@ def test_F85_an_endless_head_and_endless_trailers_are_ended() -> None:
             assert answer(client).startswith(b"HTTP/1.1 200")
 
 
-def test_F85_an_answer_that_nobody_takes_does_not_stay() -> None:
+def test_connection_whose_response_is_never_read_is_closed() -> None:
     gone = threading.Event()
 
     async def much(_scope: Any, _receive: Any, send: Any) -> None:
@@ -187,7 +187,7 @@ def test_F85_an_answer_that_nobody_takes_does_not_stay() -> None:
             assert gone.wait(20)
 
 
-def test_F148_answers_that_nobody_takes_do_not_fill_the_memory(
+def test_unread_responses_do_not_fill_the_memory(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     size = 16 << 20
@@ -204,12 +204,12 @@ def test_F148_answers_that_nobody_takes_do_not_fill_the_memory(
         for client in (other, *clients):
             client.sendall(b"GET /other HTTP/1.1\r\n\r\n" if client is other else GET)
             assert client.recv(1) == b"H"
-        assert len(answer(other)) >= size, "it is of another application (F277)"
+        assert len(answer(other)) >= size, "it is of another application"
         assert len(rest(clients[0])) < size, "it waits for longest"
         assert len(answer(clients[-1])) >= size
 
 
-def test_F85_beyond_the_most_connections_the_idle_make_room_and_the_busy_do_not(
+def test_at_the_connection_limit_idle_connections_are_closed_and_busy_ones_are_kept(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(listening_module, "GRACE_S", 0.2)
@@ -250,7 +250,7 @@ def test_F85_beyond_the_most_connections_the_idle_make_room_and_the_busy_do_not(
 @pytest.mark.parametrize(
     "half", [b"", b"GET / HTTP/1.1\r\nX-", b"POST / HTTP/1.1\r\nContent-Length: 9\r\n\r\n{"]
 )
-def test_F149_connections_without_a_whole_request_keep_nobody_out(half: bytes) -> None:
+def test_connections_with_incomplete_requests_do_not_lock_out_new_clients(half: bytes) -> None:
     async def refuse(_scope: Any, _receive: Any, send: Any) -> None:
         """As it is done without a key: the body is not waited for."""
         headers = [(b"content-length", b"0")]
@@ -270,7 +270,7 @@ def test_F149_connections_without_a_whole_request_keep_nobody_out(half: bytes) -
             assert answer(new_client).startswith(b"HTTP/1.1 401")
 
 
-def test_F85_without_descriptors_a_worker_waits_and_goes_on(
+def test_worker_resumes_accepting_after_running_out_of_file_descriptors(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     with serve(ok) as served:
@@ -325,7 +325,7 @@ async def works(scope: Any, receive: Any, send: Any) -> None:
     ],
     ids=["body too long", "garbage", "malformed request", "head too large", "control character"],
 )
-def test_F108_what_is_wrong_behind_a_write_is_not_its_answer(behind: bytes) -> None:
+def test_malformed_bytes_after_a_write_do_not_replace_its_response(behind: bytes) -> None:
     with serve(works) as served, served.client() as client:
         client.sendall(WRITE + behind)
         head, _, body = rest(client).partition(b"\r\n\r\n")
@@ -334,7 +334,7 @@ def test_F108_what_is_wrong_behind_a_write_is_not_its_answer(behind: bytes) -> N
         assert body == b"/exec", "and nothing behind it"
 
 
-def test_F108_all_whole_requests_are_answered_first_and_the_one_that_is_not_never_begins() -> None:
+def test_complete_pipelined_requests_are_answered_and_an_incomplete_one_never_runs() -> None:
     second = WRITE.replace(b"exec", b"second")
     for wrong in (
         MALFORMED,
@@ -355,7 +355,7 @@ def test_F108_all_whole_requests_are_answered_first_and_the_one_that_is_not_neve
 
 
 @pytest.mark.parametrize("behind", [b"GET / HT", WRITE[:-1]], ids=["head", "body"])
-def test_F108_a_next_request_that_comes_too_slowly_is_not_the_answer_to_the_write_before(
+def test_timeout_of_a_pipelined_request_does_not_replace_the_response_to_the_write_before_it(
     behind: bytes,
 ) -> None:
     with serve(works, client_timeout=0.05, stopped_clock=True) as served, served.client() as client:
@@ -366,7 +366,7 @@ def test_F108_a_next_request_that_comes_too_slowly_is_not_the_answer_to_the_writ
         assert b"\r\n\r\n/exec" in said
 
 
-def test_F108_behind_an_answer_that_has_begun_the_error_is_a_response_of_its_own() -> None:
+def test_parse_error_during_a_streamed_response_is_sent_as_a_separate_response() -> None:
     async def streams(_scope: Any, receive: Any, send: Any) -> None:
         await receive()
         await send(
@@ -396,8 +396,9 @@ UPGRADES = b"Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settin
 
 @pytest.mark.parametrize("cut", [0, 30, len(UPGRADES), -40, -36, -1])
 @pytest.mark.parametrize("chunked", [False, True])
-def test_F108_an_upgrade_request_keeps_its_body(cut: int, chunked: bool) -> None:
-    """And no byte of it is taken for another request, however it is cut into segments."""
+def test_upgrade_request_keeps_its_body(cut: int, chunked: bool) -> None:
+    """No byte of the body may be parsed as another request, however TCP splits it. That would allow
+    request smuggling."""
     body = b"GET /smuggled HTTP/1.1\r\nHost: x\r\n\r\n"
     length = b"Transfer-Encoding: chunked" if chunked else b"Content-Length: %d" % len(body)
     sent = b"%x\r\n%b\r\n0\r\n\r\n" % (len(body), body) if chunked else body
@@ -416,7 +417,7 @@ def test_F108_an_upgrade_request_keeps_its_body(cut: int, chunked: bool) -> None
         ] * 2
 
 
-def test_F108_there_are_no_tunnels() -> None:
+def test_connect_requests_are_rejected() -> None:
     for target in (b"x:1", b"/"):
         with serve(ok) as served, served.client() as client:
             client.sendall(
@@ -425,7 +426,7 @@ def test_F108_there_are_no_tunnels() -> None:
             problem(rest(client), 400, "bad-request")
 
 
-def test_F250_of_requests_that_are_sent_ahead_only_a_few_are_kept() -> None:
+def test_only_a_few_pipelined_requests_are_buffered() -> None:
     waiting: list[int] = []
 
     async def counting(scope: Any, receive: Any, send: Any) -> None:

@@ -1,5 +1,5 @@
-"""The edge of the gateway: headers of every response, other sites' pages, readiness, and what the
-log never holds."""
+"""Tests of what applies to every request: response headers, CORS, readiness, and what the log must
+never contain."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def hardened(answer: httpx.Response) -> httpx.Response:
     return answer
 
 
-async def test_every_answer_is_hardened_and_no_other_site_may_read_it() -> None:
+async def test_every_response_has_security_headers_and_no_cors_headers_by_default() -> None:
     async with gateway() as world, world.client() as client:
         for path in ("/healthz", "/readyz", "/nothing", "/v1/database/list", "/v1/database/query"):
             for method in ("GET", "POST", "OPTIONS", "DELETE"):
@@ -66,9 +66,7 @@ async def test_every_answer_is_hardened_and_no_other_site_may_read_it() -> None:
             hardened(await outsider.get("/v1/database/list"))
 
 
-async def test_the_pages_of_a_configured_origin_may_call_and_read_and_those_of_others_may_not() -> (
-    None
-):
+async def test_cors_allows_only_the_configured_origins() -> None:
     async with gateway(origins=(SITE,)) as world, world.client() as client:
         node_requests = {"Origin": SITE, "Access-Control-Request-Method": "POST"}
         node_requests["Access-Control-Request-Headers"] = (
@@ -107,7 +105,7 @@ def saying(*headers: tuple[bytes, bytes], body: bytes = b"said") -> Any:
     return app
 
 
-def test_what_an_answer_says_itself_stays() -> None:
+def test_header_set_by_a_handler_overrides_the_default_security_header() -> None:
     app = saying((b"Content-Security-Policy", b"default-src 'self'"), (b"content-length", b"4"))
     with serve(app) as served, served.client() as client:
         client.sendall(GET)
@@ -162,7 +160,7 @@ class Writes(asyncio.Transport):
 
 
 @pytest.mark.parametrize("headers", [[(b"content-length", b"4")], []])
-def test_an_answer_is_one_write_with_a_length_or_chunked(
+def test_response_is_sent_in_one_write_with_a_length_or_chunked(
     headers: list[tuple[bytes, bytes]],
 ) -> None:
     async def ask() -> list[bytes]:
@@ -192,7 +190,7 @@ def test_an_answer_is_one_write_with_a_length_or_chunked(
         saying((b"content-length", b"3")),
     ],
 )
-def test_an_answer_that_is_none_ends_the_connection_and_no_part_of_it_is_sent(spoilt: Any) -> None:
+def test_malformed_response_closes_the_connection_without_being_sent(spoilt: Any) -> None:
     with serve(spoilt) as served, served.client() as client:
         client.sendall(GET)
         said = rest(client)
@@ -204,14 +202,12 @@ def test_an_answer_that_is_none_ends_the_connection_and_no_part_of_it_is_sent(sp
 @pytest.mark.parametrize(
     "wrong", [f"{SITE}/", "app.example.org", "ftp://x", "https://x:y", "*.example.org"]
 )
-def test_R13_what_is_no_origin_is_refused(wrong: str) -> None:
+def test_R13_invalid_cors_origin_is_rejected(wrong: str) -> None:
     with pytest.raises(SettingsError, match="is not an origin"):
         load(None, [f'gateway.cors_origins=["{wrong}"]'])
 
 
-async def test_P61_a_gateway_is_ready_while_its_node_does_not_listen_and_lives_all_the_same() -> (
-    None
-):
+async def test_P61_gateway_is_healthy_but_not_ready_while_its_node_syncs() -> None:
     async with gateway() as world, world.client() as client:
         for complete in (True, False, True):
             world.host.send(None, Keys((), complete))
@@ -232,7 +228,9 @@ async def test_P61_a_gateway_is_ready_while_its_node_does_not_listen_and_lives_a
 
 @pytest.mark.real
 @pytest.mark.long
-async def test_F302_a_gateway_that_stops_is_not_ready_and_still_answers(rqlited: Rqlited) -> None:
+async def test_stopping_gateway_reports_not_ready_on_open_connections_and_accepts_no_new_ones(
+    rqlited: Rqlited,
+) -> None:
     async with (
         gateway({("one", "users"): rqlited.url}, drain_s=20.0) as world,
         world.client() as client,
@@ -252,7 +250,7 @@ async def test_F302_a_gateway_that_stops_is_not_ready_and_still_answers(rqlited:
 
 
 @pytest.mark.real
-async def test_F85_no_log_line_holds_a_statement_an_argument_or_a_key(
+async def test_no_log_line_holds_a_statement_an_argument_or_a_key(
     rqlited: Rqlited, capfd: pytest.CaptureFixture[str]
 ) -> None:
     async with gateway({("one", "users"): rqlited.url}, log_level="debug", access=True) as world:
@@ -336,7 +334,7 @@ def test_a_flood_of_rejections_does_not_flood_the_log(capfd: pytest.CaptureFixtu
     assert 1 <= capfd.readouterr().err.count('"warning"') < 100
 
 
-def test_an_error_that_nobody_expected_is_logged_by_its_kind_and_place_alone(
+def test_unexpected_error_is_logged_with_its_type_and_location_but_not_its_message(
     capfd: pytest.CaptureFixture[str],
 ) -> None:
     def fails(argument: str) -> None:
@@ -355,7 +353,7 @@ def test_an_error_that_nobody_expected_is_logged_by_its_kind_and_place_alone(
     assert MARKER not in json.dumps(line)
 
 
-async def test_without_an_access_log_ordinary_requests_are_no_lines(
+async def test_ordinary_requests_are_not_logged_without_an_access_log(
     capfd: pytest.CaptureFixture[str],
 ) -> None:
     async with gateway() as world, world.client() as client:
@@ -363,7 +361,7 @@ async def test_without_an_access_log_ordinary_requests_are_no_lines(
     assert "request_id" not in capfd.readouterr().err
 
 
-def test_R60_a_line_that_cannot_be_written_is_lost_and_nothing_else() -> None:
+def test_R60_failure_to_write_a_log_line_does_not_raise() -> None:
     program = (
         "from runtime.gateway.log import Log; "
         "[Log('info', 1, access=True).access('0' * 16, 'GET', '/healthz', '', 200, "

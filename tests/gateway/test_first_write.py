@@ -50,22 +50,22 @@ async def requests_of_write(client: httpx.AsyncClient, proxy: Proxy) -> list[str
     return [f"{url.path} {url.params.get('level', '')}".strip() for url in urls]
 
 
-async def test_a_first_write_after_a_seal_needs_no_barrier(tmp_path: Path) -> None:
+async def test_first_write_after_a_seal_needs_no_barrier(tmp_path: Path) -> None:
     async with woken(tmp_path, sealed=True) as (client, proxy):
         assert await requests_of_write(client, proxy) == [ROLE, TAKEOVER, COUNTERS, BATCH]
         assert await requests_of_write(client, proxy) == [BATCH]
 
 
-async def test_F464_a_first_write_without_a_seal_compares(tmp_path: Path) -> None:
+async def test_first_write_without_a_seal_compares_replicas(tmp_path: Path) -> None:
     async with woken(tmp_path, sealed=False) as (client, proxy):
         assert await requests_of_write(client, proxy) == [ROLE, TAKEOVER, BARRIER, BATCH]
 
 
 @pytest.mark.parametrize("target", [TAKEOVER, BATCH])
-async def test_F464_a_first_write_compares_if_another_has_failed_since_the_seal(
+async def test_first_write_compares_replicas_if_another_write_has_failed_since_the_seal(
     tmp_path: Path, target: str
 ) -> None:
-    """That one has left no trace in the file, as on a full disk."""
+    """The failed write has left no trace in the file, as happens on a full disk."""
     async with (
         woken(tmp_path, sealed=True) as (client, proxy),
         httpx.AsyncClient(base_url=proxy.rqlited.url, verify=NO_TLS) as rqlited,
@@ -76,7 +76,7 @@ async def test_F464_a_first_write_compares_if_another_has_failed_since_the_seal(
 
 
 @pytest.mark.parametrize("counters", [(200, RESTORED_AGAIN), CLOSED])
-async def test_F464_a_first_write_compares_after_a_second_restore_or_without_counters(
+async def test_first_write_compares_replicas_after_a_second_restore_or_without_counters(
     tmp_path: Path, counters: Response
 ) -> None:
     async with woken(tmp_path, sealed=True) as (client, proxy):

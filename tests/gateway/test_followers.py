@@ -1,5 +1,5 @@
-"""Writes through a follower that stands in for its leader's gateway. Its rqlited passes batches on
-to the leader, while the link between the two breaks (F109)."""
+"""A follower's gateway stands in for that of the leader. Its rqlited forwards batches to the
+leader, and these tests break the link between the two."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ async def values(client: httpx.AsyncClient, member: str) -> Counter[str]:
 
 
 @pytest.mark.parametrize("lost", [pytest.param("request", marks=pytest.mark.long), "answer"])
-async def test_F109_a_link_that_breaks_under_a_write_loses_and_doubles_nothing(
+async def test_write_through_a_follower_happens_once_when_its_link_to_the_leader_breaks(
     tmp_path: Path, lost: Lost
 ) -> None:
     async with three(tmp_path) as group, gateway(group.urls) as world, world.client() as client:
@@ -57,7 +57,7 @@ async def test_F109_a_link_that_breaks_under_a_write_loses_and_doubles_nothing(
 async def test_a_stand_in_that_is_fenced_searches_for_the_leader_before_it_takes_over_again(
     tmp_path: Path,
 ) -> None:
-    """Its client may have found the leader meanwhile, and sent the same write there."""
+    """The client may have found the leader meanwhile, and sent the same write there."""
     async with three(tmp_path) as group:
         leader, follower = await group.ends()
         member = group.links[int(follower[1:])].member
@@ -81,7 +81,7 @@ async def test_a_stand_in_that_is_fenced_searches_for_the_leader_before_it_takes
 
 
 @pytest.mark.parametrize("how", ["killed", pytest.param("stopped", marks=pytest.mark.long)])
-async def test_F109_F86_reported_outcomes_are_true_while_the_leader_goes(
+async def test_reported_write_outcomes_are_true_while_the_leader_fails(
     tmp_path: Path, how: str
 ) -> None:
     over = trio.Event()
@@ -123,8 +123,9 @@ async def test_F109_F86_reported_outcomes_are_true_while_the_leader_goes(
 
 
 @pytest.mark.parametrize("through", [pytest.param("leader", marks=pytest.mark.long), "follower"])
-async def test_F123_a_long_strong_read_holds_up_no_write(tmp_path: Path, through: str) -> None:
-    """In rqlite's own log it would stand between the writes, on every member."""
+async def test_long_strong_read_does_not_block_writes(tmp_path: Path, through: str) -> None:
+    """If the read went through the Raft log of rqlite, it would delay the later writes on every
+    member."""
     async with three(tmp_path) as group, gateway(group.urls) as world, world.client() as client:
         leader, follower = await group.ends()
         member = f"m{group.links.index(leader)}" if through == "leader" else follower

@@ -1,4 +1,5 @@
-"""Gates: what the node's vote for sleep rests on (P30). Plain objects, no process, no clock."""
+"""A node may vote for hibernation only when its gates report no query in flight (P30). These tests
+use plain objects, without a process or a real clock."""
 
 from __future__ import annotations
 
@@ -38,7 +39,7 @@ class Station:
         return [(f.count, f.in_flight) for f in self.sent if isinstance(f, Used)]
 
 
-def test_P30_nothing_enters_before_the_node_opened_a_gate() -> None:
+def test_P30_no_query_enters_before_the_node_has_opened_the_gate() -> None:
     s = Station()
     assert s.enter() is None
     s.update(1, is_open=False)
@@ -46,9 +47,7 @@ def test_P30_nothing_enters_before_the_node_opened_a_gate() -> None:
     assert s.acks == [(1, 0)]
 
 
-def test_F41_a_closed_gate_is_acknowledged_at_once_and_again_when_the_last_query_has_ended() -> (
-    None
-):
+def test_a_closed_gate_is_acknowledged_at_once_and_again_when_the_last_query_has_ended() -> None:
     s = Station()
     s.update(1, is_open=True)
     first, second = s.enter(), s.enter()
@@ -63,7 +62,7 @@ def test_F41_a_closed_gate_is_acknowledged_at_once_and_again_when_the_last_query
     assert s.acks[-1] == (2, 0)
 
 
-def test_F41_a_reopened_gate_serves_at_its_new_address_and_old_queries_stay_counted() -> None:
+def test_a_reopened_gate_serves_at_its_new_address_and_old_queries_stay_counted() -> None:
     s = Station()
     s.update(1, is_open=True)
     old = s.enter()
@@ -83,7 +82,7 @@ def test_F41_a_reopened_gate_serves_at_its_new_address_and_old_queries_stay_coun
     assert s.acks[-1] == (4, 0)
 
 
-def test_P30_an_overtaken_gate_changes_nothing_and_is_not_acknowledged() -> None:
+def test_P30_gate_update_of_an_older_generation_is_ignored_and_not_acknowledged() -> None:
     s = Station()
     s.update(5, is_open=False)
     assert not s.update(4, is_open=True)
@@ -108,7 +107,7 @@ def test_P30_a_query_of_a_forgotten_database_is_counted_when_it_returns() -> Non
     assert s.acks[-1] == (2, 0)
 
 
-def test_F10_a_new_incarnation_takes_the_name_and_the_old_one_closes_without_it() -> None:
+def test_closing_the_gate_of_an_old_incarnation_leaves_that_of_the_new_one_open() -> None:
     s = Station()
     s.update(1, is_open=True, incarnation="old")
     s.update(1, is_open=True, incarnation="new")
@@ -120,7 +119,7 @@ def test_F10_a_new_incarnation_takes_the_name_and_the_old_one_closes_without_it(
     assert s.enter() is not None
 
 
-def test_P30_without_a_lease_nothing_enters_even_before_the_channel_is_read() -> None:
+def test_P30_no_query_enters_after_the_lease_has_expired() -> None:
     s = Station()
     s.update(1, is_open=True)
     s.now += LEASE_S - 0.1
@@ -151,7 +150,7 @@ def test_R41_use_is_reported_at_once_after_quiet_then_at_most_once_a_second() ->
     assert len(s.used) == 2, "a quiet database costs no frame"
 
 
-def test_F40_the_end_of_a_long_query_is_reported_too() -> None:
+def test_the_end_of_a_long_query_is_reported_too() -> None:
     s = Station()
     s.update(1, is_open=True)
     permit = s.enter()
@@ -164,9 +163,9 @@ def test_F40_the_end_of_a_long_query_is_reported_too() -> None:
     assert s.used == [(1, 1), (0, 0)]
 
 
-def test_F40_use_is_reported_before_the_acknowledgement_that_could_put_the_database_to_sleep() -> (
-    None
-):
+def test_use_is_reported_before_the_acknowledgement_that_could_put_the_database_to_sleep() -> None:
+    """If the acknowledgement came first, the node could decide to hibernate without knowing of the
+    latest query."""
     s = Station()
     s.update(1, is_open=True)
     assert s.enter() is not None
@@ -174,7 +173,7 @@ def test_F40_use_is_reported_before_the_acknowledgement_that_could_put_the_datab
     assert [type(f) for f in s.sent] == [GateAck, Used, GateAck]
 
 
-def test_F107_P30_a_permit_released_twice_counts_once() -> None:
+def test_P30_a_permit_released_twice_counts_once() -> None:
     s = Station()
     s.update(1, is_open=True)
     permit, other = s.enter(), s.enter()
@@ -268,13 +267,13 @@ class AnyInterleaving(RuleBasedStateMachine):
 
 
 AnyInterleaving.TestCase.settings = settings(max_examples=80, stateful_step_count=30, deadline=None)
-TestAnyInterleaving = AnyInterleaving.TestCase  # P30, F41, F56
+TestAnyInterleaving = AnyInterleaving.TestCase  # P30
 
 
 @given(st.lists(st.booleans(), max_size=40))
-def test_F56_a_worker_that_has_not_read_close_has_not_acknowledged_it(reads: list[bool]) -> None:
-    """The channel holds "close" while queries go on: until it is read, no acknowledgement of it
-    exists."""
+def test_worker_does_not_acknowledge_a_close_that_it_has_not_read(reads: list[bool]) -> None:
+    """Queries keep entering while the closing frame waits in the channel. That is safe, because the
+    node has no acknowledgement yet."""
     s = Station()
     s.update(1, is_open=True)
     for read in reads:
@@ -285,7 +284,7 @@ def test_F56_a_worker_that_has_not_read_close_has_not_acknowledged_it(reads: lis
         assert all(generation != 2 for generation, _ in s.acks)
 
 
-def test_F481_a_pause_drains_one_run_and_ends_with_it_or_by_itself() -> None:
+def test_pause_drains_the_gate_until_its_deadline_or_the_next_run() -> None:
     s, drained = Station(), list[int]()
     s.update(1, is_open=True)
     running = s.enter()

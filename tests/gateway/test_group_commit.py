@@ -41,7 +41,7 @@ async def test_R61_writes_that_wait_share_a_batch(tmp_path: Path) -> None:
         assert len(ids) == WRITERS
 
 
-async def test_F86_a_key_that_is_repeated_among_waiting_writes_counts_once(tmp_path: Path) -> None:
+async def test_a_key_that_is_repeated_among_waiting_writes_counts_once(tmp_path: Path) -> None:
     repeated: list[str] = []
 
     async def insert(key: str) -> None:
@@ -61,7 +61,7 @@ async def test_F86_a_key_that_is_repeated_among_waiting_writes_counts_once(tmp_p
         assert sorted(repeated) == ["b", "b", "c"]
 
 
-async def test_R37_F107_P30_a_write_that_times_out_in_the_queue_is_never_sent(
+async def test_R37_P30_a_write_that_times_out_in_the_queue_is_never_sent(
     tmp_path: Path,
 ) -> None:
     schema = "CREATE TABLE t (v)"
@@ -77,8 +77,11 @@ async def test_R37_F107_P30_a_write_that_times_out_in_the_queue_is_never_sent(
         await world.engine.drained(world.engine.gate("one", "users", is_open=False))
 
 
-async def test_F107_P30_a_client_may_leave_at_any_moment(tmp_path: Path) -> None:
-    """Its write happens once at most, others are not disturbed, and nothing stays counted."""
+async def test_P30_disconnecting_client_writes_at_most_once_and_disturbs_no_other(
+    tmp_path: Path,
+) -> None:
+    """The gate must also drain afterwards: a permit that stayed counted would keep the database
+    awake."""
 
     async def leave(n: int) -> None:
         with trio.move_on_after(n / 1000):
@@ -98,7 +101,7 @@ async def test_F107_P30_a_client_may_leave_at_any_moment(tmp_path: Path) -> None
         assert await rows(client, counts) == [[0, 30]]
 
 
-async def test_R31_F86_of_many_writers_each_gets_its_own_outcome(tmp_path: Path) -> None:
+async def test_R31_each_of_many_concurrent_writers_gets_its_own_outcome(tmp_path: Path) -> None:
     outcomes: list[tuple[int, int, str | int]] = []
 
     async def writes(client: httpx.AsyncClient, who: int) -> None:
@@ -152,7 +155,7 @@ async def test_R31_F86_of_many_writers_each_gets_its_own_outcome(tmp_path: Path)
     assert entries < WRITERS * EACH, f"{entries} entries of the log for {WRITERS * EACH} writes"
 
 
-async def test_F86_a_kill_under_many_writers_loses_no_acknowledged_write_and_doubles_none(
+async def test_a_kill_under_many_writers_loses_no_acknowledged_write_and_doubles_none(
     tmp_path: Path,
 ) -> None:
     acknowledged: list[str] = []

@@ -1,5 +1,5 @@
-"""Gateway to gateway, with real workers, real TLS and a real rqlited: one hop, only between
-gateways that trust each other, and nothing is sent twice (F93, F86, F14, F51)."""
+"""Gateways forward queries to each other, here with real workers, TLS and rqlited. A query takes at
+most one hop, only between gateways that trust each other, and no write is applied twice."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ async def rqlited(tmp_path: Path) -> AsyncIterator[Rqlited]:
         yield running["one"]
 
 
-async def test_F93_reads_and_writes_go_one_hop_and_are_counted_at_the_member(
+async def test_reads_and_writes_are_forwarded_one_hop_and_counted_at_the_member(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two, two.outside.client() as client:
@@ -78,7 +78,7 @@ async def test_F93_reads_and_writes_go_one_hop_and_are_counted_at_the_member(
         assert not two.outside.engine.of(Used)
 
 
-async def test_R61_a_member_s_failure_is_passed_on_unchanged_under_one_request_id(
+async def test_R61_sql_error_of_a_member_is_passed_on_and_keeps_the_cached_route(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two, two.outside.client() as client:
@@ -90,7 +90,7 @@ async def test_R61_a_member_s_failure_is_passed_on_unchanged_under_one_request_i
         assert two.node_requests() == (1, 1), "the statement's fault is not the route's"
 
 
-async def test_F93_a_gateway_with_another_certificate_than_its_node_signed_is_sent_nothing(
+async def test_nothing_is_sent_to_a_gateway_whose_certificate_its_node_has_not_signed(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two, two.outside.client() as client:
@@ -104,10 +104,11 @@ async def test_F93_a_gateway_with_another_certificate_than_its_node_signed_is_se
         assert two.node_requests() == (2, 0), "asked once more, and never sent"
 
 
-async def test_F93_a_gateway_that_is_not_trusted_is_not_read(
+async def test_member_rejects_queries_from_an_untrusted_gateway(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
-    """Its certificate is of the cluster; only no heartbeat that the member received names it."""
+    """The certificate of that gateway belongs to the cluster, but no heartbeat that the member has
+    received names it."""
     async with (
         pair(certificates, rqlited.url, trusted=False) as two,
         two.outside.client() as client,
@@ -122,7 +123,7 @@ async def test_F93_a_gateway_that_is_not_trusted_is_not_read(
         await until_served(client)
 
 
-async def test_F93_who_is_no_longer_trusted_loses_its_connections(
+async def test_gateway_that_is_no_longer_trusted_loses_its_connections(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two, two.outside.client() as client:
@@ -141,7 +142,7 @@ async def until_served(client: httpx.AsyncClient) -> None:
             pass  # a gateway that was rejected is tried last, not never
 
 
-async def test_F93_another_cluster_s_gateway_gets_no_further_than_the_handshake(
+async def test_gateway_of_another_cluster_fails_the_handshake(
     rqlited: Rqlited, certificates: list[Certificate], tmp_path: Path
 ) -> None:
     foreign = [certificate(tmp_path, "foreign", bytes(32)), *certificates[1:]]
@@ -152,7 +153,7 @@ async def test_F93_another_cluster_s_gateway_gets_no_further_than_the_handshake(
         assert two.node_requests()[1] == 0
 
 
-async def test_F93_neither_plain_TCP_nor_TLS_without_a_certificate_is_answered(
+async def test_neither_plain_TCP_nor_TLS_without_a_certificate_is_answered(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two:
@@ -168,8 +169,8 @@ async def test_F93_neither_plain_TCP_nor_TLS_without_a_certificate_is_answered(
         assert two.node_requests()[1] == 0
 
 
-async def test_F93_bytes_that_came_with_an_untrusted_handshake_are_not_read() -> None:
-    """They may be there before the connection's end is."""
+async def test_bytes_that_arrive_with_an_untrusted_handshake_are_not_parsed() -> None:
+    """Such bytes may be delivered before the connection has finished closing."""
     served: list[Work] = []
 
     async def answer(_call: Call, work: Work) -> None:
@@ -211,11 +212,10 @@ async def test_F93_bytes_that_came_with_an_untrusted_handshake_are_not_read() ->
 
 
 @pytest.mark.long
-async def test_F93_a_real_node_takes_queries_of_no_gateway_that_nobody_has_signed_for(
+async def test_real_node_rejects_a_gateway_that_no_heartbeat_has_named(
     tmp_path: Path,
 ) -> None:
-    """Not even with a certificate that the cluster's secret vouches for: no heartbeat has named
-    it."""
+    """A certificate that is derived from the cluster secret is not enough."""
     port = free_port()
     async with single_node(tmp_path, gateway={"internal_listen": f"127.0.0.1:{port}"}) as node:
         await node.execute("orders", "CREATE TABLE t (n)")
@@ -228,10 +228,10 @@ async def test_F93_a_real_node_takes_queries_of_no_gateway_that_nobody_has_signe
         assert await node.rows("orders", "SELECT count(*) AS n FROM t") == [{"n": 0}]
 
 
-async def test_F93_clients_cannot_pretend_to_be_a_gateway(
+async def test_clients_cannot_pretend_to_be_a_gateway(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
-    """On the port for clients nothing but a key counts, and the paths of gateways are not there."""
+    """The port for clients trusts only keys, and does not serve the paths that gateways use."""
     async with pair(certificates, rqlited.url) as two, two.member.client("two") as client:
         headers = {"x-torpor-application": "one"}
         question = {"database": "users", "sql": "SELECT 1"}
@@ -245,11 +245,11 @@ async def test_F93_clients_cannot_pretend_to_be_a_gateway(
         assert kind_of(own) == "no-such-database", "the key's application has none of that name"
 
 
-async def test_F93_F14_one_hop_only_and_a_stale_route_is_requested_once_more(
+async def test_query_is_forwarded_only_one_hop_and_a_stale_route_is_refreshed_once(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
-    """The first gateway is sent to a node that serves nothing: that one sends it nowhere, although
-    it knows where to."""
+    """The first gateway is routed to a node without a replica. That node must not forward the query
+    again, although it knows a member."""
     async with (
         pair(certificates, rqlited.url) as two,
         gateway(certificate=certificates[2]) as third,
@@ -277,7 +277,7 @@ async def test_F93_F14_one_hop_only_and_a_stale_route_is_requested_once_more(
             assert len(third.engine.ways()) == 3, "a route that was wrong is not tried again"
 
 
-async def test_F86_a_member_that_is_down_before_anything_was_sent_is_passed_over(
+async def test_unreachable_member_is_skipped_before_anything_is_sent(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two, two.outside.client() as client:
@@ -293,7 +293,7 @@ async def test_F86_a_member_that_is_down_before_anything_was_sent_is_passed_over
 
 
 @pytest.mark.long
-async def test_F54_a_member_that_lost_its_replica_lets_nothing_in_and_the_next_one_is_sent_to(
+async def test_query_goes_to_the_next_member_if_one_has_lost_its_replica(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with (
@@ -310,11 +310,11 @@ async def test_F54_a_member_that_lost_its_replica_lets_nothing_in_and_the_next_o
 
 
 @pytest.mark.long
-async def test_F93_a_member_that_cannot_serve_is_tried_last_from_then_on(
+async def test_member_that_cannot_serve_is_tried_last_afterwards(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
-    """Its node cannot start the replica; the others serve. What was sent is not sent again: the
-    next query goes elsewhere."""
+    """The node of that member cannot start its replica. The query that has reached it fails and is
+    not sent again, but the next query goes to another member."""
     async with (
         pair(certificates, rqlited.url) as two,
         gateway(certificate=certificates[2]) as third,
@@ -346,7 +346,7 @@ async def test_R61_when_no_member_can_be_reached_each_is_named_with_its_cause(
         )
 
 
-async def test_F86_a_write_whose_member_dies_may_have_committed_and_is_sent_nowhere_else(
+async def test_a_write_whose_member_dies_may_have_committed_and_is_sent_nowhere_else(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with (
@@ -376,7 +376,7 @@ async def test_F86_a_write_whose_member_dies_may_have_committed_and_is_sent_nowh
         assert len(third.engine.ways()) == 1, "the member that has failed is tried last"
 
 
-async def test_F86_with_an_idempotency_key_such_a_write_is_sent_again_and_has_one_effect(
+async def test_write_with_an_idempotency_key_whose_member_dies_is_resent_and_applied_once(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with (
@@ -407,7 +407,7 @@ async def test_F86_with_an_idempotency_key_such_a_write_is_sent_again_and_has_on
         assert len(third.engine.ways()) == 1
 
 
-async def test_F50_a_read_whose_member_dies_is_answered_by_the_next_one(
+async def test_a_read_whose_member_dies_is_answered_by_the_next_one(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with (
@@ -433,7 +433,7 @@ async def test_F50_a_read_whose_member_dies_is_answered_by_the_next_one(
         assert len(third.engine.ways()) == 1
 
 
-async def test_F86_a_read_whose_only_member_dies_gets_the_error_of_its_node(
+async def test_a_read_whose_only_member_dies_gets_the_error_of_its_node(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two, two.outside.client() as client:
@@ -454,7 +454,7 @@ async def test_F86_a_read_whose_only_member_dies_gets_the_error_of_its_node(
 
 
 @pytest.mark.long
-async def test_F50_a_read_whose_member_stalls_is_answered_by_the_next_one(
+async def test_a_read_whose_member_stalls_is_answered_by_the_next_one(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with (
@@ -505,10 +505,11 @@ def listening(address: str) -> int:
 
 
 @pytest.mark.long
-async def test_R37_the_member_receives_the_remaining_time(
+async def test_R37_forwarded_query_carries_its_remaining_timeout(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
-    """Its own query_timeout is 30 s; the read is ended in its rqlited all the same."""
+    """The member's own ``query_timeout`` is 30 s, but it stops the read at the earlier deadline of
+    the forwarding gateway."""
     async with (
         pair(certificates, rqlited.url, query_timeout_s=1.0) as two,
         two.outside.client() as client,
@@ -519,7 +520,7 @@ async def test_R37_the_member_receives_the_remaining_time(
 
 
 @pytest.mark.long
-async def test_F51_queries_that_wait_at_a_member_send_its_node_one_request(
+async def test_queries_that_wait_at_a_member_send_its_node_one_request(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two:
@@ -541,7 +542,7 @@ async def test_F51_queries_that_wait_at_a_member_send_its_node_one_request(
 
 
 @pytest.mark.long
-async def test_F85_queries_on_their_way_to_members_are_bounded_too(
+async def test_forwarded_queries_count_towards_the_in_flight_limit(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url, in_flight=1) as two, two.outside.client() as client:

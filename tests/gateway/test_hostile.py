@@ -1,9 +1,8 @@
 """Generated hostile statements do no harm to a real rqlited behind a real worker, nor to the next
-write (F82, F85, F86, F88, F89, F90).
+write.
 
 They are 1,000, and 10,000 with ``make fuzz``. ``TORPOR_HOSTILE`` sets how many,
-``TORPOR_HOSTILE_SEED`` which.
-"""
+``TORPOR_HOSTILE_SEED`` which."""
 
 from __future__ import annotations
 
@@ -76,7 +75,7 @@ def hostile() -> Iterator[str]:
 
 
 @pytest.mark.real
-async def test_F82_F85_F88_F89_F90_hostile_statements_do_no_harm(tmp_path: Path) -> None:
+async def test_hostile_statements_do_no_harm(tmp_path: Path) -> None:
     with rqliteds(tmp_path, "one", "two") as running:
         one, two = running["one"], running["two"]
         await one.ready()

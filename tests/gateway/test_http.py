@@ -48,7 +48,7 @@ async def table(empty: World) -> World:
     return empty
 
 
-async def test_R30_R31_exec_and_query(table: World) -> None:
+async def test_R30_R31_exec_returns_counts_and_query_returns_rows(table: World) -> None:
     async with table.client() as client:
         made = await post(client, "exec", sql="INSERT INTO t(v) VALUES (?), (?)", args=["a", None])
         assert made.json() == {"rows_affected": 2, "last_insert_id": 2}
@@ -77,7 +77,7 @@ async def test_R30_returning_gives_the_rows_beside_the_counts(table: World) -> N
         assert made.json() == {"rows_affected": 2, "last_insert_id": 2, "items": items, "count": 2}
 
 
-async def test_R31_values_keep_their_worth(table: World) -> None:
+async def test_R31_values_are_read_back_unchanged(table: World) -> None:
     async with table.client() as client:
         values = [2**63 - 1, -(2**63), 0.1, 1e300, "é\n\x01\"'", "", True]
         for value in values:
@@ -117,14 +117,14 @@ REJECTED = [
 ]
 
 
-async def test_F85_F86_each_error_has_its_kind(table: World) -> None:
+async def test_each_rejected_statement_gets_its_problem_type(table: World) -> None:
     async with table.client() as client:
         for endpoint, sql, args, kind in REJECTED:
             answer = await post(client, endpoint, sql=sql, args=args)
             assert (answer.status_code, kind_of(answer)) == (400, kind), sql
 
 
-async def test_F88_a_text_without_a_statement_does_nothing(table: World) -> None:
+async def test_a_text_without_a_statement_does_nothing(table: World) -> None:
     async with table.client() as client:
         for sql in ("/* c */", ";", " ", "", "-- c"):
             assert (await post(client, "query", sql=sql)).json() == {"items": [], "count": 0}
@@ -180,7 +180,7 @@ async def test_R35_R36_two_applications_never_see_each_other(served: World) -> N
     }
 
 
-async def test_everything_that_goes_wrong_is_a_problem_document(served: World) -> None:
+async def test_every_error_response_is_a_problem_document(served: World) -> None:
     async with served.client() as client:
         assert kind_of(await client.get("/nowhere")) == "not-found"
         wrong = await client.get("/v1/database/exec")
@@ -196,7 +196,7 @@ async def test_everything_that_goes_wrong_is_a_problem_document(served: World) -
         assert (await client.head("/healthz")).status_code == 200
 
 
-async def test_F85_bodies_statements_arguments_rows_and_results_are_bounded(tmp_path: Path) -> None:
+async def test_bodies_statements_arguments_rows_and_results_are_bounded(tmp_path: Path) -> None:
     bounds = {
         "body_bytes": 40_000,
         "sql_bytes": 20_000,
@@ -227,7 +227,9 @@ async def test_F85_bodies_statements_arguments_rows_and_results_are_bounded(tmp_
                 == "result-too-large"
             )
             wide = numbers.format(100).replace("SELECT x FROM", f'SELECT x AS "{"n" * 2000}" FROM')
-            assert kind_of(await post(client, "query", sql=wide)) == "result-too-large", "F148"
+            assert kind_of(await post(client, "query", sql=wide)) == "result-too-large", (
+                "column names count towards the size"
+            )
             assert (await post(client, "query", sql=wide, format="rows")).json()["count"] == 100
             deep = await post(client, "query", sql=f"SELECT {'1 + ' * 4_500}1")
             assert kind_of(deep) == "sql-too-deep"
@@ -246,7 +248,7 @@ async def test_R37_a_query_ends_by_its_timeout_and_releases_its_database(tmp_pat
             await world.engine.drained(world.engine.gate("one", "users", is_open=False))
 
 
-async def test_F145_a_function_that_no_timeout_interrupts_ends_with_its_sandbox(
+async def test_a_function_that_no_timeout_interrupts_ends_with_its_sandbox(
     tmp_path: Path,
 ) -> None:
     quadratic = "instr(printf('%.*c', 9000000, 'a'), printf('%.*c', 4000000, 'a') || 'b')"
@@ -262,7 +264,7 @@ async def test_F145_a_function_that_no_timeout_interrupts_ends_with_its_sandbox(
             assert answer.json()["items"] == [{"x": 1}]
 
 
-async def test_R38_many_clients_at_once_lose_nothing(served: World) -> None:
+async def test_R38_no_write_of_many_concurrent_clients_is_lost(served: World) -> None:
     async with served.client(limits=httpx.Limits(max_connections=40)) as client:
 
         async def one(n: int) -> None:

@@ -1,5 +1,5 @@
-"""Idempotency keys, with real workers and a real rqlited: what is repeated has one effect, whatever
-became of the first answer."""
+"""A write that is repeated with its idempotency key takes effect once, whatever happened to the
+first response. These tests use real workers and a real rqlited."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ async def rows(
     return (await keyed(client, "", "query", sql=sql)).json()["items"]
 
 
-async def test_F86_a_repeat_has_no_effect_and_the_same_answer(served: World) -> None:
+async def test_repeated_write_has_no_effect_and_gets_the_same_response(served: World) -> None:
     returned = {"items": [{"v": 7}, {"v": 8}], "count": 2}
     cases = {
         "DELETE FROM t": {"rows_affected": 0, "last_insert_id": 0},
@@ -59,7 +59,7 @@ async def test_F86_a_repeat_has_no_effect_and_the_same_answer(served: World) -> 
         assert await rows(client) == [{"n": 4}]
 
 
-async def test_F86_a_repeat_of_a_large_result_has_only_its_counts(served: World) -> None:
+async def test_a_repeat_of_a_large_result_has_only_its_counts(served: World) -> None:
     sql = f"INSERT INTO t(v) VALUES (hex(zeroblob({STORED_BYTES}))) RETURNING v"
     async with served.client() as client:
         assert (await keyed(client, "key", "exec", sql=sql)).json()["count"] == 1
@@ -67,7 +67,7 @@ async def test_F86_a_repeat_of_a_large_result_has_only_its_counts(served: World)
         assert again.json() == {"rows_affected": 1, "last_insert_id": 1, "repeated": True}
 
 
-async def test_F262_a_repeat_is_recognized_after_the_schema_has_changed(served: World) -> None:
+async def test_a_repeat_is_recognized_after_the_schema_has_changed(served: World) -> None:
     sql = "INSERT INTO t(v) VALUES (random()) RETURNING v"
     async with served.client() as client:
         first = await keyed(client, "key", "exec", sql=sql)
@@ -76,7 +76,7 @@ async def test_F262_a_repeat_is_recognized_after_the_schema_has_changed(served: 
         assert again.json() == first.json() | {"repeated": True}
 
 
-async def test_F86_a_key_is_for_one_request(served: World) -> None:
+async def test_idempotency_key_cannot_be_reused_for_another_request(served: World) -> None:
     async with served.client() as client:
         await keyed(client, "key", "exec", sql="INSERT INTO t(v) VALUES (?)", args=[1])
         for endpoint, members in (
@@ -89,7 +89,9 @@ async def test_F86_a_key_is_for_one_request(served: World) -> None:
         assert await rows(client) == [{"n": 1}]
 
 
-async def test_F86_F244_F271_what_has_failed_never_happens_later(served: World) -> None:
+async def test_repeat_of_a_failed_write_fails_again_even_if_it_could_now_succeed(
+    served: World,
+) -> None:
     async with served.client() as client:
         await keyed(client, "", "exec", sql="INSERT INTO t(u) VALUES (1)")
         failing = (
@@ -122,7 +124,9 @@ async def test_F86_F244_F271_what_has_failed_never_happens_later(served: World) 
         assert await failures() == first
 
 
-async def test_F271_a_RETURNING_that_has_changed_nothing_never_does(served: World) -> None:
+async def test_repeat_of_a_returning_write_that_changed_nothing_changes_nothing(
+    served: World,
+) -> None:
     async with served.client() as client:
         for _ in range(2):
             answer = await keyed(client, "key", "exec", sql="DELETE FROM t RETURNING id")
@@ -131,7 +135,7 @@ async def test_F271_a_RETURNING_that_has_changed_nothing_never_does(served: Worl
         assert await rows(client) == [{"n": 2}]
 
 
-async def test_F86_a_write_through_a_view_happens_once(served: World) -> None:
+async def test_a_write_through_a_view_happens_once(served: World) -> None:
     """SQLite does not count the rows that an INSTEAD OF trigger changes."""
     schema = """CREATE VIEW w AS SELECT v FROM t;
         CREATE TRIGGER g INSTEAD OF INSERT ON w BEGIN INSERT INTO t(v) VALUES (NEW.v); END"""
@@ -143,7 +147,7 @@ async def test_F86_a_write_through_a_view_happens_once(served: World) -> None:
         assert await rows(client) == [{"n": 1}]
 
 
-async def test_R32_F86_transactions_are_repeated_as_a_whole(served: World) -> None:
+async def test_R32_transactions_are_repeated_as_a_whole(served: World) -> None:
     async with served.client() as client:
         queries = [
             "INSERT INTO t(v) VALUES (1), (2)",
@@ -166,7 +170,7 @@ async def test_R32_F86_transactions_are_repeated_as_a_whole(served: World) -> No
         assert await rows(client, "SELECT v FROM t ORDER BY id") == [{"v": 2}, {"v": 3}]
 
 
-async def test_R34_F86_tables_are_made_and_dropped_once(served: World) -> None:
+async def test_R34_create_table_and_drop_table_are_idempotent_with_a_key(served: World) -> None:
     async with served.client() as client:
         for endpoint, members in (
             ("create-table", {"schema": "CREATE TABLE x (y)"}),
@@ -180,7 +184,7 @@ async def test_R34_F86_tables_are_made_and_dropped_once(served: World) -> None:
             assert kind_of(await keyed(client, f"{endpoint}2", endpoint, **members)) == "sql-error"
 
 
-async def test_F86_many_repeats_at_once_have_one_effect(served: World) -> None:
+async def test_many_repeats_at_once_have_one_effect(served: World) -> None:
     answers: list[httpx.Response] = []
     async with served.client(limits=httpx.Limits(max_connections=30)) as client:
 
@@ -195,7 +199,9 @@ async def test_F86_many_repeats_at_once_have_one_effect(served: World) -> None:
     assert sum("repeated" not in a.json() for a in answers) == 1
 
 
-async def test_tables_with_the_names_of_the_outer_file_are_the_tenant_s_own(served: World) -> None:
+async def test_tenant_tables_do_not_collide_with_the_tables_of_the_outer_file(
+    served: World,
+) -> None:
     insert = "INSERT INTO t(v) VALUES (1)"
     async with served.client() as client:
         await keyed(client, "key", "exec", sql=insert)
@@ -209,8 +215,8 @@ async def test_tables_with_the_names_of_the_outer_file_are_the_tenant_s_own(serv
         assert (await keyed(client, "key", "exec", sql=insert)).json()["repeated"] is True
 
 
-async def test_old_keys_are_swept_a_few_at_a_time(tmp_path: Path) -> None:
-    """By the clock of the gateway that writes."""
+async def test_expired_idempotency_keys_are_deleted_a_few_per_write(tmp_path: Path) -> None:
+    """The clock of the gateway that writes decides which keys have expired."""
     with rqliteds(tmp_path, "one") as running:
         await running["one"].ready()
         url = running["one"].url
@@ -254,8 +260,8 @@ def test_a_full_batch_stores_its_keys_with_one_statement_and_its_sweep_keeps_up(
         assert {*replica.db.execute("SELECT * FROM keys")} == expected
 
 
-def test_F124_a_key_is_met_again_although_the_clocks_of_two_gateways_differ(tmp_path: Path) -> None:
-    """The first one is two days behind, and the key is kept for a day."""
+def test_idempotency_key_survives_clock_skew_between_gateways(tmp_path: Path) -> None:
+    """The gateway that stores the key is two days behind, and keys are kept for one day."""
     now, day = 1_800_000_000, 86_400
     with closing(Replica(tmp_path / "db")) as replica:
         for key, at in (("other", now), ("key", now - 2 * day), ("another", now + 1)):

@@ -1,4 +1,5 @@
-"""The file that an import builds has exactly what its source has, and only what SQL could make."""
+"""The file that an import builds has exactly the contents of its source, and only what SQL
+statements could have created."""
 
 from __future__ import annotations
 
@@ -38,8 +39,8 @@ def exported(built: Path) -> Path:
     return plain
 
 
-def test_R80_everything_is_copied_exactly(tmp_path: Path) -> None:
-    """Values, rowids, sequences, statistics, and the contents of virtual tables."""
+def test_R80_import_copies_all_contents_exactly(tmp_path: Path) -> None:
+    """This includes values, rowids, sequences, statistics, and the contents of virtual tables."""
     file = the_file(tmp_path)
     build(tmp_path / "given.db", tmp_path / "built")
     given, got = contents(tmp_path / "given.db"), contents(exported(tmp_path / "built"))
@@ -74,7 +75,7 @@ def test_R80_everything_is_copied_exactly(tmp_path: Path) -> None:
         "DROP TABLE t",
     ],
 )
-def test_F265_a_healthy_database_is_not_refused(script: str, tmp_path: Path) -> None:
+def test_a_healthy_database_is_not_refused(script: str, tmp_path: Path) -> None:
     source = made(tmp_path, f"{ONE_ROW}; {script}")
     build(source, tmp_path / "built")
     with connected(source) as given, connected(exported(tmp_path / "built")) as got:
@@ -93,7 +94,7 @@ def test_export_of_0_2_0_is_imported_without_its_own_tables(tmp_path: Path) -> N
         assert got.execute("SELECT name, a FROM sqlite_schema, t").fetchall() == [("t", 1)]
 
 
-def test_F265_the_largest_numbers_stay_what_they_are(tmp_path: Path) -> None:
+def test_largest_floating_point_numbers_are_imported_exactly(tmp_path: Path) -> None:
     largest = (sys.float_info.max, -sys.float_info.max, math.nextafter(sys.float_info.max, 0))
     with connected(tmp_path / "file") as given:
         given.execute("CREATE TABLE t AS SELECT ? AS a, ? AS b, ? AS c", largest)
@@ -102,7 +103,7 @@ def test_F265_the_largest_numbers_stay_what_they_are(tmp_path: Path) -> None:
         assert got.execute("SELECT * FROM t").fetchall() == [largest]
 
 
-def test_a_file_in_UTF_16_comes_in(tmp_path: Path) -> None:
+def test_file_in_utf_16_is_imported(tmp_path: Path) -> None:
     table = 'CREATE TABLE "tü" (v); INSERT INTO "tü"(rowid, v) VALUES (7, \'grüße 🦊\')'
     build(made(tmp_path, f"PRAGMA encoding = 'UTF-16le'; {table}"), tmp_path / "built")
     with closing(sqlite3.connect(exported(tmp_path / "built"))) as got:
@@ -110,7 +111,9 @@ def test_a_file_in_UTF_16_comes_in(tmp_path: Path) -> None:
     assert found == [(7, "grüße 🦊".encode())]
 
 
-def test_F423_no_page_of_the_upload_is_kept(tmp_path: Path) -> None:
+def test_deleted_data_in_an_uploaded_file_is_not_imported(tmp_path: Path) -> None:
+    """The import rebuilds the database and keeps no page of the upload, whose free space may still
+    contain deleted rows."""
     source = made(tmp_path, f"{ONE_ROW}, ('a deleted secret'), (2); DELETE FROM t WHERE rowid = 2")
     build(source, tmp_path / "built")
     assert b"deleted secret" in source.read_bytes()
@@ -136,7 +139,7 @@ def test_F423_no_page_of_the_upload_is_kept(tmp_path: Path) -> None:
         (f"{EDIT} sql = 'CREATE TABLE t (a CHECK (a > 1))'", "CHECK constraint failed"),
     ],
 )
-def test_F85_F423_what_statements_could_not_make_is_rejected(
+def test_schema_that_sql_statements_could_not_create_is_rejected(
     script: str, reason: str, tmp_path: Path
 ) -> None:
     with pytest.raises(ApiError) as rejected:
@@ -144,7 +147,7 @@ def test_F85_F423_what_statements_could_not_make_is_rejected(
     assert (rejected.value.type, reason in rejected.value.detail) == ("invalid-file", True)
 
 
-def test_F85_a_damaged_file_is_rejected(tmp_path: Path) -> None:
+def test_a_damaged_file_is_rejected(tmp_path: Path) -> None:
     whole = made(tmp_path, ONE_ROW).read_bytes()
     for n, (file, reason) in enumerate(
         (
@@ -178,7 +181,7 @@ def test_scope_is_checked_before_a_virtual_table_parses_its_pages(tmp_path: Path
         assert rejected.value.type == problem
 
 
-def test_F85_the_confined_process_sorts_on_disk_and_keeps_its_limit(tmp_path: Path) -> None:
+def test_confined_import_sorts_on_disk_and_enforces_its_size_limit(tmp_path: Path) -> None:
     """The default of an added column makes a small file large."""
     table = f"CREATE TABLE t AS {ROWS.format(3000)} SELECT i FROM n"
     grown = f"ALTER TABLE t ADD b DEFAULT '{2000 * 'x'}'; CREATE INDEX i ON t (i)"

@@ -29,7 +29,9 @@ async def served(empty: World) -> World:
     return empty
 
 
-async def test_R21_own_writes_are_seen_and_others_see_them_after_the_commit(served: World) -> None:
+async def test_R21_transaction_sees_its_own_writes_and_others_see_them_after_the_commit(
+    served: World,
+) -> None:
     async with served.client() as client:
         tx = Transaction(client)
         assert await tx.do("SELECT count(*) FROM t") == [[2]]
@@ -74,7 +76,9 @@ async def test_R21_the_first_write_fails_if_an_earlier_read_is_no_longer_true(
         assert await rows(client, "SELECT count(*) FROM log") == [[0]]
 
 
-async def test_R21_what_nobody_has_changed_commits_beside_other_writes(served: World) -> None:
+async def test_R21_transaction_commits_beside_other_writes_if_its_reads_still_hold(
+    served: World,
+) -> None:
     async with served.client() as client:
         tx = Transaction(client)
         await tx.do("SELECT name FROM t WHERE id = 1")
@@ -84,7 +88,9 @@ async def test_R21_what_nobody_has_changed_commits_beside_other_writes(served: W
         assert await rows(client, "SELECT age FROM t") == [[11], [10]]
 
 
-async def test_R21_savepoints_and_errors_are_part_of_it(served: World) -> None:
+async def test_R21_transaction_supports_savepoints_and_continues_after_errors(
+    served: World,
+) -> None:
     async with served.client() as client:
         tx = Transaction(client)
         await tx.do("SAVEPOINT one")
@@ -99,7 +105,9 @@ async def test_R21_savepoints_and_errors_are_part_of_it(served: World) -> None:
         assert await rows(client, "SELECT what FROM log") == [["done"]]
 
 
-async def test_R21_an_error_that_would_not_come_again_is_a_conflict(served: World) -> None:
+async def test_R21_first_write_conflicts_if_an_earlier_failed_read_would_now_succeed(
+    served: World,
+) -> None:
     async with served.client() as client:
         tx = Transaction(client)
         await tx.do("SELECT count(*) FROM t")
@@ -109,7 +117,7 @@ async def test_R21_an_error_that_would_not_come_again_is_a_conflict(served: Worl
         assert await rows(client, "SELECT count(*) FROM log") == [[0]]
 
 
-async def test_F196_repeated_steps_and_commits_have_one_effect(served: World) -> None:
+async def test_repeated_steps_and_commits_have_one_effect(served: World) -> None:
     async with served.client() as client:
         tx = Transaction(client)
         await tx.do("SELECT 1")
@@ -122,7 +130,7 @@ async def test_F196_repeated_steps_and_commits_have_one_effect(served: World) ->
         assert await rows(client, "SELECT what FROM log") == [["a"]]
 
 
-async def test_F196_a_commit_that_arrives_after_the_close_fails(served: World) -> None:
+async def test_a_commit_that_arrives_after_the_close_fails(served: World) -> None:
     async with served.client() as client:
         tx = Transaction(client)
         await tx.do("INSERT INTO log VALUES ('a')")
@@ -133,7 +141,9 @@ async def test_F196_a_commit_that_arrives_after_the_close_fails(served: World) -
         assert await rows(client, "SELECT count(*) FROM log") == [[0]]
 
 
-async def test_F196_no_outcome_is_forgotten_while_its_transaction_can_commit(served: World) -> None:
+async def test_idempotency_ttl_outlasts_transactions_and_an_older_commit_has_an_unknown_outcome(
+    served: World,
+) -> None:
     with pytest.raises(SettingsError, match="idempotency_ttl"):
         load(None, [f"gateway.idempotency_ttl={2 * LONG_S:g}s"])
     async with served.client() as client:
@@ -144,7 +154,7 @@ async def test_F196_no_outcome_is_forgotten_while_its_transaction_can_commit(ser
         assert (await tx.send("COMMIT")).json()["may_have_committed"] is True
 
 
-async def test_F195_P36_it_survives_a_snapshot_of_rqlited(tmp_path: Path) -> None:
+async def test_P36_open_transaction_survives_a_snapshot_of_rqlited(tmp_path: Path) -> None:
     async with one_database(tmp_path, *SCHEMA) as world, world.client() as client:
         url = world.engine.urls["one", "users"]
         reader, writer = Transaction(client), Transaction(client)
@@ -163,7 +173,7 @@ async def test_F195_P36_it_survives_a_snapshot_of_rqlited(tmp_path: Path) -> Non
             assert failure_of(again) == "conflict", "its snapshot is gone, and its read is not true"
 
 
-async def test_F269_one_that_begins_on_an_empty_log_survives_a_snapshot(tmp_path: Path) -> None:
+async def test_transaction_that_begins_on_an_empty_wal_survives_a_snapshot(tmp_path: Path) -> None:
     async with one_database(tmp_path, *SCHEMA) as world, world.client() as client:
         tx = Transaction(client)
         async with world.client("", base_url=world.engine.urls["one", "users"]) as rqlited:

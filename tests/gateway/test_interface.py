@@ -23,7 +23,7 @@ async def count(client: httpx.AsyncClient) -> int:
     return (await post(client, "query", sql="SELECT count(*) AS n FROM t")).json()["items"][0]["n"]
 
 
-async def test_R32_a_transaction_is_all_of_it(served: World) -> None:
+async def test_R32_transaction_endpoint_returns_the_result_of_each_statement(served: World) -> None:
     async with served.client() as client:
         done = await post(
             client,
@@ -110,14 +110,14 @@ async def test_R32_a_transaction_may_mix_definitions_pragmas_and_returning(serve
         assert row == {"rows_affected": 1, "last_insert_id": 1, "items": [{"y": 5}], "count": 1}
 
 
-async def test_F116_OR_FAIL_keeps_the_rows_before_the_error(served: World) -> None:
+async def test_OR_FAIL_keeps_the_rows_before_the_error(served: World) -> None:
     async with served.client() as client:
         failed = await post(client, "exec", sql="INSERT OR FAIL INTO t(u) VALUES (1), (2), (1)")
         assert kind_of(failed) == "sql-error"
         assert await count(client) == 2
 
 
-async def test_F117_an_answer_never_has_the_id_of_another_row(served: World) -> None:
+async def test_last_insert_id_is_never_that_of_an_earlier_statement(served: World) -> None:
     async with served.client() as client:
         await post(client, "exec", sql="CREATE TABLE w (k PRIMARY KEY) WITHOUT ROWID")
         for n, sql in enumerate(
@@ -134,7 +134,7 @@ async def test_F117_an_answer_never_has_the_id_of_another_row(served: World) -> 
             assert [one["last_insert_id"] for one in results] == [n + 1, 0, 0], sql
 
 
-async def test_F85_the_statements_of_a_transaction_are_bounded(served: World) -> None:
+async def test_the_statements_of_a_transaction_are_bounded(served: World) -> None:
     async with served.client() as client:
         assert (
             kind_of(await post(client, "transaction", queries=["DELETE FROM t"] * 1001))
@@ -146,7 +146,7 @@ async def test_F85_the_statements_of_a_transaction_are_bounded(served: World) ->
         ).status_code == 200
 
 
-async def test_R33_R34_tables_and_their_schema(served: World) -> None:
+async def test_R33_R34_tables_are_created_listed_in_the_schema_and_dropped(served: World) -> None:
     async with served.client() as client:
         odd = 'a "b"; DROP TABLE t; --'
         quoted = '"' + odd.replace('"', '""') + '"'
@@ -177,7 +177,7 @@ async def test_R33_R34_tables_and_their_schema(served: World) -> None:
             assert kind_of(await post(client, "create-table", schema=schema)) == "wrong-endpoint"
 
 
-async def test_R31_forms_of_rows_and_values(served: World) -> None:
+async def test_R31_rows_and_values_are_returned_in_the_requested_format(served: World) -> None:
     async with served.client() as client:
         big = 2**53
         await post(
@@ -213,7 +213,7 @@ async def test_R31_forms_of_rows_and_values(served: World) -> None:
         assert returned.json()["rows"] == [[1, {"base64": "AP8="}]]
 
 
-async def test_R31_F118_only_a_text_that_is_not_UTF_8_cannot_be_returned(served: World) -> None:
+async def test_R31_text_that_is_not_utf_8_gives_value_not_exact(served: World) -> None:
     sql = "INSERT INTO t(id, v) VALUES (1, CAST(x'00ff' AS TEXT)), (2, ?), (3, x'00ff')"
     async with served.client() as client:
         await post(client, "exec", sql=sql, args=["\\ufffd \ufffd \\"])
@@ -228,7 +228,7 @@ async def test_R31_F118_only_a_text_that_is_not_UTF_8_cannot_be_returned(served:
         assert await count(client) == 3
 
 
-async def test_consistency_is_the_caller_s_choice(served: World) -> None:
+async def test_query_accepts_each_consistency_level_and_rejects_unknown_ones(served: World) -> None:
     async with served.client() as client:
         for level in ("weak", "strong", "none"):
             assert (await post(client, "query", sql="SELECT 1 AS x", consistency=level)).json()[
@@ -240,7 +240,7 @@ async def test_consistency_is_the_caller_s_choice(served: World) -> None:
         )
 
 
-async def test_R37_a_transaction_has_a_time_of_its_own(tmp_path: Path) -> None:
+async def test_R37_transaction_has_its_own_timeout(tmp_path: Path) -> None:
     with rqliteds(tmp_path, "one") as running:
         await running["one"].ready()
         users = {("one", "users"): running["one"].url}
@@ -251,7 +251,7 @@ async def test_R37_a_transaction_has_a_time_of_its_own(tmp_path: Path) -> None:
             await world.engine.drained(world.engine.gate("one", "users", is_open=False))
 
 
-async def test_F125_a_misspelled_argument_writes_no_null(served: World) -> None:
+async def test_misspelled_named_argument_is_an_error_instead_of_null(served: World) -> None:
     async with served.client() as client:
         await post(client, "exec", sql="CREATE TABLE named (a, b)")
         sql = "INSERT INTO named VALUES (:one, @two)"
@@ -265,7 +265,7 @@ async def test_F125_a_misspelled_argument_writes_no_null(served: World) -> None:
             assert (await post(client, "exec", sql=sql, args=args)).status_code == 200
 
 
-async def test_R61_a_path_with_a_line_end_is_no_path(served: World) -> None:
+async def test_R61_path_with_a_line_break_or_nul_is_not_found(served: World) -> None:
     async with served.client() as client:
         for path in ("exec%0A", "exec%0D", "exec%00"):
             answer = await client.post(f"/v1/database/{path}", json={"database": "a", "sql": "b"})

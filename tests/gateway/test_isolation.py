@@ -1,6 +1,6 @@
-"""Two applications, every endpoint, and no way across (F85, R36): not by names, headers, paths,
-keys of both, repeated requests or files. The databases of both have the same name, and one holds a
-secret."""
+"""No endpoint lets one application reach the data of another, whether by names, headers, paths,
+keys, repeated requests or files (R36). The two applications have databases of the same name, and
+one of those holds a secret."""
 
 from __future__ import annotations
 
@@ -122,7 +122,9 @@ async def untouched(world: World) -> None:
         assert [table["name"] for table in tables] == ["only_one", "t"]
 
 
-async def test_F85_R36_every_endpoint_is_tried(served: tuple[World, dict[str, Rqlited]]) -> None:
+async def test_R36_isolation_tests_cover_every_endpoint(
+    served: tuple[World, dict[str, Rqlited]],
+) -> None:
     world, _running = served
     async with world.client("") as client:
         document = (await client.get("/openapi.json")).json()
@@ -132,7 +134,7 @@ async def test_F85_R36_every_endpoint_is_tried(served: tuple[World, dict[str, Rq
     }
 
 
-async def test_F85_R36_nobody_ends_a_transaction_of_another(
+async def test_R36_application_cannot_commit_the_transaction_of_another(
     served: tuple[World, dict[str, Rqlited]],
 ) -> None:
     world, _running = served
@@ -146,7 +148,7 @@ async def test_F85_R36_nobody_ends_a_transaction_of_another(
         await theirs.commit()
 
 
-async def test_F85_R36_no_endpoint_and_no_header_shows_or_changes_what_is_of_another(
+async def test_R36_no_endpoint_or_header_reads_or_changes_the_data_of_another_application(
     served: tuple[World, dict[str, Rqlited]],
 ) -> None:
     world, _running = served
@@ -176,7 +178,7 @@ async def test_F85_R36_no_endpoint_and_no_header_shows_or_changes_what_is_of_ano
     await untouched(world)
 
 
-async def test_F142_no_parameter_of_an_address_is_passed_over(
+async def test_unknown_or_repeated_query_parameters_are_rejected(
     served: tuple[World, dict[str, Rqlited]],
 ) -> None:
     world, _running = served
@@ -195,7 +197,7 @@ async def test_F142_no_parameter_of_an_address_is_passed_over(
     await untouched(world)
 
 
-async def test_F82_F85_no_name_leads_out_of_the_application(
+async def test_no_database_name_escapes_its_application(
     served: tuple[World, dict[str, Rqlited]],
 ) -> None:
     world, _running = served
@@ -212,10 +214,10 @@ async def test_F82_F85_no_name_leads_out_of_the_application(
     await untouched(world)
 
 
-async def test_F93_F85_no_path_leads_to_the_endpoints_for_other_gateways(
+async def test_no_path_reaches_the_internal_endpoints_of_gateways(
     served: tuple[World, dict[str, Rqlited]],
 ) -> None:
-    """As raw bytes: clients tidy paths up."""
+    """The requests are sent as raw bytes, because HTTP clients normalize paths."""
     world, _running = served
     host, _, port = world.address.removeprefix("http://").rpartition(":")
     body = b'{"database": "users", "sql": "SELECT * FROM t"}'
@@ -241,7 +243,7 @@ async def test_F93_F85_no_path_leads_to_the_endpoints_for_other_gateways(
     await untouched(world)
 
 
-async def test_R36_two_keys_are_one_too_many_and_none_is_none(
+async def test_R36_ambiguous_or_misplaced_credentials_are_unauthorized(
     served: tuple[World, dict[str, Rqlited]],
 ) -> None:
     world, _running = served
@@ -272,7 +274,7 @@ async def test_R36_two_keys_are_one_too_many_and_none_is_none(
     await untouched(world)
 
 
-async def test_F86_F85_the_same_key_and_the_same_request_of_two_applications_are_two(
+async def test_idempotency_keys_of_two_applications_are_independent(
     served: tuple[World, dict[str, Rqlited]],
 ) -> None:
     world, _running = served
@@ -295,7 +297,7 @@ async def test_F86_F85_the_same_key_and_the_same_request_of_two_applications_are
             ]
 
 
-async def test_F85_the_file_of_another_is_out_of_reach_though_its_path_is_known(
+async def test_sql_cannot_reach_the_file_of_another_application_by_its_path(
     served: tuple[World, dict[str, Rqlited]],
 ) -> None:
     world, running = served

@@ -42,7 +42,7 @@ INSERT = "INSERT INTO t VALUES (1)"
 COUNT = "SELECT count(*) FROM t"
 
 
-async def test_F50_a_read_is_retried_until_there_is_a_leader(tmp_path: Path) -> None:
+async def test_a_read_is_retried_until_there_is_a_leader(tmp_path: Path) -> None:
     async with behind_proxy(tmp_path, TABLE) as (_, client, proxy):
         for response in (REFUSED, BROKEN, RESET, LOST, NO_LEADER, CLOSED):
             proxy.inject(response, forwarded=False, target="/db/query")
@@ -51,7 +51,7 @@ async def test_F50_a_read_is_retried_until_there_is_a_leader(tmp_path: Path) -> 
         assert not proxy.faults
 
 
-async def test_F50_F86_a_write_is_retried_when_no_leader_has_had_it(tmp_path: Path) -> None:
+async def test_write_is_retried_if_no_leader_has_received_it(tmp_path: Path) -> None:
     async with behind_proxy(tmp_path, TABLE) as (_, client, proxy):
         for response in (REFUSED, BROKEN, NO_LEADER):
             proxy.inject(response, forwarded=False)
@@ -60,7 +60,9 @@ async def test_F50_F86_a_write_is_retried_when_no_leader_has_had_it(tmp_path: Pa
         assert await rows(client, COUNT) == [[1]]
 
 
-async def test_F86_F107_the_writer_finds_out_whether_a_batch_has_happened(tmp_path: Path) -> None:
+async def test_writer_finds_out_whether_a_batch_with_a_lost_response_was_applied(
+    tmp_path: Path,
+) -> None:
     count = 0
     async with behind_proxy(tmp_path, TABLE) as (_, client, proxy):
         for response in (RESET, LOST, GARBLED, CLOSED):
@@ -75,10 +77,11 @@ async def test_F86_F107_the_writer_finds_out_whether_a_batch_has_happened(tmp_pa
 
 
 @pytest.mark.parametrize("happened", [True, False])
-async def test_F86_if_it_cannot_only_a_write_with_a_key_is_retried(
+async def test_write_whose_outcome_cannot_be_determined_is_retried_only_with_an_idempotency_key(
     tmp_path: Path, happened: bool
 ) -> None:
-    """The response is lost, and two other writers take over before this one can ask."""
+    """The response is lost, and two other writers take over before this writer can check the
+    outcome."""
 
     async def take_over_during(fault: Fault) -> None:
         await fault.held.wait()
@@ -103,7 +106,7 @@ async def test_F86_if_it_cannot_only_a_write_with_a_key_is_retried(
 
 
 @pytest.mark.long
-async def test_F107_a_retry_that_cannot_read_its_key_may_have_committed(tmp_path: Path) -> None:
+async def test_a_retry_that_cannot_read_its_key_may_have_committed(tmp_path: Path) -> None:
     async with (
         behind_proxy(tmp_path, TABLE, wait_timeout_s=2.0) as (_, client, proxy),
         trio.open_nursery() as nursery,
@@ -120,8 +123,9 @@ async def test_F107_a_retry_that_cannot_read_its_key_may_have_committed(tmp_path
         assert (answer.status_code, answer.json().get("may_have_committed")) == (503, True)
 
 
-async def test_F107_a_client_of_rqlite_is_not_led_to_send_a_write_again() -> None:
-    """It does so by itself after a 5xx."""
+async def test_rqlite_interface_reports_an_unknown_outcome_with_status_200() -> None:
+    """Clients of rqlite retry after a 5xx status by themselves, which could apply the write
+    twice."""
     sent: list[tuple[int, bytes]] = []
 
     async def respond(body: bytes, _content_type: str, status: int = 200, *_: object) -> None:
@@ -151,7 +155,7 @@ async def elect_during(world: World, fault: Fault) -> None:
     world.host.send(None, NewLeader("one-users"))
 
 
-async def test_F50_P30_a_read_does_not_wait_for_a_leader_that_was_replaced(tmp_path: Path) -> None:
+async def test_P30_a_read_does_not_wait_for_a_leader_that_was_replaced(tmp_path: Path) -> None:
     async with (
         behind_proxy(tmp_path, TABLE) as (world, client, proxy),
         trio.open_nursery() as nursery,
@@ -167,7 +171,7 @@ async def test_F50_P30_a_read_does_not_wait_for_a_leader_that_was_replaced(tmp_p
         await world.engine.drained(generation)
 
 
-async def test_F50_F86_a_batch_that_reaches_a_replaced_leader_late_has_no_effect(
+async def test_a_batch_that_reaches_a_replaced_leader_late_has_no_effect(
     tmp_path: Path,
 ) -> None:
     async with (
@@ -184,10 +188,11 @@ async def test_F50_F86_a_batch_that_reaches_a_replaced_leader_late_has_no_effect
         assert await rows(client, "SELECT v FROM t") == [[2]]
 
 
-async def test_F147_a_new_leader_proves_that_it_has_every_row_before_it_is_read(
+async def test_new_leader_does_a_strong_read_before_it_serves_reads(
     tmp_path: Path,
 ) -> None:
-    """So does the same one after a restart. A read at level none and a warm one do not."""
+    """The strong read proves that the leader has every row. The same leader repeats it after a
+    restart. A read with consistency ``none`` does not need it."""
     async with behind_proxy(tmp_path, TABLE) as (world, client, proxy):
 
         async def levels(request: Any) -> set[str]:

@@ -1,5 +1,5 @@
-"""Gates, waiting and deaths, with real workers and real rqlited: what must hold when something
-closes, hangs up, dies or stops."""
+"""Tests of gates and waiting queries when a gate closes, a client disconnects, or a process dies or
+is stopped. They use real workers and a real rqlited."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ async def rqlited(tmp_path: Path) -> AsyncIterator[Rqlited]:
         yield running["one"]
 
 
-async def test_F41_P30_a_query_during_the_drain_is_answered_and_the_vote_waits_for_it(
+async def test_P30_a_query_during_the_drain_is_answered_and_the_vote_waits_for_it(
     rqlited: Rqlited,
 ) -> None:
     async with gateway({("one", "users"): rqlited.url}) as world, world.client() as client:
@@ -88,7 +88,7 @@ async def test_F41_P30_a_query_during_the_drain_is_answered_and_the_vote_waits_f
 
 
 @pytest.mark.long
-async def test_F51_however_many_queries_wait_the_node_gets_one_request(rqlited: Rqlited) -> None:
+async def test_however_many_queries_wait_the_node_gets_one_request(rqlited: Rqlited) -> None:
     async with gateway({("one", "users"): rqlited.url}, waiting_per_database=200) as world:
         world.engine.silent = True
         answers: list[httpx.Response] = []
@@ -110,7 +110,7 @@ async def test_F51_however_many_queries_wait_the_node_gets_one_request(rqlited: 
         assert len(world.engine.of(DatabaseRequest)) == 1
 
 
-async def test_R37_waiting_for_a_gate_ends_too(rqlited: Rqlited) -> None:
+async def test_R37_query_that_waits_for_a_gate_times_out(rqlited: Rqlited) -> None:
     async with (
         gateway({("one", "users"): rqlited.url}, wait_timeout_s=0.3) as world,
         world.client() as client,
@@ -125,7 +125,7 @@ async def test_R37_waiting_for_a_gate_ends_too(rqlited: Rqlited) -> None:
 
 
 @pytest.mark.long
-async def test_F391_progress_of_a_start_keeps_a_query_waiting_until_its_own_timeout(
+async def test_progress_of_a_start_keeps_a_query_waiting_until_its_own_timeout(
     rqlited: Rqlited,
 ) -> None:
     timeouts = {"wait_timeout_s": 2.0, "query_timeout_s": 4.0}
@@ -147,7 +147,7 @@ async def test_F391_progress_of_a_start_keeps_a_query_waiting_until_its_own_time
 
 
 @pytest.mark.long
-async def test_F49_a_query_waits_for_a_slot_until_its_own_timeout(rqlited: Rqlited) -> None:
+async def test_query_waits_for_a_slot_until_its_own_timeout(rqlited: Rqlited) -> None:
     """The node gives up early here, as it does for a query that has joined an older request."""
     timeouts = {"wait_timeout_s": 1.0, "query_timeout_s": 2.0}
     async with gateway({("one", "users"): rqlited.url}, **timeouts) as world:
@@ -174,7 +174,7 @@ async def test_F49_a_query_waits_for_a_slot_until_its_own_timeout(rqlited: Rqlit
 
 
 @pytest.mark.long
-async def test_F89_the_read_of_a_client_that_hangs_up_ends_by_its_timeout(rqlited: Rqlited) -> None:
+async def test_the_read_of_a_client_that_hangs_up_ends_by_its_timeout(rqlited: Rqlited) -> None:
     async with gateway({("one", "users"): rqlited.url}, query_timeout_s=1.5) as world:
         async with world.client() as client, trio.open_nursery() as nursery:
             nursery.start_soon(lambda: post(client, "query", sql=ENDLESS))
@@ -183,7 +183,7 @@ async def test_F89_the_read_of_a_client_that_hangs_up_ends_by_its_timeout(rqlite
         await world.engine.drained(world.engine.gate("one", "users", is_open=False))
 
 
-async def test_F60_a_dead_rqlited_is_requested_again_and_reads_and_writes_arrive_once(
+async def test_queries_wait_for_the_restart_of_a_dead_rqlited_and_run_once(
     rqlited: Rqlited,
 ) -> None:
     async with gateway({("one", "users"): rqlited.url}) as world, world.client() as client:
@@ -212,7 +212,7 @@ async def test_F60_a_dead_rqlited_is_requested_again_and_reads_and_writes_arrive
         ]
 
 
-async def test_R37_F90_a_write_beyond_its_deadline_times_out_and_stays_counted(
+async def test_R37_a_write_beyond_its_deadline_times_out_and_stays_counted(
     tmp_path: Path,
 ) -> None:
     schema = "CREATE TABLE t (v)"
@@ -230,7 +230,7 @@ async def test_R37_F90_a_write_beyond_its_deadline_times_out_and_stays_counted(
         await world.engine.drained(closed)
 
 
-async def test_a_killed_worker_has_left_and_a_new_one_serves(rqlited: Rqlited) -> None:
+async def test_killed_worker_is_reported_and_replaced(rqlited: Rqlited) -> None:
     async with gateway({("one", "users"): rqlited.url}) as world:
         async with world.client() as client:
             assert (await post(client, "query", sql="SELECT 1 AS x")).status_code == 200
@@ -247,7 +247,7 @@ async def test_a_killed_worker_has_left_and_a_new_one_serves(rqlited: Rqlited) -
 
 
 @pytest.mark.long
-async def test_F56_a_stopped_worker_is_replaced_so_that_votes_do_not_wait_for_ever(
+async def test_a_stopped_worker_is_replaced_so_that_votes_do_not_wait_for_ever(
     rqlited: Rqlited, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(process, "UNRESPONSIVE_S", 2.0)
@@ -262,7 +262,9 @@ async def test_F56_a_stopped_worker_is_replaced_so_that_votes_do_not_wait_for_ev
         await world.engine.until(lambda: len(world.engine.of(WorkerJoined)) == 2)
 
 
-async def test_stopping_answers_what_is_in_flight_and_leaves_nothing(rqlited: Rqlited) -> None:
+async def test_stopping_gateway_answers_requests_in_flight_and_leaves_no_worker(
+    rqlited: Rqlited,
+) -> None:
     async with (
         gateway({("one", "users"): rqlited.url}, workers=2, drain_s=20.0) as world,
         world.client() as client,
@@ -283,7 +285,9 @@ async def test_stopping_answers_what_is_in_flight_and_leaves_nothing(rqlited: Rq
             await client.get("/healthz")
 
 
-async def test_R61_a_taken_port_is_one_line_that_names_it(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_R61_taken_port_gives_a_one_line_error_that_names_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(bind_module, "PORT_RETRY_S", 0.1)
     async with gateway() as world:
         address = world.address.removeprefix("http://")
@@ -334,7 +338,7 @@ def parent(
 
 
 async def until_dead(process: psutil.Process) -> None:
-    """A zombie is dead: nobody may have reaped it yet (F91)."""
+    """A zombie is dead: nobody may have reaped it yet."""
     with trio.fail_after(15):
         while process.is_running() and process.status() != psutil.STATUS_ZOMBIE:  # noqa: ASYNC110  not our child: there is no event
             await trio.sleep(0.02)
@@ -361,7 +365,7 @@ async def test_P30_a_worker_does_not_outlive_its_killed_node_and_the_next_node_g
 
 
 @pytest.mark.long
-async def test_P30_a_worker_whose_node_is_stopped_serves_no_more(rqlited: Rqlited) -> None:
+async def test_P30_worker_exits_when_its_node_is_frozen(rqlited: Rqlited) -> None:
     key, digest = new_key()
     with parent("127.0.0.1:0", 1.0, rqlited.url, digest) as (process, address, worker):
         async with httpx.AsyncClient(base_url=address, headers={"X-API-Key": key}) as client:
@@ -373,11 +377,11 @@ async def test_P30_a_worker_whose_node_is_stopped_serves_no_more(rqlited: Rqlite
                 os.kill(process.pid, signal.SIGCONT)
 
 
-async def test_P30_a_worker_that_was_paused_past_its_lease_serves_nothing_it_finds_waiting(
+async def test_P30_worker_paused_past_its_lease_does_not_serve_waiting_requests(
     rqlited: Rqlited,
 ) -> None:
-    """The request is already in its socket when it goes on; the channel's frames may be read later.
-    Only the lease can tell."""
+    """The request is already in the worker's socket when it resumes, and the frames of the channel
+    may be read only later. So only the expired lease can stop the request."""
     key, digest = new_key()
     with parent("127.0.0.1:0", 1.0, rqlited.url, digest) as (process, address, worker):
         async with httpx.AsyncClient(base_url=address, headers={"X-API-Key": key}) as client:
@@ -403,10 +407,11 @@ async def test_P30_a_worker_that_was_paused_past_its_lease_serves_nothing_it_fin
                 assert kind_of(outcome[0]) == "stopping"
 
 
-async def test_F101_P37_a_node_whose_disk_is_nearly_full_reads_on_and_takes_no_writes(
+async def test_P37_node_with_a_nearly_full_disk_serves_reads_and_rejects_writes(
     tmp_path: Path,
 ) -> None:
-    """Workers that are there and those that will be; and nothing stays counted behind the gate."""
+    """This holds for running workers and for those started later. A rejected write must not stay
+    counted at the gate."""
     with rqliteds(tmp_path, "users") as rqlited:
         await rqlited["users"].ready()
         async with gateway({("one", "users"): rqlited["users"].url}) as w, w.client() as client:

@@ -76,7 +76,7 @@ def test_each_call_gets_its_own_result_while_an_earlier_one_waits() -> None:
 
 
 @pytest.mark.parametrize("large", ["x" * (16 << 20), str(16 << 20)], ids=["call", "result"])
-def test_F277_small_calls_pass_a_large_message(large: str) -> None:
+def test_small_calls_overtake_a_large_message(large: str) -> None:
     async def story() -> None:
         link, incoming = await connected()
         slow = link.submit(call(), request(large))
@@ -89,7 +89,7 @@ def test_F277_small_calls_pass_a_large_message(large: str) -> None:
     play(story())
 
 
-def test_F277_unsent_results_are_bounded_for_each_application(
+def test_unsent_results_are_bounded_for_each_application(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(link_module, "UNSENT_BYTES", 4 << 20)
@@ -105,8 +105,9 @@ def test_F277_unsent_results_are_bounded_for_each_application(
     play(story())
 
 
-def test_F86_no_call_is_sent_before_the_greeting() -> None:
-    """So a write may go to another gateway if this one rejects the link, or is about to exit."""
+def test_no_call_is_sent_before_the_greeting() -> None:
+    """A write can therefore go to another gateway if this one rejects the link or is about to
+    exit."""
 
     async def story() -> None:
         ours, theirs = socket.socketpair()
@@ -121,7 +122,7 @@ def test_F86_no_call_is_sent_before_the_greeting() -> None:
     play(story())
 
 
-def test_a_receiver_that_leaves_answers_the_calls_that_are_on_their_way() -> None:
+def test_departing_receiver_answers_the_calls_already_in_flight() -> None:
     async def story() -> None:
         link, incoming = await connected()
         await link.submit(call(), request("first"))
@@ -134,7 +135,9 @@ def test_a_receiver_that_leaves_answers_the_calls_that_are_on_their_way() -> Non
     play(story())
 
 
-def test_F50_only_a_link_that_answers_no_ping_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_link_fails_on_an_unanswered_ping_but_not_on_a_long_call(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     for name, seconds in (("SWEEP_S", 0.002), ("PING_S", 0.004), ("STALL_S", 0.02)):
         monkeypatch.setattr(link_module, name, seconds)
 
@@ -151,7 +154,7 @@ def test_F50_only_a_link_that_answers_no_ping_fails(monkeypatch: pytest.MonkeyPa
     play(story())
 
 
-def test_a_call_that_is_late_or_abandoned_leaves_the_link_to_the_others() -> None:
+def test_late_or_abandoned_call_does_not_break_the_link_for_others() -> None:
     async def story() -> None:
         link, incoming = await connected()
         kept = link.submit(call(), request("wait"), "another incarnation")
@@ -167,7 +170,7 @@ def test_a_call_that_is_late_or_abandoned_leaves_the_link_to_the_others() -> Non
     play(story())
 
 
-def test_F85_a_file_is_sent_no_faster_than_it_is_read_and_stops_with_its_reader() -> None:
+def test_a_file_is_sent_no_faster_than_it_is_read_and_stops_with_its_reader() -> None:
     sent: list[int] = []
 
     async def story() -> None:
@@ -197,8 +200,9 @@ def test_F85_a_file_is_sent_no_faster_than_it_is_read_and_stops_with_its_reader(
     play(story())
 
 
-def test_a_file_that_breaks_off_is_not_requested_from_another_member() -> None:
-    """:class:`Broken` would have the call repeated, and its client would get two beginnings."""
+def test_interrupted_file_transfer_is_not_retried_on_another_member() -> None:
+    """:class:`Broken` would cause a retry, and the client would receive the beginning of the file
+    twice."""
 
     async def story() -> None:
         async def breaks_off(export: Call, _work: Work) -> None:

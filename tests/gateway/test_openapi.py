@@ -84,7 +84,7 @@ async def test_every_endpoint_is_described_with_its_problems() -> None:
     assert document["components"]["schemas"]["Query"]["additionalProperties"] is False
 
 
-async def test_the_page_needs_nothing_from_elsewhere() -> None:
+async def test_docs_page_loads_no_external_resources() -> None:
     async with gateway() as world, world.client("") as client:
         page = await client.get("/docs")
         assert page.headers["content-type"].startswith("text/html")

@@ -1,4 +1,4 @@
-"""In which order the bytes of waiting connections are parsed (F287)."""
+"""The parse budget decides in which order the bytes of waiting connections are parsed."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Reader:
         self.parsed.append(self.name)
 
 
-def test_F287_connections_with_a_key_come_first_and_costly_ones_last() -> None:
+def test_authenticated_connections_are_parsed_first_and_costly_ones_last() -> None:
     parsed: list[str] = []
 
     async def crowd() -> None:

@@ -1,5 +1,5 @@
-"""A database or an application that holds as much as it may: what its clients can still do through
-real workers, and how they get out of it."""
+"""When a database or an application has reached its size limit, its clients can still read and free
+space. These tests use real workers."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def sqlite_file(directory: Path) -> bytes:
 
 
 @pytest.mark.real
-async def test_F144_a_full_database_takes_only_writes_that_make_room(served: World) -> None:
+async def test_full_database_accepts_only_writes_that_need_no_more_space(served: World) -> None:
     full = Full({"one-users": KEYED})
     served.host.limit(full)
     async with served.client() as client, served.client("two") as neighbour:
@@ -114,7 +114,7 @@ async def test_F144_a_full_database_takes_only_writes_that_make_room(served: Wor
 
 
 @pytest.mark.real
-async def test_F151_database_that_keys_have_grown_stores_one_only_for_a_write_that_frees_a_page(
+async def test_database_beyond_its_slack_stores_an_idempotency_key_only_for_a_write_that_frees_a_page(
     served: World,
 ) -> None:
     async def stored_keys() -> int:
@@ -145,9 +145,7 @@ async def test_F151_database_that_keys_have_grown_stores_one_only_for_a_write_th
 
 
 @pytest.mark.real
-async def test_F144_a_full_application_creates_no_more_databases(
-    served: World, tmp_path: Path
-) -> None:
+async def test_a_full_application_creates_no_more_databases(served: World, tmp_path: Path) -> None:
     served.host.limit(Full({}, {"one": KEYED}))
     async with served.client() as client, served.client("two") as neighbour:
         for endpoint, more in (("exec", {"sql": "CREATE TABLE t (n)"}), ("create", {})):
@@ -168,7 +166,7 @@ async def test_F144_a_full_application_creates_no_more_databases(
 
 
 @pytest.mark.real
-async def test_F152_a_write_that_is_repeated_at_the_limit_gets_its_first_answer(
+async def test_a_write_that_is_repeated_at_the_limit_gets_its_first_answer(
     served: World,
 ) -> None:
     insert = {"database": "users", "sql": GROWS}
@@ -185,7 +183,7 @@ async def test_F152_a_write_that_is_repeated_at_the_limit_gets_its_first_answer(
 
 
 @pytest.mark.real
-async def test_F144_a_write_through_the_gateway_of_another_node_meets_the_limit(
+async def test_forwarded_write_is_subject_to_the_size_limit(
     tmp_path: Path,
 ) -> None:
     certificates = [certificate(tmp_path, name) for name in ("outside", "member", "third")]
@@ -200,10 +198,11 @@ async def test_F144_a_write_through_the_gateway_of_another_node_meets_the_limit(
 
 
 @pytest.mark.real
-async def test_F144_writes_that_wait_when_their_database_becomes_full_are_not_sent(
+async def test_queued_writes_that_need_space_fail_when_the_database_becomes_full(
     tmp_path: Path,
 ) -> None:
-    """A thousand clients may wait. They run as one group, and only those that need pages fail."""
+    """Many clients may be waiting when the limit is reached. Their writes run as one group, and
+    only those that need new pages fail."""
     outcomes: dict[str, str] = {}
     expected = {
         "INSERT INTO t VALUES (1), (2)": "done",

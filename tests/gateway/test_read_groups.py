@@ -93,7 +93,7 @@ def test_slow_read_leaves_its_group_and_the_others_are_answered(slow: str) -> No
     with_sandboxes(story)
 
 
-def test_text_joins_no_group_until_it_was_quick_again() -> None:
+def test_slow_statement_is_not_grouped_until_it_has_run_quickly_again() -> None:
     count = ENDLESS.replace("FROM c)", "FROM c LIMIT 1 + 500000 * ('a' NOT LIKE 'A'))")
     slow = State({"case_sensitive_like": "1"})
 

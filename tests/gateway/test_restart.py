@@ -1,5 +1,5 @@
-"""A restart of the gateway's workers, under load: what a client that knows HTTP loses (nothing),
-and what stays when it fails."""
+"""A restart of the gateway's workers under load loses no request, and a restart that fails leaves
+the old workers serving."""
 
 from __future__ import annotations
 
@@ -144,7 +144,7 @@ async def test_no_request_is_lost_by_a_restart(
         assert len(world.workers()) == workers
 
 
-async def test_a_restart_answers_what_is_in_flight_by_the_old_worker_while_the_new_one_serves(
+async def test_during_a_restart_the_old_worker_finishes_its_requests_while_the_new_one_serves(
     rqlited: Rqlited,
 ) -> None:
     async with gateway({("one", "users"): rqlited.url}) as world, world.client() as client:
@@ -171,7 +171,7 @@ async def test_a_restart_answers_what_is_in_flight_by_the_old_worker_while_the_n
         await world.engine.until(lambda: world.engine.of(WorkerLeft))
 
 
-async def test_a_connection_that_sent_nothing_yet_is_answered_by_the_worker_that_leaves(
+async def test_departing_worker_serves_an_accepted_connection_that_has_sent_nothing_yet(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(host_module, "IDLE_S", 60.0)
@@ -194,7 +194,7 @@ async def test_a_connection_that_sent_nothing_yet_is_answered_by_the_worker_that
         await world.engine.until(lambda: world.engine.of(WorkerLeft))
 
 
-async def test_idle_connections_do_not_keep_a_worker_that_leaves(
+async def test_idle_connections_do_not_keep_a_departing_worker_alive(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(host_module, "IDLE_S", 0.3)
@@ -207,7 +207,7 @@ async def test_idle_connections_do_not_keep_a_worker_that_leaves(
         )
 
 
-async def test_a_restart_whose_new_worker_does_not_serve_leaves_the_old_one(
+async def test_old_workers_keep_serving_if_a_new_worker_fails_to_start(
     rqlited: Rqlited, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with (

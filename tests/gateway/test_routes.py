@@ -1,4 +1,4 @@
-"""What a worker remembers of other nodes' gateways, and the certificate that its own has."""
+"""Tests of a worker's cache of routes to other gateways, and of its own gateway's certificate."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def provided(directory: Path, secret: bytes = SECRET) -> Certificate:
     return provide(directory, secret, "12D3KooWpeer")
 
 
-def test_F93_a_gateway_keeps_its_certificate_over_restarts_and_its_key_to_itself(
+def test_gateway_certificate_survives_restarts_and_its_key_is_private(
     tmp_path: Path,
 ) -> None:
     first = provided(tmp_path)
@@ -61,7 +61,7 @@ def test_F93_a_gateway_keeps_its_certificate_over_restarts_and_its_key_to_itself
 
 
 @pytest.mark.parametrize("spoilt", ["half", "empty", "open", "other key", "other cluster"])
-def test_F93_a_certificate_that_is_of_no_use_is_made_anew(tmp_path: Path, spoilt: str) -> None:
+def test_unusable_gateway_certificate_is_regenerated(tmp_path: Path, spoilt: str) -> None:
     first = provided(tmp_path)
     whole = first.file.read_bytes()
     match spoilt:
@@ -84,7 +84,7 @@ def test_F93_a_certificate_that_is_of_no_use_is_made_anew(tmp_path: Path, spoilt
     assert [path.name for path in tmp_path.iterdir() if path.is_file()] == [FILE]
 
 
-def test_F43_a_certificate_is_valid_whatever_a_clock_says(tmp_path: Path) -> None:
+def test_gateway_certificate_is_valid_at_any_clock_time(tmp_path: Path) -> None:
     from cryptography import x509
 
     certificate = x509.load_pem_x509_certificate(provided(tmp_path).file.read_bytes())

@@ -1,6 +1,5 @@
-"""Clients of rqlite, as they are, on a cluster of three real nodes: what they do with rqlite
-they do here, and a database that has fallen asleep between two of their calls is awake with the
-second."""
+"""Unmodified clients of rqlite work on a cluster of three real nodes. A database that hibernates
+between two of their calls wakes for the second."""
 
 from __future__ import annotations
 
@@ -50,7 +49,7 @@ async def blocking(call: Callable[..., T], *args: Any) -> T:
     return await trio.to_thread.run_sync(partial(call, *args))
 
 
-async def test_R30_R31_pyrqlite_as_it_is(tmp_path: Path) -> None:
+async def test_R30_R31_pyrqlite_works_unmodified(tmp_path: Path) -> None:
     def connect(to: Listener, key: str = "") -> Any:
         return dbapi2.connect(host=to.host, port=to.port, user="users", password=key or to.key)
 
@@ -91,7 +90,7 @@ async def test_R30_R31_pyrqlite_as_it_is(tmp_path: Path) -> None:
         wrong.close()
 
 
-async def test_R32_rqdb_as_it_is(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_R32_rqdb_works_unmodified(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def story(to: Listener) -> None:
         # It has no option for credentials; requests, which it uses, takes them from here.
         netrc = tmp_path / "netrc"
@@ -124,7 +123,7 @@ async def test_R32_rqdb_as_it_is(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.long
-async def test_R20_sqlalchemy_rqlite_as_it_is(tmp_path: Path) -> None:
+async def test_R20_sqlalchemy_rqlite_works_unmodified(tmp_path: Path) -> None:
     class Base(DeclarativeBase):
         pass
 
@@ -164,7 +163,9 @@ async def test_R20_sqlalchemy_rqlite_as_it_is(tmp_path: Path) -> None:
             await blocking(read, two)
 
 
-async def test_F85_F86_F89_F93_what_rqlites_form_may_not_do(tmp_path: Path) -> None:
+async def test_rqlite_interface_enforces_its_restrictions_on_members_and_other_nodes(
+    tmp_path: Path,
+) -> None:
     """Through the node that hosts the database, and through one that does not."""
     async with listeners(tmp_path, database={"replication_factor": 1}) as found:
         member, other = found[0], found[1]
@@ -238,7 +239,7 @@ def client(to: Listener, app: str = APP, database: str = "users") -> httpx.Async
     return httpx.AsyncClient(base_url=to.url, auth=(database, to.node.keys[app]), timeout=40)
 
 
-async def test_R36_F127_a_rejected_client_gets_a_challenge(tmp_path: Path) -> None:
+async def test_R36_a_rejected_client_gets_a_challenge(tmp_path: Path) -> None:
     async with listeners(tmp_path, size=1) as (one,):
         for auth in (None, ("users", "nonsense"), ("users", "")):
             async with httpx.AsyncClient(base_url=one.url, auth=auth) as asking:
@@ -251,7 +252,7 @@ async def test_R36_F127_a_rejected_client_gets_a_challenge(tmp_path: Path) -> No
         async with client(one) as asking:
             page = {"Origin": "https://elsewhere.example", "Content-Type": "text/plain"}
             answer = await asking.post("/db/execute", content=b'["DROP TABLE t"]', headers=page)
-            assert answer.status_code == 403, "F127: a browser sends the password by itself"
+            assert answer.status_code == 403, "a browser sends the password by itself"
         for bad in ("../up", "", "a/b"):
             async with client(one, database=bad) as asking:
                 assert (await asking.get("/db/query?q=SELECT%201")).status_code == 400

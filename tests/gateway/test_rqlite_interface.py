@@ -47,7 +47,7 @@ async def both(empty: World, ours: httpx.AsyncClient, tmp_path: Path) -> AsyncIt
             yield Both(ours, bare)
 
 
-async def test_R31_values_and_forms_of_rows(both: Both) -> None:
+async def test_R31_values_and_row_formats_match_rqlite(both: Both) -> None:
     columns = "i INTEGER, r REAL, s VARCHAR(9), b BLOB, flag BOOLEAN, day DATE, at DATETIME, other"
     insert = "INSERT INTO t VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
     reads = (
@@ -72,9 +72,9 @@ async def test_R31_values_and_forms_of_rows(both: Both) -> None:
     )
 
 
-async def test_R30_R32_writes_errors_and_transactions(both: Both) -> None:
-    """All writes here are inserts. For other ones rqlite repeats the last id of its connection,
-    which may be another client's, and the gateway leaves it out (F117)."""
+async def test_R30_R32_writes_errors_and_transactions_match_rqlite(both: Both) -> None:
+    """All writes here are inserts. For other writes rqlite repeats the last id of its connection,
+    which may be another client's, and the gateway leaves it out."""
     add = "INSERT INTO t(v) VALUES (?)"
     await both.compare(
         ("execute", "CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT UNIQUE)"),
@@ -109,7 +109,7 @@ async def test_R30_a_queued_write_has_a_sequence_number(both: Both) -> None:
     await both.compare(("query", "SELECT count(*) FROM t"))
 
 
-async def test_R23_a_new_name_is_an_empty_database(both: Both, empty: World) -> None:
+async def test_R23_unknown_name_reads_as_an_empty_database(both: Both, empty: World) -> None:
     both.ours.auth = ("new", empty.keys["one"])
     await both.compare(
         ("query", "SELECT 1"),
@@ -119,7 +119,7 @@ async def test_R23_a_new_name_is_an_empty_database(both: Both, empty: World) -> 
     )
 
 
-async def test_F86_a_BEGIN_without_its_COMMIT_is_rejected(ours: httpx.AsyncClient) -> None:
+async def test_a_BEGIN_without_its_COMMIT_is_rejected(ours: httpx.AsyncClient) -> None:
     """rqlite would leave it open, and the writes of all clients would join that transaction."""
     await ours.post("/db/execute", json=["CREATE TABLE t (v)"])
     insert = "INSERT INTO t VALUES (1)"

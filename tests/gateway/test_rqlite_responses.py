@@ -1,4 +1,4 @@
-"""Whether a write that failed may have happened all the same."""
+"""The gateway decides from the response of rqlited whether a failed write may have committed."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from runtime.gateway.sql.responses import results_of
 from runtime.gateway.upstream.connection import Response
 
 
-def test_F126_a_write_whose_password_was_refused_did_not_happen() -> None:
+def test_write_rejected_for_its_password_is_reported_as_not_committed() -> None:
     refused = Response(401, b"remote Execute not authorized\n")
     with pytest.raises(ApiError) as caught:
         results_of(refused, write=True)

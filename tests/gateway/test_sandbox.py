@@ -1,5 +1,5 @@
-"""Statements and files that break the process that reads them, while others are served (F85,
-F121)."""
+"""A statement or a file that breaks its sandbox fails alone, and other requests are served
+meanwhile."""
 
 from __future__ import annotations
 
@@ -38,7 +38,9 @@ SLOW_FILE = (
 )
 
 
-async def test_F121_F291_a_statement_that_needs_too_much_fails_alone(tmp_path: Path) -> None:
+async def test_statement_that_exceeds_a_resource_limit_fails_without_affecting_others(
+    tmp_path: Path,
+) -> None:
     expected = {
         QUOTES: "sql-error",
         DEEP: "sql-error",
@@ -67,7 +69,7 @@ async def test_F121_F291_a_statement_that_needs_too_much_fails_alone(tmp_path: P
         await until(lambda: not running(world))
 
 
-async def test_F121_a_file_that_breaks_its_reader_is_refused_and_others_are_served(
+async def test_import_that_hangs_its_sandbox_is_rejected_while_others_are_served(
     tmp_path: Path,
 ) -> None:
     """The check of the data evaluates a definition that never ends."""
@@ -125,7 +127,7 @@ async def until(holds: Callable[[], object]) -> None:
             await trio.sleep(0.02)
 
 
-async def test_F121_sandboxes_are_confined_and_replaced(
+async def test_sandboxes_are_confined_and_replaced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def count(app: str) -> None:
@@ -145,7 +147,9 @@ async def test_F121_sandboxes_are_confined_and_replaced(
         assert first.rlimit(psutil.RLIMIT_AS)[0] < 2 << 30
         sql = "SELECT datetime(0, 'unixepoch', 'localtime') AS at"
         local = await post(client, "query", sql=sql, max_stale="1h")
-        assert local.json()["items"] == [{"at": "1970-01-01 00:00:00"}], "F115: on every node"
+        assert local.json()["items"] == [{"at": "1970-01-01 00:00:00"}], (
+            "local time is UTC on every node"
+        )
         await count("two")
         for sandbox in world.sandboxes():
             sandbox.kill()
@@ -154,7 +158,7 @@ async def test_F121_sandboxes_are_confined_and_replaced(
         await count("one")
 
 
-async def test_F181_F288_large_answers_are_exact_or_rejected(tmp_path: Path) -> None:
+async def test_large_answers_are_exact_or_rejected(tmp_path: Path) -> None:
     schema = ("CREATE TABLE t (a, b)", "INSERT INTO t VALUES (hex(zeroblob(500000)), 0)")
     numbers = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 9999) SELECT n"
     async with one_database(tmp_path, *schema) as world, world.client() as client:
@@ -172,7 +176,7 @@ async def test_F181_F288_large_answers_are_exact_or_rejected(tmp_path: Path) -> 
         assert kind_of(escaped) == "result-too-large"
 
 
-async def test_F281_small_request_cannot_write_more_than_its_database_may_hold(
+async def test_small_request_cannot_write_more_than_its_database_may_hold(
     tmp_path: Path,
 ) -> None:
     insert = "INSERT INTO t VALUES " + ",".join(["(randomblob(1024))"] * 50)

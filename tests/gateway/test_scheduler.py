@@ -1,4 +1,4 @@
-"""A saturated worker is shared fairly, and rejects what it cannot serve (F276, F277)."""
+"""A saturated worker is shared fairly, and rejects what it cannot serve."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ def test_a_long_iteration_of_uvloop_saturates_the_worker() -> None:
 
 
 @pytest.mark.parametrize("flooder", ["bad", ANONYMOUS])
-def test_F276_a_flood_waits_in_its_order_and_others_pass_it(flooder: str) -> None:
+def test_flood_is_queued_in_order_and_other_applications_overtake_it(flooder: str) -> None:
     async def story() -> None:
         scheduler = new_scheduler()
         flood = flooded(scheduler, flooder)
@@ -143,7 +143,7 @@ def test_F276_a_flood_waits_in_its_order_and_others_pass_it(flooder: str) -> Non
     play(story())
 
 
-def test_F276_a_lone_application_never_waits_for_anonymous_clients() -> None:
+def test_a_lone_application_never_waits_for_anonymous_clients() -> None:
     async def story() -> None:
         scheduler = new_scheduler()
         scheduler.admit("gone")
@@ -185,7 +185,7 @@ def test_rejections_leave_the_worker_time_to_serve(cpu_share: float) -> None:
     play(story())
 
 
-def test_a_worker_that_was_stopped_rejects_nothing() -> None:
+def test_worker_that_was_suspended_rejects_no_waiting_request() -> None:
     async def story() -> None:
         scheduler = new_scheduler()
         waiters = flooded(scheduler, "one")
@@ -207,7 +207,7 @@ def test_requests_in_a_transaction_go_first_and_are_never_rejected() -> None:
     play(story())
 
 
-def test_F276_heavy_work_rests_and_holds_up_only_its_own_application() -> None:
+def test_heavy_work_is_throttled_only_for_its_own_application() -> None:
     async def story() -> None:
         scheduler = new_scheduler()
         scheduler.admit("good")
@@ -233,7 +233,7 @@ def test_F276_heavy_work_rests_and_holds_up_only_its_own_application() -> None:
     play(story())
 
 
-def test_F281_large_requests_that_come_together_take_one_loop_iteration_each() -> None:
+def test_large_requests_that_come_together_take_one_loop_iteration_each() -> None:
     order: list[str] = []
 
     async def story() -> None:
@@ -254,14 +254,14 @@ def test_F281_large_requests_that_come_together_take_one_loop_iteration_each() -
     assert order.count("bad") == 10
 
 
-def test_F277_places_are_kept_for_applications_that_have_none() -> None:
+def test_slots_are_reserved_for_applications_that_hold_none() -> None:
     places = Slots(2)
     assert [places.take(app) for app in "aaabbcd"] == [True, True, False, True, False, True, False]
     places.release("b")
     assert places.take("b")
 
 
-async def test_F277_requests_that_never_end_leave_room_for_another_application() -> None:
+async def test_requests_that_never_end_leave_room_for_another_application() -> None:
     async with gateway(client_connections=16) as world, world.client("two") as other:
         host, port = world.host.url.removeprefix("http://").split(":")
         head = f"Authorization: Bearer {world.keys['one']}\r\nContent-Length: 9"
@@ -280,7 +280,7 @@ async def test_F277_requests_that_never_end_leave_room_for_another_application()
                 pass
 
 
-def test_F276_heavy_work_does_not_rest_on_a_machine_with_time_to_spare() -> None:
+def test_heavy_work_is_not_throttled_while_the_cpu_has_idle_time() -> None:
     async def story() -> None:
         scheduler = new_scheduler(cpu_short=False)
         for _ in range(5):
@@ -290,12 +290,14 @@ def test_F276_heavy_work_does_not_rest_on_a_machine_with_time_to_spare() -> None
     play(story())
 
 
-def test_F276_a_machine_is_short_while_nothing_idles_and_a_moment_longer() -> None:
+def test_cpu_counts_as_saturated_while_it_has_no_idle_time_and_shortly_after() -> None:
     spare = CpuSaturation(itertools.count().__next__, iter([0, 1, 1, 2, 3]).__next__)
     assert [spare.saturated() for _ in range(5)] == [False, False, True, True, False]
 
 
-async def test_F277_nobody_waits_for_a_hop_behind_another_application(tmp_path: Path) -> None:
+async def test_forwarded_query_does_not_wait_behind_those_of_another_application(
+    tmp_path: Path,
+) -> None:
     certificates = [certificate(tmp_path, name) for name in "abc"]
     with rqliteds(tmp_path, "two") as running, socket.create_server(("127.0.0.1", 0)) as deaf:
         await running["two"].ready()
@@ -317,7 +319,7 @@ async def test_F277_nobody_waits_for_a_hop_behind_another_application(tmp_path: 
             nursery.cancel_scope.cancel()
 
 
-async def test_F289_writes_that_nobody_waits_for_leave_room_for_another_application(
+async def test_timed_out_writes_leave_room_for_another_application(
     tmp_path: Path,
 ) -> None:
     with rqliteds(tmp_path, "two") as running, socket.create_server(("127.0.0.1", 0)) as deaf:
@@ -338,7 +340,7 @@ async def test_F289_writes_that_nobody_waits_for_leave_room_for_another_applicat
             assert answer.status_code == 200
 
 
-async def test_F281_no_request_has_a_huge_number_of_names() -> None:
+async def test_request_with_too_many_query_parameters_is_rejected() -> None:
     async with gateway() as world, world.client() as client:
         assert "query parameters" in (await client.get("/healthz?" + 1000 * "a&")).text
 

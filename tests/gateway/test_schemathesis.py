@@ -81,7 +81,7 @@ schemathesis.openapi.media_type(
 
 
 @pytest.mark.long
-async def test_R31_F85_the_gateway_answers_as_its_document_says(tmp_path: Path) -> None:
+async def test_R31_gateway_conforms_to_its_openapi_document(tmp_path: Path) -> None:
     with rqliteds(tmp_path, "users", "empty") as running:
         for each in running.values():
             await each.ready()

@@ -54,7 +54,7 @@ async def acknowledged(world: World, generation: int) -> SealedAck:
     )
 
 
-async def test_P34_an_old_answer_has_its_age_and_wakes_nothing(asleep: World) -> None:
+async def test_P34_stale_read_reports_its_age_and_wakes_nothing(asleep: World) -> None:
     async with asleep.client() as client:
         for max_stale in (3600, "60m", "1h30m"):
             answer = (
@@ -75,7 +75,7 @@ async def test_P34_an_old_answer_has_its_age_and_wakes_nothing(asleep: World) ->
     ],
     ids=str,
 )
-async def test_F53_what_the_sealed_replica_does_not_answer_goes_the_ordinary_way(
+async def test_query_that_the_sealed_replica_cannot_answer_takes_the_ordinary_path(
     asleep: World, members: dict[str, Any]
 ) -> None:
     async with asleep.client() as client:
@@ -83,7 +83,7 @@ async def test_F53_what_the_sealed_replica_does_not_answer_goes_the_ordinary_way
     assert len(asleep.engine.of(DatabaseRequest)) == 1
 
 
-async def test_F53_a_file_that_is_not_the_one_of_the_stop_answers_nothing(
+async def test_sealed_file_that_changed_after_the_stop_is_not_read(
     asleep: World, copy: SealedReplica
 ) -> None:
     await trio.Path(copy.path).touch()
@@ -91,7 +91,7 @@ async def test_F53_a_file_that_is_not_the_one_of_the_stop_answers_nothing(
         assert kind_of(await post(client, "query", sql="SELECT 1", max_stale="1h")) == ASLEEP.type
 
 
-async def test_F53_a_file_that_is_missing_or_damaged_or_has_a_log_answers_nothing(
+async def test_sealed_file_that_is_missing_damaged_or_has_a_wal_is_not_read(
     asleep: World, tmp_path: Path
 ) -> None:
     gone, logged, damaged = (sealed_copy(tmp_path, name) for name in ("gone", "logged", "damaged"))
@@ -120,12 +120,12 @@ async def test_P34_a_sealed_read_changes_no_file_and_errors_wake_nothing(
     assert [path.name for path in await trio.Path(tmp_path).iterdir()] == ["db.sqlite"]
 
 
-async def test_R36_another_application_reads_nothing_of_it(asleep: World) -> None:
+async def test_R36_sealed_replica_is_not_readable_by_another_application(asleep: World) -> None:
     async with asleep.client("two") as client:
         assert kind_of(await post(client, "query", sql="SELECT 1", max_stale="1h")) == ASLEEP.type
 
 
-async def test_F188_no_sealed_replica_is_read_for_ever_whatever_a_client_accepts(
+async def test_sealed_replica_beyond_the_maximum_age_is_not_read_whatever_max_stale_allows(
     copy: SealedReplica,
 ) -> None:
     old = copy.current_at - int(OLDEST_S * 1e6)
@@ -137,14 +137,14 @@ async def test_F188_no_sealed_replica_is_read_for_ever_whatever_a_client_accepts
             assert kind_of(answer) == ASLEEP.type
 
 
-async def test_F85_an_age_that_is_none_is_refused(asleep: World) -> None:
+async def test_invalid_max_stale_is_rejected(asleep: World) -> None:
     async with asleep.client() as client:
         for max_stale in ("soon", "30", "-1s", -1, "", True, [1]):
             answer = await post(client, "query", sql="SELECT 1", max_stale=max_stale)
             assert kind_of(answer) == "bad-request", max_stale
 
 
-async def test_F85_a_strong_read_accepts_no_age_and_an_old_answer_is_bounded_like_any(
+async def test_stale_read_cannot_be_strong_and_obeys_the_row_limit(
     asleep: World,
 ) -> None:
     async with asleep.client() as client:
@@ -154,10 +154,11 @@ async def test_F85_a_strong_read_accepts_no_age_and_an_old_answer_is_bounded_lik
         assert kind_of(large) == "too-many-rows"
 
 
-async def test_P34_closing_cuts_every_reader_off_and_says_when_none_is_left(
+async def test_P34_closing_a_sealed_replica_interrupts_its_readers_and_reports_when_none_is_left(
     asleep: World, copy: SealedReplica
 ) -> None:
-    """Three clients read for ever. They get the error of the normal path at once."""
+    """Three clients run endless reads. They fall back to the ordinary path at once, which returns
+    an error in this test."""
     answers: list[httpx.Response] = []
 
     async def one(client: httpx.AsyncClient) -> None:
@@ -189,7 +190,7 @@ def used(world: World) -> float:
     return seconds
 
 
-async def test_P34_an_older_word_closes_nothing_of_a_newer_sleep(
+async def test_P34_close_for_an_earlier_incarnation_leaves_the_sealed_replica_open(
     asleep: World, copy: SealedReplica
 ) -> None:
     async with asleep.client() as client:
@@ -200,7 +201,7 @@ async def test_P34_an_older_word_closes_nothing_of_a_newer_sleep(
         assert "age_s" in (await post(client, "query", sql="SELECT 1", max_stale="1h")).json()
 
 
-async def test_P34_a_worker_that_does_not_let_go_is_ended(
+async def test_P34_worker_that_does_not_release_a_sealed_replica_is_killed(
     asleep: World, copy: SealedReplica
 ) -> None:
     async with asleep.client() as client:
@@ -212,7 +213,7 @@ async def test_P34_a_worker_that_does_not_let_go_is_ended(
     assert left == [WorkerLeft(1)]
 
 
-async def test_F277_one_application_does_not_take_all_readers(
+async def test_one_application_does_not_take_all_readers(
     asleep: World, copy: SealedReplica
 ) -> None:
     asleep.engine.sealed["two", "users"] = evolve(copy, app="two", incarnation="two-users")

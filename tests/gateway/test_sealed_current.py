@@ -58,7 +58,7 @@ async def turns() -> None:
         await asyncio.sleep(0)
 
 
-def test_F172_a_late_answer_does_not_count_for_a_client_that_came_later(
+def test_late_confirmation_is_not_used_for_a_read_that_arrived_after_it_was_requested(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def story() -> None:
@@ -80,8 +80,8 @@ def test_F172_a_late_answer_does_not_count_for_a_client_that_came_later(
     asyncio.run(story())
 
 
-def test_F51_concurrent_reads_share_one_check(monkeypatch: pytest.MonkeyPatch) -> None:
-    """They accept old rows, so one response of the node serves all of them."""
+def test_concurrent_stale_reads_share_one_check(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The reads accept stale rows, so one response of the node is enough for all of them."""
     monkeypatch.setattr(sealed, "NODE_TIMEOUT_S", 1e6)
 
     async def story() -> None:
@@ -96,7 +96,7 @@ def test_F51_concurrent_reads_share_one_check(monkeypatch: pytest.MonkeyPatch) -
     asyncio.run(story())
 
 
-def test_F392_a_read_that_a_start_cuts_off_retries_but_not_for_ever(
+def test_sealed_read_interrupted_by_a_start_is_retried_a_limited_number_of_times(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(sealed, "RETRY_S", (0, 0))

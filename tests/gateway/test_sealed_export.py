@@ -1,5 +1,5 @@
-"""The copy that an export makes of a sealed file. ``tests/cluster/test_cold_reads.py`` shows that
-it has the newest rows, and wakes nobody."""
+"""Tests of the export of a sealed file. ``tests/cluster/test_cold_reads.py`` shows that such an
+export has the newest rows, and wakes no replica."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from runtime.gateway.routing.sealed import exported
 from tests.page_file.replica import stored
 
 
-def test_F234_export_of_a_sealed_file_is_not_used_after_a_write(tmp_path: Path) -> None:
+def test_export_of_a_sealed_file_is_not_used_after_a_write(tmp_path: Path) -> None:
     file = tmp_path / "rqlite" / "db.sqlite"
     file.parent.mkdir()
     stored(file, "CREATE TABLE t AS SELECT 'kept' AS a")
@@ -35,7 +35,7 @@ def test_F234_export_of_a_sealed_file_is_not_used_after_a_write(tmp_path: Path) 
     assert [one for one in tmp_path.rglob("*") if one.is_file()] == [file]
 
 
-def test_F246_F248_checks_and_new_functions_change_no_row(tmp_path: Path) -> None:
+def test_export_keeps_rows_with_check_constraints_and_newer_sql_functions(tmp_path: Path) -> None:
     file = tmp_path / "rqlite" / "db.sqlite"
     file.parent.mkdir()
     stored(

@@ -1,5 +1,5 @@
-"""Old answers through a gateway whose node has nothing of the database: a member's gateway gives
-them, one hop away, and nothing wakes (P34, F93)."""
+"""A gateway whose node has no replica forwards a stale read to a member, which answers it without
+waking the database (P34)."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ async def old(client: httpx.AsyncClient, max_stale: Any = "1h") -> httpx.Respons
     return await post(client, "query", sql="SELECT count(*) AS n FROM t", max_stale=max_stale)
 
 
-async def test_P34_a_member_answers_with_the_age_and_nothing_wakes(two: Pair) -> None:
+async def test_P34_forwarded_stale_read_reports_its_age_and_wakes_nothing(two: Pair) -> None:
     async with two.outside.client() as client:
         for _ in range(3):
             answer = (await old(client)).json()
@@ -51,7 +51,9 @@ async def test_P34_a_member_answers_with_the_age_and_nothing_wakes(two: Pair) ->
     assert len(two.member.engine.of(ReadSealed)) == 1
 
 
-async def test_P34_what_is_too_old_there_is_woken_by_the_member_alone(two: Pair) -> None:
+async def test_P34_member_requests_the_wake_itself_if_its_sealed_replica_is_too_old(
+    two: Pair,
+) -> None:
     async with two.outside.client() as client:
         assert kind_of(await old(client, "4s")) == ASLEEP.type
         assert two.node_requests() == (0, 1)
@@ -59,7 +61,7 @@ async def test_P34_what_is_too_old_there_is_woken_by_the_member_alone(two: Pair)
         assert "age_s" in (await old(client)).json()
 
 
-async def test_P34_a_query_that_accepts_no_age_goes_to_its_node_as_usual(two: Pair) -> None:
+async def test_P34_query_without_max_stale_asks_its_own_node_for_a_route(two: Pair) -> None:
     async with two.outside.client() as client:
         assert (
             kind_of(await post(client, "query", sql="SELECT count(*) AS n FROM t")) == ASLEEP.type
@@ -68,14 +70,16 @@ async def test_P34_a_query_that_accepts_no_age_goes_to_its_node_as_usual(two: Pa
     assert two.outside.engine.of(ReadSealed) == []
 
 
-async def test_P34_a_member_that_is_down_is_passed_over(two: Pair, tmp_path: Path) -> None:
+async def test_P34_forwarded_stale_read_skips_a_member_that_is_down(
+    two: Pair, tmp_path: Path
+) -> None:
     named(two.outside, nobody([certificate(tmp_path, "gone")] * 3), two.member.hop)
     async with two.outside.client() as client:
         assert "age_s" in (await old(client)).json()
     assert two.node_requests() == (0, 0)
 
 
-async def test_F14_when_no_member_can_be_reached_the_worker_requests_a_route_and_no_second_sealed_read(
+async def test_when_no_member_can_be_reached_the_worker_requests_a_route_and_no_second_sealed_read(
     two: Pair, tmp_path: Path
 ) -> None:
     named(two.outside, nobody([certificate(tmp_path, "gone")] * 3))
@@ -87,8 +91,8 @@ async def test_F14_when_no_member_can_be_reached_the_worker_requests_a_route_and
         assert "age_s" in (await old(client)).json(), "the way that led nowhere is forgotten"
 
 
-async def test_F93_what_came_from_a_gateway_is_never_sent_on(two: Pair, tmp_path: Path) -> None:
-    """Each of the two nodes takes the other for a member."""
+async def test_forwarded_stale_read_is_not_forwarded_again(two: Pair, tmp_path: Path) -> None:
+    """Each of the two nodes believes that the other one is a member."""
     third = certificate(tmp_path, "fourth")
     async with gateway(certificate=third) as other:
         other.engine.sealed[USERS] = sealed_copy(tmp_path, "other.sqlite")

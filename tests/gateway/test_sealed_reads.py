@@ -1,6 +1,5 @@
-"""Old answers of databases that sleep, from a real node with real rqlited: in milliseconds and
-without waking them; never torn, never older than they say, however often the database wakes under
-its readers (F53)."""
+"""A real node answers stale reads of a hibernating database without waking it. An answer is never
+older than the age that it reports."""
 
 from __future__ import annotations
 
@@ -82,9 +81,11 @@ async def test_P34_a_sleeping_database_answers_without_waking(tmp_path: Path) ->
         print(f"each {each * 1000:.2f} ms")
 
 
-async def test_F53_an_age_that_is_not_known_is_refused(tmp_path: Path) -> None:
-    """A node that was started since does not know it; and a file that somebody has written to is
-    not the seal's."""
+async def test_stale_read_wakes_the_database_if_the_age_of_its_file_is_unknown(
+    tmp_path: Path,
+) -> None:
+    """A node that has restarted since the seal does not know the age. A file that was modified
+    since then no longer matches the seal."""
     async with single_node(tmp_path, hibernation_timeout="400ms") as w:
         await filled(w, 10)
         await until_asleep([w], sealed=True)

@@ -1,4 +1,5 @@
-"""F160: the rqlited behind a gate is stalled, and ends no connection. Other members answer."""
+"""When the rqlited behind a gate stalls without closing its connections, other members answer the
+queries."""
 
 from __future__ import annotations
 
@@ -91,7 +92,9 @@ async def insert(client: httpx.AsyncClient, value: str, *, key: str = "") -> htt
 
 
 @pytest.mark.parametrize("consistency", ["weak", "strong"])
-async def test_F160_a_read_is_answered_by_another_member(tmp_path: Path, consistency: str) -> None:
+async def test_read_goes_to_another_member_when_rqlited_stalls(
+    tmp_path: Path, consistency: str
+) -> None:
     async with members(tmp_path) as two, two.own.client() as client:
         with stopped(two.stalled), trio.fail_after(WITHIN):
             await trio.sleep(LEASE_S)
@@ -109,7 +112,7 @@ async def test_F160_a_read_is_answered_by_another_member(tmp_path: Path, consist
         assert await values(client, consistency=consistency) == ["own"]
 
 
-async def test_F160_F86_a_write_goes_to_another_member_only_if_it_cannot_happen_twice(
+async def test_write_to_a_stalled_rqlited_is_not_resent_but_later_writes_go_to_another_member(
     tmp_path: Path,
 ) -> None:
     async with members(tmp_path) as two, two.own.client() as client:
@@ -122,7 +125,9 @@ async def test_F160_F86_a_write_goes_to_another_member_only_if_it_cannot_happen_
                 assert await values(there) == ["other", "later"]
 
 
-async def test_F160_F86_a_write_with_a_key_goes_to_another_member(tmp_path: Path) -> None:
+async def test_write_with_an_idempotency_key_goes_to_another_member_when_rqlited_stalls(
+    tmp_path: Path,
+) -> None:
     async with members(tmp_path) as two, two.own.client() as client:
         with stopped(two.stalled), trio.fail_after(WITHIN):
             answer = await insert(client, "keyed", key="once")
@@ -131,10 +136,10 @@ async def test_F160_F86_a_write_with_a_key_goes_to_another_member(tmp_path: Path
                 assert await values(there) == ["other", "keyed"]
 
 
-async def test_F160_F107_a_write_that_waits_for_the_writer_has_not_happened(
+async def test_queued_writes_go_to_another_member_when_rqlited_stalls(
     tmp_path: Path,
 ) -> None:
-    """So another member runs it, also without a key."""
+    """They were never sent, so they need no idempotency key to be run elsewhere."""
     async with members(tmp_path) as two, two.own.client() as client:
         outcomes: list[int] = []
 
@@ -151,7 +156,7 @@ async def test_F160_F107_a_write_that_waits_for_the_writer_has_not_happened(
             assert len(await values(there)) == 1 + 19
 
 
-async def test_F160_a_long_statement_is_not_a_stall(tmp_path: Path) -> None:
+async def test_a_long_statement_is_not_a_stall(tmp_path: Path) -> None:
     async with members(tmp_path, query_timeout_s=3 * STALL_S) as two, two.own.client() as client:
 
         async def read() -> None:
@@ -165,7 +170,9 @@ async def test_F160_a_long_statement_is_not_a_stall(tmp_path: Path) -> None:
         assert two.node_requests() == node_requests
 
 
-async def test_F160_nothing_is_given_up_while_nobody_else_can_answer(tmp_path: Path) -> None:
+async def test_write_keeps_waiting_for_a_stalled_rqlited_if_there_is_no_other_member(
+    tmp_path: Path,
+) -> None:
     async with members(tmp_path) as two, two.own.client() as client:
         del two.own.engine.others[USERS]
         node_requests = two.node_requests()
@@ -180,7 +187,7 @@ async def test_F160_nothing_is_given_up_while_nobody_else_can_answer(tmp_path: P
         assert await values(client) == ["own", "patient"]
 
 
-async def test_F160_F93_a_forwarded_query_goes_back_and_to_the_next_member(tmp_path: Path) -> None:
+async def test_forwarded_query_moves_to_the_next_member_when_rqlited_stalls(tmp_path: Path) -> None:
     async with members(tmp_path) as two:
         outside = certificate(tmp_path, "outside")
         for member in (two.own, two.other):

@@ -1,4 +1,4 @@
-"""The steps of open transactions that come late, twice or after the end (F196)."""
+"""Steps of open transactions may arrive late, twice, or after the transaction has ended."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SLOW = f"SELECT count(*) FROM {ONES} a JOIN {ONES} b ON a.value = b.value"
 LONG = "INSERT INTO t(name) VALUES ('ghost')" + ",(NULL)" * 6000
 
 
-async def test_F196_a_late_duplicate_of_a_step_has_no_effect(empty: World) -> None:
+async def test_a_late_duplicate_of_a_step_has_no_effect(empty: World) -> None:
     await prepare(empty, *LOG)
     async with empty.client() as client:
         tx = Transaction(client)
@@ -34,7 +34,7 @@ async def test_F196_a_late_duplicate_of_a_step_has_no_effect(empty: World) -> No
         assert await rows(client, "SELECT what FROM log") == [["one"], ["two"]]
 
 
-async def test_R36_nobody_sees_the_steps_of_others(empty: World) -> None:
+async def test_R36_transaction_never_sees_the_uncommitted_steps_of_another(empty: World) -> None:
     told: list[object] = []
     await prepare(empty, *LOG)
     async with empty.client() as client:
@@ -66,7 +66,7 @@ async def test_R36_nobody_sees_the_steps_of_others(empty: World) -> None:
     assert 500 not in told
 
 
-async def test_F277_transactions_that_begin_at_one_moment_all_count(tmp_path: Path) -> None:
+async def test_concurrent_begins_cannot_exceed_the_session_limit(tmp_path: Path) -> None:
     told: list[int] = []
     most = -(-SESSIONS // 3)  # the share of one database
 

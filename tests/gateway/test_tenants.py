@@ -106,7 +106,9 @@ async def _a_key_opens_only_its_own(node: Node, key: str, token: str) -> None:
     assert [await as_rqlite(node, name, key, CREATE) for name in ("t-1", "users")] == [200, 403]
 
 
-async def test_R22_R23_R24_R25_examples_typos_and_keys_of_tenants(tmp_path: Path) -> None:
+async def test_R22_R23_R24_R25_documented_examples_work_reads_create_nothing_and_keys_open_only_their_databases(
+    tmp_path: Path,
+) -> None:
     async with (
         cluster(
             tmp_path,
@@ -128,7 +130,9 @@ async def test_R22_R23_R24_R25_examples_typos_and_keys_of_tenants(tmp_path: Path
                 await _reads_create_nothing(node, client, tx.token)
 
 
-async def test_R23_where_creation_is_explicit_it_needs_an_admin(tmp_path: Path) -> None:
+async def test_R23_explicit_creation_mode_lets_only_an_admin_create_databases(
+    tmp_path: Path,
+) -> None:
     async with single_node(
         tmp_path, database={"create": "explicit"}, gateway={"rqlite_listen": "127.0.0.1:0"}
     ) as node:

@@ -53,7 +53,9 @@ async def shows(world: World, pair: Pem) -> None:
             await trio.sleep(0.05)
 
 
-async def test_a_client_is_served_over_TLS_and_of_its_old_versions_none(tmp_path: Path) -> None:
+async def test_gateway_serves_tls_1_2_and_1_3_but_not_older_versions_or_plain_http(
+    tmp_path: Path,
+) -> None:
     pair = AUTHORITY.pair()
     async with gateway(public=PublicTls(*pair.write(tmp_path))) as world:
         assert world.address.startswith("https://127.0.0.1:")
@@ -76,7 +78,7 @@ async def test_a_client_is_served_over_TLS_and_of_its_old_versions_none(tmp_path
             await httpx.AsyncClient().get(f"{plain}/healthz")
 
 
-async def test_a_renewed_pair_is_shown_to_new_connections_and_those_that_are_open_go_on(
+async def test_renewed_certificate_is_used_for_new_connections_and_open_ones_continue(
     tmp_path: Path,
 ) -> None:
     first, second = AUTHORITY.pair(), AUTHORITY.pair(rsa_key=True)
@@ -92,7 +94,7 @@ async def test_a_renewed_pair_is_shown_to_new_connections_and_those_that_are_ope
         await shows(world, second)
 
 
-async def test_a_broken_renewal_keeps_what_serves_says_so_and_is_fixed_by_the_next(
+async def test_broken_certificate_renewal_is_reported_and_the_old_one_serves_until_it_is_fixed(
     tmp_path: Path,
 ) -> None:
     good, broken, fixed = (
@@ -146,7 +148,7 @@ async def test_a_broken_renewal_keeps_what_serves_says_so_and_is_fixed_by_the_ne
         ("good", "locked", "key", "holds a key with a passphrase"),
     ],
 )
-def test_R13_a_wrong_pair_is_reported_with_its_file_key_and_line_before_anything_is_touched(
+def test_R13_invalid_certificate_or_key_is_reported_with_its_file_setting_and_line(
     tmp_path: Path, certificate: bytes | str | None, key: bytes | str | None, of: str, reason: str
 ) -> None:
     files = {"certificate": tmp_path / "c.pem", "key": tmp_path / "k.pem"}
@@ -174,7 +176,7 @@ def test_R13_a_wrong_pair_is_reported_with_its_file_key_and_line_before_anything
 
 
 @pytest.mark.parametrize(("given", "other"), [("certificate", "key"), ("key", "certificate")])
-def test_R13_one_without_the_other_is_refused(given: str, other: str) -> None:
+def test_R13_tls_certificate_and_key_must_be_set_together(given: str, other: str) -> None:
     with pytest.raises(
         SettingsError, match=f"gateway.tls_{given}: needs gateway.tls_{other} beside it"
     ):

@@ -23,7 +23,7 @@ async def bearer(world: World, database: str = "users") -> dict[str, str]:
     return {"Authorization": f"Bearer {issued.json()['token']}"}
 
 
-async def test_F398_the_token_of_a_dropped_database_opens_no_newer_one(tmp_path: Path) -> None:
+async def test_the_token_of_a_dropped_database_opens_no_newer_one(tmp_path: Path) -> None:
     certificates = [certificate(tmp_path, name) for name in ("outside", "member", "third")]
     with rqliteds(tmp_path, "one") as running:
         await running["one"].ready()

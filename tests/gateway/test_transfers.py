@@ -1,4 +1,4 @@
-"""Whole databases out and in, with real workers and real rqlited, here and over the hop."""
+"""Tests of exports and imports with real workers and a real rqlited, both local and forwarded."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def damaged(file: bytes) -> bytes:
     return file[:page] + bytes(100) + file[page + 100 :]
 
 
-async def test_F85_what_is_damaged_or_not_allowed_never_reaches_rqlited(served: World) -> None:
+async def test_damaged_or_forbidden_import_never_reaches_rqlited(served: World) -> None:
     one_row = database("CREATE TABLE t (v)", "INSERT INTO t VALUES (1)")
     async with served.client() as client:
         for file, reason in (
@@ -72,7 +72,7 @@ async def test_F85_what_is_damaged_or_not_allowed_never_reaches_rqlited(served: 
     assert not served.engine.imported
 
 
-async def test_F85_the_file_is_bounded(served: World) -> None:
+async def test_oversized_import_and_invalid_transfer_parameters_are_rejected(served: World) -> None:
     async with served.client() as client:
         for file in (bytes(1_200_001), database("CREATE TABLE t AS SELECT zeroblob(300000)")):
             refused = await client.post(IMPORT, content=file)
@@ -82,7 +82,9 @@ async def test_F85_the_file_is_bounded(served: World) -> None:
         assert kind_of(await client.get("/v1/database/export?database=../x")) == "invalid-name"
 
 
-async def test_P30_an_export_is_counted_until_its_client_has_it_or_has_left(served: World) -> None:
+async def test_P30_export_holds_its_gate_until_the_client_finishes_or_disconnects(
+    served: World,
+) -> None:
     """A client that reads nothing holds the gate; one that leaves does not."""
     async with served.client() as client:
         await post(client, "create-table", schema="CREATE TABLE t (v)")
@@ -107,7 +109,7 @@ async def test_P30_an_export_is_counted_until_its_client_has_it_or_has_left(serv
 
 
 @pytest.mark.long
-async def test_R37_an_export_that_nobody_reads_ends(tmp_path: Path) -> None:
+async def test_R37_export_that_is_never_read_times_out(tmp_path: Path) -> None:
     with rqliteds(tmp_path, "one") as running:
         await running["one"].ready()
         url = running["one"].url
@@ -124,7 +126,9 @@ async def test_R37_an_export_that_nobody_reads_ends(tmp_path: Path) -> None:
                         pass
 
 
-async def test_F93_an_export_and_the_check_of_an_import_go_over_the_hop(tmp_path: Path) -> None:
+async def test_export_and_the_emptiness_check_of_an_import_are_forwarded_to_a_member(
+    tmp_path: Path,
+) -> None:
     made = [certificate(tmp_path, name) for name in ("outside", "member")]
     users = ("one", "users")
     with rqliteds(tmp_path, "one") as running:

@@ -58,7 +58,7 @@ def against(
     asyncio.run(run())
 
 
-def test_R37_a_late_read_ends_its_connection_and_frees_its_slot() -> None:
+def test_R37_read_that_times_out_closes_its_connection_and_frees_its_slot() -> None:
     async def story(server: Server, upstream: Upstream, url: str) -> None:
         soon = asyncio.get_running_loop().time() + 0.05
         with pytest.raises(TimeoutError):
@@ -71,7 +71,7 @@ def test_R37_a_late_read_ends_its_connection_and_frees_its_slot() -> None:
 
 
 @pytest.mark.parametrize("given_up", ["late", "cancelled"])
-def test_P30_F90_a_write_that_nobody_waits_for_goes_on_and_reports_when_it_is_done(
+def test_P30_abandoned_write_continues_and_reports_when_it_is_done(
     given_up: str,
 ) -> None:
     async def story(server: Server, upstream: Upstream, url: str) -> None:
@@ -97,7 +97,7 @@ def test_P30_F90_a_write_that_nobody_waits_for_goes_on_and_reports_when_it_is_do
     against(story)
 
 
-def test_R37_a_wait_for_a_slot_is_late_too_and_has_sent_nothing() -> None:
+def test_R37_request_that_times_out_waiting_for_a_slot_has_sent_nothing() -> None:
     async def story(server: Server, upstream: Upstream, url: str) -> None:
         loop = asyncio.get_running_loop()
         first = loop.create_task(upstream.send(url, "/", b"body", 99, Attempt()))
@@ -124,7 +124,7 @@ class Silent(asyncio.Transport):
         return False
 
 
-def test_F123_who_has_answered_is_read_from_the_headers_alone() -> None:
+def test_served_by_is_parsed_from_the_headers_and_not_from_the_body() -> None:
     async def served_by() -> bytes:
         connection = Connection()
         connection.connection_made(Silent())
@@ -141,7 +141,7 @@ def test_F123_who_has_answered_is_read_from_the_headers_alone() -> None:
     assert asyncio.run(served_by()) == b"the leader"
 
 
-def test_F86_a_connection_that_breaks_reports_that_it_is_done_once() -> None:
+def test_a_connection_that_breaks_reports_that_it_is_done_once() -> None:
     async def story(_server: Server, upstream: Upstream, _url: str) -> None:
         calls: list[str] = []
 
@@ -164,7 +164,7 @@ def test_F86_a_connection_that_breaks_reports_that_it_is_done_once() -> None:
     against(story)
 
 
-def test_slots_go_to_who_waits_for_longest_and_none_is_lost() -> None:
+def test_slots_are_granted_in_order_and_cancellation_loses_none() -> None:
     async def story() -> None:
         pool = Pool("http://x:1", "x", 1, "", 1)
         await pool.acquire()

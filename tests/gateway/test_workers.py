@@ -82,7 +82,7 @@ async def test_R21_the_steps_of_a_transaction_may_reach_any_worker(tmp_path: Pat
             await tx.commit(again=True)
 
 
-async def test_F86_another_worker_takes_over_when_the_writer_is_killed(tmp_path: Path) -> None:
+async def test_another_worker_takes_over_when_the_writer_is_killed(tmp_path: Path) -> None:
     async with several(tmp_path) as (world, clients):
         (writer, _), (_, survivor) = clients.items()
         assert (await keyed(survivor, "key", "exec", sql=INCREMENT)).status_code == 200

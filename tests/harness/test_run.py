@@ -28,7 +28,7 @@ def harness(*arguments: object, path: str = os.environ["PATH"]) -> subprocess.Co
 
 @pytest.mark.real
 @pytest.mark.long
-def test_ctrl_c_ends_all_that_was_started(tmp_path: Path) -> None:
+def test_ctrl_c_stops_all_processes_of_the_harness_and_removes_its_files(tmp_path: Path) -> None:
     environment = os.environ | {"TMPDIR": str(tmp_path)}
     with subprocess.Popen(
         HARNESS, cwd=ROOT, env=environment, stdout=subprocess.PIPE, text=True
@@ -56,16 +56,14 @@ def test_ctrl_c_ends_all_that_was_started(tmp_path: Path) -> None:
     ],
 )
 @pytest.mark.slow
-def test_what_is_wrong_with_the_arguments_takes_one_line(
-    arguments: list[str], message: str
-) -> None:
+def test_invalid_arguments_give_a_one_line_error(arguments: list[str], message: str) -> None:
     run = harness(*arguments)
     assert run.returncode == 2
     assert message in run.stderr
     assert run.stderr.count("\n") == 1
 
 
-def test_a_machine_without_namespaces_says_so_in_one_line(tmp_path: Path) -> None:
+def test_machine_without_namespaces_gives_a_one_line_error(tmp_path: Path) -> None:
     run = harness(path=str(tmp_path))
     assert run.returncode == 2
     assert "this machine gives a process no namespaces" in run.stderr

@@ -90,7 +90,9 @@ def materialized(history: History, index: int, file: Path) -> dict[str, Any]:
         return contents(connection)
 
 
-def test_H3_each_position_has_what_sqlite_had(db: Database, tmp_path: Path) -> None:
+def test_H3_contents_at_each_position_equal_those_of_plain_sqlite(
+    db: Database, tmp_path: Path
+) -> None:
     expected: dict[str, dict[str, Any]] = {}
     with closing(plain()) as oracle:
         for number, step in enumerate(STEPS):
@@ -120,7 +122,7 @@ def test_H3_each_position_has_what_sqlite_had(db: Database, tmp_path: Path) -> N
 
 
 @pytest.mark.long
-def test_H2_a_cut_log_is_archived_and_a_member_that_missed_it_fetches_its_gap(
+def test_H2_truncated_raft_log_is_archived_and_a_member_that_missed_it_fetches_its_gap(
     three: list[Node], db: Database, tmp_path: Path
 ) -> None:
     def write_until_cut(members: list[tuple[ReplicaFiles, History]]) -> None:

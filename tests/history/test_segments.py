@@ -43,18 +43,18 @@ TAIL = Segment("h", 1, 10, 14, "tail", 1, term=3)
     "one",
     [writes(1, 9), TAIL, checkpoint(5, 2, 1), link(1, 1), link(2, 14, at(7), LogEnd(1, 3, 14))],
 )
-def test_a_name_has_the_whole_description(one: Segment) -> None:
+def test_segment_is_parsed_back_from_its_file_name(one: Segment) -> None:
     assert Segment.parse(one.name) == one
 
 
 @pytest.mark.parametrize(
     "name", ["dropped.json", "../h.1.1.2.3.writes", "h/x.1.1.2.3.writes", "h.1.01.2.3.writes", ""]
 )
-def test_other_names_are_rejected(name: str) -> None:
+def test_malformed_segment_names_are_ignored(name: str) -> None:
     assert segments.parse_all([name]) == []
 
 
-def test_every_changed_byte_and_every_cut_is_noticed(tmp_path: Path) -> None:
+def test_every_changed_byte_and_every_truncation_of_a_segment_is_detected(tmp_path: Path) -> None:
     written = [Write(3, 70, b"first"), Write(8, 60, b"second" * 9)]
     one = segments.write_entries(tmp_path, "h", 1, 2, 9, written)
     file = tmp_path / one.name
@@ -70,7 +70,7 @@ def test_every_changed_byte_and_every_cut_is_noticed(tmp_path: Path) -> None:
                 segments.verify(file, one)
 
 
-def test_each_checkpoint_of_a_chain_gives_its_file_again(tmp_path: Path) -> None:
+def test_each_checkpoint_of_a_chain_reproduces_its_file(tmp_path: Path) -> None:
     history, source, chance = History(tmp_path / "h"), tmp_path / "db", random.Random(1)
     files: dict[int, bytes] = {}
     with closing(sqlite3.connect(source, isolation_level=None)) as db:
@@ -107,7 +107,9 @@ def test_a_plan_takes_the_newest_complete_checkpoint_and_any_overlapping_writes(
         (21, NotYet, "the newest is 1.20"),
     ],
 )
-def test_H3_a_position_that_is_missing_is_named(index: int, error: type[Gap], text: str) -> None:
+def test_H3_plan_for_a_missing_position_raises_an_error_that_names_it(
+    index: int, error: type[Gap], text: str
+) -> None:
     timeline = Timeline("h", [checkpoint(5, 1), writes(5, 10), writes(15, 20)])
     with pytest.raises(Gap, match=text) as raised:
         timeline.plan(at(index))
@@ -115,7 +117,7 @@ def test_H3_a_position_that_is_missing_is_named(index: int, error: type[Gap], te
     assert timeline.head() == Position(1, 10)
 
 
-def test_H1_a_tail_is_no_history_until_a_link_names_it() -> None:
+def test_H1_log_tail_is_not_part_of_history_until_a_link_refers_to_it() -> None:
     files = [link(1, 1), writes(1, 10), TAIL]
     timeline = Timeline("h", files)
     assert timeline.holds(at(14, term=3))

@@ -179,7 +179,9 @@ def damage(file: Path) -> None:
         opened.write(b"damage")
 
 
-async def test_any_node_materializes_from_what_the_members_have_together(cluster: Cluster) -> None:
+async def test_any_node_materializes_a_position_from_the_segments_of_several_members(
+    cluster: Cluster,
+) -> None:
     a, b, c = cluster.places.values()
     a.archive(1, 5)
     b.archive(4, 9)
@@ -190,7 +192,7 @@ async def test_any_node_materializes_from_what_the_members_have_together(cluster
         await c.rows(8)
 
 
-async def test_F406_a_damaged_segment_is_replaced_from_another_member(cluster: Cluster) -> None:
+async def test_a_damaged_segment_is_replaced_from_another_member(cluster: Cluster) -> None:
     a, b, c = cluster.places.values()
     damage(a.own.file(a.archive(1, 9)[0]))
     second = b.archive(1, 4, 9)[1]
@@ -251,7 +253,9 @@ async def restored(cluster: Cluster) -> None:
     a.archive(12, 15, generation=2)
 
 
-async def test_H4_the_end_of_a_generation_stays_in_history(cluster: Cluster) -> None:
+async def test_H4_last_writes_of_a_generation_stay_readable_after_a_restore(
+    cluster: Cluster,
+) -> None:
     await restored(cluster)
     a = cluster.places["a"]
     cluster.down.add("b")
@@ -316,7 +320,7 @@ def test_snapshot_with_a_damaged_page_does_not_become_a_checkpoint(tmp_path: Pat
     assert [history.checkpoint(files, 1, verify=True)] == history.segments()
 
 
-async def test_a_time_means_the_last_write_before_it(cluster: Cluster) -> None:
+async def test_timestamp_resolves_to_the_last_write_before_it(cluster: Cluster) -> None:
     await restored(cluster)
     resolve = cluster.places["c"].histories.resolve
     for hours, expected in [(1.5, "1.1"), (7, "1.7"), (12.2, "1.12"), (12.7, "2.12"), (50, "2.15")]:
@@ -359,7 +363,7 @@ async def test_H2_a_member_fills_its_gaps_from_another_one(cluster: Cluster) -> 
     assert await b.rows(42) == upto(42)
 
 
-async def test_retention_keeps_the_window_and_bookmarks_and_in_the_end_one_base(
+async def test_retention_keeps_the_window_and_bookmarks_and_finally_one_full_checkpoint(
     cluster: Cluster,
 ) -> None:
     a = cluster.places["a"]
@@ -384,7 +388,9 @@ async def test_retention_keeps_the_window_and_bookmarks_and_in_the_end_one_base(
     assert await a.histories.resolve(ID, time=START + 50 * HOUR) == Position(1, 10)
 
 
-async def test_F407_history_that_outgrows_its_application_is_shortened(cluster: Cluster) -> None:
+async def test_history_that_exceeds_the_limit_of_its_application_is_shortened(
+    cluster: Cluster,
+) -> None:
     a, file = cluster.places["a"], cluster.directory / "db"
     for index in range(30, 40):
         with closing(sqlite3.connect(file)) as db:
@@ -403,7 +409,9 @@ async def test_F407_history_that_outgrows_its_application_is_shortened(cluster: 
     assert ["shop holds as much" in one.summary for one in retention.problems()] == [True]
 
 
-async def test_only_what_nobody_can_claim_is_collected(cluster: Cluster) -> None:
+async def test_sweep_deletes_only_old_histories_that_no_database_can_claim(
+    cluster: Cluster,
+) -> None:
     a, _, c = cluster.places.values()
     a.archive(1, 5)
     await c.histories.fetch(FORK, Generation(origin=Origin(ID, Position(1, 4))), ("a",))

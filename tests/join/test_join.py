@@ -124,7 +124,7 @@ async def rejected(place: Path, url: str, token: str) -> str:
     return str(caught.value)
 
 
-async def test_F472_a_wrong_or_expired_token_gets_an_error_and_changes_nothing(
+async def test_a_wrong_or_expired_token_gets_an_error_and_changes_nothing(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path) as its:
@@ -161,7 +161,7 @@ async def test_a_cluster_of_0_2_0_is_refused_with_how_to_import_it(tmp_path: Pat
         assert "`torpor import`" in await rejected(tmp_path, its.url, its.token().text)
 
 
-async def test_F473_a_server_of_another_cluster_gets_no_request(tmp_path: Path) -> None:
+async def test_join_sends_no_request_to_a_server_of_another_cluster(tmp_path: Path) -> None:
     async with cluster(tmp_path) as its:
         theirs = OTHER.issue(["127.0.0.1"])
         with_our_ca = theirs.certificate.replace(OTHER.pem.encode(), its.ca.pem.encode())
@@ -174,7 +174,7 @@ async def test_F473_a_server_of_another_cluster_gets_no_request(tmp_path: Path) 
             assert not received
 
 
-async def test_F473_a_wrong_url_or_a_closed_port_is_named(tmp_path: Path) -> None:
+async def test_a_wrong_url_or_a_closed_port_is_named(tmp_path: Path) -> None:
     async with cluster(tmp_path) as its:
         token = its.token().text
         async with impostor(its.ca.issue(["localhost"]), ok(b"{}")) as (url, _):
@@ -190,7 +190,7 @@ async def test_F473_a_wrong_url_or_a_closed_port_is_named(tmp_path: Path) -> Non
             assert f"port {port}" in await rejected(tmp_path, its.url, token)
 
 
-async def test_F474_a_retired_machine_with_the_key_of_the_ca_cannot_relay_or_answer_a_join(
+async def test_a_retired_machine_with_the_key_of_the_ca_cannot_relay_or_answer_a_join(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path) as its:
@@ -213,7 +213,7 @@ async def test_F474_a_retired_machine_with_the_key_of_the_ca_cannot_relay_or_ans
             assert "may be a retired machine" in await rejected(tmp_path, url, token.text)
 
 
-async def test_F475_garbage_and_silent_connections_do_not_end_the_listener(tmp_path: Path) -> None:
+async def test_garbage_and_silent_connections_do_not_end_the_listener(tmp_path: Path) -> None:
     async with cluster(tmp_path) as its:
         port = int(its.url.rpartition(":")[2])
         trusting = ssl.create_default_context(cadata=its.ca.pem)
@@ -229,7 +229,7 @@ async def test_F475_garbage_and_silent_connections_do_not_end_the_listener(tmp_p
         assert welcome == its.welcome
 
 
-async def test_F477_a_node_inherits_the_settings_and_the_bucket_and_needs_its_token_once(
+async def test_joining_node_inherits_settings_and_bucket_and_needs_its_token_only_once(
     tmp_path: Path,
 ) -> None:
     theirs = ["database.replication_factor=5", "database.create=explicit", "gateway.workers=4"]
@@ -295,7 +295,7 @@ def test_saved_settings_are_read_back_as_they_were(tmp_path: Path, changes: Sequ
     assert load(None, here, saved=True) == settings
 
 
-async def test_F476_a_certificate_is_renewed_before_it_ends_and_for_a_new_address(
+async def test_certificate_is_renewed_before_it_expires_and_for_a_new_address(
     autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now, renewed = dt.datetime.now(dt.UTC), list[Pair]()
@@ -319,7 +319,7 @@ async def test_F476_a_certificate_is_renewed_before_it_ends_and_for_a_new_addres
     assert renewed[-1] == tls.pair
 
 
-async def test_F478_login_sends_its_key_only_to_the_pinned_ca(
+async def test_login_sends_its_key_only_to_the_pinned_ca(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))

@@ -1,5 +1,5 @@
-"""Directories: where data is, when it may start, and that nothing is deleted at once (R50, F80,
-F82, P54)."""
+"""Tests of the directories of replicas: their layout, when one counts as intact, and that one is
+set aside instead of being deleted (R50, P54)."""
 
 import json
 import os
@@ -27,7 +27,9 @@ def with_raft_state(directories: Directories) -> Path:
     return place.path
 
 
-def test_R50_the_layout_is_name_incarnation_rqlite(directories: Directories) -> None:
+def test_R50_replica_directory_is_laid_out_by_name_and_incarnation(
+    directories: Directories,
+) -> None:
     place = directories.create(NAME, INCARNATION, NODE)
     assert place.path == directories.data_dir / "my__app_users" / "s1-7-00ff"
     assert sorted(each.name for each in place.path.iterdir()) == ["marker", "rqlite"]
@@ -42,13 +44,15 @@ def test_R50_the_layout_is_name_incarnation_rqlite(directories: Directories) -> 
 @pytest.mark.parametrize(
     "bad", ["", ".", "..", ".history", "a/b", "a\\b", "A", "a\x00", "a b", "é", "a" * 256, "a\n"]
 )
-def test_F82_no_name_leads_out_of_the_data_directory(directories: Directories, bad: str) -> None:
+def test_no_name_escapes_the_data_directory(directories: Directories, bad: str) -> None:
     for name, incarnation in ((bad, INCARNATION), (NAME, bad)):
         with pytest.raises(ValueError, match="cannot be the name of a directory"):
             directories.replica(name, incarnation)
 
 
-def test_P54_intact_is_marker_and_raft_state_and_nothing_less(directories: Directories) -> None:
+def test_P54_replica_is_intact_only_with_a_matching_marker_and_raft_state(
+    directories: Directories,
+) -> None:
     place = directories.replica(NAME, INCARNATION)
     assert not directories.intact(place)
     directories.create(NAME, INCARNATION, NODE)
@@ -66,7 +70,7 @@ def test_P54_intact_is_marker_and_raft_state_and_nothing_less(directories: Direc
     assert not directories.intact(place)
 
 
-def test_F80_a_directory_is_set_aside_whole_and_its_name_is_free_again(
+def test_a_directory_is_set_aside_whole_and_its_name_is_free_again(
     directories: Directories,
 ) -> None:
     path = with_raft_state(directories)
@@ -84,12 +88,14 @@ def test_F80_a_directory_is_set_aside_whole_and_its_name_is_free_again(
     assert list(directories.replicas()) == []
 
 
-def test_F80_the_longest_names_can_be_set_aside(directories: Directories) -> None:
+def test_the_longest_names_can_be_set_aside(directories: Directories) -> None:
     place = directories.create("a" * 190, "b" * 200, NODE)
     assert directories.set_aside(place) is not None
 
 
-def test_F80_only_a_marker_makes_a_directory_ours(directories: Directories) -> None:
+def test_directory_counts_as_a_replica_only_with_a_matching_marker(
+    directories: Directories,
+) -> None:
     path = with_raft_state(directories)
     assert [directories.replica(*each).path for each in directories.marked()] == [path]
     path.rename(path.with_name("s1-8-0000"))
@@ -98,7 +104,7 @@ def test_F80_only_a_marker_makes_a_directory_ours(directories: Directories) -> N
     assert directories.marked() == []
 
 
-def test_F80_only_what_is_recognisably_ours_is_listed(directories: Directories) -> None:
+def test_listing_of_replicas_ignores_unrelated_files_and_links(directories: Directories) -> None:
     with_raft_state(directories)
     (directories.data_dir / "README.txt").write_text("hello")
     (directories.data_dir / "node.sqlite").write_text("hello")
@@ -109,7 +115,9 @@ def test_F80_only_what_is_recognisably_ours_is_listed(directories: Directories) 
     ]
 
 
-def test_P34_an_absent_and_an_empty_WAL_are_empty(directories: Directories) -> None:
+def test_P34_wal_counts_as_empty_when_it_is_absent_or_has_no_bytes(
+    directories: Directories,
+) -> None:
     place = directories.create(NAME, INCARNATION, NODE)
     wal = place.rqlite / "db.sqlite-wal"
     assert place.wal_empty
@@ -119,7 +127,7 @@ def test_P34_an_absent_and_an_empty_WAL_are_empty(directories: Directories) -> N
     assert not place.wal_empty
 
 
-def test_R61_an_unusable_data_directory_is_one_line_with_its_cause(tmp_path: Path) -> None:
+def test_R61_unusable_data_directory_gives_a_one_line_error_with_its_cause(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     for data in (tmp_path / "file", tmp_path / "file" / "data", Path("/proc/torpor-data")):
         with pytest.raises(
@@ -129,7 +137,7 @@ def test_R61_an_unusable_data_directory_is_one_line_with_its_cause(tmp_path: Pat
         assert "\n" not in str(caught.value)
 
 
-def test_F126_no_other_user_may_enter_the_data_directory(tmp_path: Path) -> None:
+def test_no_other_user_may_enter_the_data_directory(tmp_path: Path) -> None:
     place = tmp_path / "data"
     place.mkdir(mode=0o755)
     Directories(place).prepare()
@@ -137,7 +145,7 @@ def test_F126_no_other_user_may_enter_the_data_directory(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("pattern", ["*/*", "**/file"])
-def test_a_search_goes_on_when_a_directory_is_deleted_meanwhile(
+def test_file_search_continues_when_a_directory_is_deleted_meanwhile(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pattern: str
 ) -> None:
     deleted, kept = tmp_path / "deleted", tmp_path / ".hidden" / "file"

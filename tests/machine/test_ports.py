@@ -1,4 +1,5 @@
-"""Ports: random in range, probed by binding, reserved for one run (R47)."""
+"""Ports are chosen at random within their range, probed by binding, and reserved for one run
+(R47)."""
 
 import random
 import socket
@@ -27,12 +28,12 @@ def free_run(length: int) -> int:
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "0.0.0.0", "::"])
-def test_R47_a_living_listener_refuses_the_port_on_loopback_and_on_the_wildcards(host: str) -> None:
+def test_R47_port_with_a_listener_on_loopback_or_a_wildcard_address_is_not_free(host: str) -> None:
     with listener(host) as taken:
         assert not can_bind("127.0.0.1", taken.getsockname()[1])
 
 
-def test_R47_a_connection_in_TIME_WAIT_does_not_refuse_the_port() -> None:
+def test_R47_port_with_a_connection_in_time_wait_is_free() -> None:
     with listener() as server:
         port = server.getsockname()[1]
         client = socket.create_connection(("127.0.0.1", port))
@@ -43,14 +44,14 @@ def test_R47_a_connection_in_TIME_WAIT_does_not_refuse_the_port() -> None:
     assert can_bind("127.0.0.1", port)
 
 
-def test_R47_a_port_for_a_later_listener_is_none_that_an_outgoing_connection_may_get_meanwhile() -> (
-    None
-):
+def test_R47_free_port_is_below_the_ephemeral_range() -> None:
+    """An outgoing connection could take a port of the ephemeral range before the listener binds
+    it."""
     lowest = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
     assert all(1024 < free_port("127.0.0.1") < lowest for _ in range(200))
 
 
-def test_R47_choices_are_random_and_repeat_for_one_replica_of_one_node() -> None:
+def test_R47_port_choice_is_random_but_stable_for_a_node_and_incarnation() -> None:
     def choice(node: str, incarnation: str) -> tuple[int, int]:
         with Ports((20000, 24999), (25000, 29999), node).reserved(incarnation) as ports:
             return ports

@@ -1,5 +1,5 @@
-"""Process identity is pid and start time (F91): a zombie is not alive, a recycled pid is not
-ours."""
+"""A process is identified by its pid and its start time, so a zombie does not count as alive, and a
+recycled pid is not mistaken for our process."""
 
 import os
 import signal
@@ -31,7 +31,7 @@ def started(argv: list[str]) -> subprocess.Popen[bytes]:
     return process
 
 
-def test_F91_an_identity_holds_as_long_as_its_process() -> None:
+def test_process_identity_is_valid_until_the_process_exits() -> None:
     process = started(SLEEPER)
     who = processes.identity(process.pid)
     assert who is not None
@@ -43,7 +43,7 @@ def test_F91_an_identity_holds_as_long_as_its_process() -> None:
     assert processes.identity(process.pid) is None
 
 
-def test_F91_a_zombie_is_not_alive_though_a_signal_reaches_it() -> None:
+def test_a_zombie_is_not_alive_though_a_signal_reaches_it() -> None:
     process = started(SLEEPER)
     who = processes.identity(process.pid)
     assert who is not None
@@ -55,7 +55,9 @@ def test_F91_a_zombie_is_not_alive_though_a_signal_reaches_it() -> None:
     process.wait()
 
 
-def test_F91_a_recycled_pid_is_not_signalled() -> None:
+def test_a_recycled_pid_is_not_signalled() -> None:
+    """The kernel reuses process ids, so a process is identified by its id together with its start
+    time."""
     process = started(SLEEPER)
     who = processes.identity(process.pid)
     assert who is not None
@@ -67,7 +69,9 @@ def test_F91_a_recycled_pid_is_not_signalled() -> None:
     assert process.wait() == -signal.SIGKILL
 
 
-def test_F91_names_of_programs_do_not_confuse_the_start_time(tmp_path: Path) -> None:
+def test_names_of_programs_do_not_confuse_the_start_time(tmp_path: Path) -> None:
+    """The name of a program appears in ``/proc/PID/stat`` before the start time, and may contain
+    spaces and parentheses."""
     odd = tmp_path / "a) Z 1 2 (b"
     odd.symlink_to(sys.executable)
     process = started([str(odd), *SLEEPER[1:]])
@@ -78,7 +82,7 @@ def test_F91_names_of_programs_do_not_confuse_the_start_time(tmp_path: Path) -> 
     process.wait()
 
 
-async def test_F61_all_are_killed_at_once_also_who_listens_to_nothing_else() -> None:
+async def test_kill_all_ends_processes_even_if_they_ignore_other_signals() -> None:
     kind, deaf = started(SLEEPER), started(DEAF)
     both = [who for process in (kind, deaf) if (who := processes.identity(process.pid)) is not None]
     async with (
@@ -91,7 +95,7 @@ async def test_F61_all_are_killed_at_once_also_who_listens_to_nothing_else() -> 
     assert deaf.returncode == -signal.SIGKILL
 
 
-def test_R62_resources_of_a_process_and_of_none() -> None:
+def test_R62_resources_are_reported_for_a_live_process_and_not_for_a_dead_one() -> None:
     mine = processes.resources(os.getpid())
     assert mine is not None
     assert mine.rss > 1_000_000
@@ -102,7 +106,7 @@ def test_R62_resources_of_a_process_and_of_none() -> None:
     assert processes.resources(process.pid) is None
 
 
-def test_F161_a_process_that_stands_still_is_in_one_wait_all_the_time() -> None:
+def test_blocked_threads_stay_equal_only_while_a_process_remains_stopped() -> None:
     process = started([sys.executable, "-c", "print('up', flush=True)\nwhile True: pass"])
     assert processes.blocked_threads(process.pid) == frozenset(), "it only waits for the CPU"
     seen: list[frozenset[processes.BlockedThread]] = []

@@ -1,4 +1,4 @@
-"""What may still be written at a limit."""
+"""The quota decides what a database may still write when it has reached its size limit."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from runtime.machine.quota import KEYED, NOTHING, SLACK, Quota
 MOST = 1 << 30
 
 
-def test_F144_only_who_holds_as_much_as_it_may_is_full() -> None:
+def test_database_is_full_only_at_or_above_its_limit() -> None:
     quota = Quota(lambda _: MOST)
     assert quota.full({"small": MOST - 1, "full": MOST}) == {"full": KEYED}
     assert quota.full({"small": MOST - 1, "full": MOST - 1}) == {}
     assert Quota(lambda _: 0).full({"large": 1 << 60}) == {}, "there is no limit"
 
 
-def test_F151_database_that_keys_have_grown_may_add_nothing_until_it_is_smaller() -> None:
+def test_full_database_that_grows_beyond_its_slack_may_add_nothing_until_it_shrinks() -> None:
     quota = Quota(lambda _: MOST)
     assert quota.full({"it": 5 * MOST}) == {"it": KEYED}, "one large statement has led there"
     assert quota.full({"it": 5 * MOST + SLACK}) == {"it": KEYED}

@@ -1,4 +1,4 @@
-"""A transfer of unknown size ends before it reaches the disk's reserve (F491)."""
+"""A transfer of unknown size ends before it reaches the disk's reserve."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from runtime.machine.reserve import GUARD_S, DiskReserve
 
 
 @pytest.mark.usefixtures("autojump_clock")
-async def test_F491_a_transfer_is_interrupted_at_twice_the_reserve(
+async def test_a_transfer_is_interrupted_at_twice_the_reserve(
     tmp_path: Path, nursery: trio.Nursery
 ) -> None:
     free = DiskReserve(tmp_path, 0).free()

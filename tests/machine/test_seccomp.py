@@ -25,11 +25,11 @@ except PermissionError:
 """
 
 
-def test_a_call_is_allowed_only_with_the_listed_argument() -> None:
+def test_system_call_is_allowed_only_with_the_listed_argument() -> None:
     printed = subprocess.check_output([sys.executable, "-c", PROGRAM], text=True)
     assert printed.splitlines() == ["AF_INET allowed", "AF_UNIX denied", "open denied"]
 
 
-def test_a_misspelled_call_is_an_error() -> None:
+def test_misspelled_system_call_is_an_error() -> None:
     with pytest.raises(ValueError, match="unknown syscall: opnat"):
         seccomp.compiled(frozenset({"opnat"}))

@@ -80,7 +80,7 @@ def by_the_tool(tool: str, directory: Path) -> list[Any]:
 
 
 @pytest.mark.parametrize("tool", TOOLS)
-def test_F458_a_folder_gives_what_its_tool_gives_and_a_rebuild_keeps_child_rows(
+def test_migration_folder_gives_the_same_database_as_its_tool_and_keeps_child_rows(
     tool: str, file: Path
 ) -> None:
     assert ran(file, of(tool), 1) == 1
@@ -92,7 +92,9 @@ def test_F458_a_folder_gives_what_its_tool_gives_and_a_rebuild_keeps_child_rows(
 
 
 @pytest.mark.parametrize("tool", TOOLS)
-def test_F459_what_the_tool_has_applied_is_not_applied_again(tool: str, tmp_path: Path) -> None:
+def test_migration_that_the_tool_has_applied_is_not_applied_again(
+    tool: str, tmp_path: Path
+) -> None:
     for stage, runs, orders in (
         ("first", 2, MIGRATED_ORDERS),
         ("last", 0, [(10, 1, 5), (11, 2, 6)]),
@@ -105,7 +107,7 @@ def test_F459_what_the_tool_has_applied_is_not_applied_again(tool: str, tmp_path
 
 
 @pytest.mark.parametrize("tool", TOOLS)
-def test_F459_a_baseline_adopts_tables_without_a_record_and_creates_those_of_a_new_database(
+def test_a_baseline_adopts_tables_without_a_record_and_creates_those_of_a_new_database(
     tool: str, file: Path
 ) -> None:
     first = of(tool).migrations[0]
@@ -117,7 +119,7 @@ def test_F459_a_baseline_adopts_tables_without_a_record_and_creates_those_of_a_n
     assert ran(file.with_name("new"), of(tool, baseline=first.name)) == 3
 
 
-def test_F459_a_baseline_does_not_override_the_record_of_the_tool(file: Path) -> None:
+def test_a_baseline_does_not_override_the_record_of_the_tool(file: Path) -> None:
     script(file, (FOLDERS / "dbmate.first.sql").read_text())
     assert ran(file, of("dbmate", of("dbmate").names[2])) == 2
 
@@ -137,7 +139,7 @@ def test_F459_a_baseline_does_not_override_the_record_of_the_tool(file: Path) ->
         ("wrangler", "UPDATE d1_migrations SET name = 'other.sql'", "no record of the first"),
     ],
 )
-def test_F459_a_failed_or_reverted_migration_of_a_tool_does_not_count(
+def test_a_failed_or_reverted_migration_of_a_tool_does_not_count(
     tool: str, damage: str, said: str, file: Path
 ) -> None:
     script(file, (FOLDERS / f"{tool}.first.sql").read_text(), damage)
@@ -218,7 +220,7 @@ def test_table_of_drizzle_0_counts_for_a_folder_of_drizzle_1(file: Path) -> None
     assert rows(file, "SELECT count(*) FROM __drizzle_migrations") == [(2,)]
 
 
-def test_F459_the_branches_of_alembic_are_adopted_in_any_order(file: Path) -> None:
+def test_the_branches_of_alembic_are_adopted_in_any_order(file: Path) -> None:
     steps = (("", "a"), ("a", "b"), ("a", "c"), ("b, c", "d"))
     text = "CREATE TABLE alembic_version (version_num PRIMARY KEY);\n" + "".join(
         f"-- Running upgrade {old} -> {new}\nCREATE TABLE {new} (x);\n" for old, new in steps
@@ -239,7 +241,7 @@ def test_F459_the_branches_of_alembic_are_adopted_in_any_order(file: Path) -> No
         ("(7, 'b@x')", r"UNIQUE .*: users.email, in the rows \(id = 2\) and \(id = 7\)"),
     ],
 )
-def test_F460_a_failure_names_its_row_and_changes_nothing(
+def test_failed_migration_names_the_offending_row_and_changes_nothing(
     tool: str, bad: str, said: str, file: Path
 ) -> None:
     plan = of(tool)
@@ -268,13 +270,13 @@ def test_F460_a_failure_names_its_row_and_changes_nothing(
         ("SAVEPOINT s; RELEASE s; SELECT nothing_at_all()", "no such function"),
     ],
 )
-def test_F460_a_migration_that_fails_late_changes_nothing(sql: str, said: str, file: Path) -> None:
+def test_a_migration_that_fails_late_changes_nothing(sql: str, said: str, file: Path) -> None:
     plan = numbered(f"{TABLES}; {ROWS}", f"CREATE TABLE early (x); COMMIT; {sql}")
     ran(file, plan, 1)
     assert said in rejected(file, plan)
 
 
-def test_F460_rows_that_had_no_parent_before_do_not_stop_a_migration(file: Path) -> None:
+def test_rows_that_had_no_parent_before_do_not_stop_a_migration(file: Path) -> None:
     plan = numbered(TABLES, "ALTER TABLE orders ADD note", "DELETE FROM users WHERE id = 2")
     ran(file, plan, 1)
     script(file, ROWS, "INSERT INTO orders VALUES (3, 99, 0)")
@@ -323,7 +325,7 @@ def test_rebuild_keeps_child_rows_after_foreign_keys_were_on(first: str, file: P
     assert rows(file, "SELECT count(*) FROM orders") == [(2,)]
 
 
-def test_old_migration_may_call_a_function_of_its_application_for_no_row(file: Path) -> None:
+def test_old_migration_may_call_an_application_function_if_no_row_needs_it(file: Path) -> None:
     texts = TABLES, "UPDATE users SET email = normalize(email, region())", "CREATE TABLE more (x)"
     assert "no such function" in error(migrate(file.with_name("no baseline"), numbered(*texts)))
     assert ran(file.with_name("new"), numbered(*texts, baseline="2")) == 3
@@ -333,7 +335,7 @@ def test_old_migration_may_call_a_function_of_its_application_for_no_row(file: P
     assert "a row needs it" in error(migrate(file.with_name("seeded"), seeded))
 
 
-def test_F461_a_migration_that_differs_from_the_recorded_one_is_an_error(file: Path) -> None:
+def test_a_migration_that_differs_from_the_recorded_one_is_an_error(file: Path) -> None:
     ran(file, numbered("CREATE TABLE a (x)"))
     other = numbered("CREATE TABLE b (x)", "CREATE TABLE c (x)")
     assert "has other statements there" in rejected(file, other)
@@ -341,7 +343,7 @@ def test_F461_a_migration_that_differs_from_the_recorded_one_is_an_error(file: P
     assert "another transaction" in error(run(file, within))
 
 
-def test_F461_a_client_can_neither_forge_nor_change_the_record(file: Path) -> None:
+def test_a_client_can_neither_forge_nor_change_the_record(file: Path) -> None:
     def client(sql: str) -> Outcome:
         return run(file, [Statement(sql, lexer.verb(sql))])
 
@@ -370,7 +372,7 @@ def test_migration_is_not_recorded_if_its_change_set_is_lost(sql: str, file: Pat
         assert sandbox.prepare(needs_it).outcomes[0].error is None
 
 
-def test_F461_an_exported_and_imported_database_keeps_its_migrations(file: Path) -> None:
+def test_an_exported_and_imported_database_keeps_its_migrations(file: Path) -> None:
     ran(file, plan := numbered(TABLES))
     with closing(Replica(file)) as replica:
         exported = replica.export(file.with_name("exported"))

@@ -1,4 +1,5 @@
-"""What commands and failures make of a migration set, and which schema it then requires (R95)."""
+"""Commands and failures change the state of a migration set, and with it the schema that the set
+requires (R95)."""
 
 from __future__ import annotations
 
@@ -63,7 +64,7 @@ def after(story: str) -> MigrationSet:
         ("3 waves undo waves 2", "rolling", 1, 2),
     ],
 )
-def test_R95_the_schema_that_a_set_requires(
+def test_R95_each_sequence_of_commands_gives_the_expected_state_and_required_schema(
     story: str, state: str, target: int, allowed: int
 ) -> None:
     one = after(f"1 waves {story}")
@@ -73,7 +74,7 @@ def test_R95_the_schema_that_a_set_requires(
 @pytest.mark.parametrize(
     ("story", "error"), [("3 2", "m3 is missing"), ("2 undo 2", "undo is under way")]
 )
-def test_P73_a_push_only_appends(story: str, error: str) -> None:
+def test_P73_push_may_only_append_migrations(story: str, error: str) -> None:
     with pytest.raises(Rejected, match=error):
         after(story)
 

@@ -25,7 +25,7 @@ from tests.sql.scripts import COUNT
 
 
 @pytest.mark.parametrize("tool", TOOLS)
-def test_F462_status_and_rehearsal_agree_on_a_database_that_its_tool_has_migrated(
+def test_status_and_rehearsal_agree_on_a_database_that_its_tool_has_migrated(
     tool: str, tmp_path: Path
 ) -> None:
     script(file := tmp_path / "db", (FOLDERS / f"{tool}.first.sql").read_text())
@@ -59,7 +59,7 @@ def test_F462_status_and_rehearsal_agree_on_a_database_that_its_tool_has_migrate
         ),
     ],
 )
-def test_F462_drift_is_reported_and_is_a_failure_if_a_rebuild_would_lose_a_column(
+def test_drift_is_reported_and_is_a_failure_if_a_rebuild_would_lose_a_column(
     by_hand: str, drift: str, error: str, tmp_path: Path
 ) -> None:
     ran(file := tmp_path / "db", of("drizzle"), 1)
@@ -70,7 +70,7 @@ def test_F462_drift_is_reported_and_is_a_failure_if_a_rebuild_would_lose_a_colum
     assert (migrate(file, of("drizzle")).error is not None) == bool(error)
 
 
-def test_F462_a_migration_that_never_ends_is_a_failure(tmp_path: Path) -> None:
+def test_a_migration_that_never_ends_is_a_failure(tmp_path: Path) -> None:
     script(file := tmp_path / "db", "CREATE TABLE a (x)")
     endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n"
     assert "timeout" in rehearsed(file, numbered(endless, baseline="none"), seconds=0.2).error

@@ -121,6 +121,8 @@ def test_ordinary_comment_is_accepted(text: str) -> None:
 
 @pytest.mark.parametrize("tool", TOOLS)
 def test_a_checkout_with_other_line_endings_has_the_same_checksums(tool: str) -> None:
+    """A checkout on Windows may have CRLF line endings, and must not look like an edited
+    migration."""
     files = migration_files(FOLDERS / tool)
     windows = {name: text.replace("\n", "\r\n") for name, text in files.items()}
     assert [each.checksum for each in parse(windows)] == [each.checksum for each in parse(files)]

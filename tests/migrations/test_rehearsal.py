@@ -1,4 +1,4 @@
-"""Rehearsals on three real nodes (F462)."""
+"""Rehearsals on three real nodes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ ROWS = "INSERT INTO users VALUES (1, 'a@x'); INSERT INTO orders VALUES (10, 1, 5
 NO_EMAIL = "INSERT INTO users VALUES (7, NULL)"
 
 
-def test_F462_each_database_is_rehearsed_on_its_current_rows_and_none_wakes(tmp_path: Path) -> None:
+def test_each_database_is_rehearsed_on_its_current_rows_and_none_wakes(tmp_path: Path) -> None:
     files = migration_files(FOLDERS / "drizzle")
     files["0002_trigger.sql"] += f";\nSELECT '{'x' * 600_000}'"  # it travels in two pieces
     with blocking_cluster(tmp_path) as three:

@@ -63,7 +63,7 @@ def test_database_with_tables_and_no_record_is_not_migrated(contents: str, file:
     assert rehearsed(file, plan_of(PRICES), runs=False).error == error
 
 
-def test_file_of_wrangler_keeps_its_rows(file: Path) -> None:
+def test_database_migrated_by_wrangler_keeps_its_rows(file: Path) -> None:
     script(
         file,
         """CREATE TABLE d1_migrations (id INTEGER PRIMARY KEY, name TEXT UNIQUE, applied_at);
@@ -78,7 +78,7 @@ def test_file_of_wrangler_keeps_its_rows(file: Path) -> None:
 @pytest.mark.parametrize(
     ("own", "runs", "cents"), [("0002_cents", 0, 5), ("0001_init", 1, 500), ("none", 2, 500)]
 )
-def test_baseline_of_a_database_precedes_that_of_its_set(
+def test_baseline_of_a_database_takes_precedence_over_that_of_its_set(
     own: str, runs: int, cents: int, file: Path
 ) -> None:
     script(file, CREATE, "INSERT INTO prices VALUES (5)")
@@ -204,7 +204,7 @@ def test_merged_migration_is_rejected_if_the_order_matters() -> None:
     assert "lacks the column currency" in finding.error
 
 
-def test_golang_migrate_takes_no_migration_before_a_pushed_one() -> None:
+def test_golang_migrate_folder_cannot_insert_a_migration_before_a_pushed_one() -> None:
     first = released({"1_a.up.sql": CREATE, "3_c.up.sql": CONVERT})
     with pytest.raises(Rejected, match="3_c now comes after 2_b"):
         released({"1_a.up.sql": CREATE, "2_b.up.sql": "", "3_c.up.sql": CONVERT}, first)
@@ -253,7 +253,8 @@ def test_squash_of_the_first_migrations_keeps_the_later_ones(file: Path) -> None
 def test_database_that_lacks_a_squashed_migration_needs_its_own_baseline(
     has_record: bool, file: Path
 ) -> None:
-    """The schema does not show that it lacks the conversion."""
+    """The missing migration only converts values, so the schema does not reveal that it is
+    missing."""
     ran(file, (old := released(goose(PRICES))).plan, 1)
     if not has_record:
         delete_record(file)
@@ -279,7 +280,7 @@ def test_squash_after_forget_replaces_the_record_that_the_databases_have(file: P
         (goose(PRICES), "0002_cents", "0003_note is missing"),
     ],
 )
-def test_edit_or_older_checkout_is_no_squash(
+def test_edited_migration_or_older_checkout_is_not_accepted_as_a_squash(
     files: dict[str, str], baseline: str, said: str
 ) -> None:
     with pytest.raises(Rejected, match=said):
@@ -312,7 +313,7 @@ def test_squashed_migration_cannot_return_after_forget(file: Path) -> None:
 
 
 @pytest.mark.parametrize("files", [OLD, {"0001_init.sql": OLD["0001_init.sql"]}])
-def test_checkout_from_before_a_squash_is_no_squash(files: dict[str, str]) -> None:
+def test_checkout_from_before_a_squash_is_not_accepted_as_a_squash(files: dict[str, str]) -> None:
     squashed = released(goose({"0003_all.sql": CREATE}), released(OLD), baseline="0003_all")
     with pytest.raises(Rejected, match="from before the squash"):
         released(files, squashed, baseline="0001_init")

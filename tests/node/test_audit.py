@@ -15,7 +15,7 @@ def log_in(directory: Path) -> audit.AuditLog:
     return audit.AuditLog(directory, Rpc(), "p", lambda: {"p": "one"}, set)
 
 
-async def test_R70_a_flood_pushes_out_only_entries_of_its_own_application_and_scope(
+async def test_R70_flood_of_audit_entries_evicts_only_those_of_its_own_application_and_scope(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(audit, "KEPT", 3)

@@ -27,8 +27,9 @@ with collector.short_pauses(lambda: 0):
 """
 
 
-def test_R63_a_full_collection_skips_old_objects_until_too_many_are_frozen() -> None:
-    """In a process of its own, since the policy applies to all of one."""
+def test_R63_full_collection_skips_old_objects_until_too_many_are_frozen() -> None:
+    """The test runs in a separate process, because the collector's policy applies to a whole
+    process."""
     said = subprocess.check_output([sys.executable, "-c", PROGRAM], text=True)
     visited, frozen, leaked = said.split()
     assert int(visited) < 60_000

@@ -1,4 +1,4 @@
-"""The operator's socket: what goes wrong there never ends the node."""
+"""A failure while serving the control socket never ends the node."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from runtime.transport.rpc import Rpc
 from tests.protocol.solo import Solo
 
 
-async def test_R61_a_view_that_cannot_be_written_down_is_one_error(tmp_path: Path) -> None:
+async def test_R61_response_that_cannot_be_encoded_fails_only_its_request(tmp_path: Path) -> None:
 
     node = Solo().node
     about = {

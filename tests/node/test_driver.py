@@ -1,5 +1,5 @@
-"""The driver: nothing is done before its writes are on the disk, and what waits together shares one
-commit."""
+"""The driver runs no action before the writes of its step are on the disk, and inputs that wait
+together share one commit."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Counting(Store):
         await super().commit(writes)
 
 
-async def test_P3_when_rqlited_is_started_its_creation_is_on_the_disk(tmp_path: Path) -> None:
+async def test_P3_creation_is_durable_before_rqlited_is_started(tmp_path: Path) -> None:
     with Store(tmp_path, create=True) as store:
         started = trio.Event()
 
@@ -63,7 +63,7 @@ async def test_P3_when_rqlited_is_started_its_creation_is_on_the_disk(tmp_path: 
             nursery.cancel_scope.cancel()
 
 
-async def test_one_commit_for_all_that_waits(tmp_path: Path) -> None:
+async def test_queued_inputs_share_one_commit(tmp_path: Path) -> None:
     with Counting(tmp_path, create=True) as store:
         started: list[Start] = []
         everyone = trio.Event()
@@ -85,7 +85,7 @@ async def test_one_commit_for_all_that_waits(tmp_path: Path) -> None:
         assert store.commits == 1
 
 
-async def test_P1_a_write_that_fails_ends_the_driver_before_any_action(tmp_path: Path) -> None:
+async def test_P1_failed_store_write_stops_the_driver_before_any_action(tmp_path: Path) -> None:
     with Store(tmp_path, create=True) as store:
         done: list[Effects] = []
         driver = Driver(node(), store, done.append)
@@ -97,7 +97,7 @@ async def test_P1_a_write_that_fails_ends_the_driver_before_any_action(tmp_path:
         assert done == []
 
 
-async def test_F43_deadlines_are_met_without_an_input_and_time_is_stamped_at_the_step(
+async def test_driver_ticks_at_deadlines_and_timestamps_each_input_at_its_step(
     tmp_path: Path,
 ) -> None:
     seen: list[Input] = []
@@ -130,7 +130,7 @@ async def test_F43_deadlines_are_met_without_an_input_and_time_is_stamped_at_the
     assert [each.now for each in seen] == [1_000_000, 1_000_000, 2_000_000 + WAKE_DEADLINE]
 
 
-async def test_an_engine_that_raises_ends_the_process(tmp_path: Path) -> None:
+async def test_exception_in_the_engine_stops_the_driver(tmp_path: Path) -> None:
     with Store(tmp_path, create=True) as store:
         driver = Driver(node(), store, lambda _effects: None)
         driver.feed(Boot(0, SEED, found=True))
@@ -139,7 +139,7 @@ async def test_an_engine_that_raises_ends_the_process(tmp_path: Path) -> None:
             await driver.run()
 
 
-async def test_F92_what_peers_send_never_keeps_out_what_this_machine_reports(
+async def test_messages_from_peers_cannot_fill_the_queue_for_local_inputs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("runtime.node.driver.QUEUE", 10)

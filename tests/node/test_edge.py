@@ -1,5 +1,5 @@
-"""The edge of a real node as its operator has it: TLS, new workers on demand, and what ``torpor
-status`` says of it."""
+"""Tests of a real node as its operator sees it: TLS, the replacement of workers, logs, and what
+``torpor status`` reports about them."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ async def replaced(w: Node, before: set[int]) -> set[int]:
     return now
 
 
-async def test_new_workers_by_command_and_by_SIGHUP_over_TLS_with_a_database_in_use(
+async def test_restart_command_and_SIGHUP_replace_tls_workers_while_a_database_is_in_use(
     tmp_path: Path,
 ) -> None:
     certificate, key = Authority().pair().write(tmp_path)
@@ -67,7 +67,7 @@ async def test_new_workers_by_command_and_by_SIGHUP_over_TLS_with_a_database_in_
         assert await w.rows("orders", "SELECT n FROM t") == [{"n": 1}]
 
 
-async def test_R60_requests_are_logged_where_the_node_s_log_goes_also_by_new_workers(
+async def test_R60_old_and_new_workers_log_requests_to_the_log_file_of_the_node(
     tmp_path: Path,
 ) -> None:
     file = tmp_path / "torpor.log"
@@ -98,7 +98,9 @@ async def test_R60_requests_are_logged_where_the_node_s_log_goes_also_by_new_wor
     assert w.lines == [], "nothing on standard error"
 
 
-def test_R13_a_wrong_pair_ends_the_start_with_one_line(tmp_path: Path) -> None:
+def test_R13_unreadable_tls_certificate_fails_the_start_with_a_one_line_error(
+    tmp_path: Path,
+) -> None:
     config = tmp_path / "node.yaml"
     config.write_text(
         f"node:\n  data_dir: {tmp_path / 'data'}\ngateway:\n  tls_key: k.pem\n  "
@@ -113,7 +115,7 @@ def test_R13_a_wrong_pair_ends_the_start_with_one_line(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(landlock.abi() < landlock.LEAST, reason="this kernel has no Landlock")
-async def test_F85_a_node_confines_its_rqlited_by_default_and_not_when_that_is_switched_off(
+async def test_a_node_confines_its_rqlited_by_default_and_not_when_that_is_switched_off(
     tmp_path: Path,
 ) -> None:
     for confine in ("auto", "off"):
@@ -126,7 +128,7 @@ async def test_F85_a_node_confines_its_rqlited_by_default_and_not_when_that_is_s
             assert ("NoNewPrivs:\t1" in status) == (confine == "auto")
 
 
-async def test_F126_the_password_of_a_database_is_in_no_log_recording_or_command_line(
+async def test_the_password_of_a_database_is_in_no_log_recording_or_command_line(
     tmp_path: Path,
 ) -> None:
     async with single_node(tmp_path, hibernation_timeout="2s") as w:

@@ -1,5 +1,5 @@
-"""What goes wrong around a real node, and what it makes of it: ports that another process took, an
-rqlited that dies, a binary that vanishes, a sleeping replica that was wiped."""
+"""A real node handles faults of its machine: ports that another process has taken, an rqlited that
+dies, a binary that vanishes, and a hibernating replica that was wiped."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ async def test_R47_wake_uses_the_same_ports_unless_another_process_has_them(tmp_
         assert loopback_ports(w) == ports
 
 
-async def test_F60_a_dead_rqlited_is_noticed_and_started_again_without_a_request(
+async def test_a_dead_rqlited_is_noticed_and_started_again_without_a_request(
     tmp_path: Path,
 ) -> None:
     async with single_node(tmp_path) as w:
@@ -66,7 +66,7 @@ async def test_F60_a_dead_rqlited_is_noticed_and_started_again_without_a_request
         assert await w.rows("orders", "SELECT n FROM t") == [{"n": 7}]
 
 
-async def test_F134_F492_an_rqlited_ends_with_its_node(tmp_path: Path) -> None:
+async def test_an_rqlited_ends_with_its_node(tmp_path: Path) -> None:
     async with single_node(tmp_path) as w:
         await w.execute("orders", "CREATE TABLE t (n INT)")
         await w.execute("orders", "INSERT INTO t VALUES (1)")
@@ -78,7 +78,7 @@ async def test_F134_F492_an_rqlited_ends_with_its_node(tmp_path: Path) -> None:
         assert await w.rows("orders", "SELECT n FROM t") == [{"n": 1}]
 
 
-async def test_F9_a_vanished_binary_fails_the_first_write_with_its_cause_until_it_is_back(
+async def test_a_vanished_binary_fails_the_first_write_with_its_cause_until_it_is_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     binary = tmp_path / "bin" / "rqlited"
@@ -98,7 +98,7 @@ async def test_F9_a_vanished_binary_fails_the_first_write_with_its_cause_until_i
         assert len(list((w.data / "shop_orders").iterdir())) == 1
 
 
-async def test_F54_P54_a_wiped_sleeper_never_comes_back_as_an_empty_database(
+async def test_P54_hibernating_replica_that_was_wiped_does_not_wake_as_an_empty_database(
     tmp_path: Path,
 ) -> None:
     async with single_node(tmp_path, hibernation_timeout="300ms") as w:
@@ -113,7 +113,7 @@ async def test_F54_P54_a_wiped_sleeper_never_comes_back_as_an_empty_database(
 
 
 @pytest.mark.long
-async def test_F110_data_that_another_major_wrote_is_reported_by_status_and_other_databases_serve(
+async def test_data_of_another_major_version_of_rqlite_is_reported_and_other_databases_serve(
     tmp_path: Path,
 ) -> None:
     async with single_node(tmp_path, hibernation_timeout="300ms") as w:
@@ -131,7 +131,7 @@ async def test_F110_data_that_another_major_wrote_is_reported_by_status_and_othe
 
 
 @pytest.mark.long
-async def test_R43_F46_data_that_cannot_be_opened_ends_the_wake_with_its_cause(
+async def test_R43_wake_of_a_replica_that_cannot_be_opened_fails_with_its_cause(
     tmp_path: Path,
 ) -> None:
     async with single_node(
@@ -149,7 +149,7 @@ async def test_R43_F46_data_that_cannot_be_opened_ends_the_wake_with_its_cause(
         assert await w.rows("orders", "SELECT n FROM t") == [{"n": 7}]
 
 
-async def test_P1_a_node_whose_store_cannot_be_written_ends_at_once_and_leaves_nothing(
+async def test_P1_node_that_cannot_write_its_store_exits_and_leaves_no_process(
     tmp_path: Path,
 ) -> None:
     async with single_node(tmp_path, logging={"level": "error"}) as w:

@@ -1,4 +1,4 @@
-"""Data in the data directory that belongs to no database of the node (F80, R51)."""
+"""A node keeps data in its data directory that belongs to none of its databases (R51)."""
 
 from __future__ import annotations
 
@@ -29,7 +29,9 @@ def copied(w: Node) -> Path:
 
 
 @pytest.mark.long
-async def test_F80_R51_what_no_node_knows_stays_until_an_operator_drops_it(tmp_path: Path) -> None:
+async def test_R51_unknown_replica_directory_is_kept_until_an_operator_drops_it(
+    tmp_path: Path,
+) -> None:
     async with single_node(tmp_path, hibernation_timeout="1h") as w:
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")
         await w.execute("orders", "INSERT INTO t VALUES (1), (2)")
@@ -46,7 +48,7 @@ async def test_F80_R51_what_no_node_knows_stays_until_an_operator_drops_it(tmp_p
             await w.until(lambda line: not other.exists())
         undrop = ("undrop", f"{APP}/orders", "--into", "found")
         code, text = await torpor(w, *undrop)
-        assert (code, "may lack writes" in text) == (1, True), text  # F263
+        assert (code, "may lack writes" in text) == (1, True), text
         code, text = await torpor(w, *undrop, "--force")
         assert code == 0, text
         assert await w.rows("found", "SELECT n FROM t") == [{"n": 1}, {"n": 2}]

@@ -1,4 +1,5 @@
-"""Dropped databases hold as much as the living ones of their application may, and no more (F186)."""
+"""The dropped databases of an application may take as much space as its live ones may, and no
+more."""
 
 from __future__ import annotations
 
@@ -21,7 +22,7 @@ MIB = 1 << 20
     ids=["oldest first", "last and needed stay", "old replicas first", "empty counts", "no limit"],
 )
 @pytest.mark.parametrize("by", ["size", "files"])
-def test_F186_what_exceeds_the_limit_goes_early(
+def test_dropped_databases_beyond_the_limit_of_their_application_are_deleted_early(
     sizes: dict[str, int], limit: float, living: str, needed: str, deleted: str, by: str
 ) -> None:
     kept = [

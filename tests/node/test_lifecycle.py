@@ -1,5 +1,5 @@
-"""A real node on a real rqlited: a database's life over HTTP, and what is left of it when it sleeps
-and when the node stops."""
+"""Tests of a database's life cycle on one real node, and of what remains on the machine when the
+database hibernates and when the node stops."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.waits import listening, open_files_below, until_asleep
 pytestmark = pytest.mark.real
 
 
-async def test_R1_R4_R5_R41_R42_R43_first_access_creates_idleness_sleeps_and_the_next_query_wakes(
+async def test_R1_R4_R5_R41_R42_R43_database_is_created_by_its_first_write_hibernates_when_idle_and_wakes_for_a_query(
     tmp_path: Path,
 ) -> None:
     async with single_node(tmp_path, hibernation_timeout="2s") as w:
@@ -60,7 +60,7 @@ async def test_R1_R4_R5_R41_R42_R43_first_access_creates_idleness_sleeps_and_the
             assert w.count(event(name, database="shop_orders")) == 1, name
 
 
-async def test_F24_a_restarted_node_finds_the_active_and_the_sleeping_database(
+async def test_a_restarted_node_finds_the_active_and_the_sleeping_database(
     tmp_path: Path,
 ) -> None:
     async with single_node(tmp_path, hibernation_timeout="2s") as w:
@@ -75,7 +75,7 @@ async def test_F24_a_restarted_node_finds_the_active_and_the_sleeping_database(
         results = await w.until(event("reconciliation results"), since=at)
         assert (results["active"], results["hibernating"]) == (1, 1)
         await w.until(event("left asleep", database="shop_busy"), since=at)
-        assert w.rqliteds() == [], "nobody has asked for a database yet (F130)"
+        assert w.rqliteds() == [], "nobody has asked for a database yet"
         assert await w.rows("busy", "SELECT n FROM t") == [{"n": 2}]
         assert await w.rows("sleepy", "SELECT n FROM t") == [{"n": 1}]
 
@@ -83,7 +83,7 @@ async def test_F24_a_restarted_node_finds_the_active_and_the_sleeping_database(
 @pytest.mark.parametrize(
     "number", [signal.SIGTERM, pytest.param(signal.SIGINT, marks=pytest.mark.long)]
 )
-async def test_a_stop_ends_children_and_leaves_nothing(
+async def test_shutdown_leaves_no_child_process_or_open_file(
     tmp_path: Path, number: signal.Signals
 ) -> None:
     async with single_node(tmp_path) as w:
@@ -121,7 +121,7 @@ async def test_a_query_in_flight_is_answered_before_the_node_ends(tmp_path: Path
         assert await w.process.wait() == 0
 
 
-async def test_a_second_signal_hurries(tmp_path: Path) -> None:
+async def test_second_signal_during_shutdown_still_gives_a_clean_exit(tmp_path: Path) -> None:
     async with single_node(tmp_path) as w:
         await w.execute("a", "CREATE TABLE t (n INT)")
         w.process.send_signal(signal.SIGINT)
@@ -131,7 +131,7 @@ async def test_a_second_signal_hurries(tmp_path: Path) -> None:
         assert w.leftovers() == []
 
 
-async def test_R40_too_few_nodes_are_reported_with_numbers_and_leave_nothing(
+async def test_R40_creation_with_too_few_nodes_fails_with_their_number_and_leaves_no_files(
     tmp_path: Path,
 ) -> None:
     async with single_node(tmp_path, database={"replication_factor": 3}) as w:

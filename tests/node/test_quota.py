@@ -1,4 +1,4 @@
-"""A whole node whose applications reach their limits, and get out of them by themselves."""
+"""Applications on a real node reach their size limits, and can free space without an operator."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.real
 MIB = 1 << 20
 
 
-async def test_F144_who_is_full_deletes_rows_and_can_write_again(tmp_path: Path) -> None:
+async def test_full_database_accepts_writes_again_after_rows_are_deleted(tmp_path: Path) -> None:
     async with single_node(tmp_path, database={"max_size": "2MiB"}, hibernation_timeout="1s") as w:
         await w.execute("users", TABLE)
         assert await until(w, "users", INSERT, "quota-reached") >= 20
@@ -39,14 +39,16 @@ async def test_F144_who_is_full_deletes_rows_and_can_write_again(tmp_path: Path)
         await until(w, "users", INSERT, "done")
 
 
-def test_F144_no_file_is_imported_that_is_larger_than_a_database_may_be() -> None:
+def test_import_size_limit_equals_the_database_size_limit() -> None:
     for limit, most in (("1MiB", MIB), ("0B", 0)):
         settings = load(None, [f"database.max_size={limit}"])
         assert worker_config(settings).import_bytes == most
 
 
 @pytest.mark.long
-async def test_F144_sleeping_databases_of_an_application_count_too(tmp_path: Path) -> None:
+async def test_hibernating_databases_count_towards_the_size_limit_of_their_application(
+    tmp_path: Path,
+) -> None:
     limits = {"max_size": "0B", "max_size_per_app": "3MiB"}
     async with single_node(tmp_path, database=limits, hibernation_timeout="300ms") as w:
         for database in ("one", "two"):
@@ -65,7 +67,7 @@ async def test_F144_sleeping_databases_of_an_application_count_too(tmp_path: Pat
 
 
 @pytest.mark.long
-async def test_F186_who_fills_and_drops_databases_again_and_again_does_not_fill_the_disk(
+async def test_repeatedly_filling_and_dropping_a_database_does_not_fill_the_disk(
     tmp_path: Path,
 ) -> None:
     limits = {"max_size": "0B", "max_size_per_app": "3MiB"}

@@ -1,6 +1,6 @@
-"""The flight recorder beside a real driver and a real node: what it keeps replays in the simulator,
-its ring stays within its bound, a disk that fails costs recordings and nothing else, and no secret
-is in it."""
+"""Tests of the flight recorder with a real driver and a real node. Its recordings replay in the
+simulator and contain no secret, its ring stays within its bound, and a failing disk affects only
+the recordings."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ class Fed:
 # --- the ring -------------------------------------------------------------------------------------
 
 
-async def test_R65_the_ring_keeps_its_bound_and_each_of_its_segments_replays(
+async def test_R65_recorder_ring_stays_within_its_bound_and_each_segment_replays(
     tmp_path: Path,
 ) -> None:
     fed = Fed(tmp_path / "recorder")
@@ -119,7 +119,7 @@ async def test_R65_the_ring_keeps_its_bound_and_each_of_its_segments_replays(
     assert in_new_process("replay", str(fed.directory)).stdout == said
 
 
-async def test_a_new_process_goes_on_in_the_ring_of_the_old_one(tmp_path: Path) -> None:
+async def test_restarted_recorder_continues_the_existing_ring(tmp_path: Path) -> None:
     lives = [Fed(tmp_path / "recorder") for _ in range(3)]
     for fed in lives:
         async with fed.recorder.running():
@@ -141,7 +141,7 @@ async def test_a_restart_with_a_smaller_ring_keeps_the_smaller_bound(tmp_path: P
     assert fed.bytes <= 4 * 64 * KIB
 
 
-async def test_what_was_recorded_is_on_the_disk_within_a_second(
+async def test_recorded_steps_reach_the_disk_within_a_second(
     tmp_path: Path, autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def at_once(
@@ -206,7 +206,7 @@ async def test_R65_a_state_larger_than_the_ring_is_recorded_and_encoded_outside_
 
 
 @pytest.mark.parametrize("sent", [signal.SIGSTOP, signal.SIGKILL])
-async def test_R65_steps_that_wait_for_a_checkpoint_without_success_go_to_the_previous_segment(
+async def test_R65_steps_go_to_the_previous_segment_if_their_checkpoint_fails(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sent: signal.Signals
 ) -> None:
     fed = Fed(tmp_path / "recorder", segments=8)
@@ -249,7 +249,7 @@ async def test_a_step_that_raises_is_on_the_disk_when_the_node_ends(tmp_path: Pa
     assert f"the engine failed, as it did then: {last.error}" in replay(path)
 
 
-async def test_a_disk_that_fails_costs_recordings_and_nothing_else(tmp_path: Path) -> None:
+async def test_disk_failure_only_interrupts_the_recording(tmp_path: Path) -> None:
     fed = Fed(tmp_path / "recorder")
     async with fed.recorder.running():
         fed.boot()
@@ -279,7 +279,7 @@ async def test_a_disk_that_fails_costs_recordings_and_nothing_else(tmp_path: Pat
     assert len(fed.files) == 1
 
 
-async def test_a_directory_that_cannot_be_used_is_a_warning(tmp_path: Path) -> None:
+async def test_recorder_skips_steps_if_its_directory_is_unusable(tmp_path: Path) -> None:
     (tmp_path / "recorder").write_text("a file is in the way")
     fed = Fed(tmp_path / "recorder")
     async with fed.recorder.running():
@@ -297,7 +297,7 @@ async def test_a_node_that_never_took_a_step_leaves_no_recording(tmp_path: Path)
     assert not fed.directory.exists()
 
 
-async def test_what_waits_for_a_disk_that_hangs_is_bounded(
+async def test_recorder_buffer_is_bounded_while_the_disk_hangs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("runtime.node.recorder.WAITING", 100 * KIB)
@@ -311,7 +311,7 @@ async def test_what_waits_for_a_disk_that_hangs_is_bounded(
     assert replay(fed.directory).startswith("000001.rec")
 
 
-async def test_a_step_that_is_larger_than_half_the_ring_pauses_it_and_what_comes_later_replays(
+async def test_step_larger_than_half_the_ring_pauses_the_recording_and_later_steps_replay(
     tmp_path: Path,
 ) -> None:
     fed = Fed(tmp_path / "recorder")
@@ -328,7 +328,7 @@ async def test_a_step_that_is_larger_than_half_the_ring_pauses_it_and_what_comes
     assert said.count("continues after steps that were not recorded") == 1
 
 
-async def test_the_end_of_a_node_does_not_wait_for_a_disk_that_hangs(
+async def test_shutdown_does_not_wait_for_a_recording_disk_that_hangs(
     tmp_path: Path, autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def hangs(write: Callable[[], None], *, abandon_on_cancel: bool) -> None:
@@ -344,7 +344,7 @@ async def test_the_end_of_a_node_does_not_wait_for_a_disk_that_hangs(
     assert trio.current_time() - began <= LAST_FLUSH
 
 
-async def test_a_state_that_is_too_large_for_the_ring_is_a_warning_that_says_what_to_set(
+async def test_state_too_large_for_the_ring_gives_a_warning_that_names_the_setting(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     fed = Fed(tmp_path / "recorder")
@@ -391,7 +391,7 @@ async def test_R65_no_secret_is_in_a_recording_and_a_killed_node_leaves_one_that
 
 
 @pytest.mark.real
-async def test_a_node_may_go_without(tmp_path: Path) -> None:
+async def test_disabled_recorder_creates_no_directory(tmp_path: Path) -> None:
     async with single_node(tmp_path, recorder={"enabled": False}) as it:
         await it.execute("users", "CREATE TABLE t (n INTEGER)")
     assert not (it.data / "recorder").exists()

@@ -1,4 +1,4 @@
-"""What the runtime knows of a database's file at rest."""
+"""The runtime tracks whether the file of a hibernating replica is still the one that was sealed."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def stopped(place: ReplicaFiles) -> SealedFiles:
     return resting
 
 
-def test_P34_a_replica_is_described_as_it_was_when_its_run_ended(tmp_path: Path) -> None:
+def test_P34_sealed_file_is_described_as_it_was_when_rqlited_stopped(tmp_path: Path) -> None:
     place = at_rest(tmp_path)
     resting = stopped(place)
     stamp = FileStat.of(str(place.database))
@@ -51,9 +51,11 @@ def test_P34_a_replica_is_described_as_it_was_when_its_run_ended(tmp_path: Path)
     assert FileStat(*copy.stat) == stamp != FileStat.of(str(place.database))
 
 
-def test_F53_time_in_which_the_machine_was_suspended_counts(tmp_path: Path) -> None:
-    """An hour before the run is over and forgotten; one since it began makes the replica an hour
-    older, whenever it was."""
+def test_time_that_the_machine_was_suspended_counts_towards_the_age_of_a_sealed_file(
+    tmp_path: Path,
+) -> None:
+    """An hour of suspension before the run began does not count. An hour at any time after that
+    makes the replica an hour older."""
     place, resting = at_rest(tmp_path), SealedFiles()
     hour = 3_600_000_000
     with patch.object(since_boot, "suspended", lambda: hour):
@@ -65,7 +67,7 @@ def test_F53_time_in_which_the_machine_was_suspended_counts(tmp_path: Path) -> N
         )
 
 
-def test_F53_a_run_that_left_no_file_left_nothing_to_read(tmp_path: Path) -> None:
+def test_run_that_left_no_database_file_has_no_sealed_file(tmp_path: Path) -> None:
     place, resting = at_rest(tmp_path), SealedFiles()
     place.database.unlink()
     resting.begins(place, lambda: ROOM)
@@ -73,7 +75,7 @@ def test_F53_a_run_that_left_no_file_left_nothing_to_read(tmp_path: Path) -> Non
     assert resting.describe(COPY, place, SEAL, 5) == NO_COPY
 
 
-def test_F390_a_later_process_recognizes_the_file_but_only_for_its_seal(tmp_path: Path) -> None:
+def test_restarted_node_recognizes_a_sealed_file_only_for_the_same_seal(tmp_path: Path) -> None:
     place = at_rest(tmp_path)
     stamp = stopped(place).describe(COPY, place, SEAL, 5).stat
     copy = SealedFiles().describe(COPY, place, SEAL, 5)
@@ -99,7 +101,7 @@ CHANGES: dict[str, Callable[[ReplicaFiles], object]] = {
 
 
 @pytest.mark.parametrize("change", CHANGES)
-def test_F390_nothing_is_read_after_a_change_while_the_node_was_down(
+def test_sealed_file_is_not_read_after_a_change_while_the_node_was_down(
     tmp_path: Path, change: str
 ) -> None:
     place = at_rest(tmp_path)
@@ -108,7 +110,7 @@ def test_F390_nothing_is_read_after_a_change_while_the_node_was_down(
     assert SealedFiles().describe(COPY, place, SEAL, 5) == NO_COPY
 
 
-def test_F390_no_seal_is_stored_for_a_file_that_could_not_be_synced(tmp_path: Path) -> None:
+def test_no_seal_is_stored_for_a_file_that_could_not_be_synced(tmp_path: Path) -> None:
     place = at_rest(tmp_path)
     with patch("os.fsync", side_effect=OSError("disk")), pytest.raises(OSError, match="disk"):
         stopped(place)
@@ -133,7 +135,7 @@ def large(tmp_path: Path) -> tuple[ReplicaFiles, Path]:
     return place, snapshot
 
 
-def test_F392_the_old_file_is_read_until_the_run_is_ready_and_restoring_ends_before_raft_begins(
+def test_sealed_file_stays_readable_while_a_waking_rqlited_restores_its_snapshot(
     tmp_path: Path,
 ) -> None:
     (place, _), resting = large(tmp_path), SealedFiles()
@@ -152,14 +154,14 @@ def test_F392_the_old_file_is_read_until_the_run_is_ready_and_restoring_ends_bef
     assert resting.describe(COPY, place, SEAL, 5) == NO_COPY
 
 
-def test_F392_the_old_file_is_not_retained_on_a_disk_that_needs_its_room(tmp_path: Path) -> None:
+def test_sealed_file_is_not_retained_during_a_wake_if_the_disk_is_short(tmp_path: Path) -> None:
     (place, _), resting = large(tmp_path), SealedFiles()
     resting.begins(place, lambda: LARGE)
     assert resting.describe(COPY, place, SEAL, 5) == NO_COPY
     assert not place.retained.exists()
 
 
-def test_F392_without_its_snapshot_an_empty_database_proves_nothing(tmp_path: Path) -> None:
+def test_replica_without_a_snapshot_does_not_count_as_restoring(tmp_path: Path) -> None:
     (place, snapshot), resting = large(tmp_path), SealedFiles()
     snapshot.unlink()
     resting.begins(place, lambda: ROOM)
@@ -169,7 +171,7 @@ def test_F392_without_its_snapshot_an_empty_database_proves_nothing(tmp_path: Pa
 @pytest.mark.parametrize(
     "change", ["none", "snapshot while asleep", "snapshot failed", "wal", "database"]
 )
-def test_F393_a_digest_is_reused_only_if_nothing_has_changed(tmp_path: Path, change: str) -> None:
+def test_a_digest_is_reused_only_if_nothing_has_changed(tmp_path: Path, change: str) -> None:
     (place, snapshot), resting = large(tmp_path), SealedFiles()
     if change == "snapshot while asleep":
         snapshot.write_bytes(b"damaged")

@@ -1,5 +1,5 @@
-"""What keeps a node from starting is one line that names the cause and what to do, and an exit code
-that is not zero; and nothing is touched before (R13, R61, P60, F61)."""
+"""A node that cannot start prints one line with the cause and what to do, exits with a status other
+than zero, and has modified nothing (R13, R61, P60)."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def modified(data: Path) -> dict[Path, int]:
 @pytest.mark.parametrize(
     ("speaks", "prepared", "word"), [(NEWEST, NEWEST + 1, "old"), (NEWEST + 1, NEWEST, "new")]
 )
-def test_F469_a_data_directory_of_another_version_is_refused_and_not_touched(
+def test_data_directory_of_an_incompatible_version_is_rejected_and_not_modified(
     config: Path, monkeypatch: pytest.MonkeyPatch, speaks: int, prepared: int, word: str
 ) -> None:
     assert in_process(config, "--init").returncode == 0
@@ -97,7 +97,9 @@ def test_F469_a_data_directory_of_another_version_is_refused_and_not_touched(
     refused(in_process(config), *words)
 
 
-def test_F469_a_data_directory_of_0_2_0_is_refused_with_how_to_import_it(config: Path) -> None:
+def test_data_directory_of_version_0_2_0_is_rejected_with_advice_to_export_and_import(
+    config: Path,
+) -> None:
     directory.unpack(formats.HERE / "0.2.0", config.parent)
     data = config.parent / "data"
     before, words = modified(data), ("run Torpor 0.2.0 on it", "`torpor export`", "`torpor import`")
@@ -108,7 +110,7 @@ def test_F469_a_data_directory_of_0_2_0_is_refused_with_how_to_import_it(config:
     refused(in_process(config), *words)
 
 
-def test_R13_a_bad_configuration_is_one_line_with_key_and_line_and_touches_nothing(
+def test_R13_invalid_configuration_gives_a_one_line_error_with_its_key_and_creates_nothing(
     config: Path,
 ) -> None:
     refused(
@@ -124,7 +126,7 @@ def test_R13_a_bad_configuration_is_one_line_with_key_and_line_and_touches_nothi
     assert not (config.parent / "data").exists()
 
 
-def test_R13_check_validates_and_touches_nothing(config: Path) -> None:
+def test_R13_check_option_validates_the_configuration_and_creates_nothing(config: Path) -> None:
     done = node(config, "--check")
     assert (done.returncode, done.stderr) == (0, "")
     assert not (config.parent / "data").exists()
@@ -136,7 +138,7 @@ def test_R61_a_missing_rqlited_is_reported_and_nothing_is_founded(config: Path) 
 
 
 @pytest.mark.parametrize("argument", ["--found", "--check"])
-def test_F110_an_rqlited_of_another_major_is_reported_and_nothing_is_touched(
+def test_rqlited_of_another_major_version_is_reported_and_nothing_is_modified(
     config: Path, argument: str
 ) -> None:
     newer = config.parent / "rqlited"
@@ -153,7 +155,7 @@ def test_F110_an_rqlited_of_another_major_is_reported_and_nothing_is_touched(
     assert sorted(config.parent.rglob("*")) == before
 
 
-def test_P60_without_found_and_without_a_store_it_says_so_and_touches_nothing(config: Path) -> None:
+def test_P60_start_without_a_store_advises_torpor_init_and_creates_nothing(config: Path) -> None:
     refused(in_process(config), "torpor init", "no cluster in")
     assert not (config.parent / "data").exists()
 
@@ -196,7 +198,7 @@ ELSEWHERE = "192.0.2.7"
         ("node.advertise_host", "nowhere.invalid", "does not resolve"),
     ],
 )
-def test_F141_an_address_that_this_machine_does_not_have_is_one_line_and_touches_nothing(
+def test_address_that_the_machine_lacks_gives_a_one_line_error_and_creates_nothing(
     config: Path, setting: str, value: str, cause: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     its = ("--set", f"{setting}={value}", "--set", "gateway.tls_by_proxy=true")
@@ -215,7 +217,7 @@ def test_R61_an_unwritable_data_directory_is_reported(config: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.real
 @pytest.mark.long
-async def test_P60_F61_of_a_running_node_a_second_one_and_a_second_founding_are_refused(
+async def test_P60_start_is_rejected_for_a_directory_in_use_a_second_founding_a_taken_port_or_damaged_files(
     tmp_path: Path, taken: int
 ) -> None:
     async with single_node(tmp_path) as w:
@@ -253,7 +255,7 @@ async def test_P60_keys_of_another_node_are_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.real
-async def test_a_row_that_cannot_be_read_is_not_guessed_at(tmp_path: Path) -> None:
+async def test_unreadable_row_in_the_store_fails_the_start(tmp_path: Path) -> None:
     async with single_node(tmp_path) as w:
         assert await w.stop() == 0
         db = sqlite3.connect(w.data / FILE)
@@ -267,7 +269,7 @@ async def test_a_row_that_cannot_be_read_is_not_guessed_at(tmp_path: Path) -> No
 
 
 @pytest.mark.real
-async def test_P60_a_founding_that_was_cut_off_is_repeated(tmp_path: Path) -> None:
+async def test_P60_interrupted_founding_can_be_repeated(tmp_path: Path) -> None:
     config = write_settings(tmp_path / "node.yaml", sections(tmp_path, {}))
     (tmp_path / "data").mkdir()
     Store(tmp_path / "data", create=True).close()  # all that was done before the crash

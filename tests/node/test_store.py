@@ -1,5 +1,5 @@
-"""The durable store: batches are whole, foreign and damaged files are refused in one line, one
-process owns a directory."""
+"""The durable store commits batches atomically, rejects foreign and damaged files with a one-line
+error, and lets only one process own a directory."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def one_line(error: pytest.ExceptionInfo[StoreUnusable]) -> str:
     return text
 
 
-async def test_F24_rows_are_there_after_a_reopen_and_deletions_too(tmp_path: Path) -> None:
+async def test_committed_writes_and_deletions_survive_a_reopen(tmp_path: Path) -> None:
     with Store(tmp_path, create=True) as store:
         await store.commit([Write("b", b"2"), Write("a", b"1"), Write("gone", b"x")])
         await store.commit([Write("a", b"11"), Write("gone", None), Write("never", None)])
@@ -42,7 +42,7 @@ store.write(batch())
 """
 
 
-def test_F24_a_kill_inside_a_batch_leaves_nothing_of_it(tmp_path: Path) -> None:
+def test_a_kill_inside_a_batch_leaves_nothing_of_it(tmp_path: Path) -> None:
     done = subprocess.run([sys.executable, "-c", KILLED_IN_BATCH, str(tmp_path)], check=False)
     assert done.returncode == -9
     with Store(tmp_path) as store:
@@ -73,7 +73,7 @@ def test_P1_a_batch_that_does_not_fit_on_the_disk_raises_and_leaves_nothing(tmp_
         assert store.rows() == (("before", b"1"),)
 
 
-def test_P60_facts_are_written_once(tmp_path: Path) -> None:
+def test_P60_cluster_facts_can_be_written_only_once(tmp_path: Path) -> None:
     with Store(tmp_path, create=True) as store:
         assert store.facts() == {}
         store.found({"cluster": "c1"})
@@ -140,7 +140,7 @@ sys.stdin.read()
 """
 
 
-def test_F61_a_second_process_is_refused_with_the_owners_pid_until_the_owner_has_exited(
+def test_a_second_process_is_refused_with_the_owners_pid_until_the_owner_has_exited(
     tmp_path: Path,
 ) -> None:
     with subprocess.Popen(

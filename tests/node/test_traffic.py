@@ -1,5 +1,5 @@
-"""Traffic and sleep on a real node: what keeps a database awake, and what a crowd before its gate
-causes."""
+"""Tests of hibernation under traffic on a real node: which requests keep a database awake, and what
+happens when many queries wait at its gate."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.real
 
 
 @pytest.mark.parametrize("wake", [None, pytest.param(True, marks=pytest.mark.long)])
-async def test_F51_a_thousand_queries_on_a_sleeping_database_cause_one_wake(
+async def test_thousand_queries_to_a_hibernating_database_cause_one_wake(
     tmp_path: Path, wake: bool | None
 ) -> None:
     async with single_node(tmp_path, hibernation_timeout="300ms", logging={"level": "info"}) as w:
@@ -61,7 +61,7 @@ async def _query_on_own_connection(w: Node, database: str, sql: str, wake: bool 
 
 
 @pytest.mark.long
-async def test_F40_direct_connections_to_rqlite_keep_it_awake(tmp_path: Path) -> None:
+async def test_direct_requests_to_rqlited_keep_a_database_awake(tmp_path: Path) -> None:
     async with single_node(tmp_path, hibernation_timeout="2s") as w:
         await w.execute("orders", "CREATE TABLE t (n INT)")
         port = (await w.until(event("instance started")))["http_port"]
@@ -77,7 +77,7 @@ async def test_F40_direct_connections_to_rqlite_keep_it_awake(tmp_path: Path) ->
         assert await w.rows("orders", "SELECT count(*) AS n FROM t") == [{"n": 0}]
 
 
-async def test_F41_queries_during_the_whole_way_into_sleep_are_answered(tmp_path: Path) -> None:
+async def test_queries_at_each_step_of_hibernation_are_answered(tmp_path: Path) -> None:
     """At each step of falling asleep a query comes in; every one is answered, and no acknowledged
     write is lost."""
     closing = action("Gate", open=False)
@@ -125,7 +125,7 @@ async def _write_at(w: Node, moment: str, seen: Seen) -> None:
     await w.execute("orders", "INSERT INTO t VALUES (?)", [moment])
 
 
-async def test_F49_F61_as_many_databases_as_may_be_awake_and_no_more(tmp_path: Path) -> None:
+async def test_number_of_awake_databases_stays_within_max_databases(tmp_path: Path) -> None:
     async with single_node(tmp_path, database={"max_databases": 2}) as w:
         await w.execute("a", "CREATE TABLE t (n INT)")
         await w.execute("b", "CREATE TABLE t (n INT)")

@@ -25,7 +25,7 @@ pytestmark = pytest.mark.slow
 
 @settings(max_examples=max(1, settings().max_examples // 25))
 @given(st.integers(0, 2**32))
-def test_page_file_gives_what_sqlite_gives(seed: int) -> None:
+def test_page_file_gives_the_same_results_as_sqlite(seed: int) -> None:
     play(seed)
 
 

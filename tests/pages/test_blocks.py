@@ -1,5 +1,5 @@
-"""What a page shows can be used as it stands (F143): each of its blocks is known to one of the
-tests below, or to ``test_session.py``, which gives the commands to real nodes."""
+"""Every code block of the documentation works as it is written. Each one is run by a test below, or
+by ``test_session.py``, which runs the commands on real nodes."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ KINDS = {
 }
 
 
-def test_F143_a_kind_of_block_that_no_test_runs_is_noticed() -> None:
+def test_every_kind_of_code_block_is_run_by_some_test() -> None:
     unknown = [f"{block}: {block.kind or 'no language'}" for block in blocks()]
     unknown = [text for text in unknown if text.partition(": ")[2] not in KINDS]
     assert not unknown, f"say in KINDS how these are run: {unknown}"
@@ -42,7 +42,7 @@ def test_F143_a_kind_of_block_that_no_test_runs_is_noticed() -> None:
 
 
 @pytest.mark.parametrize("block", blocks("excerpt"), ids=str)
-def test_F143_an_excerpt_is_part_of_an_example(block: Block) -> None:
+def test_an_excerpt_is_part_of_an_example(block: Block) -> None:
     suffix = {"python": "py"}.get(block.language, block.language)
     programs = [
         path for depth in ("*", "*/*") for path in ROOT.glob(f"specs/examples/{depth}.{suffix}")
@@ -51,8 +51,9 @@ def test_F143_an_excerpt_is_part_of_an_example(block: Block) -> None:
     assert any(excerpt in " ".join(path.read_text("utf-8").split()) for path in programs)
 
 
-def test_F143_the_settings_of_a_page_are_accepted_alone_and_together(tmp_path: Path) -> None:
-    """Together, since a reader adds what a page shows later to the file that it shows first."""
+def test_the_settings_of_a_page_are_accepted_alone_and_together(tmp_path: Path) -> None:
+    """The settings are also tested together, because a reader adds the later blocks of a page to
+    the file that the page shows first."""
     pages: defaultdict[str, list[str]] = defaultdict(list)
     for block in blocks("settings", "sh"):
         pages[block.page] += [block.text] if block.kind == "settings" else files_in(block)
@@ -84,7 +85,7 @@ def rule(monkeypatch: pytest.MonkeyPatch) -> Any:
     return replaced(Subject, "nothing_in_flight", property(awake_for_long))
 
 
-def test_F143_the_test_of_the_example_passes_with_its_rule_alone(rule: Any) -> None:
+def test_example_test_of_the_documentation_passes_only_with_its_rule(rule: Any) -> None:
     for block in blocks("test"):
         names = dict(vars(test_lifecycle))
         exec(compile(block.text, str(block), "exec"), names)
@@ -96,7 +97,7 @@ def test_F143_the_test_of_the_example_passes_with_its_rule_alone(rule: Any) -> N
 
 
 @pytest.mark.parametrize("block", blocks("scenario"), ids=str)
-def test_F143_the_scenario_of_the_example_holds_with_its_rule_alone(
+def test_example_scenario_of_the_documentation_holds_only_with_its_rule(
     block: Block, rule: Any
 ) -> None:
     scenario = loader.loads(block.text)

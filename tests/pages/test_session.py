@@ -1,5 +1,6 @@
-"""The commands and programs of the pages, typed on real nodes in the order in which a reader meets
-them (F143). A new block is run like all others: it needs a line here only if it cannot be."""
+"""This test runs the commands and programs of the documentation on real nodes, in the order in
+which a reader meets them. A new block is run automatically, and needs a line here only if it cannot
+be run."""
 
 from __future__ import annotations
 
@@ -42,7 +43,7 @@ def only(text: str) -> Block:
     return found
 
 
-async def test_F143_what_the_pages_show_runs_as_it_stands(tmp_path: Path) -> None:
+async def test_commands_and_programs_of_the_documentation_run_unchanged(tmp_path: Path) -> None:
     async with machines(tmp_path) as m:
         await m.add(
             only(FOUNDS), "gateway.rqlite_listen=127.0.0.1:4002", "metrics.listen=127.0.0.1:8081"

@@ -63,7 +63,7 @@ def test_a_body_of_too_many_objects_is_not_decoded(worker: Worker) -> None:
         assert rejected.value.type == "body-too-large"
 
 
-def test_brackets_in_a_text_do_not_count(worker: Worker) -> None:
+def test_brackets_inside_a_json_string_do_not_count_as_objects(worker: Worker) -> None:
     args = ["\\", '"' + "[{:" * bodies.ALLOCATIONS]
     worker.post("sql", json.dumps({"database": "d", "sql": "SELECT ?, ?", "args": args}).encode())
 

@@ -43,7 +43,7 @@ def little_memory(nodes: Sequence[Node]) -> Generator[None]:
     assert max(_peak_mib(pid) - before[pid] for pid in pids) < GROWTH_MIB
 
 
-def test_the_number_of_a_parameter_costs_the_worker_nothing(db: Database) -> None:
+def test_high_parameter_number_takes_no_memory_in_the_worker(db: Database) -> None:
     steps = [{"stmt": stmt("EXPLAIN SELECT ?32766")}] * 150
     steps += [{"stmt": stmt("EXPLAIN SELECT ?250000")}] * 50
     with little_memory(db.nodes):
@@ -72,7 +72,7 @@ def test_the_arguments_of_a_script_are_not_copied_for_each_statement(db: Databas
 
 
 def test_a_long_step_of_a_session_runs_each_statement_once(db: Database) -> None:
-    """After its first commit, the statements go to the sandbox a few at a time."""
+    """After the first commit of the step, its statements go to the sandbox a few at a time."""
     script = "BEGIN; INSERT INTO t VALUES (0); COMMIT; BEGIN;" + "INSERT INTO t VALUES (1);" * 100
     rows = "SELECT a FROM t ORDER BY a"
     step = db.must("database/session", queries=[script, "COMMIT", rows], fetch=3, format="rows")
@@ -80,7 +80,7 @@ def test_a_long_step_of_a_session_runs_each_statement_once(db: Database) -> None
     assert db.run("SELECT sum(a) FROM t") == [(100,)]
 
 
-def test_a_session_remembers_no_long_pragma(db: Database) -> None:
+def test_session_rejects_a_long_pragma_value(db: Database) -> None:
     with pytest.raises(Failed, match="may have 64 characters"):
         Stream(db).run(f"PRAGMA recursive_triggers = '{'1' * 65}'")
 

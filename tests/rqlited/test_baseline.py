@@ -1,5 +1,5 @@
-"""The raw baseline of the benchmark measures what it says: a cluster by hand, first write, restart,
-strong answers."""
+"""The benchmarks compare Torpor with a baseline of plain rqlited processes, which must clean up
+when it cannot start."""
 
 import socket
 from pathlib import Path
@@ -13,7 +13,9 @@ from tests.rqlited.rqlited_world import SPEED, binary
 pytestmark = pytest.mark.real
 
 
-async def test_R63_a_baseline_that_cannot_start_says_so_and_leaves_nothing(tmp_path: Path) -> None:
+async def test_R63_benchmark_baseline_that_cannot_start_raises_and_leaves_no_process(
+    tmp_path: Path,
+) -> None:
     baseline, _ = await baseline_create(binary(), tmp_path / "baseline", Timers(SPEED))
     await baseline_stop(baseline)
     with (

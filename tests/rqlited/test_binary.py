@@ -1,5 +1,5 @@
-"""Finding an rqlited that is fit (F110); each way to fail is one line that says what to do
-(R61)."""
+"""A node finds a supported rqlited binary. Each way in which that can fail gives one line that says
+what to do (R61)."""
 
 import stat
 import subprocess
@@ -43,7 +43,7 @@ def refused(setting: str | Path) -> str:
     return str(caught.value)
 
 
-def test_the_real_binary_is_understood() -> None:
+def test_version_and_flags_of_the_real_rqlited_are_detected() -> None:
     found = binary()
     assert found.path.is_absolute()
     assert found.version == "8.26.7"
@@ -61,12 +61,12 @@ def test_the_real_binary_is_understood() -> None:
     )
 
 
-def test_flags_of_a_usage_text() -> None:
+def test_flags_are_parsed_from_a_usage_text() -> None:
     assert flags_of(USAGE) == {"auto-optimize-int", "trace-profile"}
 
 
 @pytest.mark.parametrize("version", ["8.26.7", "8.26.8"])
-def test_F110_rqlites_own_release_of_a_supported_version_is_accepted(
+def test_rqlites_own_release_of_a_supported_version_is_accepted(
     tmp_path: Path, version: str
 ) -> None:
     found = find_binary(str(rqlited(tmp_path / "rqlited", f"v{version}")))
@@ -74,7 +74,7 @@ def test_F110_rqlites_own_release_of_a_supported_version_is_accepted(
 
 
 @pytest.mark.parametrize("says", ["8", "v8.26.0", "v8.26.80", "v8.26.8-rc1", "v8.43.4"])
-def test_F110_another_version_8_needs_an_explicit_setting(
+def test_untested_rqlite_8_needs_allow_untested(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, says: str
 ) -> None:
     path, version = rqlited(tmp_path / "rqlited", says), says.removeprefix("v")
@@ -90,7 +90,7 @@ def test_F110_another_version_8_needs_an_explicit_setting(
 @pytest.mark.parametrize(
     "says", ["7", "v7.21.4", "v8.9.0", "v8.25.1", "9", "v9.4.5", "10", "v10.3.1", "v80.30.0"]
 )
-def test_F110_incompatible_versions_are_rejected_despite_that_setting(
+def test_incompatible_versions_are_rejected_despite_allow_untested(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, says: str
 ) -> None:
     monkeypatch.setenv(ALLOW_UNTESTED, "1")
@@ -99,14 +99,14 @@ def test_F110_incompatible_versions_are_rejected_despite_that_setting(
     assert "rqlite.binary" in said
 
 
-def test_F110_a_build_that_names_no_minor_is_known_to_be_old_by_a_flag_that_it_lacks(
+def test_build_without_a_minor_version_is_rejected_as_old_if_it_lacks_a_flag(
     tmp_path: Path,
 ) -> None:
     old = rqlited(tmp_path / "rqlited", "8", USAGE.replace("trace-profile", "cpu-profile"))
     assert "is rqlite 8, older than 8.26" in refused(old)
 
 
-def test_F110_another_major_on_PATH_is_passed_over_for_the_pinned_package(
+def test_another_major_version_on_PATH_is_skipped_for_the_pinned_package(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv(VARIABLE, raising=False)
@@ -121,7 +121,7 @@ def test_F110_another_major_on_PATH_is_passed_over_for_the_pinned_package(
     assert find_binary().path == own
 
 
-def test_a_setting_wins_over_the_variable_and_the_variable_over_PATH(
+def test_binary_is_taken_from_the_setting_then_the_environment_then_PATH(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     real = binary()

@@ -45,7 +45,7 @@ async def begin(g: Group, generation: int, origin: Materialize, *members: int) -
         assert ended.cause == "bootstrapped"
 
 
-async def test_P12_two_of_three_serve_the_origin_and_the_group_is_an_ordinary_one(
+async def test_P12_two_of_three_members_serve_the_origin_and_the_third_catches_up(
     tmp_path: Path,
 ) -> None:
     async with group(tmp_path) as g:
@@ -66,7 +66,7 @@ async def test_P12_two_of_three_serve_the_origin_and_the_group_is_an_ordinary_on
         assert await g.rows(2) == await g.rows(0, "none") == [1, 2, 3]
 
 
-async def test_F402_members_of_an_earlier_generation_cannot_overwrite_a_later_one(
+async def test_members_of_an_earlier_generation_cannot_overwrite_a_later_one(
     tmp_path: Path,
 ) -> None:
     async with group(tmp_path) as g:
@@ -84,7 +84,7 @@ async def test_F402_members_of_an_earlier_generation_cannot_overwrite_a_later_on
         assert g.worlds[0].directories.generation(g.runs[0].files) == 2
 
 
-async def test_F401_a_repeated_bootstrap_keeps_what_the_member_has(tmp_path: Path) -> None:
+async def test_repeated_bootstrap_keeps_the_existing_data(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         run = await w.start()
         await run.insert(1)
@@ -95,7 +95,7 @@ async def test_F401_a_repeated_bootstrap_keeps_what_the_member_has(tmp_path: Pat
         assert await again.rows() == [[1]]
 
 
-async def test_F401_a_bootstrap_that_fails_or_is_stopped_leaves_nothing_to_start(
+async def test_a_bootstrap_that_fails_or_is_stopped_leaves_nothing_to_start(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
@@ -119,7 +119,7 @@ async def test_F401_a_bootstrap_that_fails_or_is_stopped_leaves_nothing_to_start
         assert await run.rows() == [[4]]
 
 
-async def test_F391_a_bootstrap_reports_progress_while_its_origin_is_written(
+async def test_a_bootstrap_reports_progress_while_its_origin_is_written(
     tmp_path: Path,
 ) -> None:
     reports: list[None] = []
@@ -137,7 +137,7 @@ async def test_F391_a_bootstrap_reports_progress_while_its_origin_is_written(
     assert ended.cause == "bootstrapped"
 
 
-async def test_F404_the_log_begins_with_the_snapshot_s_entry_and_a_new_member_gets_the_origin(
+async def test_bootstrapped_log_begins_at_its_snapshot_and_a_new_member_receives_the_origin(
     tmp_path: Path,
 ) -> None:
     async with group(tmp_path) as g:

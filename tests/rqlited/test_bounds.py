@@ -1,5 +1,5 @@
-"""A disk that is nearly full ends members of replicated databases before a statement can fail on
-them alone (P37, F101)."""
+"""When the disk is nearly full, a node stops its members of replicated databases, before a
+statement can fail on those replicas alone (P37)."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Disk(DiskReserve):
 RESERVE = 100 << 20
 
 
-async def test_F101_P37_a_member_ends_before_the_disk_is_full_and_starts_when_there_is_room(
+async def test_P37_member_is_stopped_before_the_disk_is_full_and_restarts_when_there_is_space(
     tmp_path: Path,
 ) -> None:
     Disk.left = 1 << 30
@@ -78,7 +78,7 @@ async def take(run: Run, how: str) -> None:
 
 
 @pytest.mark.parametrize("how", ["write", "read"])
-async def test_F146_the_process_that_takes_the_disk_ends_alone_and_leaves_nothing(
+async def test_only_the_rqlited_that_fills_the_disk_is_stopped_and_its_space_is_freed(
     tmp_path: Path, how: str
 ) -> None:
     Disk.left = 1 << 30
@@ -109,10 +109,11 @@ async def test_F146_the_process_that_takes_the_disk_ends_alone_and_leaves_nothin
         assert await again.rows() == [[1], [2]]
 
 
-async def test_F101_P37_no_snapshot_is_taken_where_a_statement_may_have_failed(
+async def test_P37_no_snapshot_is_taken_while_the_disk_is_full(
     tmp_path: Path,
 ) -> None:
-    """The monitor checks a few times a second, and a sleep may come between."""
+    """A statement may have failed on this replica alone. The disk monitor checks only a few times a
+    second, and the snapshot of a hibernation may come between two checks."""
     Disk.left = 1 << 30
     async with world(tmp_path, reserve=Disk(tmp_path, RESERVE)) as w:
         run = await w.start("bootstrap", sources=("QmOther",))
@@ -121,7 +122,7 @@ async def test_F101_P37_no_snapshot_is_taken_where_a_statement_may_have_failed(
         assert (await run.until_ended()).cause == "disk"
 
 
-async def test_P37_the_only_replica_goes_on_to_be_read(tmp_path: Path) -> None:
+async def test_P37_only_replica_stays_readable_on_a_full_disk(tmp_path: Path) -> None:
     Disk.left = 1 << 30
     disk = Disk(tmp_path, RESERVE)
     async with world(tmp_path, reserve=disk) as w:
@@ -134,7 +135,7 @@ async def test_P37_the_only_replica_goes_on_to_be_read(tmp_path: Path) -> None:
         assert await (await w.start("restart")).rows() == [[1]]
 
 
-async def test_F329_room_that_the_next_snapshot_needs_is_not_spare(tmp_path: Path) -> None:
+async def test_reported_spare_space_excludes_what_the_next_snapshot_needs(tmp_path: Path) -> None:
     Disk.left = RESERVE + (1 << 20)
     disk, reports = Disk(tmp_path, RESERVE), list[int]()
     async with world(tmp_path, reserve=disk) as w:

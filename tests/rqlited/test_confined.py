@@ -1,5 +1,5 @@
-"""F85, the second defence: an rqlited that gets hostile SQL past all validation, straight to its own
-HTTP, reaches no file but its own."""
+"""Confinement is the second line of defence. Even if hostile SQL bypasses all validation and
+reaches the HTTP port of rqlited, it can access no file outside the replica's directory."""
 
 from __future__ import annotations
 
@@ -40,10 +40,11 @@ async def errors_of(run: Run, endpoint: str, *statements: str) -> str:
 
 
 @pytest.mark.parametrize("confine", [True, False])
-async def test_F85_no_SQL_writes_or_reads_a_file_outside_its_directory(
+async def test_confined_rqlited_cannot_read_or_write_files_outside_its_directory(
     tmp_path: Path, confine: bool
 ) -> None:
-    """Unconfined it does all of it: that is the proof that it is the confinement which holds."""
+    """The same statements succeed without confinement, which proves that the confinement is what
+    stops them."""
     other, made, copy = (
         tmp_path / "other.sqlite",
         tmp_path / "made.sqlite",
@@ -74,9 +75,9 @@ async def test_F85_no_SQL_writes_or_reads_a_file_outside_its_directory(
         assert (await run.stop()).cause == "stopped"
 
 
-async def test_F85_a_confined_rqlited_does_all_that_its_node_needs(tmp_path: Path) -> None:
-    """Sort and index more than fits in memory, snapshot, sleep, wake, give a backup and take
-    one."""
+async def test_confined_rqlited_can_do_everything_that_its_node_needs(tmp_path: Path) -> None:
+    """It sorts and indexes more than fits in memory, takes a snapshot, stops and restarts, and
+    makes and loads a backup."""
     async with world(tmp_path, confine=True) as w:
         run = await w.start("bootstrap")
         assert run.ready is not None
@@ -119,7 +120,7 @@ async def test_F85_a_confined_rqlited_does_all_that_its_node_needs(tmp_path: Pat
         assert (await run.stop()).cause == "stopped"
 
 
-async def test_the_confinement_is_the_child_s_alone(tmp_path: Path) -> None:
+async def test_confinement_applies_only_to_the_child_process(tmp_path: Path) -> None:
     async with world(tmp_path / "data", confine=True) as w:
         run = await w.start("bootstrap")
         assert run.ready is not None
@@ -168,7 +169,7 @@ print(json.dumps(failed))
 """
 
 
-async def test_what_is_denied_is_denied_to_any_program(tmp_path: Path) -> None:
+async def test_confinement_denies_files_ports_and_signals_to_any_program(tmp_path: Path) -> None:
     own, secret = tmp_path / "own", tmp_path / "secret"
     own.mkdir()
     secret.write_text("secret")
@@ -205,7 +206,7 @@ async def test_what_is_denied_is_denied_to_any_program(tmp_path: Path) -> None:
     assert secret.read_text() == "secret"
 
 
-async def test_what_cannot_be_confined_is_not_started(
+async def test_rqlited_is_not_started_if_its_confinement_fails(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with world(tmp_path, confine=True) as w:
@@ -230,7 +231,7 @@ async def test_what_cannot_be_confined_is_not_started(
         ("auto", landlock.abi(), False, f"not confined: {binary().path} does not run confined"),
     ],
 )
-def test_the_setting_the_kernel_and_the_binary_decide(
+def test_confinement_is_chosen_from_the_setting_the_kernel_and_the_binary(
     monkeypatch: pytest.MonkeyPatch, wanted: Any, kernel: int, runs: bool, said: str
 ) -> None:
     monkeypatch.setattr(landlock, "abi", lambda: kernel)
@@ -242,7 +243,7 @@ def test_the_setting_the_kernel_and_the_binary_decide(
 
 
 @pytest.mark.parametrize("kernel", [0, landlock.abi()])
-def test_R61_what_is_required_and_cannot_be_had_is_one_line(
+def test_R61_required_confinement_that_is_unavailable_gives_a_one_line_error(
     monkeypatch: pytest.MonkeyPatch, kernel: int
 ) -> None:
     monkeypatch.setattr(landlock, "abi", lambda: kernel)

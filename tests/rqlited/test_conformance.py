@@ -133,7 +133,7 @@ class Real:
 
 
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.name)
-async def test_a_client_sees_the_same_of_the_model_and_of_real_rqlited(
+async def test_real_rqlited_and_the_model_give_a_client_the_same_outcomes(
     tmp_path: Path, script: Script
 ) -> None:
     async with world(tmp_path) as w:
@@ -202,7 +202,7 @@ class RealGroup:
 
 
 @pytest.mark.parametrize("script", GROUP_SCRIPTS, ids=lambda script: script.name)
-async def test_F361_a_group_of_real_rqlited_does_what_the_model_does(
+async def test_real_raft_group_and_the_model_give_the_same_outcomes(
     tmp_path: Path, script: Script
 ) -> None:
     async with group(tmp_path, heartbeat=60) as three:

@@ -1,5 +1,5 @@
-"""What a replica holds, as a digest (P34): equal wherever the same log was applied, whatever else
-happened to the process; another one where a row differs."""
+"""The digest of a replica's contents is equal wherever the same log was applied, whatever else
+happened to the process, and differs if a row differs (P34)."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def copy(data: Path, name: str) -> tuple[apsw.Connection, ReplicaFiles]:
     st.lists(st.integers(0, 8), max_size=3),
     st.integers(0, 8),
 )
-def test_P34_replicas_that_applied_the_same_are_alike_whenever_each_was_folded(
+def test_P34_replicas_with_the_same_writes_have_equal_digests_regardless_of_checkpoints(
     tmp_path_factory: pytest.TempPathFactory,
     statements: list[str],
     folded: list[int],
@@ -91,12 +91,12 @@ def test_P34_replicas_that_applied_the_same_are_alike_whenever_each_was_folded(
     other.close()
 
 
-def test_P34_what_is_no_database_at_rest_is_unreadable(tmp_path: Path) -> None:
+def test_P34_truncated_file_matches_no_digest_or_is_unreadable(tmp_path: Path) -> None:
     connection, files = copy(tmp_path, "one")
     connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
     whole = files.database.read_bytes()
     files.database.write_bytes(whole[:5000])
-    assert len({contents.digest(files, tmp_path, thorough=True) for _ in range(2)}) == 2  # F272
+    assert len({contents.digest(files, tmp_path, thorough=True) for _ in range(2)}) == 2
     files.database.write_bytes(whole[:10])
     with pytest.raises(contents.Unreadable):
         contents.digest(files, tmp_path, thorough=False)
@@ -104,8 +104,9 @@ def test_P34_what_is_no_database_at_rest_is_unreadable(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("leaves", [0, 1023])
-def test_F272_a_damaged_list_of_free_pages_is_like_no_other(tmp_path: Path, leaves: int) -> None:
-    """Its first page says that it follows itself, or has more entries than fit."""
+def test_file_with_a_damaged_freelist_matches_no_digest(tmp_path: Path, leaves: int) -> None:
+    """The first page of the freelist names itself as its successor, or claims more entries than
+    fit."""
     connection, files = copy(tmp_path, "one")
     connection.execute("INSERT INTO t (v) SELECT hex(zeroblob(3000)) FROM n")
     connection.execute("DELETE FROM t")
@@ -122,8 +123,8 @@ def test_F272_a_damaged_list_of_free_pages_is_like_no_other(tmp_path: Path, leav
 
 @pytest.mark.real
 async def test_P34_a_live_file_is_read_without_disturbing_its_rqlited(tmp_path: Path) -> None:
-    """The digest is that of the file after the next snapshot, of a restart, and of a busy process
-    between two writes."""
+    """The digest of the live file must equal the digest after the next snapshot, and its rows must
+    be the same after a restart."""
 
     async def digest(run: Run, *, thorough: bool = False) -> bytes:
         return await trio.to_thread.run_sync(

@@ -1,4 +1,4 @@
-"""Nobody but its own members and their gateways can talk to a database's rqlited (F126)."""
+"""Only the members of a database and their gateways can send requests to its rqlited."""
 
 import stat
 from pathlib import Path
@@ -40,7 +40,7 @@ async def statuses(run: Run, **options: object) -> set[int]:
         }
 
 
-async def test_F126_whoever_has_no_password_gets_nothing_from_rqlited(tmp_path: Path) -> None:
+async def test_rqlited_rejects_requests_without_the_password(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
         password = credentials.password_of(run.files)
@@ -51,7 +51,7 @@ async def test_F126_whoever_has_no_password_gets_nothing_from_rqlited(tmp_path: 
         assert await run.rows() == [[1]]
 
 
-async def test_F126_the_password_is_seen_by_its_owner_alone(tmp_path: Path) -> None:
+async def test_password_is_only_in_a_file_that_its_owner_alone_can_read(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
         assert run.ready is not None
@@ -63,8 +63,9 @@ async def test_F126_the_password_is_seen_by_its_owner_alone(tmp_path: Path) -> N
         assert password not in repr(run.ready)
 
 
-async def test_F126_the_file_with_the_password_is_made_anew_at_each_start(tmp_path: Path) -> None:
-    """It may be missing, as in a directory from before there were passwords, or unreadable."""
+async def test_password_file_is_rewritten_at_each_start(tmp_path: Path) -> None:
+    """The file may be unreadable, or missing, as in a directory from before there were
+    passwords."""
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
         await run.insert(1)
@@ -80,7 +81,9 @@ async def test_F126_the_file_with_the_password_is_made_anew_at_each_start(tmp_pa
         assert await statuses(run) == {401}
 
 
-async def test_F126_members_take_each_others_requests_and_no_others(tmp_path: Path) -> None:
+async def test_members_accept_forwarded_requests_and_reject_the_password_of_another_database(
+    tmp_path: Path,
+) -> None:
     async with group(tmp_path / "one") as g, group(tmp_path / "two", 1, incarnation="s2-1") as two:
         await g.create()
         await two.create()

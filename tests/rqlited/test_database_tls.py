@@ -11,11 +11,11 @@ from runtime.rqlited.tls import derive, server_name
 SECRET, INCARNATION = b"s" * 32, "s1-1-abcd"
 
 
-def test_F70_all_members_derive_the_same_bytes_with_any_version_of_the_library() -> None:
+def test_derived_tls_identity_is_the_same_with_any_library_version() -> None:
     assert hashlib.sha256(derive(SECRET, INCARNATION, 1)).hexdigest()[:16] == "777cce41b003e1a0"
 
 
-def test_F402_each_cluster_incarnation_and_generation_has_its_own_key() -> None:
+def test_each_cluster_incarnation_and_generation_has_its_own_key() -> None:
     identities = [
         derive(SECRET, INCARNATION, 1),
         derive(SECRET, INCARNATION, 2),
@@ -28,7 +28,7 @@ def test_F402_each_cluster_incarnation_and_generation_has_its_own_key() -> None:
     assert len(keys) == len(identities)
 
 
-def test_no_clock_invalidates_it() -> None:
+def test_derived_certificate_is_valid_at_any_clock_time() -> None:
     certificate = x509.load_pem_x509_certificate(derive(SECRET, INCARNATION, 1))
     years = certificate.not_valid_before_utc.year, certificate.not_valid_after_utc.year
     assert years == (1970, 9999)

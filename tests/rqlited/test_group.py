@@ -1,4 +1,5 @@
-"""Several real members of one database: formed, stopped, woken, robbed of a disk (P13, P54)."""
+"""Several real rqlited processes form one Raft group, stop, wake, and lose their disks (P13,
+P54)."""
 
 import fcntl
 import json
@@ -25,7 +26,7 @@ async def lose(g: Group, member: int) -> None:
     g.worlds[member].directories.set_aside(g.runs[member].files)
 
 
-async def test_F16_all_three_are_voters_at_the_end_of_a_creation_and_one_disk_is_no_loss(
+async def test_new_group_of_three_voters_survives_the_loss_of_one_disk(
     tmp_path: Path,
 ) -> None:
     async with group(tmp_path) as g:
@@ -39,7 +40,7 @@ async def test_F16_all_three_are_voters_at_the_end_of_a_creation_and_one_disk_is
 
 
 @pytest.mark.long
-async def test_F12_a_joiner_without_its_group_is_never_ready_and_its_attempts_are_bounded(
+async def test_a_joiner_without_its_group_is_never_ready_and_its_attempts_are_bounded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with group(tmp_path) as g:
@@ -70,11 +71,11 @@ async def test_P52_a_join_that_meets_an_unresponsive_process_ends_in_time(
 
 
 @pytest.mark.parametrize("growing", ["rqlite-restore-test", "rsnapshots/test.tmp/test.data"])
-async def test_join_has_time_as_long_as_its_files_grow(
+async def test_join_does_not_time_out_while_its_files_grow(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, growing: str
 ) -> None:
-    """A copy that restarts for its vote joins only after it has restored its snapshot. Here the lock
-    of Raft's log holds it up, and the test writes in its place."""
+    """A replica that restarts to get its vote joins only after it has restored its snapshot. Here
+    the lock on the Raft log blocks rqlited, and the test writes the files in its place."""
     async with group(tmp_path) as g:
         await g.create()
         await g.stop(2)
@@ -92,7 +93,7 @@ async def test_join_has_time_as_long_as_its_files_grow(
             assert (await run.until_ended()).detail.startswith("not joined within 1.5 s")
 
 
-async def test_F362_frozen_or_stopped_member_is_unreachable_although_its_relay_runs(
+async def test_frozen_or_stopped_member_is_unreachable_although_its_relay_runs(
     tmp_path: Path,
 ) -> None:
     async with group(tmp_path) as g:
@@ -132,7 +133,7 @@ async def test_P13_a_group_that_slept_wakes_with_the_same_voters_and_all_its_dat
             assert [await g.rows(member) for member in range(3)] == [list(range(n + 1))] * 3
 
 
-async def test_F54_a_wiped_member_never_starts_by_itself_and_joins_again_under_a_new_node_id(
+async def test_a_wiped_member_never_starts_by_itself_and_joins_again_under_a_new_node_id(
     tmp_path: Path,
 ) -> None:
     async with group(tmp_path) as g:
@@ -171,7 +172,7 @@ async def said(g: Group, member: int, words: str) -> None:
             await trio.sleep(0.01)
 
 
-async def test_F306_a_member_with_a_blank_log_founds_no_group(tmp_path: Path) -> None:
+async def test_a_member_with_a_blank_log_founds_no_group(tmp_path: Path) -> None:
     async with group(tmp_path, 2) as g:
         await g.launch(0, "bootstrap").until_ready()
         await blank(g, 1)
@@ -184,9 +185,11 @@ async def test_F306_a_member_with_a_blank_log_founds_no_group(tmp_path: Path) ->
 
 
 @pytest.mark.long
-async def test_F306_without_the_check_it_serves_an_empty_database(
+async def test_member_with_a_blank_log_would_found_its_own_group_without_the_check(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """This is the control for the previous test: it shows what the check for a blank log
+    prevents."""
     async with group(tmp_path, 2) as g:
         await g.launch(0, "bootstrap").until_ready()
         await blank(g, 1)
@@ -195,7 +198,7 @@ async def test_F306_without_the_check_it_serves_an_empty_database(
 
 
 @pytest.mark.long
-async def test_F305_a_voter_with_a_blank_log_gives_its_vote_and_gets_the_data(
+async def test_a_voter_with_a_blank_log_gives_its_vote_and_gets_the_data(
     tmp_path: Path,
 ) -> None:
     async with group(tmp_path) as g:
@@ -212,7 +215,7 @@ async def test_F305_a_voter_with_a_blank_log_gives_its_vote_and_gets_the_data(
 
 
 @pytest.mark.long
-async def test_F174_members_leave_until_one_is_left_and_only_while_the_others_are_a_quorum(
+async def test_members_can_be_removed_down_to_one_but_only_while_the_rest_have_a_quorum(
     tmp_path: Path,
 ) -> None:
     async with group(tmp_path) as g:
@@ -234,7 +237,7 @@ async def test_F174_members_leave_until_one_is_left_and_only_while_the_others_ar
         assert await g.rows(leader) == [1]
 
 
-async def test_F309_a_repaired_snapshot_has_the_voters_that_have_joined_since_the_one_before(
+async def test_a_repaired_snapshot_has_the_voters_that_have_joined_since_the_one_before(
     tmp_path: Path,
 ) -> None:
     async def snapshot() -> Path:

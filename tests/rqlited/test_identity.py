@@ -1,5 +1,4 @@
-"""The TLS identity in the life of real rqlited processes: where it is, where it is not, what
-happens when it is lost."""
+"""Real rqlited processes keep their TLS identity private, and get it back if it is lost."""
 
 import stat
 from pathlib import Path
@@ -22,7 +21,7 @@ def secrets_of(files: ReplicaFiles) -> list[str]:
     return lines[1 : lines.index("-----END PRIVATE KEY-----")]
 
 
-async def test_R36_members_share_one_identity_that_nobody_else_can_read_and_nothing_shows(
+async def test_R36_members_share_one_tls_identity_that_is_private_and_never_logged(
     tmp_path: Path,
 ) -> None:
     async with group(tmp_path) as g:
@@ -45,9 +44,7 @@ async def test_R36_members_share_one_identity_that_nobody_else_can_read_and_noth
 
 
 @pytest.mark.parametrize("how", ["lost", "torn", "another's"])
-async def test_F70_a_member_that_lost_its_identity_derives_it_again(
-    tmp_path: Path, how: str
-) -> None:
+async def test_a_member_that_lost_its_identity_derives_it_again(tmp_path: Path, how: str) -> None:
     async with group(tmp_path) as g:
         await g.create()
         await g.insert(1)
@@ -65,7 +62,7 @@ async def test_F70_a_member_that_lost_its_identity_derives_it_again(
         await g.until_voters(0, g.voters)
 
 
-async def test_R36_a_draft_left_by_a_crash_does_not_lend_its_mode_to_the_secret(
+async def test_R36_private_file_does_not_inherit_the_mode_of_a_temporary_file_left_by_a_crash(
     tmp_path: Path,
 ) -> None:
     draft = tmp_path / "tls.pem.new"

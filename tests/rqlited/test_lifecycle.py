@@ -17,7 +17,7 @@ from tests.rqlited.rqlited_world import NODE_ID, SPEED, world
 pytestmark = pytest.mark.real
 
 
-async def test_F12_ready_means_that_a_strong_read_passed_and_data_outlives_restarts(
+async def test_ready_means_that_a_strong_read_passed_and_data_outlives_restarts(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
@@ -73,7 +73,7 @@ async def test_P34_snapshot_then_SIGTERM_leaves_exit_0_an_empty_WAL_and_the_whol
         await run.stop()
 
 
-async def test_P34_a_second_snapshot_with_nothing_new_is_well(tmp_path: Path) -> None:
+async def test_P34_snapshot_without_new_writes_succeeds(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
         for _ in range(3):
@@ -82,7 +82,7 @@ async def test_P34_a_second_snapshot_with_nothing_new_is_well(tmp_path: Path) ->
         await run.stop()
 
 
-async def test_F60_a_killed_rqlited_is_noticed_at_once_and_leaves_no_zombie(tmp_path: Path) -> None:
+async def test_a_killed_rqlited_is_noticed_at_once_and_leaves_no_zombie(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
         assert run.ready is not None
@@ -98,7 +98,7 @@ async def test_F60_a_killed_rqlited_is_noticed_at_once_and_leaves_no_zombie(tmp_
         await again.stop()
 
 
-async def test_F60_an_unexpected_exit_is_a_crash_even_with_status_0(
+async def test_an_unexpected_exit_is_a_crash_even_with_status_0(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
@@ -110,7 +110,7 @@ async def test_F60_an_unexpected_exit_is_a_crash_even_with_status_0(
         assert "exited unexpectedly" in ended.detail
 
 
-async def test_F60_cancelling_the_supervisor_kills_and_reaps(tmp_path: Path) -> None:
+async def test_cancelling_the_supervisor_kills_and_reaps(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
         assert run.ready is not None
@@ -119,7 +119,7 @@ async def test_F60_cancelling_the_supervisor_kills_and_reaps(tmp_path: Path) -> 
     assert not run.files.run.exists()
 
 
-async def test_P32_a_stop_of_another_run_changes_nothing_and_the_same_stop_twice_is_one(
+async def test_P32_stop_for_another_run_is_ignored_and_a_repeated_stop_is_harmless(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
@@ -147,7 +147,7 @@ async def test_P32_a_stop_that_comes_before_the_process_is_up_ends_it(tmp_path: 
         assert run.ready is None
 
 
-async def test_F90_a_write_that_never_ends_blocks_SIGTERM_and_SIGKILL_after_the_deadline_does_not(
+async def test_rqlited_blocked_by_an_endless_write_is_killed_after_the_stop_deadline(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
@@ -168,7 +168,7 @@ async def test_F90_a_write_that_never_ends_blocks_SIGTERM_and_SIGKILL_after_the_
         assert (ended.cause, ended.code, ended.detail) == ("killed", -9, "by this node")
 
 
-async def test_F40_the_counter_sees_direct_clients_and_not_our_own_probes_and_goes_back_after_a_restart(
+async def test_request_counter_counts_clients_but_not_probes_and_resets_at_a_restart(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
@@ -203,7 +203,9 @@ async def test_F40_the_counter_sees_direct_clients_and_not_our_own_probes_and_go
         assert not (await w.supervisor.snapshot(key, 1)).ok
 
 
-async def test_R62_pids_and_resources_of_what_runs(tmp_path: Path) -> None:
+async def test_R62_supervisor_reports_pids_and_resources_of_running_processes(
+    tmp_path: Path,
+) -> None:
     async with world(tmp_path, SPEED) as w:
         run = await w.start("bootstrap")
         assert run.ready is not None

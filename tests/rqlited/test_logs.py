@@ -44,7 +44,7 @@ async def report(run: Run, seconds: float, ended: trio.Event | None = None) -> N
         ended.set()
 
 
-async def test_F393_no_snapshot_begins_while_the_files_are_being_compared(tmp_path: Path) -> None:
+async def test_no_snapshot_begins_while_the_files_are_being_compared(tmp_path: Path) -> None:
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("bootstrap")
         await write(run, 3)
@@ -56,7 +56,7 @@ async def test_F393_no_snapshot_begins_while_the_files_are_being_compared(tmp_pa
         assert running.files.wal_empty
 
 
-async def test_P36_a_long_log_is_folded_in_and_rqlited_does_not_do_it_by_itself(
+async def test_P36_long_wal_is_checkpointed_by_the_monitor_and_not_by_rqlited(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path, long_log=LONG) as w:
@@ -75,7 +75,7 @@ async def test_P36_a_long_log_is_folded_in_and_rqlited_does_not_do_it_by_itself(
         assert await count(await w.start("restart")) == 301
 
 
-async def test_F100_P36_the_snapshot_waits_for_a_moment_without_a_long_read(tmp_path: Path) -> None:
+async def test_P36_the_snapshot_waits_for_a_moment_without_a_long_read(tmp_path: Path) -> None:
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("bootstrap")
         await write(run, 2)
@@ -94,7 +94,8 @@ async def test_F100_P36_the_snapshot_waits_for_a_moment_without_a_long_read(tmp_
 async def test_long_transaction_in_rqlited_is_left_alone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The last batch of a large change looks the same, and would be killed at every start."""
+    """The last batch of a large change looks the same to the monitor. If it were killed, it would
+    be killed again at every start."""
     monkeypatch.setattr(rqlited_logs, "READER_WAIT_S", 0.5)
     monkeypatch.setattr(rqlited_logs, "TOO_LONG", 2)
     async with world(tmp_path, long_log=LONG) as w:
@@ -108,10 +109,11 @@ async def test_long_transaction_in_rqlited_is_left_alone(
         assert await count(run) == 500
 
 
-async def test_F103_P38_what_may_have_been_refused_here_alone_stays_in_the_log_for_longer(
+async def test_P38_snapshot_is_postponed_after_a_statement_has_failed(
     tmp_path: Path,
 ) -> None:
-    """With a snapshot nothing but the other replicas could repair it."""
+    """The statement may have failed on this replica alone. After a snapshot, only the other
+    replicas could repair that."""
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("bootstrap", sources=("QmOther",))
         await write(run)
@@ -131,10 +133,11 @@ async def test_F103_P38_what_may_have_been_refused_here_alone_stays_in_the_log_f
 
 
 @pytest.mark.parametrize("table", ["t", "nowhere"])
-async def test_F173_statements_that_change_nothing_do_not_fill_the_disk(
+async def test_statements_that_change_nothing_do_not_fill_the_disk(
     tmp_path: Path, table: str
 ) -> None:
-    """They are in Raft's log alone, whether SQLite carries them out or refuses them."""
+    """Such statements grow only the Raft log, and not the WAL, whether SQLite runs them or rejects
+    them."""
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("bootstrap", sources=("QmOther",))
         await write(run)
@@ -151,7 +154,7 @@ async def test_F173_statements_that_change_nothing_do_not_fill_the_disk(
         assert snapshot_index(run.files) > taken
 
 
-async def test_F403_a_leader_takes_a_newer_snapshot_for_a_follower_that_rejects_the_last_one(
+async def test_a_leader_takes_a_newer_snapshot_for_a_follower_that_rejects_the_last_one(
     tmp_path: Path,
 ) -> None:
     """An ordinary join shows that rqlited logs the lines. The race itself cannot be forced."""

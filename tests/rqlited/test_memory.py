@@ -34,7 +34,7 @@ async def bounded(data: Path) -> AsyncIterator[World]:
         yield w
 
 
-async def test_F85_P37_a_read_that_needs_too_much_memory_ends_its_process_and_nothing_is_lost(
+async def test_P37_read_that_exceeds_the_memory_limit_ends_rqlited_and_loses_nothing(
     tmp_path: Path,
 ) -> None:
     async with bounded(tmp_path) as w:
@@ -50,11 +50,11 @@ async def test_F85_P37_a_read_that_needs_too_much_memory_ends_its_process_and_no
         assert await again.rows() == [[1]]
 
 
-async def test_F102_P37_a_write_that_takes_too_much_once_is_there_after_the_process_was_ended(
+async def test_P37_write_that_exceeds_the_memory_limit_is_applied_after_the_restart(
     tmp_path: Path,
 ) -> None:
-    """It stands in the log: with the limit in force while that is applied, the database would never
-    come back."""
+    """The write is in the Raft log. If the limit also held while the log is replayed, the database
+    could never start again."""
     async with bounded(tmp_path) as w:
         run = await w.start("bootstrap")
         await run.insert(1)

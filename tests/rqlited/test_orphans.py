@@ -1,5 +1,5 @@
-"""A node that was killed during a spawn leaves that rqlited behind: it is stopped, it and no other,
-and never doubled."""
+"""A node that is killed may leave an rqlited behind. The next node stops that process and no other,
+and never starts a second one on its directory."""
 
 import json
 import os
@@ -86,7 +86,7 @@ async def orphaned(w: World) -> int:
     return await trio.to_thread.run_sync(killed_node, w.data, *w.ports())
 
 
-async def test_F61_the_orphan_of_a_killed_node_is_stopped_in_order_and_its_data_serves_again(
+async def test_orphan_of_a_killed_node_is_stopped_cleanly_and_its_replica_starts_again(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
@@ -101,7 +101,9 @@ async def test_F61_the_orphan_of_a_killed_node_is_stopped_in_order_and_its_data_
         await run.stop()
 
 
-async def test_F61_no_second_rqlited_on_a_directory_whose_process_lives(tmp_path: Path) -> None:
+async def test_second_rqlited_is_not_started_while_an_orphan_uses_the_directory(
+    tmp_path: Path,
+) -> None:
     async with world(tmp_path) as w:
         pid = await orphaned(w)
         ended = await w.launch(w.spec("restart")).until_ended()
@@ -111,7 +113,7 @@ async def test_F61_no_second_rqlited_on_a_directory_whose_process_lives(tmp_path
         assert [each.pid for each in await w.supervisor.sweep_orphans()] == [pid]
 
 
-async def test_F45_two_starts_of_one_directory_are_one_process(tmp_path: Path) -> None:
+async def test_two_starts_of_one_directory_run_only_one_process(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         first = w.launch(w.spec("bootstrap"))
         await trio.testing.wait_all_tasks_blocked()  # trio begins its tasks in no fixed order
@@ -124,7 +126,7 @@ async def test_F45_two_starts_of_one_directory_are_one_process(tmp_path: Path) -
         assert (await first.stop()).cause == "stopped"
 
 
-async def test_F61_an_orphan_whose_pid_was_never_recorded_is_found_by_its_directory(
+async def test_an_orphan_whose_pid_was_never_recorded_is_found_by_its_directory(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
@@ -138,7 +140,7 @@ async def test_F61_an_orphan_whose_pid_was_never_recorded_is_found_by_its_direct
         assert not alive(pid)
 
 
-async def test_F120_an_orphan_whose_directory_was_deleted_is_found_by_its_command_line(
+async def test_an_orphan_whose_directory_was_deleted_is_found_by_its_command_line(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
@@ -149,7 +151,7 @@ async def test_F120_an_orphan_whose_directory_was_deleted_is_found_by_its_comman
         assert not alive(pid)
 
 
-async def test_F91_the_sweep_stops_neither_other_processes_nor_recycled_pids_nor_zombies(
+async def test_the_sweep_stops_neither_other_processes_nor_recycled_pids_nor_zombies(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path / "data") as w:

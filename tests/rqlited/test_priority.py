@@ -1,4 +1,4 @@
-"""The CPU goes first to what everybody waits for (F175)."""
+"""rqlited runs at a lower CPU priority than its node, on which all databases depend."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def bounded(wanted: int) -> set[int]:
     return {min(19 - os.getpriority(os.PRIO_PROCESS, 0), wanted)}
 
 
-async def test_F175_all_threads_of_an_rqlited_are_behind_its_node(tmp_path: Path) -> None:
+async def test_all_threads_of_rqlited_have_lower_priority_than_the_node(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         assert steps(await w.start("bootstrap")) == bounded(priority.RQLITED)
 
@@ -40,7 +40,7 @@ def behind(run: Run, wanted: int = priority.HEAVY) -> bool:
     return bounded(wanted) in (steps(run), by_session)
 
 
-async def test_F278_a_cpu_heavy_application_is_lowered_and_restored(
+async def test_cpu_heavy_application_gets_lower_priority_until_it_is_idle(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def compute() -> None:
@@ -71,7 +71,7 @@ async def test_F278_a_cpu_heavy_application_is_lowered_and_restored(
         assert steps(busy) == bounded(priority.RQLITED)
 
 
-async def test_F284_all_databases_of_an_overloaded_node_are_lowered(
+async def test_all_databases_of_an_overloaded_node_get_lower_priority(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(cpu_share, "HEAVY_CORES", 0)  # one stands for fifty

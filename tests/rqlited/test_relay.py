@@ -115,7 +115,7 @@ async def test_members_reach_their_own_databases(tmp_path: Path) -> None:
         nursery.start_soon(check, SECOND, b"small")
 
 
-async def test_no_other_client_reaches_a_database(tmp_path: Path) -> None:
+async def test_relay_rejects_clients_that_are_not_members_of_the_database(tmp_path: Path) -> None:
     async with relayed(tmp_path) as served:
         old_protocol = client(served.identity(FIRST))
         old_protocol.maximum_version = ssl.TLSVersion.TLSv1_2
@@ -149,7 +149,8 @@ async def test_server_name_that_is_not_ascii_prints_nothing(
 
 
 async def test_no_write_succeeds_once_a_member_has_seen_its_connection_end(tmp_path: Path) -> None:
-    """Such a write can block a leader's pipeline for ever."""
+    """A write that succeeds after the end of its connection can block the pipeline of a Raft leader
+    for ever."""
     async with relayed(tmp_path) as served:
         plain = await trio.open_tcp_stream(LOOPBACK, served.port)
         context, name = client(served.identity(FIRST)), tls.server_name(FIRST)
@@ -188,7 +189,7 @@ async def test_idle_connections_of_an_attacker_do_not_displace_a_member(tmp_path
             assert await stream.receive_some() == b"hello"
 
 
-async def test_new_process_has_the_routes_of_a_killed_one(tmp_path: Path) -> None:
+async def test_restarted_relay_keeps_the_routes_of_the_killed_one(tmp_path: Path) -> None:
     async with relayed(tmp_path) as served:
         assert await served.as_member(FIRST) == b"hello"
         killed = relay_process()
@@ -197,7 +198,7 @@ async def test_new_process_has_the_routes_of_a_killed_one(tmp_path: Path) -> Non
         assert relay_process() != killed
 
 
-async def test_process_is_confined_and_has_no_environment(tmp_path: Path) -> None:
+async def test_relay_process_is_confined_and_has_no_environment(tmp_path: Path) -> None:
     async with relayed(tmp_path) as served:
         assert await served.as_member(FIRST) == b"hello"
         process = relay_process()
@@ -216,7 +217,7 @@ def allowed_when_confined(backends: range, attempt: Callable[[], object]) -> boo
     return os.waitpid(pid, 0)[1] == 0
 
 
-def test_confinement_leaves_only_the_ports_of_rqlited(tmp_path: Path) -> None:
+def test_confined_relay_can_only_connect_to_the_ports_of_rqlited(tmp_path: Path) -> None:
     (secret := tmp_path / "cluster.secret").touch()
     first, last = port_block().raft
     with (

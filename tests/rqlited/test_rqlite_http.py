@@ -1,5 +1,5 @@
-"""The conversation with rqlited: errors that come with HTTP 200, connections that died unseen,
-answers that never come."""
+"""The node's HTTP client for rqlited handles errors that come with status 200, pooled connections
+that have died, and responses that never arrive."""
 
 from functools import partial
 from pathlib import Path
@@ -12,7 +12,7 @@ from tests.rqlited.rqlited_world import NODE_ID, world
 
 
 @pytest.mark.real
-async def test_errors_with_HTTP_200_are_errors(tmp_path: Path) -> None:
+async def test_error_in_a_response_with_status_200_raises(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
         async with run.client() as client:
@@ -29,7 +29,7 @@ async def test_errors_with_HTTP_200_are_errors(tmp_path: Path) -> None:
 
 
 @pytest.mark.real
-async def test_a_kept_connection_that_died_with_its_rqlited_is_replaced_unseen(
+async def test_pooled_connection_to_a_restarted_rqlited_is_replaced_transparently(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
@@ -45,7 +45,7 @@ async def test_a_kept_connection_that_died_with_its_rqlited_is_replaced_unseen(
 
 
 @pytest.mark.real
-async def test_F89_a_client_that_keeps_its_connection_does_not_hold_up_a_stop(
+async def test_a_client_that_keeps_its_connection_does_not_hold_up_a_stop(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
@@ -58,7 +58,7 @@ async def test_F89_a_client_that_keeps_its_connection_does_not_hold_up_a_stop(
             assert ended.cause == "stopped"
 
 
-def test_every_place_of_an_error_is_checked() -> None:
+def test_errors_are_detected_in_the_status_the_body_and_each_result() -> None:
     assert Reply(200, b'{"results": [{"rows_affected": 1}]}').json() == {
         "results": [{"rows_affected": 1}]
     }
@@ -83,7 +83,7 @@ def test_every_place_of_an_error_is_checked() -> None:
         (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}", "not as expected"),
     ],
 )
-async def test_a_server_that_is_no_rqlited_is_an_error_within_the_time_given(
+async def test_server_that_is_not_rqlited_gives_an_error_within_the_timeout(
     said: bytes, text: str
 ) -> None:
     async def serve(stream: trio.SocketStream) -> None:

@@ -49,7 +49,7 @@ async def write(run: Run, *statements: str) -> None:
         await client.execute(*statements, within=60)
 
 
-async def test_F144_the_size_is_that_of_the_pages_in_use(tmp_path: Path) -> None:
+async def test_database_size_equals_the_pages_in_use(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
         async with run.client() as client:
@@ -77,7 +77,7 @@ async def test_F144_the_size_is_that_of_the_pages_in_use(tmp_path: Path) -> None
         assert size(run.files) == running_size > 20 * MIB
 
 
-async def test_F144_a_database_is_full_until_rows_are_deleted_and_also_while_it_sleeps(
+async def test_a_database_is_full_until_rows_are_deleted_and_also_while_it_sleeps(
     tmp_path: Path,
 ) -> None:
     reports: list[Full] = []
@@ -112,7 +112,7 @@ async def test_stages_do_not_count_towards_a_quota(tmp_path: Path) -> None:
         assert (sizes.sizes, sizes.full) == ({INCARNATION: 0}, Full())
 
 
-async def test_F144_all_databases_of_an_application_count_together(tmp_path: Path) -> None:
+async def test_all_databases_of_an_application_count_together(tmp_path: Path) -> None:
     reports: list[Full] = []
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
@@ -132,10 +132,11 @@ async def test_F144_all_databases_of_an_application_count_together(tmp_path: Pat
         assert it.total == it.sizes[OTHER]
 
 
-async def test_F144_the_log_of_a_small_database_stays_small(
+async def test_raft_log_of_a_small_database_stays_small(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Raft keeps whole statements. Rows that are long deleted must not fill the disk there."""
+    """The Raft log keeps whole statements, so rows that were deleted long ago could otherwise fill
+    the disk."""
     monkeypatch.setattr(raft_log, "LARGE_BATCH", 500_000)
     text = random.Random(0).randbytes(50_000).hex()
     taken: list[int] = []
@@ -152,7 +153,7 @@ async def test_F144_the_log_of_a_small_database_stays_small(
     assert taken[-1] == taken[-5] > taken[0]
 
 
-async def test_F310_no_entries_are_kept_that_a_slow_link_could_not_carry_at_once(
+async def test_raft_log_keeps_no_more_large_entries_than_a_slow_link_can_send_in_one_batch(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(raft_log, "LARGE_BATCH", 400_000)
@@ -171,4 +172,4 @@ async def test_F310_no_entries_are_kept_that_a_slow_link_could_not_carry_at_once
     assert len(sizes) > 100, "the small ones stay"
     assert 200_000 < sum(sizes) <= 420_000
     monkeypatch.setattr(raft_log, "LARGE_LOG", sum(sizes[:50]))
-    assert raft_log.entries_to_keep(run.files) == 50, "F144: all together have a limit, too"
+    assert raft_log.entries_to_keep(run.files) == 50, "the total size has a limit too"

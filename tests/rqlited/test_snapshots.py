@@ -1,5 +1,5 @@
-"""Snapshots that go wrong, on a real rqlited: one that a kill cut off (F46), and one that fails
-under a long read (F100)."""
+"""No row is lost when a snapshot of a real rqlited is interrupted by a kill, or fails under a long
+read."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ async def snapshot(w: World, run: Run) -> Path:
 
 @pytest.mark.parametrize("half", ["", '{"Version":1,"ID":"2-'])
 @pytest.mark.parametrize("which", ["first", "next"])
-async def test_F46_a_snapshot_that_was_cut_off_is_repaired_and_no_row_is_lost(
+async def test_interrupted_snapshot_is_repaired_and_no_row_is_lost(
     tmp_path: Path, which: str, half: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with world(tmp_path) as w:
@@ -89,10 +89,11 @@ async def under_a_report(w: World, run: Run) -> Snapshot:
 
 
 @pytest.mark.parametrize("marked", [True, False], ids=["the next one is told", "as rqlited is"])
-async def test_F100_P36_after_a_snapshot_that_failed_the_next_one_lacks_nothing(
+async def test_P36_snapshot_after_a_failed_one_contains_all_rows(
     tmp_path: Path, marked: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """And without the mark rows are lost: the hazard is real in the rqlited that runs here."""
+    """The test also runs without the mark that forces a full snapshot. Rows are then lost, which
+    shows that this version of rqlited has the hazard."""
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
         async with run.client() as client:
@@ -113,7 +114,7 @@ async def test_F100_P36_after_a_snapshot_that_failed_the_next_one_lacks_nothing(
         assert (found == [300]) == marked
 
 
-async def test_P36_a_snapshot_that_cannot_be_followed_by_a_whole_one_ends_the_process(
+async def test_P36_failed_snapshot_ends_rqlited_if_a_full_snapshot_cannot_be_requested(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def full(_place: object) -> None:
@@ -134,7 +135,7 @@ async def test_P36_a_snapshot_that_cannot_be_followed_by_a_whole_one_ends_the_pr
         assert await again.rows() == [[1]]
 
 
-def test_F46_a_directory_with_another_name_is_no_snapshot(tmp_path: Path) -> None:
+def test_snapshot_repair_ignores_a_directory_with_an_unknown_name(tmp_path: Path) -> None:
     files = Directories(tmp_path).replica("app_users", "aa-1-f00d")
     strange = files.rqlite / snapshot_files.SNAPSHOTS / "2-18-1700000000000-copy"
     strange.mkdir(parents=True)

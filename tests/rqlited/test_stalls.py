@@ -1,4 +1,4 @@
-"""F161: an rqlited that stalls is reported, and killed. One that still answers goes on."""
+"""An rqlited that stalls is reported and killed. One that still answers keeps running."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ async def reads(run: Run) -> None:
                 await client.query(ENDLESS, 1, "none")
 
 
-async def test_F161_an_rqlited_that_stands_still_ends_and_a_busy_one_goes_on(
+async def test_rqlited_that_stalls_is_killed_and_a_busy_one_is_not(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w, trio.open_nursery() as nursery:
@@ -67,10 +67,10 @@ async def test_F161_an_rqlited_that_stands_still_ends_and_a_busy_one_goes_on(
         nursery.cancel_scope.cancel()
 
 
-async def test_F161_one_that_answers_strong_reads_is_only_reported(
+async def test_blocked_rqlited_that_answers_strong_reads_is_reported_but_not_killed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The disk of a follower may hang: the others commit without it."""
+    """The disk of a follower may hang while the other members commit without it."""
     wait = processes.BlockedThread(1, 1)
     monkeypatch.setattr(processes, "blocked_threads", lambda _pid: frozenset([wait]))
     async with world(tmp_path) as w, trio.open_nursery() as nursery:

@@ -1,4 +1,5 @@
-"""What a start does before and besides the process: ports, disk, binary, markers (P54)."""
+"""Before the supervisor starts rqlited, it checks the ports, the disk, the binary and the markers
+(P54)."""
 
 import glob
 import socket
@@ -35,7 +36,7 @@ def listing(directory: Path) -> dict[Path, tuple[int, bytes]]:
 
 
 @pytest.mark.parametrize("which", ["http_port", "raft_port"])
-async def test_F9_a_port_taken_by_another_process_is_reported_and_the_next_start_works(
+async def test_a_port_taken_by_another_process_is_reported_and_the_next_start_works(
     tmp_path: Path, which: str
 ) -> None:
     async with world(tmp_path) as w:
@@ -49,7 +50,7 @@ async def test_F9_a_port_taken_by_another_process_is_reported_and_the_next_start
 
 
 @pytest.mark.parametrize("lost", ["marker", "raft.db", "everything", "another node id"])
-async def test_F54_a_wiped_directory_never_starts_by_itself(tmp_path: Path, lost: str) -> None:
+async def test_a_wiped_directory_never_starts_by_itself(tmp_path: Path, lost: str) -> None:
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
         await run.insert(1)
@@ -73,7 +74,7 @@ async def test_F54_a_wiped_directory_never_starts_by_itself(tmp_path: Path, lost
 
 @pytest.mark.parametrize("left", ["clean_snapshot", "wsnapshots"])
 @pytest.mark.parametrize("mode", ["restart", "bootstrap"])
-async def test_F110_a_directory_that_another_major_wrote_is_refused_untouched(
+async def test_directory_written_by_another_major_version_is_rejected_and_not_modified(
     tmp_path: Path, left: str, mode: str
 ) -> None:
     async with world(tmp_path) as w:
@@ -95,7 +96,7 @@ async def test_F110_a_directory_that_another_major_wrote_is_refused_untouched(
         await again.stop()
 
 
-async def test_P54_a_bootstrap_never_builds_on_foreign_remains_and_deletes_nothing(
+async def test_P54_bootstrap_sets_unknown_files_aside_instead_of_using_or_deleting_them(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
@@ -112,7 +113,7 @@ async def test_P54_a_bootstrap_never_builds_on_foreign_remains_and_deletes_nothi
     assert len(glob.glob(str(kept), root_dir=tmp_path)) == 1  # noqa: PTH207 (pathlib's own is refused in async code)
 
 
-async def test_F7_a_repeated_founding_of_the_very_same_replica_keeps_its_data(
+async def test_repeated_bootstrap_of_the_same_replica_keeps_its_data(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
@@ -138,7 +139,7 @@ async def test_R61_a_binary_that_vanished_or_is_no_program_is_reported(tmp_path:
             assert not run.files.run.exists()
 
 
-async def test_F9_a_directory_that_cannot_be_made_is_a_fault_of_the_disk(tmp_path: Path) -> None:
+async def test_a_directory_that_cannot_be_made_is_a_fault_of_the_disk(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         (tmp_path / NAME).write_text("a file where a directory has to be")
         ended = await w.launch(w.spec("bootstrap")).until_ended()
@@ -146,7 +147,7 @@ async def test_F9_a_directory_that_cannot_be_made_is_a_fault_of_the_disk(tmp_pat
         assert NAME in ended.detail
 
 
-async def test_F9_a_directory_that_rqlited_cannot_use_is_a_fault_of_the_disk(
+async def test_a_directory_that_rqlited_cannot_use_is_a_fault_of_the_disk(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
@@ -161,7 +162,7 @@ async def test_F9_a_directory_that_rqlited_cannot_use_is_a_fault_of_the_disk(
         assert ended.cause == "disk", ended
 
 
-def test_F9_causes_are_read_from_stderr_and_from_the_signals_sent() -> None:
+def test_exit_cause_is_derived_from_stderr_and_the_signals_sent() -> None:
     taken = (
         "failed to listen on 127.0.0.1:7501: listen tcp 127.0.0.1:7501: bind: address "
         "already in use"
@@ -180,7 +181,7 @@ def test_F9_causes_are_read_from_stderr_and_from_the_signals_sent() -> None:
     assert len(long) <= 500
 
 
-def test_the_flags_of_a_start() -> None:
+def test_command_line_of_rqlited_follows_from_its_start_spec() -> None:
     old, newer = (
         Binary(Path("/rqlited"), "8", frozenset(flags)) for flags in ((), ("auto-optimize-int",))
     )
@@ -216,8 +217,8 @@ def test_the_flags_of_a_start() -> None:
             Timers(wrong)
 
 
-def test_F123_members_on_different_machines_never_have_the_same_name() -> None:
-    """A strong read finds out from this name whether the same member has answered twice."""
+def test_members_on_different_machines_advertise_different_http_addresses() -> None:
+    """A strong read uses this address to detect that the same member has answered twice."""
     binary = Binary(Path("/rqlited"), "8.26.8", frozenset())
     names: set[str] = set()
     for host in ("10.0.0.1", "10.0.0.2", "[::1]"):
@@ -237,6 +238,6 @@ def test_R36_secrets_of_the_node_are_not_in_the_environment_of_rqlited(
     assert "TORPOR_API_KEY" not in environment({})
 
 
-def test_F82_a_start_with_a_name_that_leads_out_is_refused(tmp_path: Path) -> None:
+def test_replica_name_that_escapes_the_data_directory_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ValueError, match="cannot be"):
         Directories(tmp_path).replica("..", "x")

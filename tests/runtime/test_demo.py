@@ -1,5 +1,5 @@
-"""``make run``: the walk holds, what it leaves for tools is there while it is up, and nothing is
-left after it."""
+"""The demo of ``make run`` completes, serves other tools while it is up, and leaves no process
+behind."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ async def printed(process: trio.Process, until: str = "") -> str:
     return text
 
 
-async def test_R65_once_walks_leaves_nothing_running_and_replays_byte_for_byte(
+async def test_R65_single_demo_run_leaves_no_process_and_its_recordings_replay_exactly(
     tmp_path: Path,
 ) -> None:
     process = await demo(tmp_path / "run", ONCE="1")
@@ -67,7 +67,7 @@ async def test_R65_once_walks_leaves_nothing_running_and_replays_byte_for_byte(
 
 
 @pytest.mark.long
-async def test_it_stays_up_for_tools_until_ctrl_c(tmp_path: Path) -> None:
+async def test_demo_keeps_serving_until_ctrl_c(tmp_path: Path) -> None:
     process = await demo(tmp_path / "run", ONCE="")
     text = await printed(process, until="Ctrl-C stops them")
     path = tmp_path / "run" / "cluster.json"
@@ -89,7 +89,7 @@ async def test_it_stays_up_for_tools_until_ctrl_c(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-async def test_ctrl_c_during_the_walk_leaves_nothing(tmp_path: Path) -> None:
+async def test_ctrl_c_during_the_demo_leaves_no_process(tmp_path: Path) -> None:
     process = await demo(tmp_path / "run")
     await printed(process, until="first access creates")
     process.send_signal(signal.SIGINT)
@@ -98,7 +98,7 @@ async def test_ctrl_c_during_the_walk_leaves_nothing(tmp_path: Path) -> None:
     assert leftovers(tmp_path) == []
 
 
-async def test_R61_a_missing_rqlited_is_one_line(tmp_path: Path) -> None:
+async def test_R61_demo_without_rqlited_gives_a_one_line_error(tmp_path: Path) -> None:
     process = await demo(tmp_path / "run", TORPOR_RQLITED="/nowhere/rqlited")
     text = await printed(process)
     assert await process.wait() == 2

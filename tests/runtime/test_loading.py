@@ -1,4 +1,4 @@
-"""What processes load, and what they do without. Each start pays for it."""
+"""Processes import only the modules that they use, because every import slows their start."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def loaded(program: str) -> tuple[set[str], Any]:
         ("runtime.gateway.main", {"rich", "pygments", "jwt", "cryptography", "structlog"}),
     ],
 )
-def test_what_serves_loads_nothing_that_it_never_uses(module: str, unused: set[str]) -> None:
+def test_serving_processes_import_no_unused_modules(module: str, unused: set[str]) -> None:
     modules, (collects, frozen) = loaded(LEAN.format(module=module))
     assert module in modules
     assert unused & modules == set()
@@ -58,7 +58,7 @@ def test_what_serves_loads_nothing_that_it_never_uses(module: str, unused: set[s
         ("sql --help", {"yaml", "prompt_toolkit"}),
     ],
 )
-def test_the_torpor_command_loads_only_what_was_named(command: str, unused: set[str]) -> None:
+def test_cli_imports_only_the_requested_command(command: str, unused: set[str]) -> None:
     modules, code = loaded(
         "import contextlib, io\n"
         "from runtime.cli.torpor import main\n"
@@ -69,7 +69,7 @@ def test_the_torpor_command_loads_only_what_was_named(command: str, unused: set[
     assert (unused | {"trio", "asyncio", "libp2p", "cryptography"}) & modules == set()
 
 
-def test_what_the_torpor_command_knows_without_loading_is_true() -> None:
+def test_lazy_cli_has_the_correct_command_names_and_default_data_directory() -> None:
     context = click.Context(main)
     names = main.list_commands(context)
     assert [main.get_command(context, name).name for name in names] == names

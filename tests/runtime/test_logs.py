@@ -1,5 +1,5 @@
-"""R60: logs are events with fields, for a person or as one JSON object on each line, and never end
-the node."""
+"""Logs are events with fields, written as readable text or as one JSON object per line. A failure
+to log never ends the node (R60)."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def _as_it_was() -> Iterator[None]:
     structlog.reset_defaults()
 
 
-def test_R60_json_is_one_object_on_each_line(tmp_path: Path) -> None:
+def test_R60_json_log_has_one_object_per_line(tmp_path: Path) -> None:
     early = structlog.stdlib.get_logger(
         "cluster"
     )  # as a module does at import, before anything is configured
@@ -73,7 +73,7 @@ def test_R60_json_is_one_object_on_each_line(tmp_path: Path) -> None:
     )
 
 
-def test_R60_the_console_is_for_a_person(capsys: pytest.CaptureFixture[str]) -> None:
+def test_R60_console_log_is_readable_text_on_stderr(capsys: pytest.CaptureFixture[str]) -> None:
     logs.configure(LoggingSettings(), PEER)
     structlog.stdlib.get_logger("cluster").info("hibernated", database="shop_users", requester=PEER)
     shown = capsys.readouterr()
@@ -84,7 +84,7 @@ def test_R60_the_console_is_for_a_person(capsys: pytest.CaptureFixture[str]) -> 
     assert PEER not in shown.err
 
 
-def test_R60_the_last_configuration_holds(tmp_path: Path) -> None:
+def test_R60_latest_logging_configuration_replaces_earlier_ones(tmp_path: Path) -> None:
     for name in ("a", "b"):
         logs.configure(LoggingSettings(format="json", level="error", file=tmp_path / name))
     log = structlog.stdlib.get_logger("cluster")
@@ -96,12 +96,12 @@ def test_R60_the_last_configuration_holds(tmp_path: Path) -> None:
     ]
 
 
-def test_R60_a_log_that_cannot_be_written_costs_lines_not_the_node() -> None:
+def test_R60_unwritable_log_file_does_not_raise() -> None:
     logs.configure(LoggingSettings(file=Path("/dev/full")))
     structlog.stdlib.get_logger("cluster").info("hibernated")
 
 
-def test_R60_libp2p_writes_nothing_past_the_settings(
+def test_R60_libp2p_logs_follow_the_logging_settings(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     theirs = logging.getLogger("libp2p.transport.tcp.tcp")
@@ -127,9 +127,11 @@ def test_R61_a_log_file_that_cannot_be_opened_is_reported(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("level", ["info", "debug"])
-def test_R60_libp2p_does_not_speak_past_our_logs(tmp_path: Path, level: str) -> None:
-    """Its import undoes what was configured for it before; as in a node, which imports it when its
-    logs are long set up."""
+def test_R60_importing_libp2p_does_not_override_the_logging_settings(
+    tmp_path: Path, level: str
+) -> None:
+    """Importing libp2p resets its loggers, and a node imports it after logging has been
+    configured."""
     file = tmp_path / "torpor.log"
     program = (
         "import logging; from pathlib import Path; from runtime import logs; from "

@@ -1,5 +1,5 @@
-"""R10–R13, R81: a configuration is right as a whole, or one line names the key and the line, and
-nothing was touched."""
+"""A configuration is either valid as a whole, or rejected with one line that names the key and its
+line (R10–R13, R81)."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def test_R13_the_example_holds_every_setting_at_its_default() -> None:
     assert written == declared
 
 
-def test_R13_the_page_of_settings_is_fresh() -> None:
+def test_R13_settings_reference_is_up_to_date() -> None:
     assert settings_page.PAGE.read_text(encoding="utf-8") == settings_page.page()
 
 
@@ -282,7 +282,7 @@ WRONG = [
     WRONG,
     ids=[f"{key or 'file'}-{n}" for n, (_, _, key, _) in enumerate(WRONG)],
 )
-def test_R13_what_is_wrong_gives_one_line_with_key_and_line(
+def test_R13_invalid_setting_gives_a_one_line_error_with_its_key_and_line(
     tmp_path: Path, text: str, line: int, key: str, reason: str
 ) -> None:
     path = tmp_path / "node.yaml"
@@ -341,7 +341,7 @@ PORTS = [
 
 
 @pytest.mark.parametrize(("text", "line", "key", "reason"), PORTS)
-def test_R13_port_ranges_that_cannot_serve_are_refused(
+def test_R13_unusable_port_ranges_are_rejected(
     tmp_path: Path, text: str, line: int, key: str, reason: str
 ) -> None:
     path = tmp_path / "node.yaml"
@@ -352,7 +352,7 @@ def test_R13_port_ranges_that_cannot_serve_are_refused(
     assert reason in str(caught.value)
 
 
-def test_R13_ranges_that_touch_without_overlapping_are_fine() -> None:
+def test_R13_adjacent_port_ranges_are_accepted() -> None:
     made = load(
         None,
         ["database.port_range_http_end=7000", "database.max_databases=999", "node.raft_port=4002"],
@@ -381,7 +381,9 @@ LOCAL = ["127.0.0.1:80", "127.9.9.9:80", "[::1]:80", "[::ffff:127.0.0.1]:0", "lo
 
 
 @pytest.mark.parametrize("key", ["gateway.listen", "gateway.rqlite_listen"])
-def test_F140_an_address_that_others_reach_has_tls_or_a_declared_proxy(key: str) -> None:
+def test_public_address_uses_the_cluster_ca_unless_it_has_a_certificate_or_a_proxy(
+    key: str,
+) -> None:
     for address in OPEN:
         assert load(None, [f"{key}={address}"]).gateway.uses_cluster_ca
         for protected in (CERTIFICATE, PROXY):
@@ -391,7 +393,7 @@ def test_F140_an_address_that_others_reach_has_tls_or_a_declared_proxy(key: str)
             assert not load(None, [f"{key}={address}", *protected]).gateway.uses_cluster_ca
 
 
-def test_F140_a_declared_proxy_beside_a_certificate_is_refused() -> None:
+def test_a_declared_proxy_beside_a_certificate_is_refused() -> None:
     with pytest.raises(SettingsError, match=r"gateway\.tls_by_proxy: has no use beside"):
         load(None, [*CERTIFICATE, *PROXY])
     with pytest.raises(SettingsError, match='"yes" is neither true nor false'):
@@ -422,7 +424,7 @@ def test_R81_a_key_of_the_single_cluster_mode_says_what_replaces_it(
     assert set(named) <= set(known)
 
 
-def test_R13_a_full_file_is_read(tmp_path: Path) -> None:
+def test_R13_settings_file_with_many_sections_is_parsed(tmp_path: Path) -> None:
     path = tmp_path / "node.yaml"
     path.write_text(
         f"""
@@ -460,7 +462,7 @@ def test_R13_an_empty_file_is_all_defaults(tmp_path: Path) -> None:
         assert load(path) == Settings()
 
 
-def test_R13_a_file_that_is_no_configuration_is_reported(tmp_path: Path) -> None:
+def test_R13_unreadable_or_malformed_settings_file_is_reported(tmp_path: Path) -> None:
     path = tmp_path / "node.yaml"
     for raw, reason in (
         (b"\xff\xfe\n", f"{path}:1: is not UTF-8 text"),
@@ -479,7 +481,9 @@ def test_R13_a_file_that_is_no_configuration_is_reported(tmp_path: Path) -> None
         load(tmp_path)
 
 
-def test_R36_a_key_written_in_place_of_its_digest_is_not_repeated(tmp_path: Path) -> None:
+def test_R36_api_key_written_in_place_of_its_digest_is_not_echoed_in_the_error(
+    tmp_path: Path,
+) -> None:
     path = tmp_path / "node.yaml"
     path.write_text(
         "security:\n  api_keys:\n    - application: shop\n      sha256: torpor_deadbeef_secret\n"
@@ -492,7 +496,7 @@ def test_R36_a_key_written_in_place_of_its_digest_is_not_repeated(tmp_path: Path
     assert "secret" not in str(caught.value)
 
 
-def test_R36_keys_and_issuers_of_tokens(tmp_path: Path) -> None:
+def test_R36_api_keys_and_jwt_issuers_are_parsed_and_validated(tmp_path: Path) -> None:
     path = tmp_path / "node.yaml"
     path.write_text(
         "security:\n"
@@ -537,7 +541,7 @@ def test_R36_keys_and_issuers_of_tokens(tmp_path: Path) -> None:
         assert why in str(caught.value), str(caught.value)
 
 
-def test_R13_overrides_come_after_the_file_and_are_checked_alike(tmp_path: Path) -> None:
+def test_R13_overrides_take_precedence_over_the_file_and_are_validated_too(tmp_path: Path) -> None:
     path = tmp_path / "node.yaml"
     path.write_text("database:\n  replication_factor: 5\n  port_range_http_end: 5200\n")
     made = load(
@@ -578,7 +582,7 @@ def test_R13_overrides_come_after_the_file_and_are_checked_alike(tmp_path: Path)
         assert str(caught.value).startswith(message)
 
 
-def test_R13_the_page_s_program_validates_a_file(
+def test_R13_settings_page_program_validates_a_file(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "node.yaml"
@@ -609,7 +613,7 @@ def test_R13_sizes_are_read_back_as_they_are_written(number: int) -> None:
 
 
 @given(st.text() | st.integers() | st.floats() | st.booleans() | st.none())
-def test_R13_no_value_whatever_breaks_a_kind(data: object) -> None:
+def test_R13_setting_parsers_raise_only_invalid_value_for_any_input(data: object) -> None:
     for default in settings.sections().values():
         for _, kind, _, _ in settings.fields_of(default):
             with suppress(InvalidValue):

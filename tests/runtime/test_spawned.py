@@ -1,4 +1,4 @@
-"""Inspecting a node from outside: a child that exits meanwhile is skipped, and is no error (F91)."""
+"""Inspecting a node from outside: a child that exits meanwhile is skipped, and is no error."""
 
 from __future__ import annotations
 
@@ -24,14 +24,16 @@ def sleepers() -> Iterator[list[subprocess.Popen[bytes]]]:
         process.wait()
 
 
-def test_F91_children_are_found_by_what_they_run(sleepers: list[subprocess.Popen[bytes]]) -> None:
+def test_child_processes_are_found_by_their_command_line(
+    sleepers: list[subprocess.Popen[bytes]],
+) -> None:
     assert {child.pid for child in children(os.getpid(), "a-sleeper")} == {
         process.pid for process in sleepers
     }
     assert children(os.getpid(), "no-such-program") == []
 
 
-def test_F91_a_child_that_ends_between_being_listed_and_inspected_is_skipped(
+def test_a_child_that_ends_between_being_listed_and_inspected_is_skipped(
     sleepers: list[subprocess.Popen[bytes]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     listed = psutil.Process().children()

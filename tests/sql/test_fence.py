@@ -59,7 +59,7 @@ def cut(batches: Batches, rule: str, ablated: bool) -> Batches:
 
 
 def test_batch_of_an_earlier_epoch_has_no_effect(members: list[Member], ablated: bool) -> None:
-    """Its writer has told the client that the write did not happen."""
+    """The writer of that batch has already told its client that the write did not happen."""
     member = members[0]
     late = member.prepare(INCREMENT)
     member.apply([batch.end_of(member.replica.position.epoch)])
@@ -67,7 +67,9 @@ def test_batch_of_an_earlier_epoch_has_no_effect(members: list[Member], ablated:
     assert (accepted, member.read()) == ((True, (1, 0)) if ablated else (False, (0, 0)))
 
 
-def test_changes_of_other_contents_have_no_effect(members: list[Member], ablated: bool) -> None:
+def test_batch_prepared_on_different_contents_has_no_effect(
+    members: list[Member], ablated: bool
+) -> None:
     current, stale = members
     current.apply(current.prepare(INCREMENT_TWIN))
     stale.apply(stale.prepare("SELECT 1"))

@@ -142,7 +142,7 @@ def test_rule_6_a_replaced_writer_cannot_commit(
         raise AssertionError("the commit has failed without the fence, too")
 
 
-def test_F464_a_member_that_has_missed_a_batch_is_not_read_and_is_repaired(
+def test_a_member_that_has_missed_a_batch_is_not_read_and_is_repaired(
     three: list[Node], counter: Counter
 ) -> None:
     database, _, others = counter("token")
@@ -213,7 +213,7 @@ def test_rule_9_a_leader_that_has_missed_a_batch_does_not_write(
 
 
 @pytest.mark.parametrize("name", ["read-comparison", "read-without-comparison"])
-def test_F464_a_follower_that_has_missed_the_last_batch_is_not_read_after_its_election(
+def test_a_follower_that_has_missed_the_last_batch_is_not_read_after_its_election(
     three: list[Node], counter: Counter, name: str
 ) -> None:
     _, _, others = counter(name)
@@ -226,10 +226,11 @@ def test_F464_a_follower_that_has_missed_the_last_batch_is_not_read_after_its_el
 
 
 @pytest.mark.parametrize("name", ["counters", "without-counters"])
-def test_F464_a_leader_that_has_missed_all_writes_since_the_seal_does_not_write(
+def test_a_leader_that_has_missed_all_writes_since_the_seal_does_not_write(
     three: list[Node], counter: Counter, name: str
 ) -> None:
-    """Its rqlited has started from the sealed files, and they still have the sealed position."""
+    """The rqlited of that leader has started from the sealed files, which still have the sealed
+    position."""
     counter(name)
     with closing(Database(three, name)) as database:
         database.seal_and_wake()
@@ -242,7 +243,7 @@ def test_F464_a_leader_that_has_missed_all_writes_since_the_seal_does_not_write(
 
 
 @pytest.mark.long
-def test_F464_a_new_leader_that_no_member_confirms_does_not_write(
+def test_a_new_leader_that_no_member_confirms_does_not_write(
     three: list[Node], counter: Counter
 ) -> None:
     database, _, others = counter("unanswered")
@@ -273,7 +274,8 @@ def test_rule_11_a_leader_that_was_frozen_gives_no_old_rows(
 def test_a_write_that_the_gateway_retries_for_a_libSQL_client_happens_once(
     three: list[Node], counter: Counter, name: str
 ) -> None:
-    """Decision 0055. The first attempt has committed, or arrives after the client's next write."""
+    """The first attempt has either committed, or arrives after the client's next write. See
+    decision 0055."""
     _, _, others = counter(name)
     follower = others.nodes[0]
     with closing(Database([follower], name, follower.key)) as database:

@@ -91,7 +91,7 @@ def test_values_and_declared_types_are_as_stored(db: Database) -> None:
     assert len(stream.run(many)) == 100_001
 
 
-def test_arguments_by_position_and_by_name(db: Database) -> None:
+def test_arguments_bind_by_position_and_by_name(db: Database) -> None:
     stream = Stream(db)
     assert stream.run("SELECT ?, ?3, ?2", "a", "b", "c") == [["a", "c", "b"]]
     named = "SELECT :a, '?', @b, $c, :a AS a$b /* :d */"
@@ -157,7 +157,9 @@ def test_any_batch_gives_what_SQLite_gives_step_by_step(db: Database, seed: int)
         assert_replicas_equal(db, expected)
 
 
-def test_a_batch_is_one_Raft_entry_and_the_gateways_keys_do_not_pile_up(db: Database) -> None:
+def test_batch_is_one_raft_entry_and_internal_idempotency_keys_do_not_accumulate(
+    db: Database,
+) -> None:
     stream = Stream(db)
     stream.run(TABLE)
     before = batches(db)
@@ -204,7 +206,7 @@ def test_describe_runs_nothing(db: Database) -> None:
     assert stream.run("SELECT count(*), (SELECT * FROM pragma_foreign_keys) FROM t") == [["0", "1"]]
 
 
-def test_cursors_over_HTTP_and_WebSocket_and_version_1(db: Database) -> None:
+def test_cursors_work_over_http_and_websocket_and_version_1_is_served(db: Database) -> None:
     rows = "WITH s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s LIMIT 2500) SELECT i FROM s"
     batch = {"steps": [{"stmt": stmt(rows)}, {"stmt": stmt("SELECT nothing")}]}
     reply = Stream(db).post(f"/db/{db.name}/v3/cursor", {"batch": batch})
@@ -228,7 +230,9 @@ def test_cursors_over_HTTP_and_WebSocket_and_version_1(db: Database) -> None:
 # libSQL's extensions of SQL.
 
 
-def test_REGEXP(db: Database) -> None:
+def test_regexp_works_in_queries_and_checks_but_not_in_indexes_or_generated_columns(
+    db: Database,
+) -> None:
     stream = Stream(db)
     matches = r"SELECT 'Ada' REGEXP '(?i)^a\w+$', 17 REGEXP '^\d$', NULL REGEXP 'a'"
     assert stream.run(matches) == [["1", "0", None]]
@@ -340,7 +344,7 @@ def test_after_a_transaction_is_lost_none_of_its_statements_commits_alone(db: Da
     assert unaware.run("SELECT * FROM t") == [["1"]]
 
 
-def test_a_transaction_for_reading_and_a_key_for_reading(three: list[Node], db: Database) -> None:
+def test_read_only_transaction_and_read_key_cannot_write(three: list[Node], db: Database) -> None:
     stream, reader = Stream(db), Stream(db, key=new_key(three, "read")["key"])
     stream.run(TABLE)
     stream.run("BEGIN TRANSACTION READONLY")
@@ -524,7 +528,9 @@ def test_idle_sockets_keep_nothing_awake_and_leave_room(three: list[Node], db: D
 # Failover.
 
 
-def test_the_death_of_the_leaders_machine_is_invisible(three: list[Node], db: Database) -> None:
+def test_clients_see_no_error_when_the_machine_of_the_leader_dies(
+    three: list[Node], db: Database
+) -> None:
     db.run("CREATE TABLE counter AS SELECT 0 AS n")
     leader = blocking(until_leader, three, db.name)
     survivor = next(node for node in three if node is not leader)

@@ -52,5 +52,5 @@ def test_texts_are_split_and_classified_as_by_sqlite(parts: list[tuple[str, str]
         ("CREATE VIEW v AS SELECT temp.x FROM readings temp", "create"),
     ],
 )
-def test_only_the_schema_of_its_name_makes_an_object_temporary(sql: str, verb: str) -> None:
+def test_object_is_temporary_only_if_its_own_name_has_the_temp_schema(sql: str, verb: str) -> None:
     assert lexer.verb(sql) == verb

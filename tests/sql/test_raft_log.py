@@ -55,7 +55,7 @@ def run_workload(db: Database) -> None:
     assert db.must("database/query", sql=READ, consistency="strong", format="rows")["rows"] == [[4]]
 
 
-def test_every_statement_that_rqlited_gets_is_one_of_ours(db: Database) -> None:
+def test_rqlited_receives_only_internal_statements_and_no_tenant_sql(db: Database) -> None:
     at, edits = Position(), {PAGE: b""}
     changes, key = ChangeSet(0, 0, 1, edits, 0, []), batch.Key("", "", b"", 0, 0)
     ours = shapes(
@@ -86,7 +86,7 @@ def test_every_statement_that_rqlited_gets_is_one_of_ours(db: Database) -> None:
 
 
 def test_the_first_write_after_a_sealed_hibernation_takes_two_entries(db: Database) -> None:
-    """They are the takeover and the batch. The next write takes one."""
+    """The two entries are the takeover and the batch. The next write takes one."""
 
     def entries() -> int:
         logs = [between(file.with_name("raft.db"), 1, 2**62) for file in db.files()]

@@ -109,12 +109,12 @@ def test_rebuild_through_rqlites_interface_is_rolled_back_although_errors_do_not
 
 
 @pytest.mark.parametrize("name", ["new_users", "tmp"])
-def test_copy_of_some_changed_rows_is_recognized_by_its_name(tmp_path: Path, name: str) -> None:
+def test_drop_is_rejected_if_a_table_is_named_like_its_copy(tmp_path: Path, name: str) -> None:
     copy = f"CREATE TABLE {name} AS SELECT upper(name) FROM users WHERE id = 1"
     assert LOSES_ROWS in request(tmp_path / "db", [family(), copy], ["DROP TABLE users"])[1]
 
 
-def test_copy_in_a_temporary_table_counts(tmp_path: Path) -> None:
+def test_drop_is_rejected_if_its_copy_is_a_temporary_table(tmp_path: Path) -> None:
     steps = ["CREATE TEMP TABLE kept AS SELECT * FROM users", "DROP TABLE users"]
     assert LOSES_ROWS in request(tmp_path / "db", [family()], steps)[1]
 
@@ -138,7 +138,7 @@ def test_copy_in_a_temporary_table_counts(tmp_path: Path) -> None:
         ";".join(["PRAGMA foreign_keys = OFF", *new_first("new_users")]),
     ],
 )
-def test_drop_that_loses_nothing_by_mistake_is_allowed(tmp_path: Path, script: str) -> None:
+def test_drop_that_is_not_part_of_a_rebuild_is_allowed(tmp_path: Path, script: str) -> None:
     assert request(tmp_path / "db", [family()], script.split(";"))[1] == ""
 
 
@@ -173,7 +173,7 @@ def test_no_interface_loses_child_rows(db: Database) -> None:
 
 
 @pytest.mark.real
-def test_pythons_libsql_is_told_what_its_closed_streams_would_lose(db: Database) -> None:
+def test_python_libsql_gets_an_error_where_its_closed_stream_would_lose_state(db: Database) -> None:
     db.run(family())
     node = db.nodes[0]
     connection: Any = libsql.connect(

@@ -74,7 +74,7 @@ def code_of(send: Callable[..., object], *arguments: object) -> str:
     return raised.value.code
 
 
-def test_a_read_token_writes_on_no_path(db: Database, with_token: WithToken) -> None:
+def test_read_token_cannot_write_through_any_interface(db: Database, with_token: WithToken) -> None:
     reader, before = with_token("read"), db.contents()
     batches = db.states()[0].batches
     session, stream = Session(reader), hrana.Stream(reader)
@@ -105,7 +105,7 @@ def test_a_read_token_neither_writes_to_a_hibernating_database_nor_wakes_it(
     assert db.get("database/info").json()["hibernating"]
 
 
-def test_a_client_reads_none_of_torpors_tables_and_no_deleted_row(
+def test_client_cannot_read_internal_tables_or_deleted_rows(
     db: Database, with_token: WithToken
 ) -> None:
     writer, reader = with_token("write"), with_token("read")
@@ -158,7 +158,7 @@ def test_an_upload_changes_neither_the_settings_nor_the_record_of_migrations(
     assert (upload(db, export), metadata(db)) == (409, brought)
 
 
-def test_a_transaction_answers_only_the_credential_that_opened_it(
+def test_transaction_is_accessible_only_to_the_credential_that_opened_it(
     db: Database, with_token: WithToken
 ) -> None:
     owner = Session(with_token("write"))
@@ -182,7 +182,7 @@ def test_a_transaction_answers_only_the_credential_that_opened_it(
     owner.run("COMMIT", again=True)
 
 
-def test_a_session_and_its_cursor_answer_only_the_credential_that_opened_them(
+def test_session_and_its_cursor_are_accessible_only_to_the_credential_that_opened_them(
     db: Database, with_token: WithToken
 ) -> None:
     owner, other = Session(with_token("write")), with_token("write")

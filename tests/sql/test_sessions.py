@@ -70,7 +70,9 @@ def test_a_first_write_conflicts_only_if_a_read_is_no_longer_true(db: Database) 
     assert db.run("SELECT v FROM t") == [(10,), (20,), (3,)]
 
 
-def test_an_idle_holder_is_rolled_back_and_all_its_later_statements_fail(db: Database) -> None:
+def test_idle_holder_of_the_write_lock_is_rolled_back_and_its_later_statements_fail(
+    db: Database,
+) -> None:
     db.run(T)
     holder = begin(db, "INSERT INTO t(v) VALUES ('holder')")
     db.run("INSERT INTO t(v) VALUES ('waiter')")
@@ -176,7 +178,7 @@ FORGOTTEN = [
 ]
 
 
-def test_what_would_be_forgotten_is_an_error_and_changes_nothing(family: Database) -> None:
+def test_statement_whose_effect_would_not_outlast_its_request_is_rejected(family: Database) -> None:
     for sql in FORGOTTEN:
         assert problem(family.run, sql).type == "sql-refused", sql
         assert family.run(CHILDREN) == [(2,)], sql
@@ -194,7 +196,7 @@ def family(three: list[Node]):
         yield database
 
 
-def test_a_request_leaves_nothing_for_the_next_one(db: Database) -> None:
+def test_pragmas_and_temporary_tables_do_not_leak_into_the_next_request(db: Database) -> None:
     db.run(
         *FAMILY,
         "PRAGMA foreign_keys = OFF; CREATE TEMP TABLE c (a); INSERT INTO main.c VALUES (3, 9)",
@@ -226,13 +228,14 @@ def test_a_script_keeps_what_came_before_its_error_and_a_batch_does_not(db: Data
 
 
 def test_sandboxes_do_not_share_their_random_numbers(db: Database) -> None:
+    """Sandboxes are forked, so they could inherit one state of the random number generator."""
     sessions = [Session(db) for _ in range(8)]
     assert len({one.run("BEGIN", "SELECT randomblob(16)")[0] for one in sessions}) == 8
     for one in sessions:
         one.run(close=True)
 
 
-def test_the_log_says_where_a_batch_came_from(db: Database) -> None:
+def test_raft_log_records_the_request_id_and_sql_of_each_batch(db: Database) -> None:
     db.run(T)
     reply = db.post("database/exec", **query(("INSERT /* marker */ INTO t(v) VALUES (?)", [1])))
     logs = b"".join(file.with_name("raft.db").read_bytes() for file in db.files())

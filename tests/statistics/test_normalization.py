@@ -46,13 +46,13 @@ def test_a_normalized_text_has_names_and_no_values(sql: str, text: str) -> None:
     assert of(sql).text == text
 
 
-def test_a_shape_has_no_words_of_a_badly_quoted_value() -> None:
+def test_statement_shape_leaks_no_word_of_a_badly_quoted_value() -> None:
     shape = of("""SELECT "t".a, [b] FROM t WHERE name = 'O'Brien 7 Élan' OR c = secret""").shape
     assert shape == "SELECT _._, _ FROM _ WHERE _ = ?_ ? _?"
 
 
 @pytest.mark.parametrize("row", ["(-1, NULL, x'00', 'a')", '("a")'])
-def test_a_bulk_insert_has_one_id_wherever_it_is_cut(row: str) -> None:
+def test_bulk_insert_has_the_same_id_wherever_its_text_is_truncated(row: str) -> None:
     texts = [f"INSERT INTO t VALUES{' ' * n}{', '.join([row] * 1000)}" for n in range(1, 30)]
     assert {of(sql) for sql in texts} == {of(f"INSERT INTO t VALUES {row}")}
 
@@ -70,7 +70,7 @@ _PIECES = st.sampled_from([
 
 
 @given(st.lists(_PIECES, max_size=8).map("".join))
-def test_no_value_that_sqlite_returns_is_in_the_text(expression: str) -> None:
+def test_normalized_text_contains_no_value_that_the_statement_returns(expression: str) -> None:
     sql = f"SELECT {expression}"
     with closing(apsw.Connection(":memory:")) as db, suppress(apsw.Error, ValueError):
         db.config(apsw.SQLITE_DBCONFIG_DQS_DML, 1)

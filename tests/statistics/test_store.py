@@ -23,7 +23,7 @@ def statements(store: Store) -> Counter[str]:
     return Counter(f"{app}/{name}" for (app, name, key), _ in store.tallies() if key)
 
 
-def test_a_full_database_keeps_its_costliest_statements_and_its_total() -> None:
+def test_database_at_its_statement_limit_keeps_the_costliest_statements_and_its_total() -> None:
     store = Store()
     add(store, "shop", "d", range(1), seconds=9)
     for number in range(1, 1000):

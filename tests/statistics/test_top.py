@@ -84,7 +84,7 @@ def test_sessions_and_hrana_count_once_at_any_node(three: list[Node]) -> None:
 
 
 @pytest.mark.long
-def test_a_sum_includes_the_node_at_which_a_statement_ranks_low(three: list[Node]) -> None:
+def test_cluster_total_includes_a_node_on_which_the_statement_ranks_low(three: list[Node]) -> None:
     first, second, _ = three
     requests = 0
     for name in [f"d{number}" for number in range(CANDIDATES // OF_DATABASE + 1)]:
@@ -103,10 +103,10 @@ def test_a_sum_includes_the_node_at_which_a_statement_ranks_low(three: list[Node
     assert (row["statement"], row["requests"]) == (READ, 4)
 
 
-def test_an_erasure_also_removes_the_statements_of_a_newer_database_of_that_name(
+def test_erasure_also_removes_the_statements_of_a_newer_database_of_that_name(
     three: list[Node],
 ) -> None:
-    """They may include the last report about the erased one."""
+    """The statistics of the newer database may include the last report about the erased one."""
     with Admin([three[0].gateway], three[0].key) as admin:
         blocking(three[1].execute, "people", "CREATE TABLE people (id, name)")
         admin.drop("people")

@@ -1,5 +1,5 @@
-"""The parts of the transport that need no network: who is let in, how much of each, what is
-believed, what waits."""
+"""Tests of the parts of the transport that need no network: admission of connections, rate limits,
+the address book, and queues."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ PEER = "12D3KooW" + "p" * 44
 OTHER = "12D3KooW" + "q" * 44
 
 
-def test_F92_a_bucket_gives_its_burst_then_its_rate_and_each_peer_has_its_own() -> None:
+def test_each_peer_has_its_own_token_bucket_with_burst_and_rate() -> None:
     rates = Rates[str](10.0, 5.0, bounds.PEERS)
     assert [rates.take("a", 0.0) for _ in range(6)] == [True] * 5 + [False]
     assert rates.take("b", 0.0)
@@ -55,7 +55,7 @@ def test_F92_a_bucket_gives_its_burst_then_its_rate_and_each_peer_has_its_own() 
     assert len(rates._buckets) == bounds.PEERS
 
 
-def test_F92_who_is_banned_stays_so_however_many_others_are_refused() -> None:
+def test_ban_is_kept_however_many_other_peers_are_rejected() -> None:
     bans = Bans()
     for _ in range(bounds.FLOOD + 1):
         bans.refused("flooder", 0)
@@ -64,7 +64,7 @@ def test_F92_who_is_banned_stays_so_however_many_others_are_refused() -> None:
     assert bans.banned("flooder", 2)
 
 
-def test_F92_a_flood_is_banned_for_longer_each_time_and_a_slow_excess_is_not() -> None:
+def test_a_flood_is_banned_for_longer_each_time_and_a_slow_excess_is_not() -> None:
     bans = Bans()
     assert not any(
         bans.refused("slow", number * bounds.BAN / bounds.FLOOD * 1.1)
@@ -81,7 +81,7 @@ def test_F92_a_flood_is_banned_for_longer_each_time_and_a_slow_excess_is_not() -
         assert not bans.banned("a", now)
 
 
-def test_F92_the_oldest_of_the_most_crowded_address_gives_way() -> None:
+def test_oldest_pending_connection_of_the_busiest_address_is_evicted() -> None:
     pending, gone = Pending(), list[str]()
 
     def hold(address: str, name: str) -> object:
@@ -108,7 +108,7 @@ class Admitting:
         self.slots.enter(handle, peer, lambda: self.closed.append(handle))
 
 
-def test_F92_a_peers_own_oldest_connection_gives_way_to_its_newest() -> None:
+def test_peer_over_its_connection_limit_loses_its_oldest_connection() -> None:
     node = Admitting(50, "a")
     for number in range(250):
         node.enter(f"a{number}", "a")
@@ -116,7 +116,7 @@ def test_F92_a_peers_own_oldest_connection_gives_way_to_its_newest() -> None:
     assert node.closed == [f"a{number}" for number in range(250 - bounds.CONNECTIONS_PER_PEER)]
 
 
-def test_F92_places_are_kept_for_known_peers_and_each_keeps_one() -> None:
+def test_connection_slots_are_reserved_for_known_peers_and_each_keeps_one() -> None:
     node = Admitting(8, *"abcdefghi")
     node.enter("s1", "outsider 1")
     node.enter("s2", "outsider 2")
@@ -151,12 +151,14 @@ def test_F92_places_are_kept_for_known_peers_and_each_keeps_one() -> None:
         "/ip4/192.0.2.7/tcp/1\n",
     ],
 )
-def test_F81_what_is_no_address_over_tcp_is_not_believed(text: str) -> None:
+def test_address_that_is_not_tcp_is_ignored(text: str) -> None:
     assert parse(text) is None
     assert dialable([text], PEER) == ()
 
 
-def test_F81_a_peer_is_believed_of_itself_only_and_within_bounds(tmp_path: Path) -> None:
+def test_address_book_accepts_only_a_bounded_number_of_a_peers_own_addresses(
+    tmp_path: Path,
+) -> None:
     book = AddressBook(
         tmp_path / "peers.json",
         ME,
@@ -176,7 +178,7 @@ def test_F81_a_peer_is_believed_of_itself_only_and_within_bounds(tmp_path: Path)
     assert len(book.peers()) == bounds.PEERS
 
 
-def test_R12_the_address_book_outlives_the_process_and_a_damaged_one_is_no_obstacle(
+def test_R12_address_book_survives_a_restart_and_a_damaged_one_is_ignored(
     tmp_path: Path,
 ) -> None:
     path = tmp_path / "peers.json"
@@ -221,7 +223,7 @@ def test_R10_free_ports_are_chosen_taken_ones_are_reported_and_wildcards_are_not
     assert advertised(listen, "", PEER)[0] == f"/ip4/{chosen_host}/tcp/4001/p2p/{PEER}"
 
 
-async def test_the_oldest_and_the_stale_leave_an_outbox_and_are_counted() -> None:
+async def test_outbox_drops_and_counts_its_oldest_and_expired_messages() -> None:
     outbox = Outbox(3, 60.0)
     now = trio.current_time()
     outbox.put(beat("stale"), now - 61)
@@ -250,7 +252,7 @@ class Trickle:
         raise AssertionError
 
 
-async def test_F92_frames_come_in_any_number_of_pieces_and_none_above_its_bound() -> None:
+async def test_frames_are_reassembled_from_fragments_and_oversized_ones_are_rejected() -> None:
     frames = Frames(Trickle(framed(b"x" * 500) + framed(b"") + HEAD.pack(501) + b"y"), 500)
     assert await frames.next() == b"x" * 500
     assert await frames.next() == b""
@@ -261,7 +263,9 @@ async def test_F92_frames_come_in_any_number_of_pieces_and_none_above_its_bound(
 
 
 @given(st.lists(st.integers(1, 3 * bounds.REORDERED) | st.integers(1, 20)))
-def test_F351_a_broadcast_is_new_once_and_only_if_it_is_not_far_behind(counts: list[int]) -> None:
+def test_broadcast_is_accepted_once_and_only_within_the_reordering_window(
+    counts: list[int],
+) -> None:
     repeats, series, had = SeenBroadcasts(), new_series(), {0}
     for count in counts:
         late = max(had) - count >= bounds.REORDERED
@@ -271,7 +275,7 @@ def test_F351_a_broadcast_is_new_once_and_only_if_it_is_not_far_behind(counts: l
         had.add(count)
 
 
-def test_F351_each_start_of_an_author_is_accepted_and_the_oldest_ones_are_forgotten() -> None:
+def test_each_restart_of_a_broadcaster_begins_a_new_series_and_the_oldest_are_forgotten() -> None:
     repeats = SeenBroadcasts()
     firsts = [(series << 32) + 1 for series in range(bounds.SERIES + 1, 0, -1)]
     for number in firsts:

@@ -1,4 +1,5 @@
-"""F150: a message does not wait for many turns of the node's loop, which may be long ones."""
+"""A message must not wait for many iterations of the node's event loop, because each of them may be
+long."""
 
 from __future__ import annotations
 
@@ -23,7 +24,7 @@ class Turns(trio.abc.Instrument):
         self.taken += any(reader in task.name for reader in READERS)
 
 
-async def test_F150_a_message_is_read_in_a_few_turns(tmp_path: Path) -> None:
+async def test_message_is_read_within_a_few_iterations_of_the_event_loop(tmp_path: Path) -> None:
     async with stations(tmp_path, 2) as (a, b):
         await a.says(beat("formed"), b)
         turns = Turns()

@@ -1,5 +1,5 @@
-"""F131: whoever gives up a write or a stream costs the connection nothing, and a peer that takes no
-data is noticed all the same."""
+"""Cancelling a write or a stream does not harm its connection, and a peer that stops reading is
+still detected."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from runtime.transport.muxer import Muxer
 from tests.transport.transport_world import beat, stations
 
 
-async def test_F131_streams_are_given_up_and_every_later_message_arrives(tmp_path: Path) -> None:
+async def test_cancelled_streams_do_not_block_later_messages(tmp_path: Path) -> None:
     chance = random.Random(131)
     async with stations(tmp_path, 2) as (a, b):
         host = a.network._session._host
@@ -65,7 +65,7 @@ async def _ends(call: Callable[[], Any], after: float) -> None:
     assert trio.current_time() - begun == pytest.approx(after)
 
 
-async def test_F131_a_peer_that_takes_no_data_loses_its_connection_in_time(
+async def test_connection_to_a_peer_that_does_not_read_is_closed_after_the_write_timeout(
     hung: tuple[Hung, Any], autojump_clock: trio.abc.Clock
 ) -> None:
     connection, muxed = hung
@@ -77,7 +77,7 @@ async def test_F131_a_peer_that_takes_no_data_loses_its_connection_in_time(
     assert connection.begun == 1
 
 
-async def test_F131_who_gives_up_a_hung_write_learns_that_it_took_too_long(
+async def test_timeout_around_a_hung_write_raises_and_closes_the_connection(
     hung: tuple[Hung, Any], autojump_clock: trio.abc.Clock
 ) -> None:
     connection, muxed = hung
@@ -86,7 +86,7 @@ async def test_F131_who_gives_up_a_hung_write_learns_that_it_took_too_long(
     assert connection.closed.is_set()
 
 
-async def test_F131_a_connection_whose_goodbye_hangs_is_closed_all_the_same(
+async def test_connection_is_closed_even_if_its_graceful_close_hangs(
     hung: tuple[Hung, Any], autojump_clock: trio.abc.Clock
 ) -> None:
     connection, muxed = hung

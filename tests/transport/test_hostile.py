@@ -1,5 +1,5 @@
-"""F92 on real sockets: whatever a hostile peer does, with the cluster's secret or without it, the
-others are served meanwhile."""
+"""Whatever a hostile peer does on real sockets, with or without the cluster secret, the other peers
+are served meanwhile."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ async def connect_new_peer(directory: Path, a: Station, *, known: bool) -> None:
         await c.stop()
 
 
-async def test_F92_without_the_secret_nobody_gets_past_the_handshake(tmp_path: Path) -> None:
+async def test_peer_without_the_secret_fails_the_handshake(tmp_path: Path) -> None:
     async with a_pair(tmp_path) as (a, b), hostile("outsider", a, b, bytes(32)) as says:
         assert (await says()).startswith("refused")
         assert a.network.counters["connections_refused"] >= 1
@@ -58,7 +58,7 @@ async def test_F92_without_the_secret_nobody_gets_past_the_handshake(tmp_path: P
         assert a.network.connected() == {b.peer}
 
 
-async def test_F92_with_another_clusters_secret_two_nodes_never_meet(tmp_path: Path) -> None:
+async def test_nodes_with_different_cluster_secrets_do_not_connect(tmp_path: Path) -> None:
     assert bytes(32) != SECRET
     async with a_pair(tmp_path) as (a, b), trio.open_nursery() as nursery:
         outsider = station(tmp_path, "outsider", a, secret=bytes(32))
@@ -70,7 +70,7 @@ async def test_F92_with_another_clusters_secret_two_nodes_never_meet(tmp_path: P
 
 
 @pytest.mark.parametrize("attack", ["silent", "noise"])
-async def test_F92_connections_that_prove_nothing_lock_nobody_out(
+async def test_unauthenticated_connections_do_not_lock_out_other_peers(
     tmp_path: Path, attack: str
 ) -> None:
     async with a_pair(tmp_path) as (a, b), hostile(attack, a, b) as says:
@@ -79,7 +79,7 @@ async def test_F92_connections_that_prove_nothing_lock_nobody_out(
         await served(a, b, "x")
 
 
-async def test_F92_garbage_on_every_protocol_ends_its_streams_and_nothing_else(
+async def test_garbage_on_every_protocol_ends_its_streams_and_nothing_else(
     tmp_path: Path,
 ) -> None:
     async with a_pair(tmp_path) as (a, b), hostile("garbage", a, b) as says:
@@ -91,7 +91,7 @@ async def test_F92_garbage_on_every_protocol_ends_its_streams_and_nothing_else(
         assert a.network.counters["restarts"] == 0
 
 
-async def test_F92_three_hundred_streams_of_one_peer_are_cut_to_a_few(tmp_path: Path) -> None:
+async def test_excess_streams_of_one_peer_are_rejected(tmp_path: Path) -> None:
     async with a_pair(tmp_path) as (a, b), hostile("streams", a, b) as says:
         assert await says() == "ready"
         await connect_new_peer(tmp_path, a, known=False)
@@ -100,7 +100,7 @@ async def test_F92_three_hundred_streams_of_one_peer_are_cut_to_a_few(tmp_path: 
 
 
 @pytest.mark.long
-async def test_F92_two_hundred_and_fifty_connections_of_one_peer_leave_it_three(
+async def test_excess_connections_of_one_peer_are_closed(
     tmp_path: Path,
 ) -> None:
     async with a_pair(tmp_path) as (a, b), hostile("connections", a, b) as says:
@@ -111,7 +111,7 @@ async def test_F92_two_hundred_and_fifty_connections_of_one_peer_leave_it_three(
 
 
 @pytest.mark.long
-async def test_F92_a_crowd_of_unknown_peers_leaves_the_places_of_known_ones(tmp_path: Path) -> None:
+async def test_many_unknown_peers_cannot_take_the_slots_of_known_ones(tmp_path: Path) -> None:
     async with a_pair(tmp_path) as (a, b), hostile("crowd", a, b) as says:
         assert await says() == "ready"
         assert len(a.network.connected()) <= 50 // bounds.UNKNOWN_SHARE + 1
@@ -120,7 +120,7 @@ async def test_F92_a_crowd_of_unknown_peers_leaves_the_places_of_known_ones(tmp_
 
 
 @pytest.mark.long
-async def test_F92_a_flood_of_signed_broadcasts_is_cut_and_not_handed_on(
+async def test_flood_of_signed_broadcasts_is_rate_limited_and_not_forwarded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # A busy machine cannot check signatures as fast as the real limits allow them.
@@ -137,14 +137,14 @@ async def test_F92_a_flood_of_signed_broadcasts_is_cut_and_not_handed_on(
 
 
 @pytest.mark.long
-async def test_F92_a_torrent_of_direct_messages_is_read_at_its_share(tmp_path: Path) -> None:
+async def test_flood_of_direct_messages_is_throttled(tmp_path: Path) -> None:
     async with a_pair(tmp_path) as (a, b), hostile("torrent", a, b) as says:
         assert await says() == "ready"
         await a.counts("direct_slowed")
         await served(a, b, "x")
 
 
-async def test_F81_nobody_speaks_in_anothers_name(tmp_path: Path) -> None:
+async def test_forged_and_tampered_broadcasts_are_dropped(tmp_path: Path) -> None:
     async with a_pair(tmp_path) as (a, b), hostile("forger", a, b) as says:
         assert await says() == "ready"
         with trio.fail_after(60):
@@ -155,7 +155,7 @@ async def test_F81_nobody_speaks_in_anothers_name(tmp_path: Path) -> None:
         await served(a, b, "x")
 
 
-async def test_F92_a_peer_that_reads_nothing_costs_its_own_messages_alone(tmp_path: Path) -> None:
+async def test_peer_that_does_not_read_loses_only_its_own_messages(tmp_path: Path) -> None:
     async with a_pair(tmp_path) as (a, b), hostile("deaf", a, b) as says:
         deaf = (await says()).split()[1]
         await a.until(lambda: deaf in a.met())
@@ -167,7 +167,7 @@ async def test_F92_a_peer_that_reads_nothing_costs_its_own_messages_alone(tmp_pa
         await served(a, b, "after")
 
 
-async def test_F92_a_fault_of_libp2ps_own_costs_connections_and_not_the_node(
+async def test_crash_inside_libp2p_restarts_the_network_and_not_the_node(
     tmp_path: Path,
 ) -> None:
     async def fault() -> None:

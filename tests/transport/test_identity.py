@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from runtime.transport.identity import DIRECTORY, KEY, SECRET, IdentityUnusable, load, mint, peer_id
 
 
-def test_P60_peer_id_is_libp2ps_for_a_published_key() -> None:
+def test_P60_peer_id_matches_the_test_vector_of_libp2p() -> None:
     # The public ed25519 key of libp2p's peer-ids specification, as a PublicKey message, and its
     # base58 peer id.
     message = bytes.fromhex(
@@ -19,7 +19,7 @@ def test_P60_peer_id_is_libp2ps_for_a_published_key() -> None:
     assert peer_id(message[4:]) == "12D3KooWBtg3aaRMjxwedh83aGiUkwSxDwUZkzuJcfaqUmo7R3pq"
 
 
-def test_P60_minting_twice_keeps_what_is_there_and_only_the_owner_reads_it(tmp_path: Path) -> None:
+def test_P60_minting_is_idempotent_and_its_files_are_private(tmp_path: Path) -> None:
     mint(tmp_path)
     first = load(tmp_path)
     mint(tmp_path)

@@ -1,4 +1,4 @@
-"""Whom the cluster's secrets admit, and how rotations merge (P77)."""
+"""Tests of which peers the cluster's secrets admit, and of how rotations merge (P77)."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def test_P77_only_a_peer_that_has_this_nodes_secret_can_exclude_it() -> None:
     assert excluded == [("member", False)]
 
 
-def test_F479_rotations_merge_in_any_order_and_the_earliest_end_of_tokens_counts() -> None:
+def test_rotations_merge_in_any_order_and_the_earliest_end_of_tokens_counts() -> None:
     base = Keyring(SECRET)
     rings = [rotated(base, "a", tokens_until=50), rotated(base, "b", tokens_until=20)]
     rings.append(rotated(rings[0], "c", tokens_until=90))
@@ -64,7 +64,7 @@ def test_F479_rotations_merge_in_any_order_and_the_earliest_end_of_tokens_counts
     assert len(texts) == 1
 
 
-def test_tokens_neither_end_nor_come_back_by_rotations_that_leave_them_alone() -> None:
+def test_rotations_without_a_token_deadline_leave_the_token_keys_unchanged() -> None:
     keyring = rotated(Keyring(SECRET), tokens_until=50)
     before = credentials(keyring)
     for _ in range(2 * KEPT):
@@ -81,7 +81,7 @@ def test_restored_cluster_has_the_old_credentials_until_it_ends_the_tokens() -> 
     assert old.join(new) == new.join(old) == new
 
 
-def test_P77_the_file_is_bounded_and_an_older_copy_never_replaces_it(tmp_path: Path) -> None:
+def test_P77_keyring_file_is_bounded_and_an_older_copy_never_replaces_it(tmp_path: Path) -> None:
     identity.mint(tmp_path)
     keyring = identity.load(tmp_path).keyring
     (copy := tmp_path / "copy").touch(0o600)
@@ -99,10 +99,11 @@ def test_P77_the_file_is_bounded_and_an_older_copy_never_replaces_it(tmp_path: P
 
 
 @pytest.mark.slow
-async def test_P77_a_rotation_ends_the_connection_of_a_peer_that_it_leaves_out(
+async def test_P77_rotation_disconnects_a_peer_that_it_excludes(
     tmp_path: Path,
 ) -> None:
-    """Its broadcasts do not count either if a member without the new secret passes them on."""
+    """The broadcasts of that peer are ignored too, even if a member without the new secret forwards
+    them."""
     async with stations(tmp_path, 2) as (a, behind), trio.open_nursery() as nursery:
         left = station(tmp_path, "left", a, behind)
         await left.start(nursery)

@@ -1,4 +1,4 @@
-"""Nodes exchange messages over real libp2p: each message with the name of who said it, however they
+"""Nodes exchange messages over real libp2p. Each message names its sender, however the nodes have
 found each other."""
 
 from __future__ import annotations
@@ -15,7 +15,9 @@ from runtime.transport.network import PeerRejected, PeerUnreachable
 from tests.transport.transport_world import WITHIN, Station, beat, station, stations
 
 
-async def test_R7_F81_messages_go_both_ways_in_order_and_name_their_speaker(tmp_path: Path) -> None:
+async def test_R7_messages_arrive_in_order_in_both_directions_and_name_their_sender(
+    tmp_path: Path,
+) -> None:
     async with stations(tmp_path, 2) as (a, b):
         for number in range(500):  # a burst that libp2p's own queues of 32 would lose
             a.network.send(b.peer, beat(f"to b {number}"))
@@ -53,7 +55,7 @@ async def test_R7_a_broadcast_burst_reaches_everyone_before_what_was_sent_after_
         assert a.senders_of("asked by all")
 
 
-async def test_F177_where_all_are_connected_only_heartbeats_go_by_gossip_too(
+async def test_only_heartbeats_are_gossiped_when_all_peers_are_connected(
     tmp_path: Path,
 ) -> None:
     """Gossip would bring each message a second time, on a busy node perhaps a minute later."""
@@ -80,7 +82,7 @@ async def test_F177_where_all_are_connected_only_heartbeats_go_by_gossip_too(
     ],
 )
 @pytest.mark.slow
-async def test_F351_F353_a_broadcast_does_not_go_round_when_one_memory_has_lost_it(
+async def test_broadcast_does_not_circulate_when_one_duplicate_filter_forgets_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, memory: str
 ) -> None:
     """As if each duplicate were under way for more than two minutes, or its author had begun many series
@@ -101,7 +103,7 @@ async def test_F351_F353_a_broadcast_does_not_go_round_when_one_memory_has_lost_
         assert max(times) == 2, "directly, and by gossip"
 
 
-async def test_R12_who_knows_one_peer_learns_of_all_and_dials_them(tmp_path: Path) -> None:
+async def test_R12_node_that_knows_one_peer_discovers_and_dials_all_others(tmp_path: Path) -> None:
     a = station(tmp_path, "a")
     b = station(tmp_path, "b", a)
     c = station(tmp_path, "c", b)  # never told of a
@@ -137,7 +139,7 @@ async def test_R12_a_bootstrap_peer_that_comes_late_is_found(tmp_path: Path) -> 
         nursery.cancel_scope.cancel()
 
 
-async def test_a_peer_that_went_away_and_returned_is_spoken_to_again(tmp_path: Path) -> None:
+async def test_peer_that_restarts_receives_messages_again(tmp_path: Path) -> None:
     async with stations(tmp_path, 2) as (a, b), trio.open_nursery() as nursery:
         await b.stop()
         await a.loses(b.peer)
@@ -152,7 +154,7 @@ async def test_a_peer_that_went_away_and_returned_is_spoken_to_again(tmp_path: P
         await again.stop()
 
 
-async def test_a_port_that_another_node_has_is_refused_though_libp2p_would_share_it(
+async def test_port_of_another_node_is_rejected_although_libp2p_would_share_it(
     tmp_path: Path,
 ) -> None:
     async with stations(tmp_path, 1) as (a,):
@@ -164,7 +166,9 @@ async def test_a_port_that_another_node_has_is_refused_though_libp2p_would_share
                 nursery.cancel_scope.cancel()
 
 
-async def test_a_request_is_answered_refused_or_unreachable(tmp_path: Path) -> None:
+async def test_peer_request_returns_a_response_or_raises_rejected_or_unreachable(
+    tmp_path: Path,
+) -> None:
     async with stations(tmp_path, 2) as (a, b):
 
         async def turn(sender: str, payload: bytes) -> bytes:
@@ -198,7 +202,7 @@ async def test_a_request_is_answered_refused_or_unreachable(tmp_path: Path) -> N
             await b.network.request("12D3KooWnobody", "turn", b"", 0.2)
 
 
-async def test_F92_what_the_engine_cannot_take_is_dropped_and_counted(tmp_path: Path) -> None:
+async def test_message_is_dropped_and_counted_when_the_engine_queue_is_full(tmp_path: Path) -> None:
     async with stations(tmp_path, 2) as (a, b):
         b.full = True
         a.network.send(b.peer, beat("lost"))
@@ -209,8 +213,8 @@ async def test_F92_what_the_engine_cannot_take_is_dropped_and_counted(tmp_path: 
         assert not b.senders_of("lost")
 
 
-async def test_R7_a_peer_is_dialled_by_a_name_that_only_the_system_knows(tmp_path: Path) -> None:
-    """``localhost`` is in ``/etc/hosts``. The other one is no name at all."""
+async def test_R7_peer_is_dialled_by_a_name_from_the_system_resolver(tmp_path: Path) -> None:
+    """``localhost`` is only in ``/etc/hosts``. The other bootstrap address has a malformed name."""
     async with stations(tmp_path, 1) as (a,), trio.open_nursery() as nursery:
         b = station(tmp_path, "b")
         port = a.listen[0].port

@@ -196,7 +196,7 @@ def test_R66_the_server_wheel_has_no_client_and_no_tests_and_requires_the_client
 
 
 @pytest.mark.long
-def test_R66_F231_the_wheels_serve_by_the_commands_of_the_container_and_the_unit(
+def test_R66_installed_wheels_serve_with_the_commands_of_the_container_file_and_the_systemd_unit(
     root: Path,
 ) -> None:
     install(root, "torpor", "*.whl")
@@ -220,7 +220,7 @@ def on_hosts(root: Path, story: str) -> None:
 
 @pytest.mark.tools
 @pytest.mark.timeout(300)
-def test_F143_F472_three_machines_and_a_laptop_need_only_the_commands_of_the_guide(
+def test_three_machines_and_a_laptop_need_only_the_commands_of_the_guide(
     root: Path,
 ) -> None:
     on_hosts(root, "guide")
@@ -228,12 +228,12 @@ def test_F143_F472_three_machines_and_a_laptop_need_only_the_commands_of_the_gui
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-def test_F143_the_commands_of_the_compose_file_form_a_cluster(root: Path) -> None:
+def test_the_commands_of_the_compose_file_form_a_cluster(root: Path) -> None:
     on_hosts(root, "compose")
 
 
 @pytest.mark.long
-def test_R66_pip_itself_installs_them_as_the_container_file_says(root: Path) -> None:
+def test_R66_pip_installs_the_wheels_with_the_commands_of_the_container_file(root: Path) -> None:
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     for command in instructions(root, "RUN"):
         if not command.startswith("useradd"):

@@ -58,11 +58,11 @@ WRONG = {
 
 
 @pytest.mark.parametrize("reads", WRONG.values(), ids=WRONG)
-def test_the_checker_finds_in_a_list(checker: Checker, reads: list[Operation]) -> None:
+def test_checker_rejects_illegal_reads_of_a_list(checker: Checker, reads: list[Operation]) -> None:
     assert verdict(checker, [*APPENDS, *reads]) == "Illegal"
 
 
-def test_an_append_of_unknown_outcome_may_be_there_or_not_but_never_vanish(
+def test_append_with_unknown_outcome_may_appear_late_but_never_disappear(
     checker: Checker,
 ) -> None:
     unknown = [at(42, 43, Write(4))]
@@ -84,7 +84,7 @@ TRANSFERS = [
 AFTER = Read(2, None, (0, -5, 1, 4))
 
 
-def test_balances_follow_from_the_transfers(checker: Checker) -> None:
+def test_checker_accepts_balances_that_follow_from_the_transfers(checker: Checker) -> None:
     unknown = [at(32, 33, Write(3, source=3, target=1, amount=1))]
     later, named = Read(3, None, (0, -4, 1, 3)), Read(3, (1, 2, 3), (0, -4, 1, 3))
     history = [*TRANSFERS, at(34, 35, AFTER)]
@@ -98,14 +98,14 @@ def test_balances_follow_from_the_transfers(checker: Checker) -> None:
     [Read(2, None, (0, -5, 5, 4)), Read(1, None, (0, -5, 5, 0)), Read(2, (1, 3), (0, -5, 1, 4))],
     ids=["half a transfer", "a lost transfer", "another transfer in its place"],
 )
-def test_the_checker_finds_in_a_bank(checker: Checker, read: Read) -> None:
+def test_checker_rejects_illegal_reads_of_balances(checker: Checker, read: Read) -> None:
     assert verdict(checker, [*TRANSFERS, at(50, 60, read)]) == "Illegal"
 
 
-def test_the_shortest_part_that_is_wrong_is_a_write_and_the_read_that_missed_it(
+def test_illegal_history_shrinks_to_a_write_and_the_read_that_missed_it(
     checker: Checker,
 ) -> None:
-    """One stale read among a thousand operations."""
+    """The history has one stale read among a thousand operations."""
     history = [at(100 * n, 100 * n + 10, Write(n)) for n in range(1, 500)]
     history += [at(100 * n + 50, 100 * n + 60, listed(*range(1, n + 1))) for n in range(1, 500)]
     history.append(at(30_070, 30_080, listed(*range(1, 300)), 2))
@@ -114,7 +114,9 @@ def test_the_shortest_part_that_is_wrong_is_a_write_and_the_read_that_missed_it(
     assert found == [at(30_000, 30_010, Write(300)), at(30_070, 30_080, listed(), 2)]
 
 
-def test_the_shortest_part_of_a_bank_has_its_transfers(checker: Checker) -> None:
+def test_illegal_bank_history_shrinks_to_a_transfer_and_the_read_that_missed_it(
+    checker: Checker,
+) -> None:
     history = [
         at(100 * n, 100 * n + 10, Write(n, source=1, target=2, amount=n, position=n))
         for n in range(1, 50)

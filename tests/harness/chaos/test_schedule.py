@@ -23,14 +23,14 @@ def test_the_same_seed_gives_the_same_faults() -> None:
     assert schedule(7, 600, 5) != schedule(8, 600, 5)
 
 
-def test_every_fault_is_over_when_the_run_is_and_every_kind_comes() -> None:
+def test_schedule_has_every_kind_of_fault_and_each_ends_within_the_run() -> None:
     for seed in range(50):
         faults = schedule(seed, 600, 5)
         assert all(0 < fault.at <= fault.at + fault.seconds < 600 for fault in faults)
         assert {fault.kind for fault in faults} == {*WEIGHTS, "loss", "join"}
 
 
-def test_a_minute_has_a_machine_that_is_lost_and_one_that_joins() -> None:
+def test_schedule_of_one_minute_includes_a_lost_machine_and_a_join() -> None:
     for seed in range(50):
         assert {fault.kind for fault in schedule(seed, 60, 5)} >= {"loss", "join"}
 
@@ -44,7 +44,7 @@ def test_at_most_two_machines_are_disturbed_at_one_time() -> None:
             assert len(same) <= 2
 
 
-def test_the_databases_have_minutes_to_replace_a_machine_that_is_lost() -> None:
+def test_schedule_leaves_minutes_between_losses_of_machines() -> None:
     for seed in range(50):
         faults = schedule(seed, 3600, 5)
         assert all(b.at - a.at > LOSSES - 30 for a, b in pairwise(lost(faults)))
@@ -53,7 +53,7 @@ def test_the_databases_have_minutes_to_replace_a_machine_that_is_lost() -> None:
             assert its[-1].kind == "loss"
 
 
-async def test_the_cluster_does_not_grow_and_grow_if_no_machine_can_be_spared(
+async def test_cluster_stops_growing_when_no_machine_can_be_removed(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     machines: dict[int, Any] = {}
