@@ -318,5 +318,7 @@ def test_http_reference_lists_every_gateway_limit() -> None:
 def test_http_reference_lists_every_management_operation() -> None:
     page = (ROOT / "specs/reference/http.md").read_text("utf-8")
     assert set(re.findall(r"^\| `(\w+) /v1/admin/(\S+)` \| (\w+)", page, re.MULTILINE)) == {
-        (one.method, one.path, one.access) for one in OPERATIONS.values() if one.path
+        (operation.method, operation.path, operation.access)
+        for operation in OPERATIONS.values()
+        if operation.path
     }

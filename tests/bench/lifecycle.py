@@ -73,7 +73,7 @@ class Turns:
 
 
 def _rounded(turns: list[float]) -> list[float]:
-    return [round(one, 2) for one in turns]
+    return [round(duration, 2) for duration in turns]
 
 
 async def lifecycle(directory: Path, runs: int, replicas: int, console: Console) -> list[Figure]:
@@ -128,5 +128,5 @@ async def _turn(
         return create * 1e3, wake * 1e3
 
     sides = (own, partial(raw, PLAIN, timeout_now=False), partial(raw, timers, timeout_now=True))
-    took = {side: await sides[side]() for side in ((turn + one) % 3 for one in range(3))}
+    took = {side: await sides[side]() for side in ((turn + offset) % 3 for offset in range(3))}
     return list(zip(took[0], took[1], took[2], strict=True))

@@ -98,8 +98,8 @@ class Measured:
 
         async def there() -> bool:
             answers = await self.rpc_all("inspect", app=APP, name=database)
-            known = [one for answer in answers for one in answer]
-            return all(one["phase"] == phase and (one["seal"] or not sealed) for one in known)
+            known = [view for answer in answers for view in answer]
+            return all(view["phase"] == phase and (view["seal"] or not sealed) for view in known)
 
         await eventually(there, within, f"{database} is not {phase} on every node", _POLL_INTERVAL)
 

@@ -143,9 +143,9 @@ async def _calm(nodes: Sequence[Node]) -> None:
     processes = [psutil.Process(node.pid) for node in nodes]
 
     async def calm() -> bool:
-        before = sum(sum(one.cpu_times()[:2]) for one in processes)
+        before = sum(sum(process.cpu_times()[:2]) for process in processes)
         await trio.sleep(1)
-        return sum(sum(one.cpu_times()[:2]) for one in processes) - before < 0.1
+        return sum(sum(process.cpu_times()[:2]) for process in processes) - before < 0.1
 
     await eventually(calm, WITHIN, "the nodes are still busy", 0)
 

@@ -63,8 +63,8 @@ def link(history: str = ONE) -> Segment:
 
 
 def put(prefix: Prefix, place: Path, *things: Range | Segment) -> None:
-    for one in things:
-        segment = write_entries(place, *one) if isinstance(one, Range) else one
+    for piece in things:
+        segment = write_entries(place, *piece) if isinstance(piece, Range) else piece
         place.joinpath(segment.name).touch()
         prefix.put(segment.history, segment, place / segment.name)
 
@@ -74,13 +74,15 @@ def stored(prefix: Prefix, place: Path, history: str = ONE) -> list[int]:
     found: list[int] = []
     for segment, copies in prefix.listing(history).items():
         prefix.get(copies, place / "segment")
-        found += [one.index for one in read_entries(place / "segment", segment)]
+        found += [write.index for write in read_entries(place / "segment", segment)]
     return sorted(found)
 
 
 def survey(prefix: Prefix, place: Path) -> tuple[dict[str, str], list[str]]:
     found = backup.survey(Prefix(prefix.objects), place / "spool", lambda _: None)
-    return {one.name: str(origin.position) for one, origin in found.databases}, found.losses
+    return {
+        database.name: str(origin.position) for database, origin in found.databases
+    }, found.losses
 
 
 def restore(prefix: Prefix, place: Path, new: str = "d" * 32, **how: Any) -> rebuild.Prepared:
@@ -195,7 +197,7 @@ def test_H8_retention_deletes_only_segments_that_a_checkpoint_in_the_bucket_repl
     assert len(prefix.prune(ONE, 3, []).segments) == 4  # within the window
     assert prefix.prune(ONE, 100, [Position(1, 3)]).holds(Origin(ONE, Position(1, 3)))
     prefix.prune(ONE, 100, [])
-    assert {one.kind for one in prefix.listing(ONE)} == {"link", "checkpoint"}
+    assert {segment.kind for segment in prefix.listing(ONE)} == {"link", "checkpoint"}
 
 
 def test_damaged_segment_file_is_not_uploaded(prefix: Prefix, tmp_path: Path) -> None:
@@ -219,7 +221,7 @@ def test_writes_of_a_lost_majority_are_not_spliced_into_a_recovered_database(
     assert survey(prefix, tmp_path) == ({"a": "1001.6"}, [])
     whole = Timeline(ONE, [*prefix.listing(ONE), *History(tmp_path / "spool" / ONE).segments()])
     steps = whole.plan(Origin(ONE, Position(1001, 6))).steps
-    assert [(one.segment.generation, *one[1:]) for one in steps] == [(1, 1, 4), (1001, 4, 6)]
+    assert [(step.segment.generation, *step[1:]) for step in steps] == [(1, 1, 4), (1001, 4, 6)]
 
 
 @pytest.mark.parametrize("compacted", [0, 1, 2])
@@ -234,7 +236,7 @@ def test_missing_journal_object_is_reported_unless_it_was_compacted(
     assert survey(prefix, tmp_path) == ({}, [])
     prefix.objects.delete([objects[1].name])
     losses = survey(prefix, tmp_path)[1]
-    assert ["the journal lacks" in one for one in losses] == [True] * (compacted < 2)
+    assert ["the journal lacks" in loss for loss in losses] == [True] * (compacted < 2)
 
 
 def test_restore_lists_all_missing_data_and_continues_only_if_partial_is_allowed(

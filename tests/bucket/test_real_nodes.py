@@ -56,7 +56,7 @@ pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 async def problems(node: Node, kind: str) -> list[str]:
     found = (await node_rpc(node, "status"))["problems"]
-    return [one["text"] for one in found if one["kind"] == kind]
+    return [problem["text"] for problem in found if problem["kind"] == kind]
 
 
 async def about(node: Node) -> dict[str, Any]:
@@ -444,8 +444,8 @@ async def test_the_bucket_gets_every_write_and_drop_after_an_outage_a_crash_and_
 def contents(prefix: Prefix) -> bytes:
     """The names of all objects, and the plain text of journal and catalog."""
     found = [prefix.objects.list(folder) for folder in ("journal", "catalog", "db")]
-    plain = [zstandard.decompress(prefix.objects.read(one)) for one in (*found[0], *found[1])]
-    return b"".join([*plain, *(one.name.encode() for one in found[2])])
+    plain = [zstandard.decompress(prefix.objects.read(stored)) for stored in (*found[0], *found[1])]
+    return b"".join([*plain, *(stored.name.encode() for stored in found[2])])
 
 
 async def test_node_repairs_damaged_objects_in_the_bucket_and_erases_a_tenant_there(
@@ -467,7 +467,10 @@ async def test_node_repairs_damaged_objects_in_the_bucket_and_erases_a_tenant_th
             listed = prefix.listing(users)
             whole = Timeline(users, listed)
             needed = whole.plan(Origin(users, whole.head())).segments
-            return [Path(directory, prefix.objects.cluster, listed[one][0].name) for one in needed]
+            return [
+                Path(directory, prefix.objects.cluster, listed[segment][0].name)
+                for segment in needed
+            ]
 
         for harm in ("damage", "loss"):
             await node.until(event("restore tested"), since=len(node.lines))
@@ -494,11 +497,11 @@ async def test_node_repairs_damaged_objects_in_the_bucket_and_erases_a_tenant_th
         await until_backed_up(tmp_path, directory, users=[1, 2, 3], tenant=["a secret", "b secret"])
         tenant = (await inspected(node, "tenant"))["incarnation"]
         traces = (b"tenant", f"db/{tenant}".encode())
-        assert all(one in contents(prefix) for one in traces)
+        assert all(trace in contents(prefix) for trace in traces)
         assert (await node_rpc(node, "erase", app=APP, name="tenant", drop=True))["done"]
-        assert not any(one in contents(prefix) for one in traces)
-        journal = [one for _, entry in prefix.batches(prefix.journal()) for one in entry.ranges]
-        assert {one.history for one in journal} <= {users}
+        assert not any(trace in contents(prefix) for trace in traces)
+        journal = [span for _, entry in prefix.batches(prefix.journal()) for span in entry.ranges]
+        assert {span.history for span in journal} <= {users}
         assert restorable(tmp_path, directory) == {"users": [1, 2, 3]}
 
         # No member has this database, so nobody can repair its backup.
@@ -532,8 +535,8 @@ async def test_H7_H8_bucket_keeps_only_the_retention_window_and_an_evicted_datab
         assert not bytes_of(node, users)
 
         async def tidy() -> bool:
-            kinds = [one.kind for one in prefix.listing(users) if not one.empty]
-            histories = {one.name.split("/")[1] for one in prefix.objects.list("db")}
+            kinds = [segment.kind for segment in prefix.listing(users) if not segment.empty]
+            histories = {stored.name.split("/")[1] for stored in prefix.objects.list("db")}
             return (kinds, histories, prefix.journal()) == (["checkpoint"], {users}, [])
 
         await eventually(tidy)
@@ -547,7 +550,10 @@ async def test_H7_H8_bucket_keeps_only_the_retention_window_and_an_evicted_datab
         assert (reply.status_code, "create or mount it" in reply.text) == (503, True), reply.text
         await away.rename(directory)
         (stored,) = (
-            one for kept in prefix.listing(users).values() for one in kept if one.size > 200
+            stored
+            for kept in prefix.listing(users).values()
+            for stored in kept
+            if stored.size > 200
         )
         file = trio.Path(directory, prefix.objects.cluster, stored.name)
         await file.write_bytes((intact := await file.read_bytes())[:-1])
@@ -575,7 +581,7 @@ async def test_H7_evicted_database_supports_all_operations_and_survives_the_loss
             key = (await inspected(first, name))["incarnation"]
 
             async def gone() -> bool:
-                return not any(bytes_of(one, key) for one in nodes)
+                return not any(bytes_of(node, key) for node in nodes)
 
             await eventually(gone, 60)
 

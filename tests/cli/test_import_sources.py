@@ -20,7 +20,7 @@ from tests.gateway.gateway_world import Rqlited
 
 def rows(path: Path, trust: Trust | None = None) -> list[object]:
     def files() -> dict[Path, bytes]:
-        return {one: one.read_bytes() for one in path.parent.rglob("*") if one.is_file()}
+        return {file: file.read_bytes() for file in path.parent.rglob("*") if file.is_file()}
 
     before = files()
     with opened(path, trust) as source:
@@ -152,7 +152,7 @@ def test_import_of_a_file_that_is_not_a_database_gives_a_one_line_error_and_writ
         (tmp_path / "file").write_bytes(data)
         with pytest.raises(Failed, match=r"^[^\n]+$"):
             rows(tmp_path / "file")
-    assert [one.name for one in tmp_path.iterdir()] == ["file"]
+    assert [file.name for file in tmp_path.iterdir()] == ["file"]
 
 
 @pytest.mark.parametrize("change", ["type = 'TABLE'", "name = 'T'", "sql = CAST(sql AS BLOB)"])

@@ -166,7 +166,7 @@ async def test_P64_dead_node_can_be_retired_and_exits_if_it_starts_again(
         assert (code, "node1 is retired for good; 1 nodes are known" in text) == (0, True), text
         assert [node["me"] for node in await answer(first, "nodes")] == [True]
         problems = (await answer(first, "status"))["problems"]
-        assert [one["kind"] for one in problems] == ["secret-exposed"]
+        assert [problem["kind"] for problem in problems] == ["secret-exposed"]
 
         await second.start()
         assert await second.process.wait() == 1

@@ -40,7 +40,7 @@ def test_concurrent_exports_into_one_directory_do_not_interfere(
 
     monkeypatch.setattr(transfers, "_fetch", fetch)
     transfers.export(TARGET, tmp_path / "outer")
-    assert {one.name: one.read_bytes() for one in tmp_path.iterdir()} == {
+    assert {file.name: file.read_bytes() for file in tmp_path.iterdir()} == {
         "inner": b"inner",
         "outer": b"outer",
     }

@@ -26,7 +26,7 @@ pytestmark = pytest.mark.real
 async def until_limits(node: Node, **limits: int | None) -> None:
     with trio.fail_after(20):
         while True:
-            found = [one for one in await node_rpc(node, "apps") if one["app"] == APP]
+            found = [limits for limits in await node_rpc(node, "apps") if limits["app"] == APP]
             if found and limits.items() <= found[0].items():
                 return
             await trio.sleep(POLL_INTERVAL)

@@ -55,6 +55,7 @@ async def test_founding_node_that_loses_its_disk_after_a_creation_rejoins_and_no
             20
         ):  # its old self is known, and missed, as soon as the others have reported it
             while not any(
-                expected in one["text"] for one in (await node_rpc(first, "status"))["problems"]
+                expected in problem["text"]
+                for problem in (await node_rpc(first, "status"))["problems"]
             ):
                 await trio.lowlevel.checkpoint()

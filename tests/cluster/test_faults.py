@@ -102,7 +102,7 @@ async def test_database_serves_while_a_member_is_dead_and_the_member_catches_up_
         await others[0].rows(
             "users", "SELECT 1 AS x"
         )  # once more; this time it returns to a database that sleeps
-        await until_one(dead, lambda one: one["epoch"] > view["epoch"])
+        await until_one(dead, lambda seen: seen["epoch"] > view["epoch"])
         await die(dead)
         for node in others:
             await until_down(node, dead)
@@ -125,7 +125,7 @@ async def test_replica_written_by_another_major_version_of_rqlite_is_not_started
         before = {path: path.stat().st_mtime_ns for path in foreign.rglob("*")}
         async with kept_awake(nodes[0]):
             rows = await served([nodes[2], *nodes[:2]], 1, [0])
-            view = await until_one(nodes[2], lambda one: "data_foreign" in one["error"])
+            view = await until_one(nodes[2], lambda seen: "data_foreign" in seen["error"])
             assert str(foreign) in view["error"]
             assert {path: path.stat().st_mtime_ns for path in foreign.rglob("*")} == before
         await nodes[2].until(event("generation begun"), within=60)  # repaired in its sleep (P69)

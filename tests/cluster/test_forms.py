@@ -54,8 +54,8 @@ async def test_P60_R61_joining_without_the_cluster_secret_fails_with_advice_on_w
 
 def test_P60_node_joins_once_and_rejects_the_secret_of_another_cluster(tmp_path: Path) -> None:
     first, second, third = (tmp_path / name for name in ("first", "second", "third"))
-    for one in (first, second, third):
-        one.mkdir()
+    for directory in (first, second, third):
+        directory.mkdir()
     found_cluster(first)
     join_cluster(second, first / DIRECTORY / SECRET)
     mine, theirs = load(first), load(second)

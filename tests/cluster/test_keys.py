@@ -105,7 +105,7 @@ async def test_R36_a_key_is_shown_once_known_everywhere_and_revoked_everywhere(
         assert kind_of(await query_with_key(first, key)) == "unauthorized"
         await third.start()
         await until_answered(third, key, 401)
-        assert [one["revoked"] for one in await answer(third, "key", "list")] == [True]
+        assert [listed["revoked"] for listed in await answer(third, "key", "list")] == [True]
 
         secret = key.split("_", 2)[2]
         for node in (first, second, third):

@@ -80,7 +80,7 @@ async def test_concurrent_clients_create_a_database_once_and_wake_it_once(
             for node in nodes:
                 nursery.start_soon(node.execute, "users", "CREATE TABLE IF NOT EXISTS t (n INT)")
         await nodes[0].execute("users", "INSERT INTO t VALUES (7)")
-        (incarnation,) = {one["incarnation"] for one in [await inspected(node) for node in nodes]}
+        (incarnation,) = {view["incarnation"] for view in [await inspected(node) for node in nodes]}
         for node in nodes:
             assert [place.name for place in (node.data / "shop_users").iterdir()] == [incarnation]
             assert node.count(action("Start", mode="bootstrap")) == 1

@@ -27,7 +27,7 @@ async def test_R68_no_query_fails_while_the_node_of_the_leader_is_decommissioned
     async with cluster(tmp_path, 4, hibernation_timeout="4s", roomy=True, database=three) as nodes:
         await nodes[0].execute("users", "CREATE TABLE t (n INT)")
         leader = await until_leader(nodes)
-        view = await until_one(leader, lambda one: one["phase"] == "active" and one["leader"])
+        view = await until_one(leader, lambda seen: seen["phase"] == "active" and seen["leader"])
         members = {member["peer"] for member in view["members"]}
         (other,) = (node for node in nodes if node.peer not in members)
         written: list[int] = []
@@ -52,7 +52,9 @@ async def test_R68_no_query_fails_while_the_node_of_the_leader_is_decommissioned
         await other.until(event("node shutting down", peer=leader.peer))
         await node_rpc(other, "retire", peer=leader.peer)
         problems = (await node_rpc(other, "status"))["problems"]
-        assert [one["kind"] for one in problems if one["kind"] != "secret-exposed"] == []
+        assert [
+            problem["kind"] for problem in problems if problem["kind"] != "secret-exposed"
+        ] == []
 
 
 async def test_R68_no_query_fails_during_a_rolling_restart(tmp_path: Path) -> None:
@@ -81,7 +83,7 @@ async def test_R68_no_query_fails_during_a_rolling_restart(tmp_path: Path) -> No
                 at = len(node.lines)
                 await node.start()
                 await node.until(merged, since=at)
-                await until_one(node, lambda one: one["state"] == "active" and one["open"])
+                await until_one(node, lambda seen: seen["state"] == "active" and seen["open"])
             over.set()
         rows = await nodes[0].rows("users", "SELECT n FROM t ORDER BY n")
         assert [row["n"] for row in rows] == written

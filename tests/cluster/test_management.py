@@ -45,7 +45,7 @@ from torpor import (
 
 pytestmark = pytest.mark.real
 
-PUBLIC = [one for one in OPERATIONS.values() if one.path]
+PUBLIC = [operation for operation in OPERATIONS.values() if operation.path]
 AUTHORITY = Authority()
 TLS = AUTHORITY.trusting()
 
@@ -105,7 +105,7 @@ def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         for node in shared:
             blocking(until_named, node, "node0", "node1", "node2")
         made = blocking(node_rpc, shared[0], "key create", scope="operator")
-        urls = [one.gateway.replace("0.0.0.0", "localhost") for one in shared]
+        urls = [node.gateway.replace("0.0.0.0", "localhost") for node in shared]
         cluster = Cluster(shared, urls, made["key"])
         cluster.known(cluster.operator)
         yield cluster
@@ -176,7 +176,9 @@ def test_R70_cluster_is_managed_from_a_remote_machine_after_login(
     torpor("profiles", "--use", "localhost")
 
     entries = json.loads(torpor("audit", "--app", "laptop", "--json").stdout)["entries"]
-    assert [(one["operation"], one["key"], one["outcome"]) for one in reversed(entries)] == [
+    assert [
+        (entry["operation"], entry["key"], entry["outcome"]) for entry in reversed(entries)
+    ] == [
         *((do, id_of(three.operator), "ok") for do in ("create", "import", "settings")),
         *((do, id_of(three.operator), "ok") for do in ("token create", "token revoke")),
         *((do, id_of(three.operator), "ok") for do in ("set", "app set", "key create", "drop")),
@@ -206,8 +208,8 @@ def test_R70_on_a_node_with_tls_commands_need_no_url_no_ca_and_no_key(
     local("create", "onnode/c", env=reader, code=2)
     with three.admin() as operator:
         entries = operator.audit(app="onnode", key="local").entries
-    assert [one.operation for one in entries] == ["drop", "import", "create"]
-    assert {one.node for one in entries} == {"node2"}
+    assert [entry.operation for entry in entries] == ["drop", "import", "create"]
+    assert {entry.node for entry in entries} == {"node2"}
     own = blocking(node_rpc, three.shared[2], "gateway")["key"]
     assert [three.send(own, "nodes", node).status_code for node in range(3)] == [401, 401, 200]
 
@@ -226,11 +228,11 @@ def test_R70_an_admin_key_reaches_no_database_or_key_of_another_application(
         for key in (victim, three.operator):
             with pytest.raises(Refused, match=r"no key .* of thief"):
                 thief.revoke_key(id_of(key))
-        assert [one.id for one in thief.list_keys()] == [id_of(own)]
+        assert [listed.id for listed in thief.list_keys()] == [id_of(own)]
         assert thief.list_apps() == thief.list_databases(prefix="../", cursor="thief/").items == ()
         assert operator.list_databases(app="victim").items[0].incarnation == target.incarnation
-        assert not any(one.revoked for one in operator.list_keys(app="victim"))
-        assert "forbidden" in {one.outcome for one in operator.audit(key=id_of(own)).entries}
+        assert not any(listed.revoked for listed in operator.list_keys(app="victim"))
+        assert "forbidden" in {entry.outcome for entry in operator.audit(key=id_of(own)).entries}
         with pytest.raises(Refused, match="has no application"):
             operator.create_key(app="victim", scope="operator")
     (row,) = three.send(victim, "database list").json()["items"]
@@ -282,16 +284,16 @@ def test_R70_audit_log_merges_all_nodes_in_order_and_contains_no_secret(three: C
         pages = [operator.audit(key=id_of(key), limit=3)]
         while pages[-1].next_cursor:
             pages.append(operator.audit(key=id_of(key), limit=3, cursor=pages[-1].next_cursor))
-    failed, *entries = (one for page in pages for one in page.entries)
+    failed, *entries = (entry for page in pages for entry in page.entries)
     assert [(len(page.entries), page.missing) for page in pages] == [(3, []), (3, []), (2, [])]
     assert (failed.outcome, failed.arguments) == ("key-refused", {"id": f"torpor_{made[0].id}_…"})
-    assert [(one.node, one.arguments["id"]) for one in reversed(entries)] == [
-        (f"node{number % 3}", one.id) for number, one in enumerate(made)
+    assert [(entry.node, entry.arguments["id"]) for entry in reversed(entries)] == [
+        (f"node{number % 3}", new_key.id) for number, new_key in enumerate(made)
     ]
     for node in three.shared:
         files = [node.data / "audit.db", *(node.data / "recorder").iterdir()]
         stored = b"".join(file.read_bytes() for file in files) + repr(node.lines).encode()
-        for text in (key, three.operator, *(one.key for one in made)):
+        for text in (key, three.operator, *(listed.key for listed in made)):
             assert text[16:].encode() not in stored
 
 
@@ -309,9 +311,11 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: 
         assert (await call("whoami")).scope == "operator"
         await call("set_database", **a, sleep_after="never", replicas=3)
         first = await call("list_databases", app="python", limit=1)
-        assert [(one.name, one.sleep_after) for one in first.items] == [("a", "never")]
+        assert [(database.name, database.sleep_after) for database in first.items] == [
+            ("a", "never")
+        ]
         rest = await call("list_databases", app="python", cursor=first.next_cursor)
-        assert ([one.name for one in rest.items], rest.next_cursor) == (["b"], None)
+        assert ([database.name for database in rest.items], rest.next_cursor) == (["b"], None)
         assert len((await call("inspect", **a))[0].members) == 3
         assert len((await call("replicas", **a)).members) == 3
         assert (await call("node_usage")).machines
@@ -323,7 +327,7 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: 
             await call("drop", "none", app="python")
         await call("drop", "b", app="python")
         await call("undrop", "b", app="python")
-        assert [one.name for one in await call("list_dropped", app="python")] == ["b"]
+        assert [database.name for database in await call("list_dropped", app="python")] == ["b"]
         assert (await call("erase", "b", app="python")).done
         assert await call("recover", all=True) == ()
         (tmp_path / "1_notes.sql").write_text("CREATE TABLE notes (text)")
@@ -332,7 +336,7 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: 
         assert (await call("push_migrations", tmp_path, **of_set)).number == 1
         assert "schema 1" in await call("set_baseline", "m-1", "1_notes", app="python")
         await call("pause_migrations", **of_set)
-        assert [one.state for one in await call("list_migrations", **of_set)] == ["paused"]
+        assert [rollout.state for rollout in await call("list_migrations", **of_set)] == ["paused"]
         await call("resume_migrations", **of_set)
         assert "1_notes" in await call("undo_migrations", **of_set)
         await call("forget_migrations", **of_set)
@@ -341,16 +345,16 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: 
         key = await call("create_key", app="python")
         assert key.key not in repr(key)
         await call("revoke_key", key.id)
-        assert all(one.revoked for one in await call("list_keys", app="python"))
+        assert all(listed.revoked for listed in await call("list_keys", app="python"))
         with three.admin(key.key) as revoked, pytest.raises(Unauthorized):
             revoked.whoami()
-        assert [one.live for one in (await call("status")).peers] == [True] * 3
+        assert [peer.live for peer in (await call("status")).peers] == [True] * 3
         await call("decommission", "node2")
         leaving: list[str] = []
         with trio.fail_after(30):
             while leaving != ["node2"]:
                 await trio.sleep(0.05)
-                leaving = [one.name for one in await call("list_nodes") if one.decommissioning]
+                leaving = [peer.name for peer in await call("list_nodes") if peer.decommissioning]
         await call("decommission", "node2", undo=True)
         with pytest.raises(Refused, match="not retired"):
             await call("retire", "node2")
@@ -386,12 +390,16 @@ def test_R70_management_api_conforms_to_its_openapi_document(
     (ca := tmp_path / "ca.pem").write_text(AUTHORITY.certificate())
     schema = schemathesis.openapi.from_dict(document)
     wanted = [checks.status_code_conformance, checks.response_schema_conformance]
-    for one in PUBLIC:
-        headers = {"Authorization": f"Bearer {key if one.changes else three.operator}"}
-        described = schema[f"/v1/admin/{one.path}"][one.method]
-        example = one.example | ({"app": "fuzzed"} if one.name in ("inspect", "replicas") else {})
-        reply = three.send(key if one.changes else three.operator, one.name, **example)
-        rejected = one.name == "key revoke" or (one.changes and one.access == "operator")
+    for operation in PUBLIC:
+        headers = {"Authorization": f"Bearer {key if operation.changes else three.operator}"}
+        described = schema[f"/v1/admin/{operation.path}"][operation.method]
+        example = operation.example | (
+            {"app": "fuzzed"} if operation.name in ("inspect", "replicas") else {}
+        )
+        reply = three.send(key if operation.changes else three.operator, operation.name, **example)
+        rejected = operation.name == "key revoke" or (
+            operation.changes and operation.access == "operator"
+        )
         assert reply.is_success != rejected, reply.text
         described.validate_response(reply)
         if not generated:
@@ -423,7 +431,9 @@ def test_R70_audit_log_names_the_nodes_whose_entries_are_missing(three: Cluster)
         assert operator.audit(app="durable") == managed.AuditPage([], ["node2"], None)
         blocking(last.start)
         until(lambda: not operator.audit(limit=1).missing)
-        assert [one.arguments["id"] for one in operator.audit(app="durable").entries] == [key.id]
+        assert [entry.arguments["id"] for entry in operator.audit(app="durable").entries] == [
+            key.id
+        ]
 
 
 @pytest.mark.long

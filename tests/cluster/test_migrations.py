@@ -136,12 +136,12 @@ class Fleet:
         return self.admin(node).list_migrations("t-*")[0]
 
     def schemas(self) -> dict[int, int]:
-        return {one.number: one.databases for one in self.status().schemas}
+        return {schema.number: schema.databases for schema in self.status().schemas}
 
     def wakes(self, at: int = 0) -> dict[str, int]:
         node, which = self.cluster[at], {"app": self.app, "prefix": "t-"}
         found = blocking(node_rpc, node, "database list", **which)
-        return {one["name"]: one["wakes"] for one in found}
+        return {database["name"]: database["wakes"] for database in found}
 
     def post(self, path: str, body: object, **headers: str) -> httpx.Response:
         headers = {"Authorization": f"Bearer {self.key}"} | headers
@@ -279,7 +279,10 @@ def test_P72_client_that_requires_a_schema_version_is_never_served_an_older_one(
     with pytest.raises(Unavailable, match="schema-behind"):
         fleet.database("t-broken", 2, schema=2).query(PLAN)
     status = fleet.status()
-    assert (status.state, [one.database for one in status.failures]) == ("done", ["t-broken"])
+    assert (status.state, [failure.database for failure in status.failures]) == (
+        "done",
+        ["t-broken"],
+    )
 
 
 def test_database_without_a_migration_record_is_not_migrated_however_it_enters_a_set(

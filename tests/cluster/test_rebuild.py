@@ -67,7 +67,7 @@ async def test_P54_replica_whose_directory_was_deleted_is_rebuilt_with_every_row
         leader = await until_leader(nodes)
         lost = leader if leads else next(node for node in nodes if node is not leader)
         others = [node for node in nodes if node is not lost]
-        before = await until_one(lost, lambda one: one["phase"] == "active")
+        before = await until_one(lost, lambda seen: seen["phase"] == "active")
         at = len(lost.lines)
         acknowledged = await written(others[0], 20, lambda: lose_replica(lost, kills=kills))
         async with trio.open_nursery() as nursery:

@@ -69,7 +69,7 @@ async def test_all_databases_are_recovered_from_one_replica_while_clients_keep_s
     async with cluster(tmp_path, 5, database={"replication_factor": 3}) as nodes:
         await features.create(nodes[0], "users")
         await fill(nodes[0], 7, 8)
-        view = await until_one(nodes[0], lambda one: one["phase"] == "active")
+        view = await until_one(nodes[0], lambda seen: seen["phase"] == "active")
         (one, *lost), others = members(nodes, view)
         await until_rows(one, [7, 8])
         await answer(one, "set", NAME, "--sleep-after", "never")
@@ -133,7 +133,7 @@ async def test_recovery_of_a_serving_database_that_cannot_be_repaired_keeps_ever
 ) -> None:
     async with cluster(tmp_path, 5, database={"replication_factor": 3}) as nodes:
         await fill(nodes[0])
-        view = await until_one(nodes[0], lambda one: one["phase"] == "active")
+        view = await until_one(nodes[0], lambda seen: seen["phase"] == "active")
         (one, forgetful, third), _ = members(nodes, view)
         await answer(one, "set", NAME, "--sleep-after", "never")
         await lose_stores(forgetful, third)
@@ -163,7 +163,7 @@ async def test_only_node_with_the_last_writes_cannot_be_retired_and_recovery_use
 ) -> None:
     async with cluster(tmp_path, 5, database={"replication_factor": 3}) as nodes:
         await fill(nodes[0], 0)
-        view = await until_one(nodes[0], lambda one: one["phase"] == "active")
+        view = await until_one(nodes[0], lambda seen: seen["phase"] == "active")
         (behind, first, last), _ = members(nodes, view)
         await until_rows(behind, [0])
         await die(behind)
@@ -192,7 +192,7 @@ async def test_database_whose_only_member_lost_its_store_is_recovered_or_importe
 ) -> None:
     async with cluster(tmp_path, database={"replication_factor": 1}) as nodes:
         await fill(nodes[0], 1)
-        view = await until_one(nodes[0], lambda one: one["phase"] == "active")
+        view = await until_one(nodes[0], lambda seen: seen["phase"] == "active")
         (alone,), (other, _) = members(nodes, view)
         alone.configure(discovery=joining(other)["discovery"])
         await lose_stores(alone)
@@ -210,7 +210,7 @@ async def test_database_whose_only_member_lost_its_store_is_recovered_or_importe
         await recovered(other)
         assert await rows_of(other) == [1]
 
-        view = await until_one(other, lambda one: one["phase"] == "active")
+        view = await until_one(other, lambda seen: seen["phase"] == "active")
         (alone,), (other, _) = members(nodes, view)
         alone.configure(discovery=joining(other)["discovery"])
         await again(alone, wiped=True)
@@ -219,7 +219,7 @@ async def test_database_whose_only_member_lost_its_store_is_recovered_or_importe
             reply = await client.post("/v1/database/drop", json={"database": "users"})
         assert reply.is_success, reply.text
         await fill(other, 2)
-        (alone,), (other, _) = members(nodes, await until_one(other, lambda one: one["members"]))
+        (alone,), (other, _) = members(nodes, await until_one(other, lambda seen: seen["members"]))
         await answer(other, "node", "retire", alone.peer, "--yes", "--lose-writes")
         await alone.process.wait()
         (kept,) = (alone.data / f"{APP}_users").glob("*/rqlite")

@@ -27,7 +27,7 @@ async def test_R44_P51_P53_a_dead_machine_is_replaced_and_its_old_replica_is_set
     ) as nodes:
         await nodes[0].execute("users", "CREATE TABLE t (n INT)")
         await nodes[0].execute("users", "INSERT INTO t VALUES (7)")
-        view = await until_one(nodes[0], lambda one: one["phase"] == "active")
+        view = await until_one(nodes[0], lambda seen: seen["phase"] == "active")
         members = {member["peer"] for member in view["members"]}
         (other,) = (node for node in nodes if node.peer not in members)
         dead = next(node for node in nodes if node.peer in members and node is not nodes[0])
@@ -110,7 +110,7 @@ async def test_replacement_node_that_dies_is_replaced_too(tmp_path: Path, step: 
     async with cluster(tmp_path, 6, database=replaced) as nodes:
         await nodes[0].execute("users", "CREATE TABLE t (n INT)")
         await nodes[0].execute("users", "INSERT INTO t VALUES (7)")
-        view = await until_one(nodes[0], lambda one: one["phase"] == "active")
+        view = await until_one(nodes[0], lambda seen: seen["phase"] == "active")
         (*left, dead), others = members(nodes, view)
         chosen: list[Node] = []
         for node in others:

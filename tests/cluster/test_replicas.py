@@ -22,7 +22,7 @@ async def test_R9_one_replica_becomes_three_under_writes_and_the_first_machine_m
     async with cluster(tmp_path, 3, hibernation_timeout="0", roomy=True, database=one) as nodes:
         first = nodes[0]
         await first.execute("users", "CREATE TABLE t (n INT)")
-        view = await until_one(first, lambda one: one["phase"] == "active")
+        view = await until_one(first, lambda seen: seen["phase"] == "active")
         assert [member["peer"] for member in view["members"]] == [first.peer]
         written: list[int] = []
 
@@ -39,7 +39,7 @@ async def test_R9_one_replica_becomes_three_under_writes_and_the_first_machine_m
                 await node.until(event("copy complete"), within=60)
             await until_written(written, 20)
             nursery.cancel_scope.cancel()
-        await until_one(nodes[1], lambda one: all(member["raft"] for member in one["members"]))
+        await until_one(nodes[1], lambda seen: all(member["raft"] for member in seen["members"]))
         await die(first)
         rows = await nodes[1].rows("users", "SELECT n FROM t ORDER BY n")
         assert [row["n"] for row in rows] == list(range(len(written)))
@@ -54,7 +54,7 @@ async def test_replica_count_shrinks_to_one_and_decommission_moves_that_replica(
         await first.execute("users", "CREATE TABLE t (n INT)")
         await two_replicas(nodes)
         await torpor(first, "set", f"{APP}/users", "--replicas", "1")
-        left = await until_one(first, lambda one: len(one["members"]) == 1)
+        left = await until_one(first, lambda seen: len(seen["members"]) == 1)
         (only,) = (node for node in nodes if node.peer == left["members"][0]["peer"])
         (other,) = (node for node in nodes if node is not only)
         await other.until(event("replaced here"))

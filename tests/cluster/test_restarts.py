@@ -94,7 +94,7 @@ async def test_ten_nodes_restart_at_once_and_each_replica_runs_once(tmp_path: Pa
 
 def running(directory: Path) -> Counter[str]:
     """How many rqlited run on each replica below this directory, whoever has started them."""
-    found = (one.info["cmdline"] for one in psutil.process_iter(["cmdline"]))
+    found = (process.info["cmdline"] for process in psutil.process_iter(["cmdline"]))
     return Counter(
         line[-1]
         for line in found
@@ -169,6 +169,6 @@ async def test_R61_survivor_of_two_nodes_rejects_requests_and_explains_the_missi
         await lost.start()
         await left.until(event("node live", peer=lost.peer), since=since)
         for node in nodes:
-            await until_one(node, lambda one: one["phase"] == "active" and one["open"])
+            await until_one(node, lambda seen: seen["phase"] == "active" and seen["open"])
             assert {"n": 7} in await node.rows("users", "SELECT n FROM t")
         assert "!" not in await torpor(left, "status")

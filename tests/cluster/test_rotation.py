@@ -53,7 +53,9 @@ def serves(view: dict[str, Any]) -> bool:
 
 
 def kinds(status: Any) -> set[str]:
-    return {one["kind"] for one in status["problems"] if one["kind"].startswith("secret")}
+    return {
+        problem["kind"] for problem in status["problems"] if problem["kind"].startswith("secret")
+    }
 
 
 async def stop(*nodes: Node) -> None:
@@ -91,7 +93,7 @@ async def forwards(machine: Node, to: Node) -> bool:
     """Whether the port for other gateways responds to the machine's certificate."""
     who = identity.load(machine.data)
     own = certificates.provide(machine.data / DIRECTORY, who.secret, who.peer)
-    (peer,) = [one for one in await node_rpc(to, "nodes") if one["me"]]
+    (peer,) = [view for view in await node_rpc(to, "nodes") if view["me"]]
     host, _, port = peer["gateway"].rpartition(":")
     context = tls.client(str(own.file), own.authority)
     return await trio.to_thread.run_sync(exchange, host, int(port), b"", context) != b""
@@ -138,7 +140,7 @@ async def test_P77_two_secret_rotations_under_load_lock_out_a_retired_machine(
         assert await rejections(nodes, forged) == [None] * 3
         assert await raft_ports(view, old, tmp_path) == [True] * 3
 
-        written, over, since = list[int](), trio.Event(), [len(one.lines) for one in nodes]
+        written, over, since = list[int](), trio.Event(), [len(node.lines) for node in nodes]
 
         async def write(node: Node) -> None:
             """Without a key or a retry, so every failure shows."""
@@ -188,7 +190,7 @@ async def test_P77_two_secret_rotations_under_load_lock_out_a_retired_machine(
         assert await rejections(nodes, await new_token(second)) == [None] * 3
         await first.execute("asleep", "INSERT INTO t VALUES (1)")
         entries = (await node_rpc(first, "audit", limit=20))["entries"]
-        rotations = [one["outcome"] for one in entries if one["operation"] == "secret rotate"]
+        rotations = [entry["outcome"] for entry in entries if entry["operation"] == "secret rotate"]
         assert rotations == ["ok"] * 3
 
         assert "an operator retired this node" in await halts(gone)

@@ -104,7 +104,9 @@ async def test_rqlited_that_stalls_is_restarted_while_the_database_keeps_serving
         with trio.fail_after(WITHIN):
             while not (shown := (await node_rpc(still, "status"))["stalled"]):  # noqa: ASYNC110
                 await trio.sleep(POLL_INTERVAL)
-        assert [(one["database"], one["pid"]) for one in shown] == [("shop/users", process.pid)]
+        assert [(stall["database"], stall["pid"]) for stall in shown] == [
+            ("shop/users", process.pid)
+        ]
         died = await still.until(event("rqlited died"), since=since, within=40)
         assert "stalled" in died["because"]
         await still.until(event("instance started"), since=since)

@@ -152,9 +152,9 @@ def test_R90_cli_and_asynchronous_client_create_and_revoke_tokens(three: list[No
             )
             assert code == 0, text
             tokens = own.text, json.loads(text)["token"]
-            assert [rejections(three, one, "cli") for one in tokens] == [[None] * 3] * 2
+            assert [rejections(three, token, "cli") for token in tokens] == [[None] * 3] * 2
             assert (await torpor(second, "token", "revoke", *where))[0] == 0
-            assert [rejections(three, one, "cli") for one in tokens] == [[REVOKED] * 3] * 2
+            assert [rejections(three, token, "cli") for token in tokens] == [[REVOKED] * 3] * 2
             await database.revoke_tokens()
             await database.drop()
             assert "cli" not in await admin.list()
@@ -229,9 +229,14 @@ def test_R90_R91_changes_are_audited_without_the_token(three: list[Node]) -> Non
     platform(first, "POST", "databases/audited/auth/rotate").raise_for_status()
     platform(first, "DELETE", "databases/audited").raise_for_status()
     entries = blocking(node_rpc, first, "audit")["entries"]
-    own = [one for one in reversed(entries) if one["arguments"].get("name") == "audited"]
-    assert [one["operation"] for one in own] == ["create", "token create", "token revoke", "drop"]
-    assert {(one["key"], one["outcome"]) for one in own} == {(first.key.split("_")[1], "ok")}
+    own = [entry for entry in reversed(entries) if entry["arguments"].get("name") == "audited"]
+    assert [entry["operation"] for entry in own] == [
+        "create",
+        "token create",
+        "token revoke",
+        "drop",
+    ]
+    assert {(entry["key"], entry["outcome"]) for entry in own} == {(first.key.split("_")[1], "ok")}
     assert issued not in json.dumps(entries)
 
 

@@ -74,7 +74,7 @@ async def test_a_gateway_without_a_replica_reports_the_outcome_of_a_transaction(
             await done.commit(again=True)  # its answer was lost
             (holder,) = (node for node in having if str(open_.token).startswith(node.peer))
             await die(holder)
-            await until_leader([one for one in having if one is not holder])
+            await until_leader([node for node in having if node is not holder])
             await done.commit(again=True)
             assert failure_of(await open_.send("SELECT 1")) == "transaction-gone"
         left = await until_leader([node for node in having if node is not holder])

@@ -45,7 +45,7 @@ async def test_P15_an_operator_gets_the_rows_of_a_quarantined_database_and_choos
         await kept.execute("first", "CREATE TABLE t (n)")  # its number will be used again
         await kept.execute("users", "CREATE TABLE t AS SELECT 1 AS n")
         await answer(kept, "set", NAME, "--replicas", "3")
-        old, *_ = await until_all(nodes, lambda one: one["open"])
+        old, *_ = await until_all(nodes, lambda seen: seen["open"])
         await until_rows(kept, [1])
         await die(*nodes)
         await put_back(*others)
@@ -54,7 +54,7 @@ async def test_P15_an_operator_gets_the_rows_of_a_quarantined_database_and_choos
             others[0], "drop", NAME, "--yes"
         )  # so the next creation has the higher attempt
         await others[0].execute("users", "CREATE TABLE t AS SELECT 2 AS n")
-        new = await until_one(others[0], lambda one: one["phase"] == "active")
+        new = await until_one(others[0], lambda seen: seen["phase"] == "active")
         _, (spare,) = members(others, new)
 
         since = len(kept.lines)
@@ -66,7 +66,10 @@ async def test_P15_an_operator_gets_the_rows_of_a_quarantined_database_and_choos
         advised = ("drop", NAME, "--incarnation", old["incarnation"])
         _, text = await torpor(kept, "status")
         assert " ".join(advised) in text, text
-        listed = {one["incarnation"]: one["replicas"] for one in await answer(kept, "databases")}
+        listed = {
+            database["incarnation"]: database["replicas"]
+            for database in await answer(kept, "databases")
+        }
         assert listed[old["incarnation"]] == 1
 
         await answer(kept, *advised, "--yes")

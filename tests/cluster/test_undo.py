@@ -59,8 +59,8 @@ def clients(three: list[Node]) -> Iterator[list[Client]]:
     """One for each node."""
     made = [Client(node.app, [node.gateway], node.key) for node in three]
     yield made
-    for one in made:
-        one.disconnect()
+    for client in made:
+        client.disconnect()
 
 
 def plain(*statements: str) -> list[tuple[Any, ...]]:
@@ -124,7 +124,7 @@ def test_R92_every_write_is_listed_and_can_be_read_again_awake_or_asleep(
     def check(database: Database) -> None:
         first = database.history(limit=2)
         entries = [*first.entries, *database.history(cursor=first.next_cursor).entries]
-        assert [one.statements for one in entries] == [[sql] for sql in reversed(STORY)]
+        assert [entry.statements for entry in entries] == [[sql] for sql in reversed(STORY)]
         assert not first.gaps
         (found,) = database.history(grep="delete from").entries
         assert found.keys == [three[0].key.split("_")[1]]
@@ -150,7 +150,7 @@ def test_R92_every_write_is_listed_and_can_be_read_again_awake_or_asleep(
     code, text = blocking(torpor, node, *shell)
     assert (code, "GRACE" in text, "the past is read-only" in text) == (1, True, True), text
     assert blocking(until_asleep, three, "past")["epoch"] == asleep["epoch"]
-    assert not [path for one in three for path in one.data.glob(".past/files/*")]
+    assert not [path for node in three for path in node.data.glob(".past/files/*")]
 
 
 @pytest.mark.long
@@ -327,7 +327,7 @@ def test_R93_a_fork_is_dropped_after_its_ttl(three: list[Node], clients: list[Cl
     until(lambda: all("template-brief" not in client.list() for client in clients))
     assert time.time() >= (brief.expires_at or float("inf"))
     assert clients[0].list(prefix="template") == ("template", "template-long")
-    until(lambda: any(one["key"] == "ttl" for one in audited(three, "drop", "template-brief")))
+    until(lambda: any(entry["key"] == "ttl" for entry in audited(three, "drop", "template-brief")))
 
 
 @pytest.mark.long
@@ -382,7 +382,7 @@ def test_R94_a_restore_undoes_a_delete_and_prints_its_own_undo(
     with Client(node.app, [node.gateway], token) as tenant:
         tenant.database("shop").execute(INSERT)
     assert (shop.info().id, rows(shop)) == (identity, plain(*STORY[:DELETE], INSERT))
-    newest = [one.statements[0] for one in shop.history(limit=3).entries]
+    newest = [entry.statements[0] for entry in shop.history(limit=3).entries]
     assert (newest[0], newest[1][:14], newest[2]) == (INSERT, "-- restored to", STORY[-1])
 
     undo = shlex.split(text.partition("to undo this: torpor ")[2])
@@ -449,11 +449,13 @@ def test_R94_no_kind_of_read_returns_rows_from_before_a_restore(
     every[0].execute(INSERT)
     for number, options in enumerate(({"wake": False}, {"consistency": "none"})):
         sleep(three, "sealed")
-        assert [[*one.query(ROWS, wake=False).rows] for one in every] == [contents[1 - number]] * 3
+        assert [[*database.query(ROWS, wake=False).rows] for database in every] == [
+            contents[1 - number]
+        ] * 3
         at = every[number].restore(at=at).undo
-        for one in (every[number], *every):
-            assert [*one.query(ROWS, **options).rows] == contents[number]  # pyright: ignore[reportArgumentType]
-            assert [*one.query(ROWS, max_stale=0).rows] == contents[number]
+        for database in (every[number], *every):
+            assert [*database.query(ROWS, **options).rows] == contents[number]  # pyright: ignore[reportArgumentType]
+            assert [*database.query(ROWS, max_stale=0).rows] == contents[number]
 
 
 # As an application would use it.
@@ -608,14 +610,14 @@ def test_H4_restores_under_load_keep_every_acknowledged_write_in_some_generation
                 spans.append((began, time.monotonic()))
         finally:
             over.set()
-    written = {row: span for one in writers for row, span in one.result().items()}
+    written = {row: span for writer in writers for row, span in writer.result().items()}
     generations = [[row for (row,) in rows(database, at=at)] for at in (*undo, "now")]
     assert [row for (row,) in rows(database)] == generations[-1]
-    assert {row for one in generations for row in one} == written.keys()
-    for number, one in enumerate(generations):
-        assert len(one) == len({*one})
-        assert all(written[row][1] > began for row in one for began, _ in spans[:number])
-        assert all(written[row][0] < ended for row in one for _, ended in spans[number:])
+    assert {row for generation in generations for row in generation} == written.keys()
+    for number, generation in enumerate(generations):
+        assert len(generation) == len({*generation})
+        assert all(written[row][1] > began for row in generation for began, _ in spans[:number])
+        assert all(written[row][0] < ended for row in generation for _, ended in spans[number:])
 
 
 @pytest.mark.long

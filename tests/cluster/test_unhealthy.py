@@ -35,7 +35,7 @@ async def until_unhealthy(node: Node, expected: dict[str, str]) -> None:
     with trio.fail_after(60):
         while True:
             views: list[dict[str, Any]] = await node_rpc(node, "nodes")
-            if {one["peer"]: one["unhealthy"] for one in views if one["unhealthy"]} == expected:
+            if {view["peer"]: view["unhealthy"] for view in views if view["unhealthy"]} == expected:
                 return
             await trio.sleep(POLL_INTERVAL)
 
@@ -177,7 +177,7 @@ async def test_all_machines_are_back_at_new_addresses_and_keep_their_replicas(
             with trio.fail_after(60):
                 while True:
                     view = await inspected(nodes[0], database)
-                    if {one["host"] for one in view["members"]} == hosts:
+                    if {member["host"] for member in view["members"]} == hosts:
                         break
                     await trio.sleep(POLL_INTERVAL)
             await nodes[2].execute(database, "INSERT INTO t VALUES (2)")

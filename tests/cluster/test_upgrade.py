@@ -98,8 +98,8 @@ async def until_up(nodes: list[Node], versions: list[str]) -> None:
     with trio.fail_after(60):
         for node in nodes:
             while wanted != {  # noqa: ASYNC110
-                one["peer"]: (one["eligible"], one["version"])
-                for one in await node_rpc(node, "nodes")
+                view["peer"]: (view["eligible"], view["version"])
+                for view in await node_rpc(node, "nodes")
             }:
                 await trio.sleep(POLL_INTERVAL)
 

@@ -31,7 +31,10 @@ def console(browser: Browser, gateway: str, key: str = "", **options: Any) -> Ge
     with browser.new_page(**options) as page:
         page.set_default_timeout(TIMEOUT_MS)
         page.on("pageerror", lambda error: faults.append(error))  # noqa: PLW0108 (it takes no builtin)
-        page.on("request", lambda one: None if one.url.startswith(gateway) else faults.append(one))
+        page.on(
+            "request",
+            lambda request: None if request.url.startswith(gateway) else faults.append(request),
+        )
         page.add_init_script(
             "addEventListener('securitypolicyviolation', (it) => reportError(it.violatedDirective))"
         )

@@ -49,12 +49,14 @@ async def scrape(w: Node) -> str:
 class Metrics:
     def __init__(self, text: str) -> None:
         self.text = text
-        self.samples = [one for it in text_string_to_metric_families(text) for one in it.samples]
+        self.samples = [
+            sample for it in text_string_to_metric_families(text) for sample in it.samples
+        ]
 
     def __call__(self, name: str, **labels: str) -> float:
         """The sum of the series with these labels."""
-        named = [one for one in self.samples if one.name == f"torpor_{name}"]
-        return sum(one.value for one in named if labels.items() <= one.labels.items())
+        named = [sample for sample in self.samples if sample.name == f"torpor_{name}"]
+        return sum(sample.value for sample in named if labels.items() <= sample.labels.items())
 
 
 async def until_metrics(w: Node, seen: Callable[[Metrics], object] = bool) -> Metrics:

@@ -84,9 +84,9 @@ def test_R64_each_alert_fires_after_its_delay_and_only_with_its_cause(tmp_path: 
 def test_R64_prometheus_understands_each_query_of_the_dashboard(tmp_path: Path) -> None:
     panels = json.loads((CONFIGS / "dashboard.json").read_text())["panels"]
     rules = [
-        {"record": f"p{panel['id']}{one['refId']}", "expr": one["expr"]}
+        {"record": f"p{panel['id']}{target['refId']}", "expr": target["expr"]}
         for panel in panels
-        for one in panel["targets"]
+        for target in panel["targets"]
     ]
     assert len(rules) >= len(panels) > 10
     file = tmp_path / "rules.yaml"

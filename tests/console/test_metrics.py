@@ -79,12 +79,12 @@ async def test_R62_metrics_agree_with_clients_over_workers_hops_and_restarts(
         its = await until_metrics(member, lambda m: m("wake_duration_seconds_count") == 1)
         assert its("requests_total") == 3 * EACH + (member is nodes[0]), "a hop does not count"
         each = [its, *[await until_metrics(other) for other in others]]
-        assert sum(one("sleep_duration_seconds_count") for one in each) == 1
+        assert sum(metrics("sleep_duration_seconds_count") for metrics in each) == 1
         assert its("database_hourly_wakes_max") == 1
         assert its("rqlited_resident_memory_bytes") > 1 << 20
         promtool("check", "metrics", given=its.text)
         used = set(re.findall(r"torpor_\w+", "".join(f.read_text() for f in CONFIGS.iterdir())))
-        assert used - {one.name for one in its.samples} == {
+        assert used - {sample.name for sample in its.samples} == {
             "torpor_certificate_expiry_timestamp_seconds",
             "torpor_bucket_lag_seconds",
             "torpor_bucket_faults",
@@ -129,12 +129,12 @@ async def test_hostile_clients_of_the_metrics_endpoint_do_not_disturb_the_node(
         (second,) = children(w.pid, "runtime.metrics")
         await w.killed()
         _, left = await trio.to_thread.run_sync(psutil.wait_procs, [second], 20)
-        assert all(one.status() == psutil.STATUS_ZOMBIE for one in left)
+        assert all(process.status() == psutil.STATUS_ZOMBIE for process in left)
 
         (w.data / USAGE).write_bytes(b'{"a": [')
         (w.data / NAMES).write_bytes(b'{"\xff": 1}')
         await w.start()
-        assert [one["name"] for one in await answer(w, "databases")] == ["users"]
+        assert [database["name"] for database in await answer(w, "databases")] == ["users"]
 
 
 def test_concurrent_scrapes_share_one_request_to_the_node() -> None:

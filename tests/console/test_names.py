@@ -29,7 +29,7 @@ async def test_retire_rejects_a_name_that_two_nodes_share(tmp_path: Path) -> Non
         await second.stop()
         second.configure(node={"name": "node0"})
         await second.start()
-        ours, theirs = (f"node0@{one.peer[-8:]}" for one in (first, second))
+        ours, theirs = (f"node0@{node.peer[-8:]}" for node in (first, second))
         await until_named(first, ours, theirs)
         await second.killed()
         await until_down(first, second)

@@ -297,7 +297,7 @@ def test_mcp_agent_is_read_only_by_default_and_wakes_nothing(
             page = await result(reader, "list_databases", prefix="read-", after="read-me")
             assert page == {"databases": ["read-too"], "more": False}
             schema = await result(reader, "schema", database="read-me")
-            assert [one["sql"] for one in schema] == [table, "CREATE INDEX i ON t (n)"]
+            assert [row["sql"] for row in schema] == [table, "CREATE INDEX i ON t (n)"]
 
             for sql in writes:
                 assert "only reads" in await error(reader, "query", database="read-me", sql=sql)

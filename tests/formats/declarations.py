@@ -78,13 +78,13 @@ class Declarations:
 
 def _fields(kind: Any) -> tuple[str, ...] | None:
     if isinstance(kind, type) and attrs.has(kind):
-        return tuple(one.name for one in attrs.fields(kind) if one.init)
+        return tuple(field.name for field in attrs.fields(kind) if field.init)
     return getattr(kind, "__struct_fields__", getattr(kind, "_fields", None))
 
 
 def _since(hint: Any) -> int:
     marks = getattr(hint, "__metadata__", ())
-    return max((one.version for one in marks if isinstance(one, Since)), default=0)
+    return max((mark.version for mark in marks if isinstance(mark, Since)), default=0)
 
 
 def _options(kind: Any) -> list[str]:
@@ -121,7 +121,9 @@ def as_of(version: int) -> dict[str, Any]:
         for node in ast.walk(ast.parse(text)):
             match node:
                 case ast.Call(ast.Name("PeerQuery"), [_, _, name, kind, *_]):
-                    name, kind = (eval(ast.unparse(one), vars(module)) for one in (name, kind))
+                    name, kind = (
+                        eval(ast.unparse(expression), vars(module)) for expression in (name, kind)
+                    )
                     found[f"response to {name}"] = all_of.spelled(kind)
                 case _:
                     pass

@@ -67,15 +67,15 @@ def replace(path: Path, old: str, new: str) -> None:
 def _add_field(path: Path, name: str, field: str) -> None:
     replace(path, _FUTURE, _FUTURE + _IMPORTS)
     module = ast.parse(path.read_text("utf-8"))
-    (kind,) = (one for one in module.body if isinstance(one, ast.ClassDef) and one.name == name)
+    (kind,) = (node for node in module.body if isinstance(node, ast.ClassDef) and node.name == name)
     kind.body += ast.parse(field).body
     path.write_text(ast.unparse(module), "utf-8")
 
 
 def _add_argument(path: Path, name: str, argument: str) -> None:
     module = ast.parse(path.read_text("utf-8"))
-    calls = (one for one in ast.walk(module) if isinstance(one, ast.Call))
-    (call,) = (one for one in calls if ast.unparse(one.func) == name)
+    calls = (node for node in ast.walk(module) if isinstance(node, ast.Call))
+    (call,) = (call for call in calls if ast.unparse(call.func) == name)
     keyword, _, value = argument.partition("=")
     call.keywords.append(ast.keyword(keyword, ast.parse(value, mode="eval").body))
     path.write_text(ast.unparse(module), "utf-8")

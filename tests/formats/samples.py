@@ -20,7 +20,9 @@ def _sample(hint: Any, numbers: Iterator[int]) -> Any:
     if origin in (Union, types.UnionType):
         return _sample(arguments[0], numbers)
     if origin is tuple:
-        return tuple(_sample(one, numbers) for one in arguments if one is not Ellipsis)
+        return tuple(
+            _sample(argument, numbers) for argument in arguments if argument is not Ellipsis
+        )
     if hint is ApiKey:  # it validates its fields
         return ApiKey("0123abcd", bytes(range(32)), "shop", "read", number, "name", "store", True)
     if attrs.has(hint) or hasattr(hint, "_fields"):
@@ -34,14 +36,14 @@ def by_field(value: Any) -> Any:
     if attrs.has(kind) or hasattr(kind, "_fields"):
         return {name: by_field(getattr(value, name)) for name, _ in codec.shape(kind)}
     if kind is tuple:
-        return [by_field(one) for one in value]
+        return [by_field(item) for item in value]
     return value.hex() if kind is bytes else value
 
 
 def has(value: Any, expected: Any) -> bool:
     """Whether a result of :func:`by_field` has what is expected. It may have further fields."""
     if isinstance(expected, dict):
-        return all(has(value[name], one) for name, one in expected.items())
+        return all(has(value[name], wanted) for name, wanted in expected.items())
     if isinstance(expected, list):
         return len(value) == len(expected) and all(map(has, value, expected))
     return type(value) is type(expected) and value == expected

@@ -412,7 +412,7 @@ def test_upgrade_request_keeps_its_body(cut: int, chunked: bool) -> None:
             + request.replace(b"Host: x\r\nC", b"Host: x\r\nConnection: close\r\nC", 1)
         )
         answers = rest(client).split(b"HTTP/1.1 ")[1:]
-        assert [(one[:3], one.partition(b"\r\n\r\n")[2]) for one in answers] == [
+        assert [(response[:3], response.partition(b"\r\n\r\n")[2]) for response in answers] == [
             (b"200", b"%d" % len(body))
         ] * 2
 
@@ -437,6 +437,6 @@ def test_only_a_few_pipelined_requests_are_buffered() -> None:
     with serve(counting) as served, served.client() as client:
         client.sendall(500 * GET + MALFORMED)
         answers = rest(client).split(b"HTTP/1.1 ")[1:]
-    assert [one[:3] for one in answers[:500]] == [b"200"] * 500
+    assert [response[:3] for response in answers[:500]] == [b"200"] * 500
     assert 0 < max(waiting) <= SLICE // len(GET) + 1
     assert b"connection: close" in answers[-1]

@@ -114,7 +114,7 @@ async def test_reported_write_outcomes_are_true_while_the_leader_fails(
             outcomes += [await hear.receive() for _ in range(50)]
             over.set()
         tell.close()
-        outcomes += [one async for one in hear]
+        outcomes += [report async for report in hear]
         there = await values(client, follower)
     assert max(there.values()) == 1, "none is doubled"
     for value, what in outcomes:

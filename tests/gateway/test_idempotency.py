@@ -112,10 +112,10 @@ async def test_repeat_of_a_failed_write_fails_again_even_if_it_could_now_succeed
             answers = [
                 await keyed(client, str(n), to, **body) for n, (to, body) in enumerate(requests)
             ]
-            assert {kind_of(one) for one in answers} == {"sql-error"}
-            assert not any(one.json().get("may_have_committed") for one in answers)
+            assert {kind_of(response) for response in answers} == {"sql-error"}
+            assert not any(response.json().get("may_have_committed") for response in answers)
             assert await rows(client) == [{"n": 1}]
-            return [one.json()["detail"] for one in answers]
+            return [response.json()["detail"] for response in answers]
 
         first = await failures()
         await keyed(

@@ -131,7 +131,7 @@ async def test_last_insert_id_is_never_that_of_an_earlier_statement(served: Worl
             queries = [f"INSERT INTO t(u) VALUES ({n})", sql]
             results = (await post(client, "transaction", queries=queries)).json()["results"]
             results.append((await post(client, "exec", sql=sql)).json())
-            assert [one["last_insert_id"] for one in results] == [n + 1, 0, 0], sql
+            assert [result["last_insert_id"] for result in results] == [n + 1, 0, 0], sql
 
 
 async def test_the_statements_of_a_transaction_are_bounded(served: World) -> None:

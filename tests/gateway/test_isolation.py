@@ -174,7 +174,9 @@ async def test_R36_no_endpoint_or_header_reads_or_changes_the_data_of_another_ap
     }
     assert asked <= {("one", "users"), ("two", "users"), ("two", "")}
     given = [json.loads(frame.arguments) for frame in world.engine.of(Operate)]
-    assert {(one["app"], one["incarnation"]) for one in given} == {("two", "two-users")}
+    assert {(arguments["app"], arguments["incarnation"]) for arguments in given} == {
+        ("two", "two-users")
+    }
     await untouched(world)
 
 

@@ -171,9 +171,12 @@ async def test_rqlite_interface_enforces_its_restrictions_on_members_and_other_n
         member, other = found[0], found[1]
         async with client(member) as here:
             await here.post("/db/execute", json=["CREATE TABLE t (a, b BLOB)"])
-        hosting = [one for one in found if one.node.rqliteds(f"{APP}_users")]
+        hosting = [listener for listener in found if listener.node.rqliteds(f"{APP}_users")]
         assert len(hosting) == 1
-        member, other = hosting[0], next(one for one in found if one is not hosting[0])
+        member, other = (
+            hosting[0],
+            next(listener for listener in found if listener is not hosting[0]),
+        )
         for at in (member, other):
             async with client(at) as asking:
                 await one_by_one(asking)
@@ -204,7 +207,7 @@ async def one_by_one(asking: httpx.AsyncClient) -> None:
             (wrong,) = await results(path, statement)
             assert wrong["error"]
     two = await results("/db/execute", "INSERT INTO t VALUES (1, 2)", "BEGIN")
-    assert ["error" in one for one in two] == [True, True]
+    assert ["error" in result for result in two] == [True, True]
     assert await results("/db/query?level=strong", "SELECT count(*) FROM t") == [
         {"columns": ["count(*)"], "types": ["integer"], "values": [[0]]}
     ]

@@ -215,8 +215,8 @@ def test_heavy_work_is_throttled_only_for_its_own_application() -> None:
         for _ in range(2):
             await work(scheduler, "bad", "file", takes=module.BURST_S)
         hasty, patient, *others = [
-            asyncio.create_task(one)
-            for one in (
+            asyncio.create_task(job)
+            for job in (
                 work(scheduler, "bad", "file", within=1),
                 work(scheduler, "bad", "file"),
                 work(scheduler, "good", "file"),

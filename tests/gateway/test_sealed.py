@@ -184,9 +184,9 @@ async def test_P34_closing_a_sealed_replica_interrupts_its_readers_and_reports_w
 def used(world: World) -> float:
     """Seconds of CPU time that the processes have used that read for its worker."""
     seconds = 0.0
-    for one in world.sandboxes():
+    for sandbox in world.sandboxes():
         with contextlib.suppress(psutil.NoSuchProcess):
-            seconds += one.cpu_times().user
+            seconds += sandbox.cpu_times().user
     return seconds
 
 

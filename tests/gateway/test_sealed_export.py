@@ -32,7 +32,7 @@ def test_export_of_a_sealed_file_is_not_used_after_a_write(tmp_path: Path) -> No
         return await export
 
     assert asyncio.run(written_meanwhile()) is None
-    assert [one for one in tmp_path.rglob("*") if one.is_file()] == [file]
+    assert [file for file in tmp_path.rglob("*") if file.is_file()] == [file]
 
 
 def test_export_keeps_rows_with_check_constraints_and_newer_sql_functions(tmp_path: Path) -> None:

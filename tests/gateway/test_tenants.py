@@ -31,8 +31,12 @@ async def tour(client: httpx.AsyncClient) -> dict[str, httpx.Response]:
         if "/admin/" in path:  # see tests/cluster/test_management.py
             continue
         for method, operation in item.items():
-            parameters = [one for one in operation.get("parameters", ()) if "example" in one]
-            sent: Any = {"params": {one["name"]: one["example"] for one in parameters}}
+            parameters = [
+                parameter for parameter in operation.get("parameters", ()) if "example" in parameter
+            ]
+            sent: Any = {
+                "params": {parameter["name"]: parameter["example"] for parameter in parameters}
+            }
             for content in operation.get("requestBody", {}).get("content", {}).values():
                 body = sent["json"] = content.get("example")
                 if body is None:
@@ -71,7 +75,9 @@ async def _examples_work(client: httpx.AsyncClient) -> None:
     page = await client.get("/", headers={"Authorization": ""}, follow_redirects=True)
     assert (page.status_code, page.url.path) == (200, "/console/")
     answers = await tour(client)
-    assert {name: one.text for name, one in answers.items() if not one.is_success} == {}
+    assert {
+        name: response.text for name, response in answers.items() if not response.is_success
+    } == {}
     for name in ("post sql", "post query"):
         assert answers[name].json()["items"] == [{"id": 1, "text": "Hello"}]
 
@@ -120,7 +126,7 @@ async def test_R22_R23_R24_R25_documented_examples_work_reads_create_nothing_and
     ):
         await _examples_work(owner)
         key = await new_key(list(nodes), "--scope", "admin", "--database", "t-*")
-        assert [one["databases"] for one in await answer(nodes[1], "key", "list")] == ["t-*"]
+        assert [listed["databases"] for listed in await answer(nodes[1], "key", "list")] == ["t-*"]
         tx = Transaction(owner)
         await tx.do(CREATE)
         assert tx.token is not None

@@ -33,7 +33,7 @@ async def several(directory: Path) -> AsyncIterator[tuple[World, Clients]]:
             stream = (await client.get("/healthz")).extensions["network_stream"]
             address = stream.get_extra_info("client_addr")
             for worker in world.workers():
-                if any(one.raddr == address for one in worker.net_connections("tcp")):
+                if any(connection.raddr == address for connection in worker.net_connections("tcp")):
                     clients.setdefault(worker, client)
         first, *_ = clients.values()
         await post(first, "exec", sql="CREATE TABLE t (n); INSERT INTO t VALUES (0)")
@@ -60,7 +60,9 @@ async def test_R38_all_workers_write_through_one_writer(tmp_path: Path) -> None:
             for client in clients.values():
                 nursery.start_soon(increment, client)
         assert sorted(seen) == [*range(1, 20 * WORKERS + 1)]
-        answers = [await keyed(one, "same", "exec", sql=INCREMENT) for one in clients.values()]
+        answers = [
+            await keyed(client, "same", "exec", sql=INCREMENT) for client in clients.values()
+        ]
         assert [answer.json().get("repeated") for answer in answers] == [None, True]
         for client in clients.values():
             failed = await post(client, "exec", sql="DELETE FROM nowhere")

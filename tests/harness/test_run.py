@@ -41,7 +41,9 @@ def test_ctrl_c_stops_all_processes_of_the_harness_and_removes_its_files(tmp_pat
     assert run.returncode == 130, rest
     assert not any(tmp_path.glob("torpor-chaos-*"))
     assert str(tmp_path) not in Path("/proc/mounts").read_text()
-    commands = [" ".join(one.info["cmdline"] or ()) for one in psutil.process_iter(["cmdline"])]
+    commands = [
+        " ".join(process.info["cmdline"] or ()) for process in psutil.process_iter(["cmdline"])
+    ]
     assert [command for command in commands if str(tmp_path) in command] == []
 
 

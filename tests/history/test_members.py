@@ -67,10 +67,10 @@ def replicas(db: Database) -> list[tuple[ReplicaFiles, History]]:
     incarnation = db.files()[0].parents[1].name
     return [
         (
-            one.replica(f"{db.nodes[0].app}_{db.name}", incarnation),
-            History(one.histories / incarnation),
+            place.replica(f"{db.nodes[0].app}_{db.name}", incarnation),
+            History(place.histories / incarnation),
         )
-        for one in places
+        for place in places
     ]
 
 
@@ -107,7 +107,7 @@ def test_H3_contents_at_each_position_equal_those_of_plain_sqlite(
     members = [history for _, history in replicas(db)]
     first = members[0]
     writes = [*first.between(1, 1, first.timeline().archived(1))]
-    assert all(abs(one.time / 1e9 - time.time()) < 600 for one in writes)
+    assert all(abs(write.time / 1e9 - time.time()) < 600 for write in writes)
     indexes = {
         text: write.index
         for write in writes

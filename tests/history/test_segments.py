@@ -83,7 +83,7 @@ def test_each_checkpoint_of_a_chain_reproduces_its_file(tmp_path: Path) -> None:
             history.store(source, Position(1, index), index)
             files[index] = source.read_bytes()
     timeline = history.timeline()
-    assert max(len(timeline.chain(one)) for one in timeline.checkpoints()) == CHAIN + 1
+    assert max(len(timeline.chain(segment)) for segment in timeline.checkpoints()) == CHAIN + 1
     assert history.usage() < 3 * len(files[1])
     for index, expected in files.items():
         history.materialize(at(index), out := tmp_path / "out")
@@ -153,9 +153,11 @@ def test_H8_retention_keeps_every_position_of_the_window_and_every_bookmark(seed
     for cutoff in range(0, 70, 7):
         files = [*{*files} - {*left.needless(cutoff, bookmarks)}]
         left = Timeline("h", files)
-        recent = [one for one in everything if one.time > cutoff]
+        recent = [segment for segment in everything if segment.time > cutoff]
         window = [Position(r.generation, n) for r in recent for n in range(r.after, r.through + 1)]
         for position in (*bookmarks, *window, max(times)):
             assert left.holds(Origin("h", position)), (cutoff, position)
-    needed = {one for p in (*bookmarks, max(times)) for one in left.plan(Origin("h", p)).segments}
-    assert {one for one in files if not one.empty} <= needed
+    needed = {
+        segment for p in (*bookmarks, max(times)) for segment in left.plan(Origin("h", p)).segments
+    }
+    assert {segment for segment in files if not segment.empty} <= needed

@@ -269,7 +269,7 @@ async def test_entries_are_listed_page_by_page_and_found_by_their_text(cluster: 
     histories, found, cursor = cluster.places["c"].histories, list[str](), None
     while not found or cursor:
         page = await histories.entries(ID, before=cursor, limit=4)
-        found += [f"{one.position} {one.statements[0]}" for one in page.entries]
+        found += [f"{entry.position} {entry.statements[0]}" for entry in page.entries]
         cursor = page.cursor
     assert found == [
         *(f"2.{n} INSERT number {n};" for n in (15, 14, 13)),
@@ -347,9 +347,9 @@ async def test_a_list_names_the_expired_writes_at_the_end_of_a_generation(cluste
     histories = cluster.places["a"].histories
     assert not (await histories.entries(ID)).gaps
     for own in (place.own for place in cluster.places.values()):
-        for one in own.segments():
-            if one.generation == 1 and one.through > 6:
-                own.file(one).unlink()
+        for segment in own.segments():
+            if segment.generation == 1 and segment.through > 6:
+                own.file(segment).unlink()
     assert (await histories.entries(ID)).gaps == ("1.7 to 1.12",)
 
 
@@ -383,7 +383,7 @@ async def test_retention_keeps_the_window_and_bookmarks_and_finally_one_full_che
     await a.histories.erase(ID)
     a.archive(1, 5, 10)
     await a.histories.retention.sweep()
-    (base,) = [one for one in a.own.segments() if not one.empty]
+    (base,) = [segment for segment in a.own.segments() if not segment.empty]
     assert (base.kind, base.parent, await a.rows(10)) == ("checkpoint", "", upto(10))
     assert await a.histories.resolve(ID, time=START + 50 * HOUR) == Position(1, 10)
 
@@ -406,7 +406,7 @@ async def test_history_that_exceeds_the_limit_of_its_application_is_shortened(
         await retention.make_room()
         assert a.own.timeline().oldest() == Position(1, oldest)
     assert await a.rows(39) == [39]
-    assert ["shop holds as much" in one.summary for one in retention.problems()] == [True]
+    assert ["shop holds as much" in problem.summary for problem in retention.problems()] == [True]
 
 
 async def test_sweep_deletes_only_old_histories_that_no_database_can_claim(
@@ -415,7 +415,7 @@ async def test_sweep_deletes_only_old_histories_that_no_database_can_claim(
     a, _, c = cluster.places.values()
     a.archive(1, 5)
     await c.histories.fetch(FORK, Generation(origin=Origin(ID, Position(1, 4))), ("a",))
-    unknown, dropped = (c.histories.history(one) for one in ("s9-1-cc", "staged-dd"))
+    unknown, dropped = (c.histories.history(history_id) for history_id in ("s9-1-cc", "staged-dd"))
     for history in (unknown, dropped, c.own):
         shutil.copytree(a.own.path, history.path)
     unknown.begin(Generation())

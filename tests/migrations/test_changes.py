@@ -81,9 +81,12 @@ def test_P73_push_may_only_append_migrations(story: str, error: str) -> None:
 
 def test_R95_patterns_overlap_exactly_if_some_name_matches_both() -> None:
     def texts(letters: str, longest: int) -> list[str]:
-        return ["".join(one) for n in range(1, longest + 1) for one in product(letters, repeat=n)]
+        return ["".join(word) for n in range(1, longest + 1) for word in product(letters, repeat=n)]
 
     names = texts("ab", 6)
-    matched = {one: {name for name in names if fnmatchcase(name, one)} for one in texts("ab*", 3)}
+    matched = {
+        pattern: {name for name in names if fnmatchcase(name, pattern)}
+        for pattern in texts("ab*", 3)
+    }
     for left, right in product(matched, repeat=2):
         assert changes.overlap(left, right) == bool(matched[left] & matched[right]), (left, right)

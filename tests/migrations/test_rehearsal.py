@@ -42,7 +42,7 @@ def test_each_database_is_rehearsed_on_its_current_rows_and_none_wakes(tmp_path:
                 )
             found = reply.raise_for_status().json()
             failures, drift = (
-                {one["database"]: one["error"] for one in found[part]}
+                {finding["database"]: finding["error"] for finding in found[part]}
                 for part in ("failures", "drift")
             )
             return found["adopted"], failures, drift

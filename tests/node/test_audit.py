@@ -26,8 +26,8 @@ async def test_R70_flood_of_audit_entries_evicts_only_those_of_its_own_applicati
         log.record(Identity("3", "app", "write"), "create", {"name": number}, "ok")
     await log.flush()
     entries = (await log_in(tmp_path).read(ReadAudit())).entries
-    assert [one.key for one in entries] == ["3", "3", "3", "2", "1", "local"]
-    assert [one.arguments["name"] for one in entries[:3]] == [9, 8, 7]
+    assert [entry.key for entry in entries] == ["3", "3", "3", "2", "1", "local"]
+    assert [entry.arguments["name"] for entry in entries[:3]] == [9, 8, 7]
 
 
 async def test_R70_entries_that_cannot_be_written_are_reported_and_written_later(
@@ -39,4 +39,4 @@ async def test_R70_entries_that_cannot_be_written_are_reported_and_written_later
     assert (await log.read(ReadAudit())).missing == ["one"]
     (tmp_path / audit.FILE).rmdir()
     page = await log.read(ReadAudit())
-    assert ([one.operation for one in page.entries], page.missing) == (["retire"], [])
+    assert ([entry.operation for entry in page.entries], page.missing) == (["retire"], [])

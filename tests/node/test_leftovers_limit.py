@@ -30,4 +30,4 @@ def test_dropped_databases_beyond_the_limit_of_their_application_are_deleted_ear
         for at, (name, size) in enumerate(sizes.items())
     ]
     found = over_limit(kept, lambda _: int(limit * MIB), {*living.split()}, {*needed.split()})
-    assert sorted(one.incarnation for one in found) == deleted.split()
+    assert sorted(dropped.incarnation for dropped in found) == deleted.split()

@@ -51,7 +51,7 @@ async def with_the_clients(w: Node) -> None:
 
 async def as_an_operator(w: Node) -> None:
     async def listed(*options: str) -> list[str]:
-        return [one["name"] for one in await answer(w, "databases", *options)]
+        return [database["name"] for database in await answer(w, "databases", *options)]
 
     assert await listed() == NAMES
     assert await listed("--cursor", f"old/{NAMES[9]}", "--limit", "300") == NAMES[10:310]

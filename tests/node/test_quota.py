@@ -29,7 +29,10 @@ async def test_full_database_accepts_writes_again_after_rows_are_deleted(tmp_pat
         assert (await answer(w, "status"))["full"] == [
             f"{APP}/users holds as much as database.max_size allows"
         ]
-        sizes = {f"{one['app']}/{one['name']}": one["size"] for one in await answer(w, "databases")}
+        sizes = {
+            f"{database['app']}/{database['name']}": database["size"]
+            for database in await answer(w, "databases")
+        }
         assert sizes[f"{APP}/users"] >= 2 * MIB
         assert "MiB" in (await torpor(w, "databases"))[1]
         await until_asleep([w])

@@ -39,7 +39,9 @@ RETIRES = "node retire"
 
 
 def only(text: str) -> Block:
-    (found,) = (one for one in blocks("sh") if text in one.text and one.page not in ELSEWHERE)
+    (found,) = (
+        block for block in blocks("sh") if text in block.text and block.page not in ELSEWHERE
+    )
     return found
 
 

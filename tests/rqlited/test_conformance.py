@@ -156,7 +156,9 @@ class RealGroup:
     def _leaders(self) -> dict[int, str | None]:
         """What each running member has logged last."""
         worlds = enumerate(self.group.worlds)
-        return {k: run.leader for k, one in worlds for run in one.supervisor.running()}
+        return {
+            k: run.leader for k, member_world in worlds for run in member_world.supervisor.running()
+        }
 
     async def _until(self, holds: Callable[[], object]) -> None:
         with trio.fail_after(20):

@@ -23,7 +23,7 @@ def test_each_cluster_incarnation_and_generation_has_its_own_key() -> None:
         derive(b"t" * 32, INCARNATION, 1),
     ]
     keys = {
-        x509.load_pem_x509_certificate(one).public_key().public_bytes_raw() for one in identities
+        x509.load_pem_x509_certificate(pem).public_key().public_bytes_raw() for pem in identities
     }  # type: ignore[union-attr]
     assert len(keys) == len(identities)
 

@@ -31,7 +31,7 @@ async def test_new_group_of_three_voters_survives_the_loss_of_one_disk(
 ) -> None:
     async with group(tmp_path) as g:
         ready = await g.create()
-        assert sum(one.leader for one in ready) == 1
+        assert sum(member.leader for member in ready) == 1
         await g.insert(1)
         await lose(g, 0)
         assert await g.rows(1) == [1]

@@ -224,7 +224,7 @@ def test_members_on_different_machines_advertise_different_http_addresses() -> N
     for host in ("10.0.0.1", "10.0.0.2", "[::1]"):
         spec = StartSpec("n", "i", 1, "id", 5001, 7001, f"{host}:7000")
         line = arguments(binary, spec, Timers(0.25), Path("/d"), None)
-        names |= {one for one in line if one.startswith("-http-adv-addr=")}
+        names |= {flag for flag in line if flag.startswith("-http-adv-addr=")}
     assert names == {f"-http-adv-addr={host}:5001" for host in ("10.0.0.1", "10.0.0.2", "[::1]")}
 
 

@@ -31,7 +31,7 @@ def value(of: Any) -> Json:
 
 
 def stmt(sql: str, *args: Any, **named: Any) -> Json:
-    names = [{"name": name, "value": value(one)} for name, one in named.items()]
+    names = [{"name": name, "value": value(argument)} for name, argument in named.items()]
     return {"sql": sql, "args": [*map(value, args)], "named_args": names}
 
 
@@ -58,7 +58,7 @@ class Failed(Exception):
 
 
 def _rows(response: Json) -> list[list[Any]]:
-    return [[one.get("value") for one in row] for row in response["result"]["rows"]]
+    return [[cell.get("value") for cell in row] for row in response["result"]["rows"]]
 
 
 class Stream:

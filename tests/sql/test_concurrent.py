@@ -158,9 +158,9 @@ def test_committed_transactions_replay_in_order_while_leaders_fail(
     stop = threading.Event()
 
     def until_progress() -> None:
-        goal = sum(one.committed is True for one in done) + COMMITS_BETWEEN_FAULTS
+        goal = sum(transaction.committed is True for transaction in done) + COMMITS_BETWEEN_FAULTS
         until = time.monotonic() + 90
-        while sum(one.committed is True for one in done) < goal:
+        while sum(transaction.committed is True for transaction in done) < goal:
             assert time.monotonic() < until, "too few transactions commit"
             time.sleep(0.05)
 
@@ -189,21 +189,25 @@ def test_committed_transactions_replay_in_order_while_leaders_fail(
             until_progress()
         finally:
             stop.set()
-    for one in clients:
-        one.result()
+    for future in clients:
+        future.result()
 
     db.run(
         "DELETE FROM commits WHERE 0"
     )  # a batch that is still in flight comes before this, or never
-    by_id, order = {one.id: one for one in done}, []
+    by_id, order = {transaction.id: transaction for transaction in done}, []
     while page := db.run(("SELECT id FROM commits ORDER BY n LIMIT 5000 OFFSET ?", [len(order)])):
         order += [id_ for (id_,) in page]
-    assert {one.id for one in done if one.committed} <= {*order}, "an acknowledged commit is lost"
-    assert not {one.id for one in done if one.committed is False} & {*order}
+    assert {transaction.id for transaction in done if transaction.committed} <= {*order}, (
+        "an acknowledged commit is lost"
+    )
+    assert not {transaction.id for transaction in done if transaction.committed is False} & {*order}
     with closing(plain()) as connection:
         connection.execute(SCHEMA)
-        for one in map(by_id.__getitem__, order):
+        for transaction in map(by_id.__getitem__, order):
             with connection:
-                results = [by_sqlite(connection, step) for step in one.steps]
-            assert results == one.given or not (one.committed or one.given), one
+                results = [by_sqlite(connection, step) for step in transaction.steps]
+            assert results == transaction.given or not (
+                transaction.committed or transaction.given
+            ), transaction
         assert_replicas_equal(db, connection)

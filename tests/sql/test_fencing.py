@@ -75,7 +75,9 @@ def deposed(three: list[Node], leader: Node, name: str) -> Generator[None]:
 
 async def elect(node: Node, name: str) -> None:
     """Make this member the leader, by Raft's TimeoutNow."""
-    (files,) = [one for one in Directories(node.data).replicas() if one.name == f"{APP}_{name}"]
+    (files,) = [
+        replica for replica in Directories(node.data).replicas() if replica.name == f"{APP}_{name}"
+    ]
     arguments = node.rqliteds(files.name)[0].cmdline()
     host, _, port = next(a[11:] for a in arguments if a.startswith("-raft-addr=")).rpartition(":")
     context, server = raft.client_context(files.tls), server_name(files.incarnation)

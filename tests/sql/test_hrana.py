@@ -213,14 +213,14 @@ def test_cursors_work_over_http_and_websocket_and_version_1_is_served(db: Databa
     head, *entries = map(json.loads, reply.text.splitlines())
     assert head["baton"]
     kinds = ["step_begin", *["row"] * 2_500, "step_end", "step_error"]
-    assert [one["type"] for one in entries] == kinds
+    assert [entry["type"] for entry in entries] == kinds
     assert entries[2_500]["row"] == [value(2_500)]
     with Socket(db.nodes[0].gateway, db.name, db.nodes[0].key) as socket:
         socket.request({"type": "open_cursor", "cursor_id": 5, "batch": batch})
         fetch = {"type": "fetch_cursor", "cursor_id": 5, "max_count": 1_000}
         pages = [socket.request(fetch) for _ in range(3)]
         assert [page["done"] for page in pages] == [False, False, True]
-        assert [one for page in pages for one in page["entries"]] == entries
+        assert [entry for page in pages for entry in page["entries"]] == entries
         socket.request({"type": "close_cursor", "cursor_id": 5})
         assert socket.run("SELECT 'next'") == [["next"]]
     old = Stream(db).post(f"/db/{db.name}/v1/execute", {"stmt": stmt("SELECT ?", "old")})
@@ -556,8 +556,8 @@ def test_clients_see_no_error_when_the_machine_of_the_leader_dies(
             begun.wait(60)
             blocking(die, leader)
             dead.set()
-            for one in clients:
-                one.result()
+            for future in clients:
+                future.result()
     finally:
         blocking(leader.start)
         blocking(until_live, three)

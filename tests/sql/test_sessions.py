@@ -230,9 +230,9 @@ def test_a_script_keeps_what_came_before_its_error_and_a_batch_does_not(db: Data
 def test_sandboxes_do_not_share_their_random_numbers(db: Database) -> None:
     """Sandboxes are forked, so they could inherit one state of the random number generator."""
     sessions = [Session(db) for _ in range(8)]
-    assert len({one.run("BEGIN", "SELECT randomblob(16)")[0] for one in sessions}) == 8
-    for one in sessions:
-        one.run(close=True)
+    assert len({session.run("BEGIN", "SELECT randomblob(16)")[0] for session in sessions}) == 8
+    for session in sessions:
+        session.run(close=True)
 
 
 def test_raft_log_records_the_request_id_and_sql_of_each_batch(db: Database) -> None:
@@ -293,5 +293,5 @@ def test_a_write_that_crashes_its_sandbox_fails_alone(three: list[Node], db: Dat
                     pass
             psutil.wait_procs([worker], timeout=0.05)
         assert doomed.result().type == "limit-exceeded"
-        assert [one.result() for one in others] == [[]] * 3
+        assert [future.result() for future in others] == [[]] * 3
     assert len(db.run(ALL)) == 9

@@ -131,7 +131,7 @@ async def test_flood_of_signed_broadcasts_is_rate_limited_and_not_forwarded(
         await served(a, b, "during")
         await a.counts("floods")
         await a.loses(flooder)
-        handed_on = sum(1 for one in b.inputs if getattr(one, "sender", "") == flooder)
+        handed_on = sum(1 for event in b.inputs if getattr(event, "sender", "") == flooder)
         assert handed_on <= bounds.AUTHOR_BURST + bounds.AUTHOR_RATE * 60
         await served(a, b, "after")
 

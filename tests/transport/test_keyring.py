@@ -55,8 +55,8 @@ def test_rotations_merge_in_any_order_and_the_earliest_end_of_tokens_counts() ->
     texts: set[bytes] = set()
     for order in permutations(rings):
         merged = base
-        for one in order:
-            merged = merged.merged(one.rotations)
+        for ring in order:
+            merged = merged.merged(ring.rotations)
         texts.add(merged.text())
         assert merged.current == rings[2].current
         ends = [key.until for key in credentials(merged).token_keys]

@@ -24,11 +24,11 @@ async def test_R7_messages_arrive_in_order_in_both_directions_and_name_their_sen
             b.network.send(a.peer, beat(f"to a {number}"))
         await b.until(lambda: b.senders_of("to b 499"))
         await a.until(lambda: a.senders_of("to a 499"))
-        said = [one.message.cluster for one in b.inputs if hasattr(one, "message")]
+        said = [event.message.cluster for event in b.inputs if hasattr(event, "message")]
         assert [word for word in said if word.startswith("to b")] == [
             f"to b {number}" for number in range(500)
         ]
-        assert {one.sender for one in a.inputs if hasattr(one, "sender")} == {b.peer}
+        assert {event.sender for event in a.inputs if hasattr(event, "sender")} == {b.peer}
 
 
 async def test_R7_a_broadcast_burst_reaches_everyone_before_what_was_sent_after_it(
@@ -41,12 +41,12 @@ async def test_R7_a_broadcast_burst_reaches_everyone_before_what_was_sent_after_
         await b.says(beat("in the mesh"), a, c)
         for number in range(200):
             b.network.broadcast(beat(f"burst {number}"))
-        for one in (a, c):
-            await one.until(
-                lambda one=one: all(one.senders_of(f"burst {number}") for number in range(200))
+        for node in (a, c):
+            await node.until(
+                lambda node=node: all(node.senders_of(f"burst {number}") for number in range(200))
             )
             assert {
-                sender for number in range(200) for sender in one.senders_of(f"burst {number}")
+                sender for number in range(200) for sender in node.senders_of(f"burst {number}")
             } == {b.peer}
         assert not b.senders_of("burst 0")
         b.network.broadcast(beat("asked by all"))
@@ -90,16 +90,16 @@ async def test_broadcast_does_not_circulate_when_one_duplicate_filter_forgets_it
     monkeypatch.setattr(memory, lambda *_: None)
     async with stations(tmp_path, 4) as everybody:
         a, *others = everybody
-        for one in others:
-            await one.says(beat("here", one.addresses), *(set(everybody) - {one}))
-        for one in others:
-            await one.meets(*(set(everybody) - {one}))
+        for node in others:
+            await node.says(beat("here", node.addresses), *(set(everybody) - {node}))
+        for node in others:
+            await node.meets(*(set(everybody) - {node}))
         words = [f"once {number}" for number in range(30)]
         for word in words:  # the meshes form meanwhile
             a.network.broadcast(beat(word))
             await trio.sleep(0.1)
         await a.says(beat("the end"), *others)
-        times = [len(one.senders_of(word)) for one in others for word in words]
+        times = [len(node.senders_of(word)) for node in others for word in words]
         assert max(times) == 2, "directly, and by gossip"
 
 
@@ -108,8 +108,8 @@ async def test_R12_node_that_knows_one_peer_discovers_and_dials_all_others(tmp_p
     b = station(tmp_path, "b", a)
     c = station(tmp_path, "c", b)  # never told of a
     async with trio.open_nursery() as nursery:
-        for one in (a, b, c):
-            await one.start(nursery)
+        for node in (a, b, c):
+            await node.start(nursery)
         await c.meets(b)
         await a.says(beat("here", a.addresses), c)  # handed on by b, believed for a's signature
         await c.meets(a)
@@ -218,7 +218,9 @@ async def test_R7_peer_is_dialled_by_a_name_from_the_system_resolver(tmp_path: P
     async with stations(tmp_path, 1) as (a,), trio.open_nursery() as nursery:
         b = station(tmp_path, "b")
         port = a.listen[0].port
-        b.bootstrap = tuple(f"/dns/{one}/tcp/{port}/p2p/{a.peer}" for one in ("a..b", "localhost"))
+        b.bootstrap = tuple(
+            f"/dns/{name}/tcp/{port}/p2p/{a.peer}" for name in ("a..b", "localhost")
+        )
         await b.start(nursery)
         await b.meets(a)
         await b.stop()

@@ -96,15 +96,15 @@ class Station:
     def senders_of(self, word: str) -> list[str]:
         """Senders of a word."""
         return [
-            one.sender
-            for one in self.inputs
-            if isinstance(one, Received)
-            and isinstance(one.message, Heartbeat)
-            and one.message.cluster == word
+            event.sender
+            for event in self.inputs
+            if isinstance(event, Received)
+            and isinstance(event.message, Heartbeat)
+            and event.message.cluster == word
         ]
 
     def met(self) -> set[str]:
-        return {one.peer for one in self.inputs if isinstance(one, PeerConnected)}
+        return {event.peer for event in self.inputs if isinstance(event, PeerConnected)}
 
     async def meets(self, *others: Station) -> None:
         await self.until(
@@ -139,7 +139,7 @@ def station(directory: Path, name: str, *bootstrap: Station, secret: bytes = SEC
     place.mkdir()
     identity.mint(place)
     who = evolve(identity.load(place), keyring=Keyring(secret))
-    addresses = tuple(address for one in bootstrap for address in one.addresses)
+    addresses = tuple(address for node in bootstrap for address in node.addresses)
     return Station(who, check_listen([f"/ip4/127.0.0.1/tcp/{free_port()}"]), place, addresses)
 
 
@@ -151,12 +151,12 @@ async def stations(directory: Path, count: int) -> AsyncGenerator[list[Station]]
         for number in range(count):
             made.append(station(directory, f"s{number}", *made[:1]))
             await made[-1].start(nursery)
-        for one in made[1:]:
-            await one.meets(made[0])
-            await made[0].meets(one)
+        for node in made[1:]:
+            await node.meets(made[0])
+            await made[0].meets(node)
         yield made
-        for one in made:
-            await one.stop()
+        for node in made:
+            await node.stop()
         nursery.cancel_scope.cancel()
 
 

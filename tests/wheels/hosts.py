@@ -104,7 +104,7 @@ def formed(*nodes: Host) -> None:
     names = {host.name for host in nodes}
     for host in nodes:
         peers = partial(rpc.request, host.home / "data", "nodes")
-        until(lambda peers=peers: {one["name"] for one in peers() if one["eligible"]} == names)
+        until(lambda peers=peers: {peer["name"] for peer in peers() if peer["eligible"]} == names)
 
 
 @contextmanager
@@ -113,7 +113,7 @@ def hosts(root: Path, addresses: dict[str, str]) -> Generator[list[Host]]:
     (network,) = {address.rpartition(".")[0] for address in addresses.values()}
     switch(network)
     tools = [shutil.which(name) or name for name in ("bash", "nsenter", "curl")]
-    path = ":".join(map(str, [root / "opt/torpor/bin", *(Path(one).parent for one in tools)]))
+    path = ":".join(map(str, [root / "opt/torpor/bin", *(Path(tool).parent for tool in tools)]))
     with ExitStack() as stack:
         made: list[Host] = []
         for name, address in addresses.items():
@@ -126,14 +126,14 @@ def hosts(root: Path, addresses: dict[str, str]) -> Generator[list[Host]]:
 
 def filled_in(shown: str, printed: str) -> str:
     """The commands, with their line that ends in ``…`` as it was printed."""
-    (line,) = (one for one in shown.splitlines() if one.endswith("…"))
+    (line,) = (line for line in shown.splitlines() if line.endswith("…"))
     (real,) = re.findall(rf"^ *({re.escape(line[:-1])}\w+)$", printed, re.MULTILINE)
     return shown.replace(line, real).strip()
 
 
 def guide(root: Path) -> None:
     """Every block of the page, in its order."""
-    page = [one.text for one in blocks() if one.page == MACHINES_PAGE]
+    page = [block.text for block in blocks() if block.page == MACHINES_PAGE]
     inits, joins, creates_key, logs_in, exports, curl, python, node, go, starts, invites = page
     addresses = {name: f"10.0.0.{n}" for n, name in enumerate(("db1", "db2", "db3", "laptop"), 1)}
     with hosts(root, addresses) as (one, two, three, laptop):
@@ -189,7 +189,8 @@ def compose(root: Path) -> None:
     assert (ROOT / "configs/install" / build["context"]).resolve() == ROOT / "dist"
     assert Path(os.path.normpath(ROOT / "dist" / build["dockerfile"])).exists()
     addresses = {
-        one["hostname"]: one["networks"]["cluster"]["ipv4_address"] for one in services.values()
+        service["hostname"]: service["networks"]["cluster"]["ipv4_address"]
+        for service in services.values()
     }
 
     def up(token: str) -> None:

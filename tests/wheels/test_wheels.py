@@ -119,10 +119,10 @@ def first_row(root: Path, url: str, key: str) -> str:
 
 def as_a_container(root: Path) -> None:
     (variables,) = instructions(root, "ENV")
-    inside = bare(root, **dict(one.split("=") for one in variables.split()))
+    inside = bare(root, **dict(assignment.split("=") for assignment in variables.split()))
     entry, rest = (json.loads(*instructions(root, kind)) for kind in ("ENTRYPOINT", "CMD"))
     with serving([*entry, *rest], "export", **inside) as (_export, *exports):
-        assert first_row(root, *(one.partition("=")[2] for one in exports)) == "a row"
+        assert first_row(root, *(export.partition("=")[2] for export in exports)) == "a row"
         assert "app/first" in run("torpor", "databases", **inside)
     assert Path(*instructions(root, "VOLUME"), "key").exists()
     run("torpor", "inspect", "app/first", "--html", root / "first.html", **inside)

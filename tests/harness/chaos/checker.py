@@ -36,7 +36,9 @@ class Checker:
 
     def verdicts(self, objects: Mapping[str, Sequence[Operation]]) -> dict[str, str]:
         """``Ok``, ``Illegal`` or ``Unknown`` for each object."""
-        lines = "\n".join(json.dumps(_plain(one)) for its in objects.values() for one in its)
+        lines = "\n".join(
+            json.dumps(_plain(operation)) for its in objects.values() for operation in its
+        )
         done = subprocess.run(
             [self.program], input=lines, stdout=subprocess.PIPE, text=True, check=True
         )
@@ -63,28 +65,30 @@ class Checker:
 
 def without(operations: Sequence[Operation], some: Sequence[Operation]) -> list[Operation]:
     """Remove operations, and their effects from what the others saw. A legal history stays legal."""
-    out = {id(one) for one in some}
-    writes = [one.did for one in some if isinstance(one.did, Write)]
-    return [_unseen(one, writes) for one in operations if id(one) not in out]
+    out = {id(operation) for operation in some}
+    writes = [operation.did for operation in some if isinstance(operation.did, Write)]
+    return [_unseen(operation, writes) for operation in operations if id(operation) not in out]
 
 
 def _unseen(operation: Operation, writes: Sequence[Write]) -> Operation:
     did = operation.did
     if isinstance(did, Write):
-        earlier = sum(0 < one.position < did.position for one in writes)
+        earlier = sum(0 < write.position < did.position for write in writes)
         return evolve(operation, did=evolve(did, position=did.position - earlier))
     if did.values is None:
-        seen = [one for one in writes if 0 < one.position <= did.count]
+        seen = [write for write in writes if 0 < write.position <= did.count]
     else:
-        seen = [one for one in writes if one.value in did.values]
-    removed = {one.value for one in seen}
-    values = None if did.values is None else tuple(one for one in did.values if one not in removed)
+        seen = [write for write in writes if write.value in did.values]
+    removed = {write.value for write in seen}
+    values = (
+        None if did.values is None else tuple(value for value in did.values if value not in removed)
+    )
     balances = did.balances
     if balances is not None:
         before = list(balances)
-        for one in seen:
-            before[one.source] += one.amount
-            before[one.target] -= one.amount
+        for write in seen:
+            before[write.source] += write.amount
+            before[write.target] -= write.amount
         balances = tuple(before)
     return evolve(operation, did=Read(did.count - len(seen), values, balances))
 

@@ -125,7 +125,7 @@ async def fully_replicated(machines: Machines, databases: Sequence[Database]) ->
     except (Rejected, Unreachable):
         return False
     peers = {machine.node.peer for machine in machines.present}
-    members: dict[str, list[Any]] = {one["name"]: one["members"] for one in found}
+    members: dict[str, list[Any]] = {database["name"]: database["members"] for database in found}
     return not any(lacking) and all(
         len(its := members.get(database.name, [])) == REPLICAS
         and all(member["raft"] and member["peer"] in peers for member in its)

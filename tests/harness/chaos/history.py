@@ -106,22 +106,22 @@ def bounded(certain: Sequence[Operation], unknown: Iterable[Operation]) -> list[
     them all. The longest read says more, because it names every row. If a write is not among them,
     nobody has seen it, and it is left out. Otherwise it had happened when somebody first saw its
     row or a later one."""
-    reads = [one.did for one in certain if isinstance(one.did, Read)]
+    reads = [operation.did for operation in certain if isinstance(operation.did, Read)]
     named = max((read.values or () for read in reads), key=len, default=())
     places = {value: place for place, value in enumerate(named, 1)}
-    reached = [(_rows(one), one.ended) for one in certain]
+    reached = [(_rows(operation), operation.ended) for operation in certain]
     all_named = all(count <= len(named) for count, _ in reached)
     last = max((ended for _, ended in reached), default=0)
     found = list(certain)
-    for one in unknown:
-        assert isinstance(one.did, Write)
-        if place := places.get(one.did.value):
+    for operation in unknown:
+        assert isinstance(operation.did, Write)
+        if place := places.get(operation.did.value):
             ended = min(ended for count, ended in reached if count >= place)
-            did = evolve(one.did, position=place) if one.did.amount else one.did
-            found.append(evolve(one, ended=max(ended, one.begun), did=did))
+            did = evolve(operation.did, position=place) if operation.did.amount else operation.did
+            found.append(evolve(operation, ended=max(ended, operation.begun), did=did))
         elif not all_named:
-            found.append(evolve(one, ended=max(last, one.begun)))
-    return sorted(found, key=lambda one: one.begun)
+            found.append(evolve(operation, ended=max(last, operation.begun)))
+    return sorted(found, key=lambda operation: operation.begun)
 
 
 def _rows(operation: Operation) -> int:

@@ -94,13 +94,13 @@ class Past:
     async def _restore(self, database: Database) -> None:
         noted = self._some(self._noted.get(database.name, []), NOTED)
         written = await self._positions(database)
-        positions = {*self._some(written, RANDOM), *(one.position for one in noted)}
+        positions = {*self._some(written, RANDOM), *(note.position for note in noted)}
         states = {
             at: await self._export(database, at) for at in sorted(positions, key=Position.parse)
         }
         states["the end"] = await self._export(database, None)
-        for one in noted:
-            self._record(database, one, states[one.position])
+        for note in noted:
+            self._record(database, note, states[note.position])
         for (at, state), (later, following) in pairwise(states.items()):
             if not state.precedes(following):
                 self.journal.fail(f"{database.name}: the rows at {at} are no prefix of {later}")
@@ -149,7 +149,13 @@ class Past:
             return State(
                 tuple(file.execute("SELECT list, value FROM appends ORDER BY id")),
                 tuple(value for (value,) in file.execute("SELECT value FROM moves ORDER BY id")),
-                (0, *(one for (one,) in file.execute("SELECT amount FROM accounts ORDER BY id"))),
+                (
+                    0,
+                    *(
+                        amount
+                        for (amount,) in file.execute("SELECT amount FROM accounts ORDER BY id")
+                    ),
+                ),
             )
 
     def _record(self, database: Database, noted: Noted, state: State) -> None:
@@ -165,10 +171,10 @@ class Past:
     def _balances(self, database: Database, moves: Sequence[int]) -> tuple[int, ...]:
         """What these transfers give, as their clients have sent them."""
         balances, made = [0] * (ACCOUNTS + 1), set(moves)
-        for one in (*self.history.certain, *self.history.unknown):
-            did = one.did
+        for operation in (*self.history.certain, *self.history.unknown):
+            did = operation.did
             if (
-                one.object == f"{database.name}, bank"
+                operation.object == f"{database.name}, bank"
                 and isinstance(did, Write)
                 and did.value in made
             ):

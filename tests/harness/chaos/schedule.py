@@ -95,7 +95,7 @@ def schedule(seed: int, seconds: float, size: int) -> list[Fault]:
             continue
         some = chance.sample(present, 1 if chance.random() < 0.7 else 2)
         room = min(seconds - 1, coming[0][0] if coming else seconds) - at
-        its = [_transient(chance, at, room, one, present) for one in some]
+        its = [_transient(chance, at, room, machine, present) for machine in some]
         planned += its
         at += max(fault.seconds for fault in its) + chance.uniform(0.5, 5)
     return sorted(planned, key=lambda fault: fault.at)
@@ -177,7 +177,7 @@ class Injector:
             case "one-way":
                 await faults.one_way_partition(machine, self._resolve(fault.others), seconds)
             case "partition":
-                others = [one for one in self.machines.values() if one not in affected]
+                others = [machine for machine in self.machines.values() if machine not in affected]
                 await faults.partition(affected, others, seconds)
             case "disk" if not machine.node.running:
                 # Its node could not start then.

@@ -40,7 +40,7 @@ def test_at_most_two_machines_are_disturbed_at_one_time() -> None:
     for seed in range(50):
         passing = [fault for fault in schedule(seed, 600, 5) if fault.kind in WEIGHTS]
         for fault in passing:
-            same = [one for one in passing if one.at <= fault.at < one.at + one.seconds]
+            same = [other for other in passing if other.at <= fault.at < other.at + other.seconds]
             assert len(same) <= 2
 
 

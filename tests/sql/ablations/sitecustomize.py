@@ -28,7 +28,9 @@ def in_worker() -> None:
         name = self.gate.name
         if "without-fence" in name:
             body = without_fence(body)
-        fault = next((one for one in (b"lose the answer", b"delay the batch") if one in body), None)
+        fault = next(
+            (marker for marker in (b"lose the answer", b"delay the batch") if marker in body), None
+        )
         if fault is None or name in lost:
             return await post(self, permit, target, body, deadline, attempt)
         lost.add(name)
