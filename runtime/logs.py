@@ -66,9 +66,8 @@ def configure(settings: LoggingSettings, node_id: str = "") -> None:
         )
     )
     if settings.level != "debug":
-        handler.addFilter(
-            lambda record: record.name != "root"
-        )  # only libp2p logs to the root logger
+        # Only libp2p logs to the root logger.
+        handler.addFilter(lambda record: record.name != "root")
     root = logging.getLogger()
     for old in root.handlers[:]:
         if isinstance(old, _Handler):
@@ -87,7 +86,8 @@ def configure(settings: LoggingSettings, node_id: str = "") -> None:
         ],
         wrapper_class=structlog.stdlib.BoundLogger,
         logger_factory=structlog.stdlib.LoggerFactory(),
-        cache_logger_on_first_use=False,  # a module's logger made before this call must follow it
+        # A module's logger that was made before this call must follow the new configuration.
+        cache_logger_on_first_use=False,
     )
 
 
@@ -137,7 +137,8 @@ class _Handler(logging.StreamHandler[TextIO]):
     def close(self) -> None:
         super().close()
         if self.file is not None:
-            with suppress(OSError):  # a full disk, again: closing writes what is still buffered
+            # Closing writes what is still buffered, which fails again on a full disk.
+            with suppress(OSError):
                 self.file.close()
 
 

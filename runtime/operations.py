@@ -850,7 +850,8 @@ def timeout_of(name: str) -> float:
         or (name in OPERATIONS and OPERATIONS[name].access == "gateway")
     ):
         return 3600.0
-    if name.startswith("migrate"):  # it waits for all nodes, or reads all databases of a set
+    # A migration command waits for all nodes, or reads all databases of a set.
+    if name.startswith("migrate"):
         return 120.0
     return {"retire": 600.0, "erase": 60.0}.get(name, 30.0)
 

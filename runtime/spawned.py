@@ -235,7 +235,8 @@ async def command(
         stdout=subprocess.PIPE,
         stderr=stderr,
         env=environment,
-        start_new_session=True,  # Ctrl-C is for the one who started it
+        # In a session of its own, the process does not get the Ctrl-C that is meant for its parent.
+        start_new_session=True,
     )
 
 

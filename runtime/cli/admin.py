@@ -124,7 +124,7 @@ def _has_node(directory: Path) -> bool:
     """A node of ``torpor up`` counts only while it runs, since its data stays for good."""
     try:
         return (directory / (rpc.SOCKET if directory == FIRST_NODE else STORE)).exists()
-    except PermissionError:  # as with the node of another user
+    except PermissionError:  # The directory probably belongs to the node of another user.
         return True
 
 

@@ -27,7 +27,8 @@ def audit(admin: Admin, app: str | None, key: str | None, limit: int) -> None:
         cursor = page["next_cursor"]
     table = new_table("time (UTC)", "node", "key", "application", "operation", "outcome")
     for entry in entries:
-        # As JSON, because a caller chooses these texts, and they must not control the terminal.
+        # Print the values as JSON, because a caller chooses them, and they must not control the
+        # terminal.
         given = (f"{name}={json.dumps(value)}" for name, value in entry["arguments"].items())
         table.add_row(
             f"{datetime.fromtimestamp(entry['time'], UTC):%Y-%m-%d %H:%M:%S}",

@@ -68,7 +68,9 @@ def sql(
         try:
             client.connect()
             session = Session(where, client, connection, console, mode, timing)
-            if at is not None:  # all statements see one state, also if it was given as a duration
+            # Resolve the point once, so that all statements see the same state, even if it was
+            # given as a duration.
+            if at is not None:
                 session.at = client.database(where.database).position(at)
             if typed:
                 _typed(session)
@@ -95,9 +97,8 @@ def _read(session: Session, lines: Iterable[str]) -> None:
 
 
 def _typed(session: Session) -> None:
-    from runtime.cli import (
-        terminal,
-    )  # loading prompt_toolkit takes a quarter of a second, and scripts do not need it
+    # Loading prompt_toolkit takes a quarter of a second, and scripts do not need it.
+    from runtime.cli import terminal
 
     words = terminal.Words()
     prompt = terminal.prompt_session(terminal.history_file(), words)

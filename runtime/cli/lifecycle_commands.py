@@ -32,7 +32,8 @@ from runtime.operations import Idle
 @pass_admin
 def databases(admin: Admin, sort: str | None, limit: int | None, **which: str | None) -> None:
     """List all databases, with their use and with their replicas on nodes that are up."""
-    fetched = None if limit is None or sort else limit + 1  # one more shows if there is a next page
+    # Fetch one more row than is shown, to learn whether there is a next page.
+    fetched = None if limit is None or sort else limit + 1
     answer: list[dict[str, Any]] = admin.request("database list", limit=fetched, **which)
     if sort is not None:
         answer.sort(key=lambda database: -(database[sort.replace("-", "_")] or 0))

@@ -91,7 +91,8 @@ def _pinned(url: str, host: str, wanted: str | None) -> str:
         reason = pins.rejection(host, port, authority)
     except OSError:
         if wanted is None:
-            return saved  # the request says what is wrong, or gets through a proxy
+            # Go on: the request that follows either reports the problem, or gets through a proxy.
+            return saved
         raise Unusable(f"{url} is not reachable, or does not speak TLS") from None
     shown = f"sha256:{pins.hash_of(authority)}"
     if wanted is not None and shown != f"sha256:{wanted.removeprefix('sha256:').lower()}":
@@ -160,7 +161,8 @@ def logout(admin: Admin, name: str | None) -> None:
     if saved.profiles.pop(name, None) is None:
         raise Unusable(f"there is no {f'profile {name}' if name else 'current profile'}")
     if saved.current == name:
-        saved.current = ""  # never another cluster, which the next command would reach unnoticed
+        # Do not select another profile, or the next command would reach another cluster unnoticed.
+        saved.current = ""
     profiles.save(saved)
     click.echo(f"the profile {name} is deleted")
 

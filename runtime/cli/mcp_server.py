@@ -178,7 +178,7 @@ def _as_text(tool: Callable[..., object]) -> Callable[..., str]:
         except TorporError as error:
             wrong = error.type == "wrong-endpoint"
             raise ToolError(_INSTEAD[tool.__name__] if wrong else str(error)) from None
-        except ValueError as error:  # an argument that SQLite cannot store
+        except ValueError as error:  # An argument has a value that SQLite cannot store.
             raise ToolError(str(error)) from None
 
     return call

@@ -29,7 +29,8 @@ def progress(
     if not sys.stderr.isatty():
         yield lambda _amount: None
         return
-    from rich import progress as bars  # scripts do not wait for it to load
+    # rich is imported only here, so that scripts do not wait for it to load.
+    from rich import progress as bars
     from rich.console import Console
 
     amount = {"": [], "bytes": [bars.DownloadColumn()], "items": [bars.MofNCompleteColumn()]}[unit]

@@ -30,7 +30,9 @@ from runtime.cli.progress import progress
 @click.option("--fresh", is_flag=True, help="Begin without data, and delete it at the end.")
 def up(nodes: int | None, directory: Path | None, *, fresh: bool) -> None:
     """Run Torpor on this machine until Ctrl-C. The data stays for the next time."""
-    from runtime.cli import up  # the other commands need no event loop, which takes time to load
+    # This import is late, because the event loop takes time to load and the other commands do not
+    # need it.
+    from runtime.cli import up
     from runtime.spawned import NodeDidNotStart
 
     if fresh and directory is not None:
@@ -101,7 +103,8 @@ def init(**options: Any) -> None:
 
     With --from, the cluster goes on backing up to the same bucket with the same secret, unless you
     give --bucket or --no-backup. With --config, the node is not started."""
-    from runtime.node import setup  # the other commands do not wait for it to load
+    # This import is late, so that the other commands do not wait for it.
+    from runtime.node import setup
 
     names = "bucket", "secret_file", "no_backup", "source", "at", "partial"
     backup = setup.BackupOptions(**{name: options.pop(name) for name in names})
@@ -136,7 +139,8 @@ def join(url: str, token: str, **options: Any) -> None:
     With --config, the node is not started."""
     from runtime.node import setup
 
-    os.environ.pop("TORPOR_JOIN_TOKEN", None)  # the node's processes have no use for it
+    # The node's processes have no use for the token, so they should not inherit it.
+    os.environ.pop("TORPOR_JOIN_TOKEN", None)
     _set_up(lambda config, changes: setup.join(config, changes, url, token), [], **options)
 
 

@@ -111,7 +111,8 @@ def at_option(meaning: str) -> Any:
     """The option ``--at``. A time without a zone is the local time of this machine."""
 
     def zoned(_context: click.Context, _parameter: click.Parameter, text: str | None) -> str | None:
-        if text == "":  # such as a variable that is not set: it must not mean the present
+        # An empty text, such as a shell variable that is not set, must not mean the present.
+        if text == "":
             raise click.BadParameter("it is empty")
         if text and _DATE.match(text):
             with suppress(ValueError, OverflowError):
@@ -140,7 +141,8 @@ def gateway(
     admin: Admin, url: str | None, key: str | None, key_file: Path | None
 ) -> tuple[str, str, ssl.SSLContext | None]:
     """The URL, key and TLS context for these options. Raises ClickException."""
-    if admin.profile:  # the environment may describe another cluster
+    # With a profile, ignore the environment's values, which may describe another cluster.
+    if admin.profile:
         url = None if url == os.environ.get("TORPOR_URL") else url
         key = None if key == os.environ.get("TORPOR_KEY") else key
     if key_file is not None:

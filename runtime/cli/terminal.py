@@ -151,7 +151,7 @@ def talk(session: Session, prompt: PromptSession[str], words: Words) -> None:
             session.console.print(
                 f"Error: {error.message}", markup=False, highlight=False, style="red"
             )
-        except KeyboardInterrupt:  # discard the line
+        except KeyboardInterrupt:  # Ctrl-C discards the line.
             continue
         except (EOFError, Quit):
             return

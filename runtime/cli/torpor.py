@@ -132,7 +132,7 @@ def main(
         if context.get_parameter_source(name) is click.core.ParameterSource.COMMANDLINE
     }
     named = bool(data_dir or config)
-    if profile and named:  # an option overrides the environment
+    if profile and named:  # An option on the command line overrides the environment.
         if not typed or ("profile" in typed and len(typed) > 1):
             raise click.UsageError("name either a node of this machine or a profile")
         profile = profile if "profile" in typed else None
@@ -155,7 +155,7 @@ def _is_of_a_node(directory: Path) -> bool:
     """Many projects have a folder ``data`` of their own."""
     try:
         return (directory / STORE).exists()
-    except PermissionError:  # as with the node of another user
+    except PermissionError:  # The directory probably belongs to the node of another user.
         return True
 
 

@@ -34,7 +34,7 @@ def export(target: Target, file: Path, at: str | None = None) -> int:
             size = _fetch(target, cast("BinaryIO", part), at)
             part.flush()
             os.fsync(part.fileno())
-            os.link(part.name, file)  # unlike a rename, this never replaces what is there
+            os.link(part.name, file)  # Unlike a rename, a link never replaces an existing file.
     except FileExistsError:
         raise Failed(f"{file} is there already") from None
     except OSError as error:

@@ -166,7 +166,8 @@ class Archiver:
     def _linked(self, incarnation: str, link: Segment | None) -> None:
         self.announce(incarnation, link)
         if link is not None and link.end is not None and link.origin.history:
-            self.on_gap(incarnation)  # a new member has fetched only the origin and the end
+            # A new member has fetched only the origin and the end, so its history has a gap.
+            self.on_gap(incarnation)
 
     async def log_end(self, internal: str, incarnation: str, generation: int) -> LogEnd | None:
         await self.link(incarnation)
@@ -252,12 +253,13 @@ class Archiver:
 
     async def _checkpoint(self, files: ReplicaFiles, generation: int) -> None:
         if self._reserve.spare() < files.file_bytes:
-            return  # the room is for writes
+            return  # Skip the checkpoint, because the remaining disk space is needed for writes.
         store = partial(self.history(files.incarnation).checkpoint, verify=True)
         async with self.files_lock(files.incarnation):
             try:
                 checkpoint = await self.long_thread(store, files, generation, self.cutoff())
-            except outer.Damaged as damage:  # every later restore would have the damage too
+            except outer.Damaged as damage:
+                # Report the damage, because every later restore would have it too.
                 log.warning("snapshot damaged", database=files.name, because=str(damage))
                 self.on_damage(files.incarnation, str(damage))
             else:
@@ -305,7 +307,8 @@ class Archiver:
         if archived := first < (through := snapshot_index(files)):
             await self.archive(replica.internal, incarnation, number, through, False)
         elif (await self.thread(last_entry, files))[1] <= first:
-            return [], Position(number, first)  # an idle database costs rqlited no request
+            # Return early, so that an idle database costs rqlited no request.
+            return [], Position(number, first)
         else:
             through = max(first, await self._applied(files))
 

@@ -79,7 +79,8 @@ class CutOff:
         archiver = self._archiver
         async with archiver.files_lock(files.incarnation), archiver.log_lock(files.incarnation):
             history = archiver.history(files.incarnation)
-            if history.segments() or files.path.exists():  # else this is a repeat
+            # If there are neither segments nor files, an earlier call has already done this.
+            if history.segments() or files.path.exists():
                 await archiver.long_thread(self._write, history, files, generation)
 
     def _write(self, history: History, files: ReplicaFiles, generation: int) -> None:
@@ -91,7 +92,8 @@ class CutOff:
                 history.keep_tail(files, generation)
             origin = _own_past(history, generation)
             kept = folder / f"{origin.position}.sqlite"
-            if not kept.exists():  # a repeat after a crash may see a log that was cut
+            # Keep an existing file, because a repeat after a crash may see a log that was cut.
+            if not kept.exists():
                 history.materialize(origin, kept)
         except (HistoryError, OSError) as error:
             log.warning("rows not written", database=files.name, because=str(error))
@@ -99,7 +101,7 @@ class CutOff:
         sync_directory(folder)
         sync_directory(folder.parent)
         log.error("writes cut off", database=files.name, file=str(kept))
-        # Its segments contradict those of the other members, so they leave with the replica.
+        # This member's segments contradict those of the others, so they leave with the replica.
         (segments := files.path / "history").mkdir(parents=True, exist_ok=True)
         for segment in history.segments():
             history.file(segment).rename(segments / segment.name)

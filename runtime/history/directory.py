@@ -341,7 +341,9 @@ class History:
                 continue
             except FileNotFoundError:
                 raise
-            except OSError:  # too many links, or a file system without them
+            except OSError:
+                # The file has too many links, or the file system has no hard links. Copy it
+                # instead.
                 with segments.draft(self.path) as path:
                     shutil.copyfile(source.file(segment), path)
                     segments.publish(path, segment)
@@ -390,7 +392,8 @@ class History:
                     ((self.file(segment), segment) for segment in plan.chain), into, poll
                 )
             if file.stat().st_size:
-                with file.open("r+b") as into:  # an imported file may have a rollback journal
+                # Set WAL mode in the header, because an imported file may use a rollback journal.
+                with file.open("r+b") as into:
                     os.pwrite(into.fileno(), b"\2\2", 18)
             else:
                 file.write_bytes(empty_file())
@@ -416,7 +419,8 @@ class History:
         """Delete what no moment after ``cutoff`` (Unix nanoseconds) and no bookmark needs, and
         return that."""
         needless = self.timeline().needless(cutoff, bookmarks)
-        for segment in reversed(needless):  # a child before its parent
+        # Delete in reverse order, so that a child goes before its parent.
+        for segment in reversed(needless):
             self.file(segment).unlink(missing_ok=True)
         for ending in (segments.DRAFT, DAMAGED):
             for path in self.path.glob(f"*{ending}"):

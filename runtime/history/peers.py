@@ -90,7 +90,7 @@ class Peers:
             try:
                 await self._archiver.flush(history)
             except (HistoryError, OSError):
-                pass  # what it has archived is of use all the same
+                pass  # The segments that were archived so far are still useful.
             finally:
                 done.set()
 

@@ -49,7 +49,8 @@ def replay(file: Path, writes: Iterable[bytes]) -> None:
         stdout=subprocess.DEVNULL,
         stderr=subprocess.PIPE,
         env=limits.environment() | {"SQLITE_TMPDIR": str(file.parent)},
-        start_new_session=True,  # Ctrl-C is the node's
+        # In a session of its own, the process does not get the Ctrl-C that is meant for the node.
+        start_new_session=True,
     ) as process:
         assert process.stdin is not None
         assert process.stderr is not None

@@ -105,14 +105,16 @@ class Retention:
         due = 0.0
         while True:
             await trio.sleep(POLL_S)
-            if self._state.syncing:  # it may not know the newest bookmarks yet
+            if self._state.syncing:  # A syncing node may not know the newest bookmarks yet.
                 continue
             try:
                 if trio.current_time() >= due:
                     due = trio.current_time() + min(_SWEEP_S, self._keep_s / 10 or 60.0)
                     await self.sweep()
                 await self.make_room()
-            except OSError as error:  # it only takes room: no reason to end the node
+            except OSError as error:
+                # History that is not pruned only takes disk space, which is no reason to end the
+                # node.
                 log.warning("history not pruned", because=str(error))
 
     async def sweep(self) -> None:

@@ -177,14 +177,16 @@ async def _in_generation(
     steps += [
         Step(checkpoint, checkpoint.through, checkpoint.through) for checkpoint in checkpoints
     ]
-    if link is not None and end is not None:  # so that a gap before the end is noticed
+    # Add an empty step at the end, so that a gap before the end is noticed.
+    if link is not None and end is not None:
         steps.append(Step(Segment(link.history, generation, end, end, "idle"), end, end))
     reached = link.through if link else 0
     known = reached if link is not None and link.time <= time else None
     doubt, later = link is None, False
     for step in sorted(steps, key=lambda step: step[1:]):
         segment = step.segment
-        if step.after > reached:  # the time may be in this gap
+        if step.after > reached:
+            # There is a gap before this step, and the requested time may be in it.
             known, doubt = None, doubt or known is not None
         elif step.through <= reached:
             continue

@@ -407,9 +407,9 @@ def read_pages(
             poll()
             if kind == _SIZE:
                 size, count = _shape(segment, block)
-                del hashes[
-                    count * HASH :
-                ]  # added pages are listed, so their number is not believed
+                # The list only shrinks here. Pages that were added are listed with their hashes, so
+                # the count alone is not trusted to make it grow.
+                del hashes[count * HASH :]
                 if into is not None:
                     into.truncate(count * size)
             elif kind == _HASHES:

@@ -274,7 +274,9 @@ class Histories:
                     raise (Gap(f"{gap}; {damaged[0]}") if damaged else gap) from None
                 try:
                     return await self.archiver.long_thread(scratch.materialize, origin, path, poll)
-                except Damaged as error:  # downloads are verified, so it is a link to our own
+                except Damaged as error:
+                    # Downloads are verified, so the damaged file should be a link to a segment of
+                    # this node.
                     if not own.path.joinpath(error.segment).exists():
                         raise
                     damaged.append(error)
@@ -306,7 +308,8 @@ class Histories:
         """The newest writes before a position, in whose statements ``grep`` occurs in any case. A
         page may have fewer than ``limit`` although more follow. A fork lists only its own."""
         if before is None and history in self._state.records:
-            with suppress(Unavailable):  # a minority still shows what it has
+            # Without a majority, the node still shows the writes that it has.
+            with suppress(Unavailable):
                 await self._now(history)
         async with self._everything(history, bucket=False) as transfer:
             if transfer.errors and not transfer.timeline(history).segments:
@@ -390,7 +393,7 @@ class Histories:
                     continue
             if later or settled:
                 return position
-            await self._now(history)  # a write before that time may not be archived yet
+            await self._now(history)  # A write before that time may not be archived yet.
             settled = True
 
     async def _now(self, history: str) -> Position:
@@ -548,7 +551,7 @@ class Histories:
             ]
 
         segments, starts = await archiver.thread(lacking)
-        # One at a time, so that a reconfiguration does not wait for all of it.
+        # Fetch one item at a time, so that a reconfiguration does not wait for the whole history.
         for wanted in (*segments, *starts):
             if self._reserve.spare() < self._reserve.wanted:
                 raise Unavailable("the disk is short")

@@ -78,7 +78,8 @@ class Timeline:
         """The positions that links name, each with such a link."""
         by_id: dict[tuple[str, str], Segment] = {}
         for segment in self.segments:
-            if segment.kind == "link":  # each member has its own, and the earliest comes first
+            # Each member has its own link for a generation, and the earliest comes first.
+            if segment.kind == "link":
                 self._links.setdefault((segment.history, segment.generation), segment)
                 self._promoted |= dict.fromkeys(
                     filter(None, (segment.origin, ended(segment))), segment
@@ -277,7 +278,8 @@ class Timeline:
         """The segments that are older than ``cutoff`` (Unix nanoseconds), and that no later moment,
         no bookmark and no pending reconfiguration needs (H8)."""
         head = self.head()
-        if head is None:  # what is here may be half of a transfer
+        # Without a head, the segments here may be half of a transfer, so all of them stay.
+        if head is None:
             return []
         current = self.generations()[-1]
         needed = {

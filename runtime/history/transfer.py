@@ -135,7 +135,7 @@ class Transfer:
                     try:
                         self.into.adopt(self._local.get(segment, self.into), [segment])
                         self._here.add(segment)
-                    except FileNotFoundError:  # retention has just deleted it
+                    except FileNotFoundError:  # Retention has just deleted the segment.
                         del self._local[segment]
 
         if wanted:

@@ -76,7 +76,8 @@ def _address(url: str) -> tuple[str, int]:
 
 def _exchange(url: str, host: str, port: int, authority: str, token: Token) -> tuple[Welcome, str]:
     context = ssl.create_default_context(cadata=authority)
-    context.check_hostname = False  # any node will do, under any address
+    # Any node with a certificate from the cluster's CA is accepted, under any address.
+    context.check_hostname = False
     connection = http.client.HTTPSConnection(host, port, timeout=pins.TIMEOUT_S, context=context)
     with closing(connection):
         connection.connect()

@@ -127,7 +127,7 @@ class JoinServer:
                     await slots.acquire()
                     try:
                         connection, (host, *_) = await listener.accept()
-                    except OSError:  # the client has left, or there is no descriptor just now
+                    except OSError:  # The client has left, or no file descriptor is free just now.
                         slots.release()
                     else:
                         nursery.start_soon(self._serve, connection, host, slots.release)
@@ -141,7 +141,8 @@ class JoinServer:
                 await self._exchange(trio.SocketStream(connection), host)
         except (trio.BrokenResourceError, OSError):
             pass
-        except Exception:  # no request without a token may end the node
+        except Exception:
+            # A request, which anybody can send without a token, must never end the node.
             log.exception("join failed", machine=host)
         finally:
             done()

@@ -44,7 +44,7 @@ async def open_process(
         finally:
             token.run_sync_soon(done.set)
 
-    # Not a thread of trio's: those are used again, and would stay confined for ever.
+    # Do not use one of trio's threads, because those are reused, and would stay confined for ever.
     thread = threading.Thread(target=work, name="spawn")
     with trio.CancelScope(shield=True):
         thread.start()

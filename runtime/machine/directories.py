@@ -173,7 +173,8 @@ class Directories:
         probe = self.data_dir / f".writable-{os.getpid()}"
         try:
             self.data_dir.mkdir(parents=True, exist_ok=True)
-            with contextlib.suppress(PermissionError):  # it belongs to another user, who decides
+            # If the directory belongs to another user, that user decides its mode.
+            with contextlib.suppress(PermissionError):
                 self.data_dir.chmod(0o700)
             probe.write_bytes(b"torpor")
             probe.unlink()
@@ -292,7 +293,8 @@ class Directories:
 
 def _left(files: ReplicaFiles) -> None:
     try:
-        files.path.parent.rmdir()  # the name's directory, if this was its last incarnation
+        # This removes the directory of the name, if this was its last incarnation.
+        files.path.parent.rmdir()
     except OSError:
         sync_directory(files.path.parent)
 
@@ -339,7 +341,8 @@ def write_atomic(path: Path, data: bytes, *, durable: bool = False, private: boo
     with mode 0600. Raises OSError."""
     draft = path.with_name(path.name + ".new")
     if private:
-        draft.unlink(missing_ok=True)  # an existing file would keep its mode
+        # Delete an old draft, because an existing file would keep its mode.
+        draft.unlink(missing_ok=True)
     with open(draft, "wb", opener=_private if private else None) as file:
         file.write(data)
         if durable:

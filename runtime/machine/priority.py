@@ -23,7 +23,7 @@ HEAVY: Final = 15
 PAUSE_S: Final = 0.11
 """Linux lets ordinary users change the value of a session only ten times a second."""
 _MAX_NICE: Final = 19
-_SET_TIMER_SLACK: Final = 29  # prctl
+_SET_TIMER_SLACK: Final = 29  # This is an option of prctl().
 
 
 def set_timer_slack(seconds: float) -> None:
@@ -66,7 +66,8 @@ def _nice(steps: int) -> int:
 
 def _set_threads(pid: int, nice: int) -> None:
     with suppress(OSError):
-        os.setpriority(os.PRIO_PGRP, pid, nice)  # of a process alone, it would be its first thread
+        # Address the process group, because PRIO_PROCESS would change only the first thread.
+        os.setpriority(os.PRIO_PGRP, pid, nice)
 
 
 def _set_session(pid: int, nice: int) -> bool:

@@ -75,7 +75,8 @@ def cpu_seconds(pid: int) -> float:
     """Return the CPU time that a process has used, or 0 if it has exited."""
     if _LINUX:
         try:
-            return time.clock_gettime(~pid << 3 | 2)  # the id that clock_getcpuclockid(3) gives
+            # This is the clock id that clock_getcpuclockid(3) returns.
+            return time.clock_gettime(~pid << 3 | 2)
         except OSError:
             return 0.0
     used = resources(pid)
@@ -86,9 +87,9 @@ def unlinked_bytes(pid: int) -> int:
     """Return the disk space of deleted files that a process still has open, such as SQLite's
     temporary files. Always 0 outside Linux."""
     size = 0
-    with contextlib.suppress(OSError):  # it has ended
+    with contextlib.suppress(OSError):  # The process may have ended.
         for file in Path(f"/proc/{pid}/fd").iterdir():
-            with contextlib.suppress(OSError):  # it was closed
+            with contextlib.suppress(OSError):  # The file may have been closed.
                 found = file.stat()
                 if stat.S_ISREG(found.st_mode) and not found.st_nlink:
                     size += 512 * found.st_blocks
@@ -101,7 +102,7 @@ def kill_at_eof(reading: int, pid: int) -> None:
     write end, the other ends with it, however that dies. ``PR_SET_PDEATHSIG`` would follow the
     thread that has spawned it, and needs code between fork and exec. Linux only."""
     if _LINUX:
-        with contextlib.suppress(ProcessLookupError):  # it has ended already
+        with contextlib.suppress(ProcessLookupError):  # The process may have ended already.
             fcntl.fcntl(reading, fcntl.F_SETOWN, pid)
         fcntl.fcntl(reading, fcntl.F_SETSIG, signal.SIGKILL)
         fcntl.fcntl(reading, fcntl.F_SETFL, os.O_ASYNC)
@@ -200,7 +201,7 @@ def resources(pid: int) -> Resources | None:
 def blocked_threads(pid: int) -> frozenset[BlockedThread]:
     """Return the threads that are stopped or in uninterruptible disk wait. Empty outside Linux."""
     found: set[BlockedThread] = set()
-    with contextlib.suppress(OSError):  # the process or one of its threads has just ended
+    with contextlib.suppress(OSError):  # The process or one of its threads may have just ended.
         for thread in Path(f"/proc/{pid}/task").iterdir():
             state = thread.joinpath("stat").read_bytes().rpartition(b")")[2].split()[0]
             if state in (b"D", b"T", b"t"):

@@ -56,7 +56,7 @@ _NOT_ON_AARCH64: Final = frozenset(
 
 
 def _probe() -> bool:
-    with suppress(OSError):  # a container's own filter may deny seccomp()
+    with suppress(OSError):  # A container's own filter may deny seccomp().
         return seccompy.supported()
     return False
 
@@ -87,5 +87,5 @@ def compiled(allowed: frozenset[Call]) -> seccompy.Filter:
             rules.allow(call.name, args={call.argument: call.value})
         elif seccompy.arch() != "aarch64" or call not in _NOT_ON_AARCH64:
             rules.allow(call)
-    assert rules.program  # compiles it
+    assert rules.program  # Reading this property compiles the program.
     return rules

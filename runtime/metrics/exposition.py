@@ -79,7 +79,8 @@ class _Figures(Collector):
     def collect(self) -> Iterator[Metric]:
         figures = dict(self._figures)
         if figures["bucket_requests"] is not None and figures["bucket_lag_seconds"] is None:
-            figures["bucket_lag_seconds"] = math.nan  # JSON has no NaN
+            # An unknown lag arrives as None, because JSON has no NaN.
+            figures["bucket_lag_seconds"] = math.nan
         about = {"version": __version__, "node": figures["name"]}
         yield InfoMetricFamily("torpor_node", "The name and the version of this node.", about)
         for family, table in ((GaugeMetricFamily, GAUGES), (CounterMetricFamily, COUNTERS)):

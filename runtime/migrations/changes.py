@@ -110,7 +110,9 @@ def pushed(
     new = replace(old, plan=plan)
     if old.state in ("rolling", "paused"):
         return resumed(replace(new, eager=eager or old.eager), force=force)
-    if eager:  # it only wakes databases, so an undo still takes back the push that brought them
+    # An eager push without new migrations only wakes databases. So an undo still takes back the
+    # earlier push, which brought the migrations.
+    if eager:
         return replace(new, state="rolling", wave="rest", eager=True, released=True)
     return new
 

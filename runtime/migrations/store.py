@@ -119,7 +119,8 @@ class SetStore:
                         sql = "SELECT revision, sets FROM sets WHERE app = ?"
                         rows = await self._rows(sql, app) if app in found else []
                         self._adopt(app, *(rows[0] if rows else ("", "[]")))
-            except (ApiError, msgspec.MsgspecError, TypeError) as error:  # an operator may edit it
+            except (ApiError, msgspec.MsgspecError, TypeError) as error:
+                # The rows may be malformed, because an operator can edit the table.
                 self._source = None
                 self._error = error.detail if isinstance(error, ApiError) else str(error)
                 detail = f"the migration sets cannot be read: {self._error}"
@@ -140,7 +141,8 @@ class SetStore:
         try:
             return (await self._send("query", sql=sql, args=args, **how))["rows"]
         except ApiError as problem:
-            if "no such table" not in problem.detail:  # its first write is under way
+            # If the table does not exist yet, the database's first write is still under way.
+            if "no such table" not in problem.detail:
                 raise
             return []
 

@@ -243,7 +243,8 @@ class Monitor:
         others = self.live() - {self._state.config.peer}
         reported = await self._problems.send(others)
         unresponsive = [Finding("warning", "unresponsive", "does not respond just now")]
-        alike = backups.MISSING, backups.SUPERSEDED  # one line is enough for the whole cluster
+        # For these kinds of problems, one line is enough for the whole cluster.
+        alike = backups.MISSING, backups.SUPERSEDED
         shared = [finding for finding in self.problems() if finding.kind in alike]
         return [
             attrs.evolve(finding, summary=f"{peer}: {finding.summary}", node=peer)

@@ -146,7 +146,8 @@ class AuditLog:
             file.executescript(f"BEGIN IMMEDIATE; {_SCHEMA}")
             (at,) = file.execute("SELECT ifnull(max(at), 0) FROM entries").fetchone()
             for caller, entry in batch:
-                at = max(at + 1, round(entry.time * 1e6))  # the clock may have been set back
+                # Keep the times increasing, even if the clock has been set back.
+                at = max(at + 1, round(entry.time * 1e6))
                 last = "SELECT ifnull(max(n), 0) FROM entries WHERE caller = ?"
                 n = file.execute(last, [caller]).fetchone()[0] + 1
                 row = (at, caller, n, entry.app, entry.key, msgspec.json.encode(entry))

@@ -195,8 +195,8 @@ def _run(settings: Settings, *, founds: bool, invites: bool) -> int:
     elif settings.node.advertise_host:
         check_own(settings.node.advertise_host)
     lock = DirectoryLock(directories.data_dir)
-    # Only after the lock: if the node runs already, its message is clearer than that of a taken
-    # port.
+    # Check the addresses only after taking the lock: if the node runs already, the lock's error is
+    # clearer than that of a taken port.
     listen = check_listen(settings.node.listen_addresses)
     directories.prepare()
     if founds:

@@ -285,7 +285,8 @@ class Control:
 
     async def _respond(self, frame: frames.Operate) -> None:
         operation, caller = OPERATIONS[frame.operation], Identity(*frame.caller)  # pyright: ignore[reportArgumentType]
-        with trio.move_on_after(timeout_of(operation.name)):  # the worker has its own deadline
+        # No response is needed after the timeout, because the worker has its own deadline.
+        with trio.move_on_after(timeout_of(operation.name)):
             try:
                 given = msgspec.json.decode(frame.arguments)
                 answer = await self._perform(
@@ -319,7 +320,8 @@ class Control:
             raise Rejected(f"the request is not understood: {error}", "bad-request") from None
         outcome, logged = "unknown", msgspec.to_builtins(arguments)
         if "files" in logged:
-            logged["files"] = len(logged["files"])  # their SQL may have anything
+            # Log only the number of files, because their SQL may contain anything.
+            logged["files"] = len(logged["files"])
         try:
             arguments = operations.authorized(operation, caller, arguments)
             if isinstance(arguments, operations.RevokeKey) and caller.scope == "operator":
@@ -330,7 +332,8 @@ class Control:
             if isinstance(answer, operations.NewKey):
                 logged |= {"id": answer.id, "scope": answer.scope}
             elif isinstance(answer, operations.Resolved | operations.Forked | operations.Restored):
-                logged |= msgspec.to_builtins(answer)  # a restore's entry says how to undo it
+                # Log the result too. For a restore, it says how to undo the restore.
+                logged |= msgspec.to_builtins(answer)
             outcome = "ok"
             return answer
         except Rejected as rejected:
@@ -520,7 +523,8 @@ class Control:
     async def _erase(self, request: _Request[operations.Erase]) -> Any:
         given, dropped = request.given, list[str]()
         if given.drop:
-            with contextlib.suppress(Rejected):  # no such database: it was dropped before
+            # If there is no such database, it was dropped before.
+            with contextlib.suppress(Rejected):
                 dropped.append(self._chosen(given))
         for chosen in dropped:
             target = operations.OneDatabase(app=given.app, name=given.name, incarnation=chosen)
@@ -668,7 +672,7 @@ class Control:
         return await self._done(lambda number: RevokeKey(0, number, given.id))
 
     async def _done(self, make: Callable[[int], Input]) -> dict[str, str]:
-        names = self._names()  # before a node is retired
+        names = self._names()  # Read the names first, because the operation may retire a node.
         answer = await self._operate(make)
         detail = with_names(answer.detail, names)
         if answer.problem is not None:

@@ -176,7 +176,8 @@ class Dropped:
                 async with self._lock:
                     try:
                         await self._retire(incarnation)
-                    except (OSError, HistoryError) as error:  # the replica's directory stays
+                    except (OSError, HistoryError) as error:
+                        # The replica's directory stays, so nothing is lost.
                         log.warning("log not archived", incarnation=incarnation, because=str(error))
             with trio.move_on_after(_RETRY_S):
                 await self._added.wait()
@@ -188,7 +189,8 @@ class Dropped:
             self._directories.replica(note.internal, incarnation),
             self._histories.archiver,
         )
-        if incarnation in self._origins.state.replicas:  # the drop was lost with its announcer
+        if incarnation in self._origins.state.replicas:
+            # The replica still exists, so the drop was lost with the node that announced it.
             self._histories.history(incarnation).path.joinpath(NOTE).unlink(missing_ok=True)
             del self.notes[incarnation]
             return

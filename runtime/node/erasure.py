@@ -150,9 +150,8 @@ class Erasures:
     async def _on_erase(self, subject: str) -> str:
         try:
             async with self._lock:
-                with trio.CancelScope(
-                    shield=True
-                ):  # a large one takes longer than its sender waits
+                # Shield the erasure, because a large one takes longer than its sender waits.
+                with trio.CancelScope(shield=True):
                     return await self._erase_here(msgspec.json.decode(subject, type=Order))
         except (OSError, HistoryError) as error:
             return f"cannot delete it: {error}"

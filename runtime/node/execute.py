@@ -186,7 +186,8 @@ class Executor:
             render(decision)
             self._decided(decision)
         if self._halted is not None:
-            # Only after the step's messages: one of them may make a twin stop too (P63).
+            # Halt only after the step's messages are sent, because one of them may make a twin stop
+            # too (P63).
             raise self._halted
 
     def _halt(self, action: effects.Halt) -> None:
@@ -249,7 +250,8 @@ class Executor:
 
     def _start(self, action: effects.Start) -> None:
         place = self._directories.replica(action.internal, action.incarnation)
-        self._sealed_files.begins(place, self._supervisor.spare)  # before the next action reads it
+        # Record the start at once, before the next action reads the state of the sealed file.
+        self._sealed_files.begins(place, self._supervisor.spare)
         self._processes.start_soon(
             self._run, action, name=f"rqlited {action.internal} run {action.run}"
         )
@@ -458,7 +460,9 @@ class Executor:
     async def _store_seal(self, place: ReplicaFiles, kept: sealed_files.Kept) -> None:
         try:
             await trio.to_thread.run_sync(sealed_files.store, place, kept, limiter=self._syncs)
-        except OSError as error:  # after a restart of the node, a read will wake the database
+        except OSError as error:
+            # The only consequence is that a read will wake the database after a restart of the
+            # node.
             log.info("seal not stored", database=place.name, because=str(error))
 
     def _terminate(self, action: effects.Terminate) -> None:
@@ -500,7 +504,7 @@ class Executor:
     def _begin_generation(self, action: effects.BeginGeneration) -> None:
         try:
             self._histories.begin(action.internal, action.incarnation, action.generation)
-        except OSError as error:  # a bootstrap repeats it
+        except OSError as error:  # A bootstrap repeats this step.
             log.warning("generation not begun", database=action.internal, because=str(error))
 
     async def _read_log_end(self, action: effects.ReadLogEnd) -> None:
@@ -531,7 +535,7 @@ class Executor:
         try:
             if await self._bucket.evict(action.incarnation, action.generation):
                 log.info("files evicted", database=action.internal)
-        except OSError as error:  # they only take room
+        except OSError as error:  # Files that are not evicted only take disk space.
             log.warning("files not evicted", database=action.internal, because=str(error))
 
     # The gateway.
@@ -557,7 +561,8 @@ class Executor:
         self._gateway.send(frames.worker_of(request), answer)
 
     def _route(self, action: effects.Route) -> None:
-        if action.request < 0:  # an operator only wanted it awake
+        # A negative number is the request of an operator, who only wanted the database awake.
+        if action.request < 0:
             self._operator(effects.Answer(action.request, None, ""))
             return
         request = frames.Request(action.request)
@@ -580,7 +585,8 @@ class Executor:
 
     def _set_limits(self, action: effects.Limits) -> None:
         for limit in action.changed:
-            self._limits[limit.kind][limit.app] = max(0, limit.value)  # unset: no limit
+            # A limit that is unset becomes 0, which means no limit.
+            self._limits[limit.kind][limit.app] = max(0, limit.value)
         self._gateway.allow(AppLimits(dict(self._limits["databases"]), dict(self._limits["rate"])))
 
     def _described(self, action: effects.Described) -> None:

@@ -110,7 +110,8 @@ class Leftovers:
                 continue
             try:
                 await self._sweep(scan=changes[0] != seen[0])
-            except (OSError, HistoryError) as error:  # they only take room
+            except (OSError, HistoryError) as error:
+                # Leftovers that are not deleted only take disk space.
                 log.warning("leftovers not deleted", because=str(error))
             seen, due = changes, trio.current_time() + _AGAIN_S
 
@@ -168,7 +169,7 @@ class Leftovers:
             with suppress(FileNotFoundError):
                 await trio.to_thread.run_sync(shutil.rmtree, kept.aside.place)
             del self._aside[kept.aside.place]
-            with suppress(OSError):  # if it was the last one
+            with suppress(OSError):  # Remove the parent directory too, if this was its last entry.
                 kept.aside.place.parent.rmdir()
         elif (note := self.dropped.notes.get(kept.incarnation)) is not None:
             await self.dropped.delete(note.internal, note.incarnation)
@@ -179,7 +180,8 @@ def _measure(aside: Aside) -> Kept:
     app, size, files = "", 0, 0
     with suppress(InvalidName):
         app = DatabaseName.of_internal(aside.files.name).app
-    with suppress(OSError):  # it never had rows, or its process was killed
+    # The size cannot be read if the replica never had rows, or if its process was killed.
+    with suppress(OSError):
         files = sum(file.stat().st_size for file in aside.place.rglob("*") if file.is_file())
         size = wal.size(aside.files)
     return Kept(app, aside.files.incarnation, aside.since, size, files, aside)

@@ -130,7 +130,7 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         serving = trio.Event()
         parts.rotation.halt = lambda because: stop.halt(Halted(because))
         control.start_soon(_open_network, control, means, parts, serving)
-        # First, so that a taken port ends the node before any rqlited is started.
+        # Start the gateway first, so that a taken port ends the node before any rqlited is started.
         await control.start(parts.gateway.run)
         _log_start(means, parts)
         control.start_soon(_drive, parts, stop)
@@ -200,7 +200,8 @@ def _log_start(means: Prerequisites, parts: Parts) -> None:
         confinement=means.walls.description,
     )
     wanted = parts.config.replication_factor
-    joining = means.joined and parts.known == 1  # it has yet to learn how many there are
+    # A node that has just joined has yet to learn how many nodes there are.
+    joining = means.joined and parts.known == 1
     if parts.known < wanted and not joining:
         log.warning(
             "too few nodes for new databases",

@@ -60,7 +60,9 @@ class MetricsHost:
             stderr=logs.descriptor(),
             env=same_release(),
             pass_fds=(descriptor,),
-            start_new_session=True,  # Ctrl-C is the node's
+            # In a session of its own, the process does not get the Ctrl-C that is meant for the
+            # node.
+            start_new_session=True,
         )
         priority.lower(process.pid, priority.RQLITED)
         assert process.stdin is not None

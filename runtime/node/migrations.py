@@ -114,7 +114,7 @@ class Migrations:
         return partial(pushed, squash=Squash(given.baseline, digest)) if digest else pushed
 
     def _databases(self, given: operations.OfSet) -> list[Record]:
-        if self._state.syncing:  # it may not know all databases
+        if self._state.syncing:  # A syncing node may not know all databases.
             raise Rejected("this node is still syncing: try again, or on another", "busy")
         return databases(self._state, given.app, given.match)
 

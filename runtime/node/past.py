@@ -273,7 +273,8 @@ def moment(text: str, now: int) -> int:
         return now - round(min(ago, now / 1e9 - 1) * 1e9)
     try:
         at = (datetime.fromisoformat(text) - _EPOCH) // timedelta(microseconds=1) * 1000
-    except (ValueError, TypeError):  # without a zone, it cannot be subtracted
+    except (ValueError, TypeError):
+        # A time without a zone cannot be subtracted, and raises TypeError.
         raise Rejected(f"{text!r} is no point in the past: {_FORMS}", "bad-request") from None
     if at > now:
         here = datetime.fromtimestamp(now / 1e9, UTC).isoformat(timespec="seconds")

@@ -104,7 +104,7 @@ def prepare(
         new = settle(survey.profile)
         copier = Copier(source, spool, Directories(data_dir).histories, new.prefix, request.at)
         losses = [*survey.losses, *copier.dropped_since(survey.dropped)]
-        _check(losses, request)  # before the copy, which may take long
+        _check(losses, request)  # Check the losses before the copy, which may take long.
         if new.prefix is not None:
             _clear(new.prefix, source)
         old = [(database.latest, newest) for database, newest in survey.databases]
@@ -120,7 +120,8 @@ def prepare(
     founding = Founding(records, tuple(survey.keys), limits)
     if new.prefix is not None:
         backup.mark_restored(new.prefix.objects, source.objects.cluster)
-        new.prefix.update(_catalog(founding, survey.profile))  # last, since it makes this a backup
+        # Write the catalog last, because it is what makes this prefix a backup.
+        new.prefix.update(_catalog(founding, survey.profile))
     younger = [
         f"{record.creation.app}/{record.creation.name}"
         for (record, _), copied in zip(old, copies, strict=True)
@@ -230,7 +231,8 @@ class Successors:
     async def run(self) -> None:
         """Until cancelled."""
         while True:
-            with suppress(BucketError):  # the uploads report a bucket that fails
+            # Errors are ignored here, because the uploads already report a failing bucket.
+            with suppress(BucketError):
                 self._found = await thread(backup.successors, self._objects)
             await trio.sleep(_SUCCESSORS_S)
 

@@ -348,7 +348,8 @@ class Recorder:
         return self._writer is not None
 
     def _give(self) -> None:
-        if self._queue and self.steps:  # a node that does not start leaves no files behind
+        # Write nothing before the first step, so that a node that does not start leaves no files.
+        if self._queue and self.steps:
             self._ring.give(self._number, b"".join(self._queue))
             self._queue.clear()
 
@@ -372,5 +373,5 @@ class Recorder:
 def _version() -> str:
     try:
         return metadata.version("torpor")
-    except metadata.PackageNotFoundError:  # run from a checkout that is not installed
+    except metadata.PackageNotFoundError:  # The node runs from a checkout that is not installed.
         return "uninstalled"

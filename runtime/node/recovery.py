@@ -144,7 +144,8 @@ class Recovery:
 
     async def _one(self, record: Record, given: operations.Recover, catalog: Catalog) -> Recovered:
         key, name = record.incarnation, f"{record.creation.app}/{record.creation.name}"
-        if key in catalog.dropped:  # it would live without a backup
+        # The bucket lists this database as dropped, so after a recovery it would have no backup.
+        if key in catalog.dropped:
             raise Rejected(f"{_DROPPED}; finish that with torpor drop {name}", "conflict")
         newest = None
         if self._bucket is not None and not given.without_bucket:

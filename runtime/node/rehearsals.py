@@ -132,7 +132,9 @@ class _Sandbox:
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
                 env=environment(),
-                start_new_session=True,  # Ctrl-C is the node's
+                # In a session of its own, the process does not get the Ctrl-C that is meant for the
+                # node.
+                start_new_session=True,
             )
             undo.pop_all()
         priority.lower(process.pid, priority.RQLITED)
@@ -294,7 +296,8 @@ class Rehearsals:
         """Fill in ``found`` and ``report.on_empty``."""
         me = self._state.config.peer
         live = self._live() | {me}
-        # Without a live member, the bucket may still have it.
+        # If a database has no live member, this node tries it, because the bucket may still have
+        # its data.
         untried = {
             record.incarnation: [p for p in record.peers if p in live] or [me] for record in records
         }
@@ -386,7 +389,8 @@ class Rehearsals:
                 async with trio.open_nursery() as nursery:
                     for _ in range(max(1, count)):
                         nursery.start_soon(self._work_in_slot, order, job.progress)
-            except Exception:  # it must not end the node; the requester tries other members
+            except Exception:
+                # A failed rehearsal must not end the node. The requester tries other members.
                 log.exception("rehearsal failed")
             job.done.set()
             await trio.sleep_forever()

@@ -175,7 +175,8 @@ class Rollouts:
                 "wave interrupted", app=app, match=migration_set.match, because=str(rejected)
             )
             await trio.sleep(_RETRY_S)
-        except Exception:  # it would end this node, and then each of its successors
+        except Exception:
+            # An uncaught error would end this node, and then each node that takes over the rollout.
             log.exception("wave failed", app=app, match=migration_set.match)
             await trio.sleep(UNAVAILABLE_S)
         finally:
@@ -242,7 +243,7 @@ class Rollouts:
         found = next(
             iter((await self._rehearsals.run([record], _survey(migration_set))).databases), None
         )
-        if found is None:  # it was dropped
+        if found is None:  # The database was dropped.
             return None
         if found.number is None:
             raise Rejected(found.error, "unavailable")

@@ -282,7 +282,7 @@ class Rotation:
 
     def _report(self, to: str = "") -> _Report:
         keyring, state, known = self._keyring, self._state, frozenset(self._state.known)
-        if not state.process:  # the engine has not read its store yet
+        if not state.process:  # The engine has not read its store yet.
             return self._saved
         if len(keyring.holders) > 4 * limits.KNOWN_NODES:
             keyring.holders &= known
@@ -339,7 +339,9 @@ class Rotation:
     def _note(self, sender: str, report: _Report) -> None:
         if report.secret == self._keyring.current.id:
             self._keyring.holders |= report.holders
-            if sender in self._trusted:  # every node trusts itself
+            # Only a trusted sender can vouch for others, because every node's report trusts the
+            # node itself.
+            if sender in self._trusted:
                 self._trusted |= report.trusted
 
     async def _merge(self, rotations: tuple[Secret, ...]) -> None:
@@ -438,7 +440,7 @@ class Rotation:
             return False
         if (run := self._meant(subject)) is None:
             return True
-        if run.quiet:  # it is about to hibernate
+        if run.quiet:  # The database is about to hibernate.
             return False
         return await self._gateway.pause(run.spec.incarnation, run.spec.run, PAUSE_S, DRAIN_S)
 

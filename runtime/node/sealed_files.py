@@ -86,7 +86,8 @@ class SealedFiles:
             return
         rest.origin = kept
         if is_sealed(str(place.database), kept.stamp) and spare() > 2 * FileStat(*kept.stamp).size:
-            with suppress(OSError):  # no hard links here, or a crash has left this name
+            # The link fails if the file system has no hard links, or if a crash has left this name.
+            with suppress(OSError):
                 place.retained.hardlink_to(place.database)
                 rest.retained = True
 

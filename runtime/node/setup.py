@@ -127,7 +127,8 @@ class _Founder:
                 founding = Founding()
                 prefix = self._settle([], "")
                 if prefix is not None and self.options.bucket:
-                    prefix.update(Catalog())  # so that a wrong URL or credential shows now
+                    # Write to the bucket now, so that a wrong URL or credential is noticed at once.
+                    prefix.update(Catalog())
         except (HistoryError, InvalidValue) as error:
             raise NotFounded(str(error)) from None
         if self.options.no_backup:
@@ -186,7 +187,9 @@ class _Founder:
             prefix = Prefix(Objects(url, cluster, secret))
             self.report.append(f"this cluster backs itself up to {url}/{cluster}")
             self.report.append(f"only {file} decrypts that, so keep a copy on another machine")
-            if history.secret_file is None:  # the operator may move that file to a safe place
+            # Keep a copy in the data directory, because the operator may move the secret's file to
+            # a safe place.
+            if history.secret_file is None:
                 _write_secret(file := data_dir / identity.DIRECTORY / HISTORY_SECRET, secret.key)
             if old_url or options.bucket:
                 learned += [f"history.url={url}", f"history.secret_file={file}"]
@@ -195,7 +198,8 @@ class _Founder:
         elif learned:
             _save(load(None, learned), data_dir)
         else:
-            (data_dir / SAVED).unlink(missing_ok=True)  # of an attempt that was cut off
+            # Delete the settings that an interrupted attempt may have saved.
+            (data_dir / SAVED).unlink(missing_ok=True)
         self.settings = load(self.config, self.changes, saved=True)
         return prefix
 
@@ -255,7 +259,8 @@ def _catch_up(data_dir: Path, url: str, token: Token | None) -> str:
         return f"torpor: it keeps its cluster secret, because {error}\n"
     with command.locked(data_dir):
         ours = identity.load(data_dir).keyring
-        if ours.founding != theirs.founding:  # a restored cluster has the CA of the old one
+        # The CA alone does not identify a cluster: a restored one has the CA of the old one.
+        if ours.founding != theirs.founding:
             raise _of_another_cluster(data_dir)
         identity.store(data_dir, ours.merged(theirs.rotations))
     return ""
@@ -270,7 +275,8 @@ def _of_another_cluster(data_dir: Path) -> NotJoined:
 def _has_cluster(data_dir: Path) -> bool:
     if not data_dir.joinpath(FILE).exists():
         return False
-    with command.locked(data_dir):  # if its node runs, the error says so
+    # If a node runs in this directory, taking the lock raises an error that says so.
+    with command.locked(data_dir):
         return command.has_cluster(data_dir)
 
 

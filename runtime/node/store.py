@@ -135,7 +135,8 @@ class Store:
                 f"{self.path} is damaged ({' '.join(str(verdict).split())}); {_REMEDY}"
             )
         for (row,) in db.execute("SELECT value FROM rows WHERE key = ?", (upgrade.KEY,)).fetchall():
-            with contextlib.suppress(codec.CodecError):  # the engine reports it when it boots
+            # If the row cannot be decoded, the engine reports that when it boots.
+            with contextlib.suppress(codec.CodecError):
                 version_file.check_row(codec.decode_row(row))
                 self._copy_version(row)
 

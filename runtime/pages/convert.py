@@ -85,7 +85,7 @@ def unwrap(outer: OuterFile, into: Path) -> Metadata:
     with into.open("wb") as file:
         for page in outer.pages():
             if page is FREE:
-                file.seek(PAGE, os.SEEK_CUR)  # a hole takes no disk space
+                file.seek(PAGE, os.SEEK_CUR)  # Leave a hole, which takes no disk space.
             else:
                 file.write(page[:USABLE].ljust(PAGE, b"\0"))
         file.truncate()

@@ -126,7 +126,7 @@ class InnerFile(File):
         first = self._page(1)
         assert not count or (first[16:21], layout.page_count(first)) == (_LAYOUT, count)
         trunks, free, was_free = self._freelists()
-        rows = 0  # how many more there will be
+        rows = 0  # This counts how many more rows the outer file will have.
         for number in sorted({*free, *range(count + 1, stored_count + 1)} - was_free):
             if number <= stored_count and number != layout.LOCK_BYTE_PAGE:
                 rows -= 1
@@ -170,7 +170,7 @@ class InnerFile(File):
     # The methods of apsw.VFSFile.
 
     def xRead(self, amount: int, offset: int) -> bytes:
-        self._cached = None  # SQLite may now cache the stored contents instead
+        self._cached = None  # SQLite may now cache the stored contents instead.
         index, begin = divmod(offset, PAGE)
         if index >= self._count:
             return b""
@@ -226,9 +226,10 @@ def _with_counters(first_page: bytes, counter: int) -> bytes:
 
 def _normalized(number: int, page: bytes, *, is_trunk: bool) -> bytes:
     """The bytes of a page that are stored."""
-    if number == 1:  # without its counters, most commits leave this page unchanged
+    if number == 1:  # Without its counters, most commits leave the first page unchanged.
         page = _with_counters(page, 0)
-    elif is_trunk:  # after the list come the deleted rows that the page had before it was freed
+    elif is_trunk:
+        # After its list of leaves, a trunk still has the deleted rows from before it was freed.
         page = page[: 8 + 4 * len(layout.read_trunk(page)[1])].ljust(USABLE, b"\0")
     return page[:USABLE]
 

@@ -84,7 +84,7 @@ class OuterFile:
                 if self._snapshot.refresh() or not was_current:
                     self._load()
             except SnapshotLost:
-                time.sleep(_PAUSE_S)  # rqlited is committing, or resetting its log
+                time.sleep(_PAUSE_S)  # rqlited is committing, or is resetting its log.
             else:
                 self._current = True
                 return
@@ -159,7 +159,7 @@ class OuterFile:
             leaf = self._leaf(number)
             if not _cell_count(leaf):
                 return None
-            _, at = _varint(leaf, leaf[8] << 8 | leaf[9])  # the size of the only cell
+            _, at = _varint(leaf, leaf[8] << 8 | leaf[9])  # Skip the size of the leaf's only cell.
             key, at = _varint(leaf, at)
         except IndexError:
             raise Damaged(f"the path to its page {number} is malformed") from None

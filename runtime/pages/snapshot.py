@@ -124,7 +124,7 @@ class Snapshot(File):
             initialized, frames, pages, salt = _INDEX.unpack_from(head)
             if initialized:
                 return salt, frames, pages
-        raise SnapshotLost  # rqlited is writing it
+        raise SnapshotLost  # rqlited is writing the header just now.
 
     def _read_index(self, frames: int) -> None:
         while self._frames < frames:

@@ -150,7 +150,7 @@ def _is_pinned(path: Path) -> bool:
     try:
         found = path.stat()
         return _sha256(path, (found.st_ino, found.st_ctime_ns)) == PINNED_SHA256
-    except OSError:  # executable, but not readable
+    except OSError:  # The file may be executable but not readable.
         return False
 
 

@@ -113,7 +113,7 @@ def _log(index: int) -> bytes:
 
     def meta(transaction: int) -> bytes:
         fields = struct.pack("<IIIIQQQQQ", 0xED0CDAED, 2, _PAGE, 0, 3, 0, 2, 4, transaction)
-        checksum = 0xCBF29CE484222325  # FNV-1a
+        checksum = 0xCBF29CE484222325  # The checksum is FNV-1a.
         for byte in fields:
             checksum = (checksum ^ byte) * 0x100000001B3 % 2**64
         return page(transaction, 0x04, fields + struct.pack("<Q", checksum))

@@ -82,7 +82,8 @@ class _Database:
         while trunk:
             page, trunks = self.one(trunk), trunks + 1
             trunk, leaves = struct.unpack_from(">II", page)
-            if leaves > self.page // 4 - 2 or max(trunk, trunks) > self.count:  # or a circle
+            # More trunks than pages mean that the freelist has a cycle.
+            if leaves > self.page // 4 - 2 or max(trunk, trunks) > self.count:
                 raise _Damaged
             found.update(struct.unpack_from(f">{leaves}I", page, 8))
         return found
@@ -98,7 +99,8 @@ def digest(files: ReplicaFiles, scratch: Path, *, thorough: bool) -> bytes:
         try:
             return _of_rows(database, scratch) if thorough else _of_bytes(database)
         except _Damaged:
-            return os.urandom(32)  # unique, so the other replicas outvote it
+            # A random digest is unique, so the other replicas outvote this one.
+            return os.urandom(32)
 
 
 def digest_of_file(path: Path, scratch: Path) -> bytes:
@@ -119,7 +121,7 @@ def _open(files: ReplicaFiles, file: BinaryIO, log: BinaryIO) -> _Database:
         raise Unreadable("the index of its write-ahead log is not made yet")
     size, last, count = _INDEX.unpack_from(index)
     page = int.from_bytes(_read(file, 16, 2), "big")
-    if not last:  # nothing was written since the last snapshot, so the log has no newer pages
+    if not last:  # Nothing was written since the last snapshot, so the log has no newer pages.
         page = 65536 if page == 1 else page
         return _Database(file, log, page, os.fstat(file.fileno()).st_size // page, {})
     page = 65536 if size == 1 else size
@@ -167,7 +169,8 @@ def _of_rows(database: _Database, scratch: Path) -> bytes:
             for _first, pages in database.runs():
                 file.write(pages)
             file.seek(18)
-            file.write(b"\1\1")  # so that SQLite opens it without a write-ahead log
+            # Change the header, so that SQLite opens the copy without a write-ahead log.
+            file.write(b"\1\1")
         if is_outer_file(database.one(1)):
             outer.verify(copy)
         packed.unlink(missing_ok=True)

@@ -238,8 +238,8 @@ class RqliteHttp:
             ) from error
 
     async def _connect(self) -> trio.SocketStream:
-        # Not open_tcp_stream: the address needs neither a resolver nor a choice between IPv4 and
-        # IPv6.
+        # This does not use open_tcp_stream, because the address needs neither a resolver nor a
+        # choice between IPv4 and IPv6.
         sock = trio.socket.socket(
             trio.socket.AF_INET6 if ":" in self._host else trio.socket.AF_INET
         )

@@ -183,7 +183,7 @@ async def _supervise(
     assert run.process is not None
     try:
         _record_pid(run, config)
-        run.signal()  # a stop may have come before there was a process to signal
+        run.signal()  # A stop may have come before there was a process to signal.
         async with trio.open_nursery() as nursery:
             nursery.start_soon(run.kill_at_deadline)
             if run.spec.join:
@@ -293,7 +293,7 @@ def _record_pid(run: Run, config: ProcessConfig) -> None:
     assert run.process is not None
     try:
         identity = processes.identity(run.process.pid)
-        if identity is not None:  # None: it has ended already
+        if identity is not None:  # A process has no identity if it has ended already.
             orphans.record(run.files, run.spec.run, str(config.binary.path), identity)
     except OSError as error:
         run.abort("disk", _describe(error))
@@ -370,7 +370,8 @@ async def _await_ready(run: Run, config: ProcessConfig, on_ready: Callable[[Read
         # rqlited does not log a leader that it learns of in the very moment in which Raft starts.
         _note_leader(run, config, store.leader_id)
     if files.wal_bytes >= FORCE_SNAPSHOT_FACTOR * config.long_log:
-        # Now, while nobody reads yet: later it may take long to find such a moment.
+        # Take the snapshot now, while nobody reads yet. Later it may take long to find such a
+        # moment.
         await run.snapshot(_READ_TIMEOUT)
     run.raft_bytes_at_snapshot = files.raft_log_bytes
     run.ready = True
@@ -419,7 +420,8 @@ async def _sync_files(run: Run) -> None:
         await trio.to_thread.run_sync(make_durable, run.files)
     except OSError as error:
         run.abort("disk", _describe(error))
-        await trio.sleep_forever()  # never ready; the process is about to end
+        # The run never becomes ready, because its process is about to end.
+        await trio.sleep_forever()
 
 
 async def _bound_join(run: Run) -> None:

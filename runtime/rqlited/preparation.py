@@ -165,7 +165,8 @@ def prepare(directories: Directories, spec: StartSpec) -> ReplicaFiles:
     repair(files)
     if spec.mode == "restart" and not (spec.join or spec.waits) and raft_log.is_blank(files):
         raise DataMissing(f"the Raft log in {files.path} is blank: it does not start by itself")
-    shutil.rmtree(files.temporary, ignore_errors=True)  # an export may be writing in it
+    # Errors are ignored, because an export may be writing in this directory.
+    shutil.rmtree(files.temporary, ignore_errors=True)
     files.temporary.mkdir(mode=0o700, exist_ok=True)
     return files
 
@@ -222,7 +223,8 @@ def arguments(
         }
     if spec.waits:
         flags |= {"join": raft, "bootstrap-expect": str(NO_GROUP)}
-        flags["bootstrap-expect-timeout"] = "24h"  # the node ends a start that takes too long
+        # rqlited need not give up, because the node ends a start that takes too long.
+        flags["bootstrap-expect-timeout"] = "24h"
     if not spec.votes:
         flags["raft-non-voter"] = "true"
     # From 8.30 on. Otherwise each member would write statistics that are not in the log.

@@ -127,7 +127,7 @@ async def reachable(run: Run, address: str, seconds: float) -> bool:
     try:
         context = client_context(run.files.tls)
     except OSError:
-        return True  # nothing is known against it
+        return True  # The member cannot be probed, so nothing shows that it is unreachable.
     answered = False
 
     async def connect(scope: trio.CancelScope) -> None:
@@ -139,7 +139,8 @@ async def reachable(run: Run, address: str, seconds: float) -> bool:
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(connect, nursery.cancel_scope)
-        for _ in range(_STEPS):  # in steps, so that a pause of this process does not count
+        # Sleep in steps, so that a pause of this process does not count as waiting.
+        for _ in range(_STEPS):
             await trio.sleep(seconds / _STEPS)
         nursery.cancel_scope.cancel()
     return answered

@@ -50,7 +50,7 @@ def entries_to_keep(files: ReplicaFiles) -> int:
             batch.append(len(entry.data))
             total += len(entry.data)
             if total > LARGE_LOG or sum(batch) > LARGE_BATCH:
-                return max(1, kept)  # to rqlited, 0 means its own number
+                return max(1, kept)  # Never return 0, which rqlited takes to mean its default.
             kept += 1
     except (OSError, Unreadable):
         return max(kept, BATCH)

@@ -83,7 +83,9 @@ class Relay:
                     stdout=subprocess.DEVNULL,
                     pass_fds=(self._listener.fileno(),),
                     env={},
-                    start_new_session=True,  # Ctrl-C reaches only the node
+                    # In a session of its own, the process does not get the Ctrl-C that is meant for
+                    # the node.
+                    start_new_session=True,
                 )
             try:
                 async with trio.open_nursery() as nursery:
@@ -99,7 +101,7 @@ class Relay:
     async def _send_routes(self, channel: trio.socket.SocketType) -> None:
         """Send whatever differs from the routes that this process has, so a new one gets all."""
         sent: dict[str, Route] = {}
-        with suppress(OSError):  # the process has exited
+        with suppress(OSError):  # An error means that the process has exited.
             while True:
                 self._changed, wanted = trio.Event(), dict(self._routes)
                 for name in sent.keys() | wanted.keys():

@@ -49,7 +49,8 @@ _SYSTEM_CALLS: Final[frozenset[seccomp.Call]] = seccomp.COMPUTE | {
     seccomp.Only("socket", 0, socket.AF_INET),
     *("accept4", "connect", "getpeername", "getsockname", "getsockopt", "setsockopt", "ioctl"),
     *("epoll_ctl", "epoll_pwait", "epoll_wait"),
-    *("memfd_create", "openat"),  # Python reads a TLS key only from a path
+    # These two are needed because Python reads a TLS key only from a path.
+    *("memfd_create", "openat"),
 }
 
 
@@ -77,7 +78,8 @@ def _context(*, server: bool, identity: str = "") -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version, context.verify_mode = ssl.TLSVersion.TLSv1_3, ssl.CERT_REQUIRED
     if server:
-        context.num_tickets = 0  # a resumed session would skip the certificate
+        # Issue no tickets, because a resumed session would skip the certificate.
+        context.num_tickets = 0
     else:
         # This side is on loopback. Some systems prefer P-384, which takes four times the CPU time.
         context.set_ecdh_curve("prime256v1")
@@ -186,13 +188,13 @@ class Server:
                 self._pending.one(host, lambda: self._close(connection))
             )
             self._add(connection, plain, self._first, None)
-        except OSError:  # the client has left already
+        except OSError:  # The client has left already.
             self._close(connection)
 
     def _continue(self, end: _End) -> None:
         try:
             self._handshake(end)
-        except OSError:  # which includes the errors of TLS
+        except OSError:  # The errors of TLS are subclasses of OSError.
             self._close(end.connection)
 
     def _select(self, client: ssl.SSLSocket, name: str | None, _: ssl.SSLContext) -> int | None:
@@ -229,7 +231,8 @@ class Server:
         """Continue the handshake of the connection's last end. Raises OSError."""
         connection = end.connection
         if end is not connection.ends[-1]:
-            raise ConnectionResetError  # epoll reports only errors for a client that waits
+            # While a client waits for the backend's handshake, epoll reports only its errors.
+            raise ConnectionResetError
         try:
             end.tls.do_handshake()
         except ssl.SSLWantReadError:
@@ -252,7 +255,7 @@ class Server:
         with socket.socket() as plain:
             plain.setblocking(False)
             plain.connect_ex((LOOPBACK, backend.port))
-            plain.getpeername()  # raises unless it is connected
+            plain.getpeername()  # This raises an error unless the socket is connected.
             self._add(connection, plain, backend.connecting, backend.name)
 
     def _expire(self) -> None:
@@ -281,8 +284,8 @@ class Server:
             elif events & (select.EPOLLERR | select.EPOLLHUP):
                 raise ConnectionResetError
         except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
-            pass  # only a part of a record has arrived
-        except OSError:  # Raft connects again
+            pass  # Only a part of a TLS record has arrived.
+        except OSError:  # Raft will connect again.
             self._close(end.connection)
 
     def _send(self, target: _End, source: _End) -> None:

@@ -69,7 +69,7 @@ def replay(binary: Binary, directory: Path, file: Path) -> int:
         # rqlited makes db.sqlite anew, from its snapshot and its log.
         shutil.copytree(directory, files.rqlite, ignore=shutil.ignore_patterns("db.sqlite*"))
         for copied in files.path.rglob("*"):
-            copied.chmod(0o700)  # the original may be protected against writing
+            copied.chmod(0o700)  # The original may be protected against writing.
         files.temporary.mkdir()
         ports = free_port(LOOPBACK), free_port(LOOPBACK)
         spec = StartSpec(files.name, files.incarnation, 1, "alone", *ports)

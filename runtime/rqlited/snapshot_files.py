@@ -108,7 +108,8 @@ def _repair(files: ReplicaFiles) -> str:
     intact = {path: meta for path in found if (meta := _read(path)) is not None}
     torn = [path for path in found if path not in intact]
     if len(torn) != 1 or (order := _order(torn[0])) is None:
-        return ""  # more than one never happened so far: leave it to an operator
+        # Only a single torn snapshot has been seen so far. Leave anything else to an operator.
+        return ""
     (path,) = torn
     if not intact:
         _set_aside(files, path)
@@ -171,5 +172,6 @@ def _set_aside(files: ReplicaFiles, path: Path) -> None:
     aside.mkdir(mode=0o700)
     for part in path.parent.glob(f"{path.name}.*"):
         part.rename(aside / part.name)
-    path.rename(aside / path.name)  # last: if this is cut off before, it is done again
+    # Move the directory last, so that a repair that is interrupted earlier is done again.
+    path.rename(aside / path.name)
     sync_directory(path.parent)

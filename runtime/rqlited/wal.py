@@ -51,7 +51,7 @@ def _newest_first_page(index: Path) -> tuple[int, int]:
     """The last frame of the log with the first page, and the size of a page. 0: none has it."""
     try:
         file = os.open(index, os.O_RDONLY | os.O_CLOEXEC)
-    except FileNotFoundError:  # its process was killed
+    except FileNotFoundError:  # The index is missing if rqlited was killed.
         return 0, 0
     try:
         page, last = _INDEX.unpack(os.pread(file, _INDEX.size, 0))
@@ -111,7 +111,8 @@ def readers(files: ReplicaFiles) -> Readers:
     except struct.error as error:
         raise OSError("the index of the write-ahead log is not made yet") from error
     finally:
-        os.close(descriptor)  # this would release locks of this process, but it has none
+        # Closing would release this process's locks on the file, but it holds none.
+        os.close(descriptor)
     return Readers(newest, min(seen, default=None))
 
 

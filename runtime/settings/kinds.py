@@ -141,9 +141,8 @@ def format_duration(seconds: float) -> str:
     if seconds == 0:
         return "0"
     for unit, size in (("d", 86400), ("h", 3600), ("m", 60)):
-        if seconds % size == 0 and seconds >= size + (
-            unit == "m"
-        ):  # one minute is 60s, as the guide writes it
+        # One minute is written as 60s, as in the guide.
+        if seconds % size == 0 and seconds >= size + (unit == "m"):
             return f"{int(seconds // size)}{unit}"
     number, unit = (seconds, "s") if seconds >= 1 else (seconds * 1000, "ms")
     return f"{number:.3f}".rstrip("0").rstrip(".") + unit

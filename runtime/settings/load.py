@@ -124,7 +124,7 @@ def sections() -> dict[str, Any]:
 
 def _entries(section: str, value: Value) -> Iterator[tuple[str, Value]]:
     _kinds(section, value.location)
-    if value.data is None:  # every key of the section is commented out
+    if value.data is None:  # Every key of the section is commented out.
         return
     if not isinstance(value.data, Mapping):
         raise SettingsError(value.location, section, "is a section: indent its keys below it")
@@ -157,7 +157,8 @@ def _kind(section: str, key: str, location: Location) -> Kind[Any]:
 def _unknown(
     location: Location, key: str, known: Sequence[str] | Mapping[str, Any], elsewhere: list[str]
 ) -> SettingsError:
-    head, dot, last = key.rpartition(".")  # the section is right, only the last part is compared
+    # The section is known to be right, so only the last part of the key is compared.
+    head, dot, last = key.rpartition(".")
     close = difflib.get_close_matches(last, [name.rpartition(".")[2] for name in known], n=1)
     likely = elsewhere or [head + dot + name for name in close]
     advice = f"did you mean {likely[0]}?" if likely else f"there are {', '.join(known)}"
@@ -255,7 +256,8 @@ def check_tls(
         key = f"gateway.tls_{invalid.of}"
         raise SettingsError(locations.get(key, whole), key, str(invalid)) from None
     if gateway.tls_by_proxy and gateway.tls_certificate is not None:
-        # It would open the port in clear text on the day when somebody removes the certificate.
+        # This combination would open the port in clear text on the day when somebody removes the
+        # certificate.
         raise SettingsError(
             locations["gateway.tls_by_proxy"],
             "gateway.tls_by_proxy",

@@ -86,7 +86,8 @@ def normalized(statements: Sequence[Statement]) -> Normalized:
     """The normalized form of a request. A statement that it repeats is listed once."""
     if len(statements) == 1:
         return _of_statement(statements[0].sql[:READ], statements[0].verb)
-    if not statements:  # a step of a session that only fetches rows, or closes it
+    if not statements:
+        # This is a step of a session that only fetches rows, or that closes the session.
         return _finished("(no statement)", "(no statement)")
     parts, read = dict[str, Normalized](), 0
     for statement in statements[:_STATEMENTS]:
@@ -104,7 +105,8 @@ def _of_statement(sql: str, verb: str) -> Normalized:
         return _finished(verb.upper() or "?", verb.upper() or "?")
     tokens: list[tuple[str, str, str, str]] = _TOKEN.findall(sql)
     if len(sql) == READ:
-        del tokens[-2:]  # the end of the text, and a token that may be incomplete
+        # Drop the marker of the text's end, and the last token, which may be incomplete.
+        del tokens[-2:]
     text, shape = list[str](), list[str]()
     previous = ""
     for index, (space, value, word, symbol) in enumerate(tokens):
@@ -127,7 +129,8 @@ def _of_statement(sql: str, verb: str) -> Normalized:
 
 def _collapsed(text: str) -> str:
     """The text with ``(...)`` for each list of values, and with only one of several equal rows."""
-    text = _SIGNED.sub(r"\1?", text.lstrip().rstrip(" ,(+-"))  # it may have been cut within a list
+    # Strip trailing punctuation, because the text may have been cut within a list.
+    text = _SIGNED.sub(r"\1?", text.lstrip().rstrip(" ,(+-"))
     return _EQUAL_ROWS.sub(r"\1", _LIST.sub("(...)", text))
 
 

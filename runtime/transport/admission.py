@@ -62,7 +62,8 @@ class Slots:
         self._limit: Final = limit
         self._max_unknown: Final = max(1, limit // bounds.UNKNOWN_SHARE)
         self._known = known
-        self._held: dict[Any, tuple[str, Close]] = {}  # in the order of arrival
+        # The connections are kept in the order of their arrival.
+        self._held: dict[Any, tuple[str, Close]] = {}
 
     def enter(self, handle: Any, peer: str, close: Close) -> None:
         """Admit a connection, evicting another if needed. Raises :class:`Rejected`."""

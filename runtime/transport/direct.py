@@ -68,7 +68,7 @@ class Direct:
                 trio.move_on_after(bounds.GRACEFUL_CLOSE),
                 suppress(Exception),
             ):
-                await stream.reset()  # neither side needs a stream that has ended or was given up
+                await stream.reset()  # Neither side needs a stream that has ended or was given up.
 
     def _deliver(self, sender: str, frame: bytes) -> None:
         if self._inbox.banned(sender):

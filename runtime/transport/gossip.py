@@ -53,9 +53,8 @@ _module.RpcQueue = functools.partial(
 # signature, and our own heartbeats have the addresses already. If a record is older than the last
 # one, as after a clock was set back, libp2p ignores its sender for two hours.
 _module.maybe_consume_signed_record = _ignore_peer_record
-_module.SUBSCRIPTION_CHANNEL_SIZE = (
-    1  # broadcasts are delivered at once, below; the channel stays empty
-)
+# Broadcasts are delivered at once, by the code below, so the channel stays empty.
+_module.SUBSCRIPTION_CHANNEL_SIZE = 1
 
 
 def router(limit: int) -> GossipSub:
@@ -67,14 +66,16 @@ def router(limit: int) -> GossipSub:
         degree=8,
         degree_low=6,
         degree_high=max(12, min(limit, 16)),
-        heartbeat_interval=1,  # 120 s by default: late joiners get replays that are 22 s old
-        adaptive_gossip_enabled=False,  # stretches a heartbeat of 1 s to 30 s
-        # drops a node's own broadcasts above 10/s; our own limits are below
+        # With the default of 120 s, late joiners get replays that are 22 s old.
+        heartbeat_interval=1,
+        adaptive_gossip_enabled=False,  # Adaptive gossip stretches a heartbeat of 1 s to 30 s.
+        # Spam protection drops a node's own broadcasts above 10/s. Our own limits are below.
         spam_protection_enabled=False,
-        # rejects several peers of one address: three nodes on one machine
+        # Eclipse protection rejects several peers of one address, such as nodes on one machine.
         eclipse_protection_enabled=False,
         prune_back_off=5,
-        unsubscribe_back_off=1,  # 10 s by default: 8 s of loss after subscribing again
+        # With the default of 10 s, messages are lost for 8 s after subscribing again.
+        unsubscribe_back_off=1,
     )
 
 

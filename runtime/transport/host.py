@@ -145,9 +145,11 @@ class Host:
             ),
         )
         self.network: Any = self.libp2p.get_network()
-        # All peers share its limits, so one peer that uses them up would lock the others out.
+        # All peers share the resource manager's limits, so one peer that uses them up would lock
+        # the others out.
         self.network.set_resource_manager(None)
-        self.network.retry_config = RetryConfig(max_retries=0)  # our own loop dials again
+        # libp2p need not retry, because our own loop dials again.
+        self.network.retry_config = RetryConfig(max_retries=0)
         # libp2p dials every peer that it learns of, up to half of the high mark, whatever the low
         # marks are.
         self.network.auto_connector.maybe_connect = _no_auto_connect

@@ -108,9 +108,8 @@ def store(data_dir: Path, keyring: Keyring) -> None:
 
 
 def _write_missing(data_dir: Path, keyring: Keyring) -> None:
-    from cryptography.hazmat.primitives.asymmetric.ed25519 import (
-        Ed25519PrivateKey,
-    )  # 40 ms, needed here only
+    # This import takes 40 ms, and is needed only here.
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
     directory = data_dir / DIRECTORY
     directory.mkdir(mode=0o700, exist_ok=True)
@@ -120,10 +119,8 @@ def _write_missing(data_dir: Path, keyring: Keyring) -> None:
         write_atomic(directory / KEY, text, durable=True, private=True)
     if not (directory / SECRET).exists():
         store(data_dir, keyring)
-    for folder in (
-        directory,
-        data_dir,
-    ):  # also for files that an earlier start wrote and did not sync
+    # Always sync, because an earlier start may have written files and not synced them.
+    for folder in (directory, data_dir):
         sync_directory(folder)
 
 

@@ -84,7 +84,8 @@ class Inbox:
     def known(self) -> frozenset[str]:
         """The engine's known peers and the bootstrap peers."""
         now = self._known()
-        if now is not self._seen:  # the engine makes a new tuple when it learns of a peer
+        # The engine makes a new tuple when it learns of a peer, so comparing identities is enough.
+        if now is not self._seen:
             self._seen, self._kept = now, frozenset(now) | self._book.bootstrap
         return self._kept or self._book.bootstrap
 

@@ -107,14 +107,16 @@ class Muxer(yamux.Yamux):
         self._write_lock: Any = Lock()
 
     async def _write_frame(self, data: bytes) -> None:
-        async with self._write_lock:  # nothing is encrypted yet, so a caller may give up here
+        # Nothing is encrypted yet, so a caller may be cancelled while it waits for the lock.
+        async with self._write_lock:
             if self.event_shutting_down.is_set():
                 raise ConnectionClosedError("the connection has ended")
             with trio.move_on_after(bounds.WRITE_TIMEOUT, shield=True):
                 await self.secured_conn.write(data)
                 return
             await self.cut()
-        await trio.lowlevel.checkpoint_if_cancelled()  # the caller's own time is over as well
+        # If the caller's own timeout has passed as well, its cancellation comes first.
+        await trio.lowlevel.checkpoint_if_cancelled()
         raise ConnectionClosedError("the peer takes no data")
 
     async def cut(self) -> None:

@@ -116,9 +116,9 @@ class Session:
                     up()
                     await trio.sleep_forever()
                 finally:
-                    with trio.CancelScope(
-                        shield=True
-                    ):  # libp2p's own tasks still run here; without them closing hangs
+                    # Close the host while libp2p's own tasks still run, because closing hangs
+                    # without them.
+                    with trio.CancelScope(shield=True):
                         await host.close()
 
     async def open_request(self, peer: str) -> Any:
@@ -159,7 +159,7 @@ class Session:
         finally:
             del self._writers[peer]
         log.info("peer disconnected", peer=peer)
-        if self._host.connections(peer):  # the peer came back while the writer ended
+        if self._host.connections(peer):  # The peer came back while the writer was ending.
             self.on_connected(peer, streams)
 
     # Background tasks.
@@ -237,7 +237,8 @@ class _Notifee(INotifee):
         self._slots: Final = slots
 
     async def connected(self, network: INetwork, conn: INetConn) -> None:
-        with suppress(RuntimeError):  # the node is ending and its nursery is closed
+        # RuntimeError means that the node is ending, and that its nursery is closed.
+        with suppress(RuntimeError):
             self._session.on_connected(str(conn.muxed_conn.peer_id), self._streams)
 
     async def disconnected(self, network: INetwork, conn: INetConn) -> None:

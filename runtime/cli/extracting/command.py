@@ -88,7 +88,8 @@ def _scratch(output: Path) -> tempfile.TemporaryDirectory[str]:
 def _moment(at: str | None) -> int | None:
     if at is None:
         return None
-    from runtime.node.past import moment  # it takes long to load
+    # This module is imported only here, because it takes long to load.
+    from runtime.node.past import moment
 
     try:
         return moment(at, time.time_ns())
@@ -138,7 +139,7 @@ def _write(build: Callable[[Path], Built | None], output: Path, name: str, parti
             draft.flush()
             os.fsync(draft.fileno())
             file.parent.mkdir(mode=0o700, exist_ok=True)
-            os.link(draft.name, file)  # unlike a rename, this never replaces what is there
+            os.link(draft.name, file)  # Unlike a rename, a link never replaces an existing file.
     for directory in {file.parent, output}:
         sync_directory(directory)
     return f"{file}: {built.state}" + (built.loss and f"; it may lack writes: {built.loss}")

@@ -88,7 +88,8 @@ def local(path: Path, scratch: Path, locks: ExitStack) -> Source:
     version_file.check(directories.data_dir)
     locks.enter_context(_stopped(directories.data_dir / store.LOCK, "a node"))
     generation = directories.generation(files)
-    name = files.name if generation else path.name  # it has none if it was copied to another name
+    # A replica has no generation if its directory was copied to another name.
+    name = files.name if generation else path.name
     return Source({name: partial(_of_replica, files, generation)}, _ONE_REPLICA)
 
 

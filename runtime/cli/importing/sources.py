@@ -76,7 +76,8 @@ class Source:
 def opened(path: Path, trust: Trust | None = None) -> Generator[Source]:
     """``trust``: which part of an rqlite's directory counts. Raises :class:`Failed`, also for
     errors of reading within the block."""
-    path = path.resolve()  # the logs are beside the file, not beside a link to it
+    # Follow symbolic links, because the logs are beside the file, not beside a link to it.
+    path = path.resolve()
     try:
         with tempfile.TemporaryDirectory(prefix="torpor-import-") as place:
             stamps = _stamps(path)
@@ -134,7 +135,8 @@ def _with_its_log(path: Path, copy: Path) -> Path:
     for ending in endings:
         shutil.copyfile(f"{path}{ending}", f"{copy}{ending}")
     with connected(copy) as database:
-        database.execute("PRAGMA journal_mode = DELETE").fetchall()  # takes the log in
+        # Changing the journal mode moves the contents of the log into the file.
+        database.execute("PRAGMA journal_mode = DELETE").fetchall()
     return copy
 
 
@@ -222,10 +224,13 @@ def _run_dump(dump: Path, into: Path) -> None:
         connected(into) as database,
         dump.open(encoding="utf-8", newline="") as lines,
     ):
-        database.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)  # it shall write no other file
+        # Forbid ATTACH, so that the dump cannot write any other file.
+        database.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)
         for statement in _in_order(lines):
             if _SEQUENCE.match(statement) and not database.execute(_COUNTS).fetchall():
-                continue  # the last table with AUTOINCREMENT was dropped
+                # The last table with AUTOINCREMENT was dropped, so there is no sqlite_sequence to
+                # fill.
+                continue
             try:
                 database.execute(statement).fetchall()
             except apsw.SQLError as error:

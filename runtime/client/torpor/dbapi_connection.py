@@ -427,7 +427,7 @@ def _batches(statements: Iterable[Bound]) -> Iterator[list[Bound]]:
                 batch.append((sql, args))
                 characters += size
     except Exception:
-        if batch:  # as in sqlite3, the statements before a wrong parameter have their effect
+        if batch:  # As in sqlite3, the statements before a wrong parameter still take effect.
             yield batch
         raise
     if batch:

@@ -87,7 +87,8 @@ def translated(error: TorporError) -> Error:
     """The DB-API exception for a failed call."""
     code = "SQLITE_BUSY" if isinstance(error, Conflict) else error.code
     match error:
-        # Not an OperationalError, after which programs run their transaction again.
+        # These must not become an OperationalError, after which programs run their transaction
+        # again.
         case MayHaveCommitted() | ServerFailed():
             kind = InternalError
         case SQLRefused():

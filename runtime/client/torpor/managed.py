@@ -432,7 +432,9 @@ def migration_files(folder: Folder) -> dict[str, str]:
             found += [Path(directory, name) for name in names if not name.startswith(".")]
     files: dict[str, str] = {}
     for file in found:
-        try:  # of any other file, only its presence matters
+        try:
+            # Only SQL files and the journal are read. For any other file, only its presence
+            # matters.
             has_text = file.suffix == ".sql" or file.name == "_journal.json"
             text = file.read_bytes().decode() if has_text else ""
         except UnicodeDecodeError:

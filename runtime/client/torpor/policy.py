@@ -160,7 +160,7 @@ def conversation(
     """
     deadline, retry_deadline = now + timeout, now + min(retry_timeout, timeout)
     pause = FIRST_PAUSE * (1 + chance)
-    doubt = False  # an earlier try may have committed
+    doubt = False  # This becomes true once an earlier try may have committed.
     latest: dict[str, Problem] = {}
     while True:
         problem = None
@@ -187,7 +187,7 @@ def conversation(
                 raise error_of(
                     problem if problem.type == "unreachable" else evolve(problem, type="timeout")
                 )
-        assert problem is not None  # there is at least one gateway
+        assert problem is not None  # There is at least one gateway, so at least one try has failed.
         wait = max(pause, problem.retry_after or 0.0)
         if now + wait > retry_deadline:
             raise error_of(problem)

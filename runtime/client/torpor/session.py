@@ -76,7 +76,8 @@ class _Seen:
     def add(self, rows: Iterable[Row]) -> None:
         for row in rows:
             self.count += 1
-            self.digest.update(repr(row).encode())  # repr distinguishes 1 from 1.0
+            # The digest uses repr, because that distinguishes 1 from 1.0.
+            self.digest.update(repr(row).encode())
 
 
 @define
@@ -167,7 +168,8 @@ class Session:
         except NoSuchDatabase:
             if sql.pragma != "FOREIGN_KEYS" or sql.kind is Kind.READ:
                 raise
-            self._setup.append(sql.text)  # a dump begins so, before it creates its database
+            # A dump begins with this pragma, before it creates its database. Keep it for later.
+            self._setup.append(sql.text)
             return Written(0), RowBuffer(())
         buffer = RowBuffer(step.rows)
         if step.more:
@@ -209,7 +211,8 @@ class Session:
             raise Conflict(Problem(_GONE, f"the transaction was aborted: {detail}"))
 
     def _begin(self, sql: Sql) -> Exchange[None]:
-        if sql.deferred:  # it takes no lock, so it can travel with the next statement
+        # A deferred BEGIN takes no lock, so it can travel with the next statement.
+        if sql.deferred:
             self._transaction = _Transaction(sql.text)
             return
         self._transaction = transaction = _Transaction(None)
@@ -262,7 +265,7 @@ class Session:
         harmless = transaction.open and all(sql.kind is Kind.READ for sql, _ in batch)
         step = yield from self._send_within(transaction, call, harmless=harmless)
         if not transaction.open and len(step.results) < max(len(opening), 1):
-            return step  # BEGIN has failed, so the transaction is still pending
+            return step  # BEGIN has failed, so the transaction is still pending.
         self._observe(transaction, step)
         if writes:
             transaction.wrote = True
@@ -388,7 +391,8 @@ class Session:
                 with contextlib.suppress(TorporError):
                     ended = not (yield from self._send(self._call(["ROLLBACK"]))).in_transaction
             finally:
-                if not ended:  # without its token it can never commit, and it expires
+                # Without its token the transaction can never commit, and it expires on the server.
+                if not ended:
                     self._token = None
 
     def close(self) -> Exchange[None]:
@@ -398,7 +402,8 @@ class Session:
     def _release(self) -> Exchange[None]:
         if self._token is not None:
             call, self._token = self._call([], close=True), None
-            with contextlib.suppress(TorporError):  # then it expires
+            # If the request fails, the session expires on the server.
+            with contextlib.suppress(TorporError):
                 yield evolve(call, timeout=calls.CLOSE_S)
 
     # Requests.
@@ -506,7 +511,8 @@ class TransactionSession(Session):
 
     def commit(self) -> Exchange[None]:
         if self._transaction is not None and self._transaction.aborted is not None:
-            yield from self._release()  # no rollback follows at the end of a `with` block
+            # Release the session now, because no rollback follows at the end of a `with` block.
+            yield from self._release()
         try:
             yield from super().commit()
         except MayHaveCommitted:

@@ -205,7 +205,7 @@ def stored(value: Any) -> Value:
             raise ValueError("SQLite's integers have 64 bits")
         return number
     if isinstance(value, float):
-        return None if math.isnan(value) else float(value)  # SQLite itself stores NaN as NULL
+        return None if math.isnan(value) else float(value)  # SQLite itself stores NaN as NULL.
     if isinstance(value, (bytes, bytearray, memoryview)):
         return bytes(cast("bytes", value))
     raise TypeError(f"SQLite stores no {type(value).__name__}")
@@ -261,7 +261,7 @@ def decoded(body: bytes) -> tuple[Any, bool]:
     """A decoded JSON body, and whether it may contain values that are objects."""
     try:
         return orjson.loads(body), b'"base64"' in body
-    except orjson.JSONDecodeError:  # it rejects 9e999, which stands for infinity
+    except orjson.JSONDecodeError:  # orjson rejects 9e999, which stands for infinity.
         return json.loads(body), True
 
 

@@ -138,11 +138,13 @@ def survey(
     Raises :class:`BucketError` and OSError."""
     from concurrent.futures import ThreadPoolExecutor
 
-    if not prefix.catalog()[1] and not prefix.unreadable:  # a wrong secret ends it here
+    # If the secret is wrong, reading the catalog raises an error here.
+    if not prefix.catalog()[1] and not prefix.unreadable:
         objects = prefix.objects
         raise BucketError(f"{objects.url}/{objects.cluster} has no catalog, so it is no backup")
     catalog, serials = spool(prefix, scratch)
-    catalog.merge(prefix.catalog()[0])  # after the journal, which is compacted into it
+    # Read the catalog after the journal, because the journal is compacted into it.
+    catalog.merge(prefix.catalog()[0])
     found = Survey(
         keys=[api_key for api_key in catalog.keys.values() if not api_key.revoked],
         limits=[*catalog.limits.values()],

@@ -170,7 +170,8 @@ class Changes:
     def compare(self, stored: Catalog) -> None:
         """This is all that the bucket has. Whatever it lacks is sent, even a second time."""
         self._lost = stored.copy().merge(self.known)
-        self._lost.compacted = {}  # a wrong claim would hide a missing object of the journal
+        # Claim no compaction, because a wrong claim would hide a missing object of the journal.
+        self._lost.compacted = {}
         self.known.merge(stored)
         self._digest = None
 
@@ -200,6 +201,7 @@ class Changes:
         changes = self.known.merge(Catalog(databases, dropped, state.keys, state.quotas))
         lost, self._lost = self._lost, Catalog()
         for key in lost.databases.keys() & self.known.dropped.keys():
-            del lost.databases[key]  # it may have been erased since
+            # Do not send a dropped database again, because it may have been erased since.
+            del lost.databases[key]
         changes.merge(lost)
         return changes

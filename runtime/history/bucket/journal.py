@@ -185,7 +185,8 @@ class Journal:
                     break
                 cursor.read = max(cursor.read, through.index)
                 if writes:
-                    if cursor.sent == cursor.after:  # these writes build on this node's segments
+                    # These writes build on this node's segments, so the bucket needs those too.
+                    if cursor.sent == cursor.after:
                         self._upload(incarnation, Position(generation, cursor.after))
                     ranges.append(Range(incarnation, generation, cursor.sent, cursor.read, writes))
                     cursor.sent = cursor.read
@@ -194,7 +195,8 @@ class Journal:
                     return
                 self._behind[incarnation] = _Behind(writes[-1].time / 1e9)
         except (HistoryError, OSError, trio.TooSlowError) as error:
-            if isinstance(error, Gap):  # a snapshot has cut the log, so segments have these (H2)
+            if isinstance(error, Gap):
+                # A snapshot has cut the log, so the missing writes are in segments (H2).
                 self._cursors.pop(incarnation, None)
             because = f"the log of {incarnation} is not read: {str(error) or 'it takes too long'}"
             self._behind.setdefault(incarnation, _Behind(began)).because = because
@@ -209,6 +211,7 @@ class Journal:
             raise Gap(f"its history lacks the generation {generation}")
         receipt = self._state.receipts.get(incarnation)
         if receipt is None or receipt.through < Position(generation, sent):
-            self._upload(incarnation, Position(generation, sent))  # or the lag would count them
+            # Upload the segments up to here, or the lag would count their writes.
+            self._upload(incarnation, Position(generation, sent))
         self._cursors[incarnation] = _Cursor(generation, sent, sent, ours.archived(generation))
         return self._cursors[incarnation]

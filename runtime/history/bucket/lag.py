@@ -108,7 +108,8 @@ class Lag:
         incarnation, generation = replica.incarnation, replica.record.generation
         receipt = self._state.receipts.get(incarnation)
         reached = max(
-            generation.start if generation.evicted else NOTHING,  # H7
+            # Files are evicted only when the bucket has their contents (H7).
+            generation.start if generation.evicted else NOTHING,
             receipt.through if receipt else NOTHING,
             self._uploaded(incarnation),
             self._reached.get(incarnation, NOTHING),

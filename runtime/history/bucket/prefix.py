@@ -190,7 +190,8 @@ class Prefix:
         Raises :class:`WrongSecret` if the secret opens none of them."""
         for _ in range(_RELISTS):
             found, read, foreign = Catalog(), list[Stored](), None
-            with suppress(Missing):  # another node has replaced it
+            # If an object is missing, another node has replaced it, and the folder is listed again.
+            with suppress(Missing):
                 for stored in self.objects.list("catalog"):
                     try:
                         found.merge(_unpack(self.objects.read(stored), Catalog, stored))
@@ -220,7 +221,7 @@ class Prefix:
     def _list(self, folder: str) -> list[Stored]:
         found = self.objects.list(folder)
         for name in self.unreadable.keys() - {stored.name for stored in found}:
-            if name.startswith(f"{folder}/"):  # an operator has deleted it
+            if name.startswith(f"{folder}/"):  # An operator has deleted this unreadable object.
                 self.unreadable.pop(name, None)
         return [stored for stored in found if stored.name not in self.unreadable]
 

@@ -63,7 +63,8 @@ def run(prefix: Prefix, history: str, least: Position, scratch: Path, spare: int
                 raise HistoryError(f"its checkpoint and its writes give other rows at {at}")
     except contents.Unreadable as error:
         raise HistoryError(str(error)) from None
-    except (Unavailable, Missing, OSError) as error:  # missing: another member has just pruned it
+    except (Unavailable, Missing, OSError) as error:
+        # An object can be missing because another member has just pruned it.
         raise Inconclusive(str(error)) from None
     return head
 

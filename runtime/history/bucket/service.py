@@ -182,7 +182,9 @@ class Bucket:
             stored = msgspec.json.decode(self._file.read_bytes(), type=dict[str, _Uploaded])
         except (OSError, msgspec.MsgspecError):
             return
-        if known or self._prefix.journal():  # or else somebody has emptied the bucket
+        # If there is neither a catalog nor a journal, somebody has emptied the bucket, and the
+        # stored list of uploads is wrong.
+        if known or self._prefix.journal():
             self._uploaded = stored
 
     async def flush(self) -> None:
@@ -202,7 +204,7 @@ class Bucket:
         return True
 
     def _fail(self, what: str, error: Exception) -> None:
-        if not self._errors:  # one line for an outage, however many databases there are
+        if not self._errors:  # Log one line for an outage, however many databases there are.
             log.warning("bucket fails", what=what, because=str(error))
         self._errors[what] = str(error)
 
@@ -332,7 +334,7 @@ class Bucket:
             if history not in self._state.records:
                 raise Gap("the database was dropped")
             retention = self._histories.retention
-            # Not the member's own cutoff, which a full disk advances.
+            # Do not use the member's own cutoff here, because a full disk advances that.
             window = self._histories.archiver.cutoff(), retention.bookmarks(history)
             try:
                 known, head = await thread(
@@ -417,8 +419,10 @@ class Bucket:
         def delete() -> bool:
             found = history.segments()
             if any(segment.kind == "pin" and segment.generation > generation for segment in found):
-                return False  # this member has promised a reconfiguration to keep them (H6)
-            # First, since only the segments show that an old replica has nothing else.
+                # This member has promised a reconfiguration to keep the segments (H6).
+                return False
+            # Delete superseded replicas first, because only the segments show that an old replica
+            # has nothing else.
             self._histories.archiver.delete_superseded(incarnation, generation)
             for segment in sorted(found, key=lambda segment: segment.position, reverse=True):
                 if segment.kind != "link":
@@ -452,7 +456,8 @@ class Bucket:
             ]
             self._prefix.compact(old, self._erased)
             if old or self._prefix.unreadable:
-                stored.merge(self._prefix.update(known))  # also repairs a catalog that was lost
+                # The update also repairs a catalog that was lost.
+                stored.merge(self._prefix.update(known))
             left = len(old) < len(found) or bool(self._prefix.unreadable)
 
         while True:
@@ -479,7 +484,8 @@ class Bucket:
         found = Catalog()
         for _, entry in self._prefix.batches(self._prefix.journal()):
             found.merge(entry.catalog)
-        # After the journal, which is compacted into it. It also replaces a catalog that is gone.
+        # Read the catalog after the journal, because the journal is compacted into it. The update
+        # also replaces a catalog that is gone.
         found.merge(self._prefix.update(Catalog()))
         return found
 
@@ -562,7 +568,8 @@ class Bucket:
         return ours.head() is not None and (known is None or known.files != _digest(ours))
 
     async def _expire_dropped(self) -> None:
-        # Only when the journal has none of its writes, which a compaction would put back.
+        # Expire a database only when the journal has none of its writes, because a compaction would
+        # put them back.
         before = time.time() - self._schedule.keep - 3 * self._age
         dropped = self._journal.changes.known.dropped
         expired = [key for key, at in dropped.items() if at < before]
@@ -585,7 +592,8 @@ class Bucket:
             try:
                 self._directory.mkdir(mode=0o700, exist_ok=True)
                 await thread(write_atomic, self._file, data)
-            except OSError:  # after a restart, these histories are listed once more
+            except OSError:
+                # The file only saves work: after a restart, these histories are listed once more.
                 self._saved = False
 
     # Restore tests.
@@ -676,7 +684,9 @@ class Bucket:
 
     async def _upload_again(self, history: str) -> None:
         if (known := self._uploaded.get(history)) is not None:
-            known.files = ""  # so the bucket is listed, and gets what it has lost
+            # Forget which files were uploaded, so that the bucket is listed and gets what it has
+            # lost.
+            known.files = ""
         self._require(history, None, checkpoints=True)
         async with self._journal.lock:
             self._journal.rewind(history)

@@ -66,7 +66,7 @@ class BoundsMonitor:
     def check(self) -> None:
         shortage = self._reserve.shortage()
         if shortage and self._kill_disk_hogs(shortage):
-            return  # there may be enough room again at the next check
+            return  # There may be enough disk space again at the next check.
         if bool(shortage) != bool(self.shortage):
             if shortage:
                 log.warning("writes rejected", because=shortage, invariant="P37")

@@ -53,7 +53,8 @@ class DamageMonitor:
         checked, self._intact = self._intact, {}
         for run in [run for run in self._supervisor.running() if run.ready]:
             try:
-                with suppress(OSError, FilesReplaced, SnapshotLost):  # the next check tries again
+                # After one of these errors, the next check tries again.
+                with suppress(OSError, FilesReplaced, SnapshotLost):
                     modified = run.files.wal.stat().st_mtime_ns
                     if checked.get(run) != modified:
                         await trio.to_thread.run_sync(_read, run.files, abandon_on_cancel=True)

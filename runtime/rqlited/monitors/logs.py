@@ -89,7 +89,7 @@ class LogMonitor:
                     return
             taken = await self._supervisor.snapshot(files.incarnation, SNAPSHOT_S)
             deadline = trio.current_time() + INTERVAL_S
-            # rqlited takes none while it sends one, which it then does most of the time.
+            # rqlited takes no snapshot while it sends one, which it then does most of the time.
             while needed and _BEING_SENT in taken.error and trio.current_time() < deadline:
                 await trio.sleep(_POLL_S)
                 taken = await self._supervisor.snapshot(files.incarnation, SNAPSHOT_S)
@@ -113,7 +113,7 @@ async def _wait_for_short_readers(files: ReplicaFiles) -> bool:
             try:
                 now = readers(files)
             except OSError:
-                return False  # it is ending, or has only just begun
+                return False  # rqlited is ending, or has only just started.
             first = first or now
             written = now.newest != first.newest
             if now.oldest is None or (written and now.oldest >= first.newest):

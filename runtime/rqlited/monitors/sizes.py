@@ -111,7 +111,8 @@ class SizeMonitor:
 
     def _measure_running(self, running: Mapping[str, Run]) -> None:
         for key, run in running.items():
-            with contextlib.suppress(*_UNREADABLE):  # the next check tries again
+            # If the files are unreadable, the next check tries again.
+            with contextlib.suppress(*_UNREADABLE):
                 log = run.files.wal.stat()
                 written = (log.st_size, log.st_mtime_ns)
                 if written != self._logs.get(key):
@@ -119,7 +120,8 @@ class SizeMonitor:
                     self._logs[key] = written
 
     async def _measure_sleeping(self, running: Mapping[str, Run]) -> None:
-        changed = [*((self._logs.keys() | self._stale) - running.keys())]  # or they have ended
+        # Measure the replicas whose size is stale, and those whose process has ended.
+        changed = [*((self._logs.keys() | self._stale) - running.keys())]
         self._stale.clear()
         if len(self.sizes) != len(self._replicas):
             for key in self.sizes.keys() - self._replicas.keys():
@@ -133,7 +135,7 @@ class SizeMonitor:
             files = self._directories.replica(replica.internal, key)
             try:
                 found = await trio.to_thread.run_sync(self._size_at_rest, replica.record, files)
-            except OSError:  # it has no data yet, or its process was killed
+            except OSError:  # The replica has no data yet, or its process was killed.
                 found = self.sizes.get(key, 0)
             if key in self._replicas:
                 self._record(key, found)

@@ -97,7 +97,8 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
     def get_connection_params(self) -> dict[str, Any]:
         if not self.settings_dict["NAME"]:
             raise ImproperlyConfigured("NAME is the address: torpor://KEY@HOST:PORT/APP/DATABASE")
-        params = super().get_connection_params()  # reads transaction_mode and init_command
+        # The base class reads transaction_mode and init_command.
+        params = super().get_connection_params()
         for only_for_files in ("detect_types", "check_same_thread", "uri"):
             del params[only_for_files]
         dsn = str(params.pop("database"))

@@ -45,7 +45,8 @@ class SQLCompiler(compiler.SQLCompiler):
             return made(patterns.DAY if dates else patterns.MOMENT, self._counted(node, dates))
         else:
             return super().compile(node)
-        if _type_of(node) == "DecimalField":  # it is compared with numbers that come as text
+        # A decimal needs a cast, because it is compared with numbers that arrive as text.
+        if _type_of(node) == "DecimalField":
             pattern = f"CAST({pattern} AS NUMERIC)"
         return made(pattern, *map(self.compile, node.get_source_expressions()))
 
