@@ -72,8 +72,8 @@ def all_asleep(world: Several) -> None:
 
 def record(world: Several) -> Record:
     (node,) = [m.node for m in world.machines.values() if m.node is not None][:1]
-    (one,) = node.state.records.values()
-    return one
+    (only_record,) = node.state.records.values()
+    return only_record
 
 
 def here(world: Several, peer: str, incarnation: str) -> Replica:
@@ -106,7 +106,7 @@ def lose(world: Several, peer: str) -> None:
 def die(world: Several, peer: str) -> None:
     (group,) = world.groups.values()
     (replica,) = world.state(peer).replicas.values()
-    for node_id in [one for one, (owner, _run) in group.running.items() if owner == peer]:
+    for node_id in [node_id for node_id, (owner, _run) in group.running.items() if owner == peer]:
         del group.running[node_id]
     dead = {"code": -9, "cause": "killed", "wal_empty": False}
     world.step(

@@ -77,7 +77,7 @@ class Group:
         alive = sorted(self.voters & self.running.keys())
         if len(alive) <= len(self.voters) // 2:
             return None
-        return next((one for one in alive if one not in self.yields), alive[0])
+        return next((node_id for node_id in alive if node_id not in self.yields), alive[0])
 
 
 @define
@@ -220,7 +220,9 @@ class Several:
         """The machine stops: its node, and its rqlited processes."""
         self.machines[peer].node = None
         for group in self.groups.values():
-            for node_id in [one for one, (owner, _run) in group.running.items() if owner == peer]:
+            for node_id in [
+                node_id for node_id, (owner, _run) in group.running.items() if owner == peer
+            ]:
                 del group.running[node_id]
 
     def partition(self, *side: str) -> None:
@@ -339,7 +341,11 @@ class Several:
                 back(MILLISECOND, ip.VotersRemoved, **fields)
             case fx.Snapshot():
                 group = self.groups[action.incarnation]
-                mine = [one for one, where in group.running.items() if where == (peer, action.run)]
+                mine = [
+                    node_id
+                    for node_id, where in group.running.items()
+                    if where == (peer, action.run)
+                ]
                 applied = group.applied_by(mine[0], self.now) if mine else 0
                 back(
                     MILLISECOND,
@@ -351,7 +357,11 @@ class Several:
                 )
             case fx.Contents():
                 group = self.groups[action.incarnation]
-                mine = [one for one, where in group.running.items() if where == (peer, action.run)]
+                mine = [
+                    node_id
+                    for node_id, where in group.running.items()
+                    if where == (peer, action.run)
+                ]
                 read = self.copies(peer, action.thorough)
                 fields = {
                     "incarnation": action.incarnation,
@@ -371,7 +381,11 @@ class Several:
             case fx.Terminate():
                 group = self.groups[action.incarnation]
                 self.terminated.add((node, action.incarnation, action.run))
-                mine = [one for one, where in group.running.items() if where == (peer, action.run)]
+                mine = [
+                    node_id
+                    for node_id, where in group.running.items()
+                    if where == (peer, action.run)
+                ]
                 for node_id in mine:
                     del group.running[node_id]
                 back(
@@ -420,7 +434,9 @@ class Several:
                 pass
 
     def probed(self, group: Group, machine: Machine, probe: fx.Probe) -> dict[str, Any]:
-        me = next((one for one, where in group.running.items() if where[0] == machine.peer), None)
+        me = next(
+            (node_id for node_id, where in group.running.items() if where[0] == machine.peer), None
+        )
         ok = me is not None and (group.leader is not None or not probe.strong)
         if ok and probe.strong:
             group.applied, group.moved_at = group.applied + 1, self.now
@@ -439,7 +455,7 @@ class Several:
         if machine.node is not node or (node, start.incarnation, start.run) in self.terminated:
             return
         group = self.groups[start.incarnation]
-        running = [one for one, where in group.running.items() if where[0] == machine.peer]
+        running = [node_id for node_id, where in group.running.items() if where[0] == machine.peer]
         assert not running, f"two rqlited of {start.incarnation} on {machine.peer} (F45)"
         group.running[start.node_id] = (machine.peer, start.run)
         (group.yields.add if start.yields else group.yields.discard)(start.node_id)
@@ -538,7 +554,12 @@ class Several:
         }
 
     def incarnations(self) -> set[str]:
-        return {one for m in self.machines.values() if m.node for one in m.node.state.records}
+        return {
+            incarnation
+            for m in self.machines.values()
+            if m.node
+            for incarnation in m.node.state.records
+        }
 
     def events(self, event: str) -> list[str]:
         return [peer for _now, peer, decision in self.log if decision.event == event]

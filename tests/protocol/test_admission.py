@@ -98,7 +98,7 @@ def test_concurrent_creations_are_limited() -> None:
     assert solo.answers[requested[-1]].problem == "busy", "it would wait for longer than its client"
     solo.hold = set()
     solo.execute(solo.release(fx.Start))
-    assert all(solo.answers[one].problem is None for one in requested[:-1])
+    assert all(solo.answers[request].problem is None for request in requested[:-1])
 
 
 def test_longest_idle_database_is_evicted_to_make_room() -> None:
@@ -137,8 +137,8 @@ def test_wakes_and_creations_get_slots_in_order_of_arrival() -> None:
         requests.append(solo.query(name))
         solo.wait(limits.ROOM_POLL)
     solo.wait(10 * SECOND)
-    assert [one for one in solo.answers if one in requests] == requests
-    assert {solo.answers[one].problem for one in requests} == {None}
+    assert [request for request in solo.answers if request in requests] == requests
+    assert {solo.answers[request].problem for request in requests} == {None}
 
 
 def test_slot_queue_is_bounded_and_other_applications_go_first() -> None:

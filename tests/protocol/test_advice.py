@@ -22,7 +22,7 @@ def test_R61_findings_are_sorted_by_severity_and_vanish_with_their_causes() -> N
     for peer in ("p2", "p3"):
         world.crash(peer)
     world.run(10 * SECOND)
-    assert [one.severity for one in findings(world)] == ["critical", "critical", "info"]
+    assert [finding.severity for finding in findings(world)] == ["critical", "critical", "info"]
     assert "p2 is down. 1 database has 1 of 3 replicas and no quorum." in message_with(world)
     world.command("p1", Decommission, peer="p4", begin=False)
     for peer in ("p2", "p3"):
@@ -34,14 +34,16 @@ def test_R61_findings_are_sorted_by_severity_and_vanish_with_their_causes() -> N
 def test_R61_unresponsive_node_is_listed_before_lesser_warnings() -> None:
     kinds = ["node-down", "unresponsive", "overloaded", "shared-zone"]
     found = [advice.Finding("warning", kind, "") for kind in reversed(kinds)]
-    assert [one.kind for one in advice.worst_first(found)] == kinds
+    assert [finding.kind for finding in advice.worst_first(found)] == kinds
 
 
 def test_R61_cpu_warning_is_one_line_and_ends_with_the_overload() -> None:
     solo = with_databases(40, starts=1)
     lag(solo, 14)
     assert [solo.answers[solo.query(name)].problem for name in ("d0", "d1")] == ["busy", "busy"]
-    assert [one.kind for one in views.node(solo.node.state, solo.now).advice] == ["overloaded"]
+    assert [finding.kind for finding in views.node(solo.node.state, solo.now).advice] == [
+        "overloaded"
+    ]
     solo.step(PutToSleep, request=-1)
     solo.wait(10 * SECOND)
     assert views.node(solo.node.state, solo.now).advice == ()

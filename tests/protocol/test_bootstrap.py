@@ -54,7 +54,9 @@ def test_P12_all_members_bootstrap_with_the_same_voters_and_none_joins() -> None
     starts = watch(world, fx.Start)
     assert serves(world, "p1")
     assert [modes(starts, peer) for peer in ALL] == [["bootstrap", "restart"]] * 3
-    listed = tuple((record(world).node_id(one), one.address) for one in record(world).members)
+    listed = tuple(
+        (record(world).node_id(member), member.address) for member in record(world).members
+    )
     assert {start.voters for _, start in starts} == {listed, ()}
     assert not any(start.join for _, start in starts)
 
@@ -240,7 +242,11 @@ def test_P10_only_the_winner_of_competing_creations_is_acknowledged(seed: int) -
         for peer, request in requests.items():
             if request in world.answers and world.problem(request) == "busy":
                 requests[peer] = order(world, peer, origin=EMPTY)  # as the node does
-    assert sorted(world.problem(one) or "" for one in requests.values()) == ["", "exists", "exists"]
+    assert sorted(world.problem(request) or "" for request in requests.values()) == [
+        "",
+        "exists",
+        "exists",
+    ]
 
 
 @pytest.mark.parametrize(

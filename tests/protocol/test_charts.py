@@ -20,10 +20,10 @@ from protocol.replica.transitions import Subject
 def recorder(chart: Chart, true: tuple[str, ...]) -> Any:
     """A subject for which these guards hold, and which records its actions."""
     subject = SimpleNamespace(state=None, actions=[])
-    for one in chart.transitions:
-        for name in one.guards:
+    for transition in chart.transitions:
+        for name in transition.guards:
             setattr(subject, name, name in true)
-        for name in one.actions:
+        for name in transition.actions:
             setattr(subject, name, recording(subject.actions, name))
     return subject
 
@@ -38,14 +38,21 @@ def interpreted(chart: Chart, state: str, event: str, subject: Any) -> str | Non
         machine.send(event)
     except TransitionNotAllowed:
         return None
-    (target,) = (one.id for one in machine.configuration if not one.states)
+    (target,) = (substate.id for substate in machine.configuration if not substate.states)
     return target
 
 
 @pytest.mark.parametrize("chart", CHARTS, ids=lambda chart: chart.declaration.__name__)
 def test_library_and_table_agree_on_every_state_event_and_guard(chart: Chart) -> None:
-    for state, event in itertools.product(chart.states, {one.event for one in chart.transitions}):
-        guards = {name for one in chart.transitions if one.event == event for name in one.guards}
+    for state, event in itertools.product(
+        chart.states, {transition.event for transition in chart.transitions}
+    ):
+        guards = {
+            name
+            for transition in chart.transitions
+            if transition.event == event
+            for name in transition.guards
+        }
         for count in range(len(guards) + 1):
             for true in itertools.combinations(guards, count):
                 table, library = recorder(chart, true), recorder(chart, true)
@@ -55,9 +62,9 @@ def test_library_and_table_agree_on_every_state_event_and_guard(chart: Chart) ->
 
 
 def test_guards_are_properties_of_the_subject_and_actions_are_its_methods() -> None:
-    for one in LIFECYCLE.transitions:
-        assert all(isinstance(getattr(Subject, name), property) for name in one.guards)
-        assert all(callable(getattr(Subject, name)) for name in one.actions)
+    for transition in LIFECYCLE.transitions:
+        assert all(isinstance(getattr(Subject, name), property) for name in transition.guards)
+        assert all(callable(getattr(Subject, name)) for name in transition.actions)
 
 
 @pytest.mark.parametrize(

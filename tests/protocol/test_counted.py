@@ -195,7 +195,7 @@ def test_P33_active_record_from_before_the_sleep_does_not_wake_a_stopped_member(
     lost = PromiseRequest(incarnation, 6, "sleep", Stamp(1, 0, 0))
     world.step("p1", ip.Received, sender="p3", message=lost)
     until(world, "sleep committed", 3)
-    world.cut = {(one, "p2") for one in world.machines}
+    world.cut = {(peer, "p2") for peer in world.machines}
     world.run(500 * MILLISECOND)
     replica = here(world, "p2", incarnation)
     asleep_in, record = replica.stopping, replica.record

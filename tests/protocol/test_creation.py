@@ -239,7 +239,11 @@ def test_P11_higher_attempt_is_reported_only_by_a_node_that_rejects_the_creation
     requested = CreateRequest(Attempt(5, "p2"), "myapp", "users", 3)
     world.step("p3", ip.Received, sender="p2", message=requested)
     world.step("p3", ip.Received, sender="p1", message=StoreCreation(creation, creation.attempt))
-    assert [(one.stored, one.higher) for one in notified] == [(True, 0), (True, 0), (False, 5)]
+    assert [(response.stored, response.higher) for response in notified] == [
+        (True, 0),
+        (True, 0),
+        (False, 5),
+    ]
 
 
 def test_P61_syncing_node_promises_no_epoch() -> None:

@@ -68,10 +68,10 @@ class Directories(Three):
         if not held:
             return
         record = self.states[peer].records[held[pick % len(held)]]
-        epoch = max(one.version.epoch for one in self.facts[record.incarnation]) + 1
+        epoch = max(version.version.epoch for version in self.facts[record.incarnation]) + 1
         if members:
             stamp = Stamp(
-                0, max(one.stamp.epoch for one in self.facts[record.incarnation]) + 1, epoch
+                0, max(version.stamp.epoch for version in self.facts[record.incarnation]) + 1, epoch
             )
             record = evolve(
                 record, members=(Member("elsewhere", "h", 7000 + stamp.epoch),), stamp=stamp
@@ -167,7 +167,7 @@ def converges(history: list[tuple[Any, ...]]) -> None:
     all_of.exchange()
     for peer, state in all_of.states.items():
         expected = all_of.expected()
-        known = {one for other in all_of.states.values() for one in other.records}
+        known = {incarnation for other in all_of.states.values() for incarnation in other.records}
         assert set(state.records) == known, f"{peer} has another directory (F20)"
         for incarnation, record in state.records.items():
             assert incarnation not in all_of.dropped, "what was dropped is back (F26, F31)"
@@ -207,7 +207,7 @@ def test_order_and_duplication_of_updates_do_not_change_the_directory(
     contexts: set[tuple[Any, ...]] = set()
     for _ in range(3):
         fresh = Directories()
-        order = [*record_update, *(one for one in record_update if chance.random() < 0.5)]
+        order = [*record_update, *(update for update in record_update if chance.random() < 0.5)]
         chance.shuffle(order)
         for message in order:
             fresh.deliver("p2", "p1", message)
@@ -274,7 +274,7 @@ def test_sync_cost_depends_only_on_the_differences() -> None:
             all_of.deliver("p1", to, message)
         all_of.flying.clear()
     world = sum(
-        len(codec.encode(RecordUpdate(one))) for one in all_of.states["p1"].records.values()
+        len(codec.encode(RecordUpdate(stored))) for stored in all_of.states["p1"].records.values()
     )
     for n in range(10):
         all_of.update("p1", 97 * n, members=False)
@@ -288,9 +288,9 @@ def test_sync_cost_depends_only_on_the_differences() -> None:
         sent.append(message)
         all_of.deliver(sender, to, message)
     assert digest.root(all_of.states["p3"]) == digest.root(all_of.states["p1"])
-    assert sum(len(one.records) for one in sent if isinstance(one, SyncRecords)) <= 20
+    assert sum(len(message.records) for message in sent if isinstance(message, SyncRecords)) <= 20
     assert len(sent) <= 100
-    size = sum(len(codec.encode(one)) for one in sent)
+    size = sum(len(codec.encode(message)) for message in sent)
     changes = size - len(digest.leaves(all_of.states["p1"]))
     assert changes < 30 * 200 < world / 10, (
         f"{changes} bytes for thirty changes in a world of {world}"
@@ -379,7 +379,9 @@ def clock_in_the_tie_break(patch: pytest.MonkeyPatch) -> None:
 def half_a_hash(patch: pytest.MonkeyPatch) -> None:
     """Two versions of one incarnation look alike in a list."""
     patch.setattr(
-        digest, "short", lambda _state, one: hashlib.blake2b(one.encode(), digest_size=8).digest()
+        digest,
+        "short",
+        lambda _state, incarnation: hashlib.blake2b(incarnation.encode(), digest_size=8).digest(),
     )
 
 

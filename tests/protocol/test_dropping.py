@@ -184,7 +184,7 @@ def test_drop_completes_after_its_coordinator_crashes() -> None:
     world.lose = nothing
     client = world.query("p2")
     world.run(15 * SECOND)
-    assert not world.incarnations() & {one for _, one in world.trash}
+    assert not world.incarnations() & {incarnation for _, incarnation in world.trash}
     assert {peer for peer, _ in world.trash} >= {"p2", "p3"}
     assert client in world.answers
 

@@ -131,7 +131,7 @@ def test_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_leaves() 
     world.lose = lambda _from, _to, request: (
         isinstance(request, PromiseRequest) and request.purpose == "replace"
     )
-    for peer in sorted(one.partition(".")[0] for one in group.voters)[3:]:
+    for peer in sorted(node_id.partition(".")[0] for node_id in group.voters)[3:]:
         world.crash("p1")  # it forgets for how long the one that leaves has had no vote
         world.boot("p1")
         without_room(world, peer, then=3 * SECOND)

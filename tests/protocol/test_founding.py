@@ -394,9 +394,9 @@ def test_P61_configured_peer_is_known_before_its_first_heartbeat() -> None:
     assert reachable == [True, False, False]
     fields = (b"k" * 32, "myapp", "read")
     (answer,) = [
-        one
-        for one in node.step(ip.CreateKey(9, -1, "00c0ffee", *fields)).actions
-        if isinstance(one, Answer)
+        action
+        for action in node.step(ip.CreateKey(9, -1, "00c0ffee", *fields)).actions
+        if isinstance(action, Answer)
     ]
     assert "these nodes are down, and will learn of it when they are back: p2" in answer.detail
 

@@ -227,7 +227,11 @@ def test_P4_replayed_messages_of_a_whole_lifecycle_change_no_state(again: str) -
     world.run(12 * SECOND)
     world.query("p1")
     world.run(3 * SECOND)
-    late = [one for one in reachable if not isinstance(one[2], IdleUpdate | CreateRequest)]
+    late = [
+        delivery
+        for delivery in reachable
+        if not isinstance(delivery[2], IdleUpdate | CreateRequest)
+    ]
     if again == "asleep":
         world.run(10 * SECOND)
     elif again == "being voted for":

@@ -148,7 +148,7 @@ def test_P23_keys_survive_a_node_restart() -> None:
     assert answer_to(solo, ip.CreateKey, **fields("00000002")).problem is None
     answer_to(solo, ip.RevokeKey, id=ID)
     solo.boot()
-    assert {one.id: one.revoked for one in solo.node.state.keys.values()} == {
+    assert {api_key.id: api_key.revoked for api_key in solo.node.state.keys.values()} == {
         ID: True,
         "00000002": False,
     }
@@ -159,7 +159,7 @@ def test_R61_key_creation_and_revocation_are_each_logged_once() -> None:
     answer_to(solo, ip.CreateKey, **fields())
     answer_to(solo, ip.RevokeKey, id=ID)
     answer_to(solo, ip.RevokeKey, id=ID)
-    assert [one for one in solo.events() if "key" in one] == ["key created", "key revoked"]
+    assert [event for event in solo.events() if "key" in event] == ["key created", "key revoked"]
 
 
 def test_R36_rejected_key_command_states_its_reason() -> None:
@@ -198,7 +198,7 @@ def test_new_worker_receives_every_key() -> None:
     effects = solo.step(ip.WorkerJoined, worker=2)
     parts = [action for action in effects.actions if isinstance(action, fx.Keys)]
     assert {part.worker for part in parts} == {2}
-    assert len({one.id for part in parts for one in part.keys}) == limits.KEYS_PAGE + 1
+    assert len({api_key.id for part in parts for api_key in part.keys}) == limits.KEYS_PAGE + 1
     assert [part.complete for part in parts] == [False, False, True], (
         "only the last part makes them complete"
     )
@@ -280,16 +280,16 @@ def test_P23_nodes_converge_to_the_union_of_keys_and_revocations(
     for step in history:
         rings.play(step)
         for state in rings.states.values():
-            revoked |= {one.digest for one in state.keys.values() if one.revoked}
-    known = {one for state in rings.states.values() for one in state.keys}
+            revoked |= {api_key.digest for api_key in state.keys.values() if api_key.revoked}
+    known = {key_digest for state in rings.states.values() for key_digest in state.keys}
     rings.exchange()
     for state in rings.states.values():
-        assert {one: one_key.revoked for one, one_key in state.keys.items()} == {
-            one: one in revoked for one in known
+        assert {key_digest: one_key.revoked for key_digest, one_key in state.keys.items()} == {
+            key_digest: key_digest in revoked for key_digest in known
         }
         fresh = NodeState(Config("fresh"))
-        for one in state.keys.values():
-            digest.replace_key(fresh, one)
+        for api_key in state.keys.values():
+            digest.replace_key(fresh, api_key)
         assert digest.key_leaves(fresh) == digest.key_leaves(state), (
             "the digest is that of the keys, not of their history"
         )
@@ -299,13 +299,15 @@ def test_P23_nodes_converge_to_the_union_of_keys_and_revocations(
 def test_P23_late_key_update_does_not_undo_a_revocation() -> None:
     rings = Rings()
     rings.play(("create", "p1", 0))
-    early = [one for one in rings.flying if one[1] == "p2"]
+    early = [delivery for delivery in rings.flying if delivery[1] == "p2"]
     rings.play(("revoke", "p1", 0))
     while rings.flying:
         rings.deliver(*rings.flying.pop(0))
     for late in early:
         rings.deliver(*late)
-    assert all(one.revoked for state in rings.states.values() for one in state.keys.values())
+    assert all(
+        api_key.revoked for state in rings.states.values() for api_key in state.keys.values()
+    )
 
 
 def test_page_of_keys_stays_below_the_bound_however_long_the_names() -> None:
@@ -320,7 +322,7 @@ def test_sync_of_one_missing_key_sends_only_its_digest_leaf() -> None:
     rings = Rings()
     for n in range(1000):
         rings.play(("create", "p1", n))
-        rings.flying = [one for one in rings.flying if n and one[1] == "p2"]
+        rings.flying = [delivery for delivery in rings.flying if n and delivery[1] == "p2"]
         while rings.flying:
             rings.deliver(*rings.flying.pop(0))
     rings.sync("p2", "p1")
@@ -329,7 +331,7 @@ def test_sync_of_one_missing_key_sends_only_its_digest_leaf() -> None:
         sent.append(rings.flying[0][2])
         rings.deliver(*rings.flying.pop(0))
     assert len(rings.states["p2"].keys) == 1000
-    assert sum(len(one.keys) for one in sent if isinstance(one, SyncKeys)) < 20
+    assert sum(len(message.keys) for message in sent if isinstance(message, SyncKeys)) < 20
 
 
 def test_P23_tie_break_between_duplicate_keys_is_fixed() -> None:

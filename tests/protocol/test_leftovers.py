@@ -21,7 +21,11 @@ INTERNAL = "myapp_users"
 def poll(world: Several, peer: str, *incarnations: str) -> None:
     """The node finds data of these. The next look comes later than the time of grace."""
     with patch.object(limits, "ORPHAN_GRACE", SECOND):
-        world.step(peer, ip.DataFound, places=tuple((INTERNAL, one) for one in incarnations))
+        world.step(
+            peer,
+            ip.DataFound,
+            places=tuple((INTERNAL, incarnation) for incarnation in incarnations),
+        )
     world.run(2 * SECOND)
 
 
@@ -66,7 +70,7 @@ def test_data_that_no_node_knows_is_kept_until_an_operator_drops_it() -> None:
         poll(world, "p1", "ffff-7-00", "no incarnation")
         assert not world.trash
     advice = message_with(world, "p1").splitlines()
-    assert any("torpor drop myapp/users --incarnation ffff-7-00" in one for one in advice), advice
+    assert any("torpor drop myapp/users --incarnation ffff-7-00" in line for line in advice), advice
     assert world.command("p1", ip.DropDatabase, incarnation="ffff-7-00").problem is None
     assert world.trash == {("p1", "ffff-7-00")}
     assert len(world.incarnations()) == 1

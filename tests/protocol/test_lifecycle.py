@@ -705,7 +705,9 @@ def test_number_of_clients_waiting_for_a_database_is_bounded(
     solo = Solo() if waits == "for its creation" else Solo().asleep()
     solo.hold.add(fx.Start)
     requests = [solo.query() for _ in range(3)]
-    assert [solo.answers[one].problem for one in requests if one in solo.answers] == ["busy"]
+    assert [solo.answers[request].problem for request in requests if request in solo.answers] == [
+        "busy"
+    ]
 
 
 def test_R61_node_logs_the_databases_that_it_found_at_startup() -> None:
@@ -713,6 +715,8 @@ def test_R61_node_logs_the_databases_that_it_found_at_startup() -> None:
     solo.query("books")
     solo.log.clear()
     solo.boot()
-    (found,) = [one for one in solo.log if getattr(one, "event", "") == "reconciliation results"]
+    (found,) = [
+        entry for entry in solo.log if getattr(entry, "event", "") == "reconciliation results"
+    ]
     wanted = {"active": 1, "hibernating": 1, "quarantined": 0, "dropped": 0}
     assert dict(found.fields) == wanted

@@ -21,7 +21,7 @@ def test_R63_awake_set_tracks_the_load_and_is_checked_by_the_invariants() -> Non
     (incarnation,) = state.replicas
     assert (state.load(), state.awake) == (0, set())
     state.awake.add(incarnation)
-    assert any("counted as awake" in each for each in violations(state))
+    assert any("counted as awake" in violation for violation in violations(state))
     state.awake = {"another"}
     assert "a database without a replica here counts against max_databases" in list(
         violations(state)

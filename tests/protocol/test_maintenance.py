@@ -20,7 +20,7 @@ def test_R68_decommissioning_member_is_replaced_by_another_node() -> None:
     assert decommission(world, "p2", "p3").problem is None
     until(world, "replaced here")
     assert record(world).peers == ("p1", "p2", "p4")
-    named = {one.node_id(record(world).incarnation) for one in record(world).members}
+    named = {member.node_id(record(world).incarnation) for member in record(world).members}
     assert voters(world) == named
     world.run(60 * SECOND)
     assert len(world.events("candidate nominated")) == 1
@@ -32,7 +32,7 @@ def test_R68_status_reports_that_the_replicas_of_a_decommissioning_node_are_movi
     world = created()
     decommission(world, "p1", "p3")
     until(world, "candidate nominated")
-    (line,) = [one for one in message_with(world, "p1").splitlines() if "p3" in one]
+    (line,) = [line for line in message_with(world, "p1").splitlines() if "p3" in line]
     assert "They move a few at a time" in line
 
 
@@ -111,10 +111,10 @@ def test_R68_decommissioning_node_gets_nothing_new_and_a_new_database_lacks_a_re
     world.run(3 * SECOND)
     assert world.problem(request) is None
     assert not world.state("p2").replicas
-    assert [one.peer for one in record(world).joined] == ["p1", "p3"]
+    assert [member.peer for member in record(world).joined] == ["p1", "p3"]
     decommission(world, "p1", "p2", begin=False)
     until(world, "copy complete")
-    assert sorted(one.peer for one in record(world).joined) == ["p1", "p2", "p3"]
+    assert sorted(member.peer for member in record(world).joined) == ["p1", "p2", "p3"]
 
 
 def test_R68_decommission_survives_a_restart_until_it_is_cancelled() -> None:

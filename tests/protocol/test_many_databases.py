@@ -131,11 +131,13 @@ def test_catalog_indexes_stay_consistent_with_the_records(
             catalog.put(records[number])
         elif number in records:
             catalog.remove(records.pop(number), last_of_name=number ^ 1 not in records)
-    names = sorted({f"myapp/{one.creation.name}" for one in records.values()})
+    names = sorted({f"myapp/{record.creation.name}" for record in records.values()})
     assert (list(catalog.names), catalog.per_app["myapp"]) == (names, len(names))
-    assert catalog.per_node == Counter(peer for one in records.values() for peer in one.peers)
-    grouped = [(group.example, one) for group in catalog.groups() for one in group.records.values()]
-    assert Counter(one for _, one in grouped) == Counter(records.values())
+    assert catalog.per_node == Counter(peer for record in records.values() for peer in record.peers)
+    grouped = [
+        (group.example, record) for group in catalog.groups() for record in group.records.values()
+    ]
+    assert Counter(record for _, record in grouped) == Counter(records.values())
     assert all((a.phase, a.membership) == (b.phase, b.membership) for a, b in grouped)
 
 
@@ -162,9 +164,9 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Several:
     world.run(5 * SECOND)
     for peer in ("p1", "p2", "p3"):
         world.crash(peer)
-        for one in map(numbered, range(MANY)):
-            promise = rows.NamePromise(one.creation.internal, Attempt(2, "p2"))
-            world.machines[peer].rows[f"record/{one.incarnation}"] = codec.encode(one)
+        for record in map(numbered, range(MANY)):
+            promise = rows.NamePromise(record.creation.internal, Attempt(2, "p2"))
+            world.machines[peer].rows[f"record/{record.incarnation}"] = codec.encode(record)
             world.machines[peer].rows[f"name/{promise.internal}"] = codec.encode(promise)
         world.boot(peer)
     world.run(3 * SECOND)
@@ -212,7 +214,7 @@ def test_P61_new_node_fetches_each_record_once_however_long_that_takes(
 def test_P20_one_step_writes_the_seen_row_of_a_store_once() -> None:
     records = tuple(numbered(number, "234") for number in (6, 2, 4))
     writes = Bench().gets(ms.SyncRecords(0, 0, records, (), ())).effects.writes
-    seen = [codec.decode_row(one.value or b"") for one in writes if one.key == "seen/s9"]
+    seen = [codec.decode_row(write.value or b"") for write in writes if write.key == "seen/s9"]
     assert seen == [rows.Seen("s9", 0, (3, 3, 5, 5, 7, 7))]
 
 

@@ -115,7 +115,7 @@ def test_background_wakes_leave_room_for_a_wake_that_a_client_waits_for() -> Non
         solo.step(ip.SealedReadServed, incarnation=view.incarnation)
     solo.wait(solo.config.wake_behind + MILLISECOND)
     solo.query("d9")
-    assert [one.internal[-2:] for one in solo.actions(fx.Start)] == ["d0", "d1", "d9"]
+    assert [start.internal[-2:] for start in solo.actions(fx.Start)] == ["d0", "d1", "d9"]
 
 
 @pytest.mark.parametrize("exist", [True, False], ids=["wakes", "creations"])
@@ -137,10 +137,10 @@ def test_one_application_never_gets_all_slots() -> None:
     solo.query("users", "other")
     solo.wait(2 * TIMEOUT)
     requests = [solo.query(f"d{number}") for number in range(10)]
-    assert [one in solo.answers for one in requests] == [True] * 9 + [False]
+    assert [request in solo.answers for request in requests] == [True] * 9 + [False]
     assert "myapp_d9" not in solo.node.state.names, "nothing is stored for a name that waits"
     solo.wait(2 * SECOND)
-    assert {solo.answers[one].problem for one in requests} == {None}
+    assert {solo.answers[request].problem for request in requests} == {None}
     assert asleep(solo) == ["d0", "users"], "it makes room among its own"
     assert solo.answers[solo.query("users", "other")].problem is None
     assert asleep(solo) == ["d0"]

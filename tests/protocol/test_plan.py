@@ -36,14 +36,14 @@ def group(
         [peer for peer in listed.peers if peer not in unreachable],
         peers(dead),
         peers(decommissioning),
-        tuple(one.node_id(ID) for one in listed.joined if one.peer not in peers(voteless)),
+        tuple(member.node_id(ID) for member in listed.joined if member.peer not in peers(voteless)),
         peers(voteless),
         **fields,
     )
 
 
 def digits(step: Step) -> str:
-    return "".join(one.peer[1:] for one in step.members)
+    return "".join(member.peer[1:] for member in step.members)
 
 
 @pytest.mark.parametrize(
@@ -145,7 +145,11 @@ def all_groups() -> Iterator[Group]:
         joined = "12345"[:size]
         for chosen in product(("healthy", "decommissioning"), *[states] * (size - 1)):
             facts: dict[str, Any] = {
-                state: "".join(n for n, one in zip(joined, chosen, strict=True) if one == state)
+                state: "".join(
+                    n
+                    for n, member_state in zip(joined, chosen, strict=True)
+                    if member_state == state
+                )
                 for state in states[1:]
             }
             yield group(joined, wanted, **facts)
@@ -158,19 +162,19 @@ def all_groups() -> Iterator[Group]:
 @pytest.mark.slow
 def test_P5_P53_every_step_for_every_group_of_up_to_five_members_is_safe() -> None:
     kinds: Counter[str] = Counter()
-    for one in all_groups():
-        if (step := plan(one, EPOCH)) is None:
+    for case in all_groups():
+        if (step := plan(case, EPOCH)) is None:
             continue
         kinds[step.kind] += 1
-        after = one.record.of(step.members)
-        old, new = {*one.record.joined}, {*after.joined}
-        assert len({m.peer for m in old} - {m.peer for m in new}) <= 1, ("one leaves", one)
-        assert new - old <= {step.joiner}, ("only the joiner joins", one)
-        assert len({*after.peers}) == len(after.peers), ("a node is listed once", one)
-        assert {m.node_id(ID) for m in old - new} <= {*step.remove_voters}, ("P53", one)
-        assert not {m.node_id(ID) for m in new} & {*step.remove_voters}, ("others vote", one)
-        assert after.counts("p1"), ("the leader cannot remove its own vote", one)
-        assert len(new) >= min(len(old), one.record.wanted), ("it does not shrink", one)
+        after = case.record.of(step.members)
+        old, new = {*case.record.joined}, {*after.joined}
+        assert len({m.peer for m in old} - {m.peer for m in new}) <= 1, ("one leaves", case)
+        assert new - old <= {step.joiner}, ("only the joiner joins", case)
+        assert len({*after.peers}) == len(after.peers), ("a node is listed once", case)
+        assert {m.node_id(ID) for m in old - new} <= {*step.remove_voters}, ("P53", case)
+        assert not {m.node_id(ID) for m in new} & {*step.remove_voters}, ("others vote", case)
+        assert after.counts("p1"), ("the leader cannot remove its own vote", case)
+        assert len(new) >= min(len(old), case.record.wanted), ("it does not shrink", case)
         if step.kind == "remove":
-            assert enough(one.live, after), ("the others are a quorum", one)
+            assert enough(case.live, after), ("the others are a quorum", case)
     assert kinds.keys() == {*get_args(get_type_hints(Step)["kind"])} - {"purge"}

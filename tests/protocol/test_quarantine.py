@@ -61,7 +61,7 @@ def notify(world: Several, record: Record, *peers: str) -> None:
 def receive(world: Several, message: object, *peers: str) -> None:
     """Each of these nodes (none: all) hears it from another one."""
     for peer in peers or tuple(world.machines):
-        sender = next(one for one in world.machines if one != peer)
+        sender = next(other_peer for other_peer in world.machines if other_peer != peer)
         world.step(peer, ip.Received, sender=sender, message=message)
 
 
@@ -88,11 +88,13 @@ def test_P15_name_conflict_keeps_one_database_serving_and_quarantines_the_other(
     world.run(5 * SECOND)
     assert phase(world, mine) == {"quarantined"}, world.story()
     assert phase(world, other(LATE).incarnation) == {"active"}
-    assert {peer for peer, one in acts if isinstance(one, fx.Terminate)} == {"p1", "p2", "p3"}
+    assert {peer for peer, action in acts if isinstance(action, fx.Terminate)} == {"p1", "p2", "p3"}
     assert {
-        peer for peer, one in acts if isinstance(one, fx.Forget) and one.incarnation == mine
+        peer
+        for peer, action in acts
+        if isinstance(action, fx.Forget) and action.incarnation == mine
     } >= {"p1", "p2", "p3"}
-    assert not [one for _peer, one in acts if isinstance(one, fx.RemoveReplica | fx.Start)]
+    assert not [action for _peer, action in acts if isinstance(action, fx.RemoveReplica | fx.Start)]
     assert not world.groups[mine].running
     assert set(world.events("quarantined")) == {"p1", "p2", "p3"}
     assert set(world.events("conflict")) >= {"p2"}
@@ -107,7 +109,9 @@ def test_P15_name_conflict_keeps_one_database_serving_and_quarantines_the_other(
             for line in map(str, views.node(state, world.now).advice)
         )
         (shown,) = [
-            one for one in views.directory(state, state.records.values()) if one.incarnation == mine
+            view
+            for view in views.directory(state, state.records.values())
+            if view.incarnation == mine
         ]
         assert "quarantined" in shown.error
         assert (shown.phase, state.load()) == ("quarantined", 0)
@@ -161,7 +165,7 @@ def test_P15_clients_of_a_quarantined_database_are_routed_to_the_winner() -> Non
     notify(world, chosen)
     world.run(2 * SECOND)
     assert phase(world, mine) == {"quarantined"}
-    assert [world.hops(one) for one in (inside, outside)] == [["p3"], ["p3"]], world.story()
+    assert [world.hops(request) for request in (inside, outside)] == [["p3"], ["p3"]], world.story()
 
 
 def test_P15_node_with_both_conflicting_databases_reopens_the_winners_gate() -> None:
@@ -236,16 +240,24 @@ def test_P15_name_conflict_has_the_same_winner_in_every_merge_order(
             )  # traffic changes nothing
             directory.merge(Turn(state, 1), busier)
         states.append(state)
-        free = [one.incarnation for one in state.records.values() if one.phase != "quarantined"]
+        free = [
+            record.incarnation for record in state.records.values() if record.phase != "quarantined"
+        ]
         assert free == [chosen.incarnation]
         assert directory.chosen(state, "myapp_users") == state.records[chosen.incarnation]
     for state in states:  # and they stay alike when they tell each other
-        for record in [one for peer in states for one in list(peer.records.values())]:
+        for record in [
+            known_record for peer in states for known_record in list(peer.records.values())
+        ]:
             directory.merge(Turn(state, 1), record)
     assert (
         len(
             {
-                tuple(sorted((one, record.phase) for one, record in state.records.items()))
+                tuple(
+                    sorted(
+                        (incarnation, record.phase) for incarnation, record in state.records.items()
+                    )
+                )
                 for state in states
             }
         )
@@ -291,10 +303,10 @@ def test_P15_record_merge_stays_a_semilattice_with_quarantines(
 
 def test_P15_only_a_later_generation_ends_a_quarantine() -> None:
     state = NodeState(Config("p1"), store="aa")
-    one = other(EARLY)
-    for record in (quarantined(one), evolve(one, version=Version(1, 50, 0, "ff"))):
+    loser = other(EARLY)
+    for record in (quarantined(loser), evolve(loser, version=Version(1, 50, 0, "ff"))):
         directory.merge(Turn(state, 1), record)
-    assert state.records[one.incarnation].phase == "quarantined"
-    assert state.records[one.incarnation].version.epoch == 50
-    directory.merge(Turn(state, 1), evolve(one, version=Version(2, 1, 0, "ff")))
-    assert state.records[one.incarnation].phase == "active"
+    assert state.records[loser.incarnation].phase == "quarantined"
+    assert state.records[loser.incarnation].version.epoch == 50
+    directory.merge(Turn(state, 1), evolve(loser, version=Version(2, 1, 0, "ff")))
+    assert state.records[loser.incarnation].phase == "active"

@@ -42,7 +42,7 @@ def limit(world: Several, peer: str, app: str = "shop", **values: int) -> fx.Ans
 
 
 def table(world: Several, peer: str) -> dict[str, int]:
-    return {one.kind: one.value for one in world.state(peer).quotas.values()}
+    return {quota.kind: quota.value for quota in world.state(peer).quotas.values()}
 
 
 def test_R69_changes_on_both_sides_of_a_partition_are_merged_limit_by_limit() -> None:
@@ -108,8 +108,8 @@ def test_new_size_limit_applies_to_history_only_after_a_grace_period_that_a_rest
 def test_R69_creations_in_progress_count_towards_the_database_limit() -> None:
     solo = Solo()
     effects = solo.step(ip.SetLimits, request=-1, app="myapp", values=(("databases", 2),))
-    (passed,) = [one for one in effects.actions if isinstance(one, fx.Limits)]
-    assert [one.value for one in passed.changed] == [2]
+    (passed,) = [action for action in effects.actions if isinstance(action, fx.Limits)]
+    assert [quota.value for quota in passed.changed] == [2]
     solo.hold = {fx.Start}
     requests = [solo.query(name) for name in ("a", "b", "c", "a")]
     solo.hold = set()
@@ -117,4 +117,9 @@ def test_R69_creations_in_progress_count_towards_the_database_limit() -> None:
         solo.execute(solo.held.pop(0))
     solo.wait(2 * SECOND)
     solo.now = solo.node.now
-    assert [solo.answers[one].problem for one in requests] == [None, None, "no-such-database", None]
+    assert [solo.answers[request].problem for request in requests] == [
+        None,
+        None,
+        "no-such-database",
+        None,
+    ]

@@ -117,7 +117,9 @@ def test_P53_member_admitted_twice_concurrently_follows_the_record() -> None:
     knows the running process."""
     world = created()
     old = record(world)
-    anew = tuple(evolve(one, join=9) if one.peer == "p3" else one for one in old.members)
+    anew = tuple(
+        evolve(member, join=9) if member.peer == "p3" else member for member in old.members
+    )
     world.wiped.add("p3")  # what is there has the marker of another node id
     for peer in world.machines:
         record_update = RecordUpdate(
@@ -205,7 +207,11 @@ def test_node_that_lost_many_replicas_copies_two_at_a_time() -> None:
     most = 0
     for _ in range(60_000):
         replicas = world.state("p3").replicas.values()
-        copying = [one for one in replicas if one.membership.lost and one.process.state in COPYING]
+        copying = [
+            replica
+            for replica in replicas
+            if replica.membership.lost and replica.process.state in COPYING
+        ]
         most = max(most, len(copying))
         if len(world.events("copy complete")) == 4:
             break

@@ -86,7 +86,9 @@ def test_H4_restore_ends_the_generation_with_the_newest_log(begin: Any, peer: st
     assert disks.problem(disks.restore(peer)) is None
     new = disks.record(peer)
     assert (new.generation.number, new.generation.end) == (2, LogEnd(1, 3, 60))
-    assert [(one.restored, one.undo) for one in new.receipts] == [(EARLIER, Position(1, 60))]
+    assert [(receipt.restored, receipt.undo) for receipt in new.receipts] == [
+        (EARLIER, Position(1, 60))
+    ]
     world.run(SECOND)
     agreed(world)
     assert set(world.states().values()) == {"hibernating"}
@@ -103,7 +105,7 @@ def test_conditional_restore_overwrites_no_entry_that_its_requester_has_not_seen
     assert disks.problem(request) is None
     new, kept = disks.record("p1"), Origin(disks.incarnation, Position(1, 60), 2)
     assert new.generation.origin == (staged if restored else kept)
-    assert [one.undo for one in new.receipts] == [Position(1, 60)]
+    assert [receipt.undo for receipt in new.receipts] == [Position(1, 60)]
 
 
 def test_repeated_key_does_not_restore_again_even_after_another_restore() -> None:

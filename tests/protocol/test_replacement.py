@@ -37,7 +37,7 @@ def test_R44_P51_member_that_is_down_for_too_long_is_replaced() -> None:
     until(world, "copy complete")
     assert record(world).peers == ("p1", "p2", "p4")
     assert voters(world) == {
-        one.node_id(record(world).incarnation) for one in record(world).members
+        member.node_id(record(world).incarnation) for member in record(world).members
     }
     world.run(60 * SECOND)
     assert len(world.events("member replaced")) == 1
@@ -155,7 +155,7 @@ def test_P5_P6_P22_members_converge_after_a_change_that_only_its_dead_author_sto
     world.boot("p1")
     world.run(60 * SECOND)
     agreed(world)
-    members = {one.node_id(record(world).incarnation) for one in record(world).members}
+    members = {member.node_id(record(world).incarnation) for member in record(world).members}
     assert voters(world) == members
 
 
@@ -225,8 +225,8 @@ def test_node_that_became_a_member_after_its_offer_is_not_added_twice() -> None:
     assert p5 is not None
     change = known.at(Version(1, 2, 0, writer), "active").of(
         tuple(
-            evolve(p5, peer="p7", host="hp7", raft=0, join=2) if one == p5 else one
-            for one in known.members
+            evolve(p5, peer="p7", host="hp7", raft=0, join=2) if member == p5 else member
+            for member in known.members
         )
     )
     world.crash("p4")
@@ -365,7 +365,7 @@ def test_second_member_becomes_a_voter_despite_an_address_change_while_copying()
     preference = {"incarnation": record(world).incarnation, "sleep_after": 0, "replicas": 2}
     world.command("p1", ip.SetPreference, inherited=True, **preference)
     until(world, "copy begun")
-    (new,) = [one.peer for one in record(world).members if not one.raft]
+    (new,) = [member.peer for member in record(world).members if not member.raft]
     world.crash(new)
     world.machines[new].config = evolve(world.machines[new].config, host="elsewhere")
     world.run(SECOND)

@@ -15,7 +15,7 @@ from tests.protocol.several import Several
 def has(world: Several, replicas: int) -> None:
     """The record, the Raft group and the nodes agree on this number."""
     agreed(world)
-    named = {record(world).node_id(one) for one in record(world).members}
+    named = {record(world).node_id(member) for member in record(world).members}
     assert len(named) == replicas
     assert voters(world) == named
     hosts = {peer for peer, state in world.states().items() if state}

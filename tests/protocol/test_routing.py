@@ -130,7 +130,7 @@ def test_many_clients_of_a_non_member_cause_one_intent_and_one_wake() -> None:
     requests = [world.query(OUTSIDE) for _ in range(1000)]
     assert not set(requests) & world.answers.keys(), "not before a member is awake"
     world.run(3 * SECOND)
-    assert {frozenset(world.hops(one)) for one in requests} == {frozenset(members(world))}
+    assert {frozenset(world.hops(request)) for request in requests} == {frozenset(members(world))}
     assert len(intents) == 4, "one, to each of the others"
     assert len(world.events("woken")) == 3, "each member once"
 
@@ -143,7 +143,7 @@ def test_number_of_clients_waiting_at_a_non_member_is_bounded(
     requests = [world.query(OUTSIDE) for _ in range(4)]
     assert world.problem(requests[3]) == "busy"
     world.run(3 * SECOND)
-    assert all(world.hops(one) for one in requests[:3])
+    assert all(world.hops(request) for request in requests[:3])
 
 
 def test_wait_at_a_non_member_times_out_and_names_the_members() -> None:

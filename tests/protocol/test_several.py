@@ -438,7 +438,7 @@ def test_random_faults_end_in_agreement(seed: int) -> None:
         assert len(records) <= 1
         requested = [world.query(peer, name) for peer in world.machines]
         world.run(15 * SECOND)
-        problems = {world.problem(one) for one in requested}
+        problems = {world.problem(request) for request in requested}
         assert problems == {None}, (seed, problems, world.story()[-9000:])
     world.run(60 * SECOND)
     agreed(world)

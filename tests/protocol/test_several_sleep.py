@@ -184,7 +184,7 @@ def test_P4_stale_message_is_answered_with_the_replica_status(stale: str) -> Non
     states = world.states()
     world.deliver("p3", "p2", message)
     world.run(20_000)
-    (answer,) = [one for one in statuses if one is not None]
+    (answer,) = [status for status in statuses if status is not None]
     assert answer.promised > epoch
     assert answer.state == "active"
     assert answer.record == record(world)
@@ -247,7 +247,7 @@ def test_P31_without_a_leader_among_the_voters_there_is_no_commit() -> None:
     world.run(2 * SECOND)
     group = next(iter(world.groups.values()))
     group.running = {
-        one: where for one, where in group.running.items() if where[0] == "p2"
+        node_id: where for node_id, where in group.running.items() if where[0] == "p2"
     }  # p2 alone: no leader
     world.run(40 * SECOND)
     assert not world.events("sleep committed"), world.story()
@@ -440,7 +440,7 @@ def test_P30_worker_that_joins_while_a_gate_is_closed_must_acknowledge_too(
     replica.gate.open, replica.sleep.stage, replica.sleep.epoch = False, stage, 7
     turn = Turn(world.state("p1"), world.now)
     gates.on_worker_joined(turn, 2)
-    (gate,) = [one for one in turn.actions if isinstance(one, Gate)]
+    (gate,) = [action for action in turn.actions if isinstance(action, Gate)]
     assert (gate.worker, gate.open) == (2, False)
 
 
@@ -482,7 +482,7 @@ def test_P32_resumed_member_probes_at_once_only_if_no_other_may_be_exiting() -> 
         turn = Turn(world.state("p1"), world.now)
         replica.state = state
         Subject(turn, replica).resume()
-        assert any(isinstance(one, Probe) for one in turn.actions) == at_once
+        assert any(isinstance(action, Probe) for action in turn.actions) == at_once
 
 
 def test_P2_coordinator_asks_for_one_epoch_at_a_time() -> None:

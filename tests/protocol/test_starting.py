@@ -25,7 +25,7 @@ def starting(state: str) -> tuple[Solo, int, fx.Start]:
 
 
 def findings(solo: Solo) -> list[str]:
-    return [one.summary for one in views.node(solo.node.state, solo.now).advice]
+    return [finding.summary for finding in views.node(solo.node.state, solo.now).advice]
 
 
 def test_R62_starting_replica_counts_as_awake_in_status_and_metrics(state: str) -> None:
@@ -44,7 +44,7 @@ def test_clients_wait_until_a_starting_replica_serves(state: str) -> None:
     second = solo.query()
     assert not {first, second} & solo.answers.keys()
     solo.ready(start)
-    assert [solo.answers[one].problem for one in (first, second)] == [None, None]
+    assert [solo.answers[request].problem for request in (first, second)] == [None, None]
     assert solo.db.state == "active"
     assert ("woken" in solo.events()) == (state == "waking"), "the metrics time the two apart"
 
@@ -69,6 +69,6 @@ def test_R8_starting_replica_can_be_dropped_and_a_waiting_write_recreates_it(sta
     solo, request, start = starting(state)
     solo.hold = set()
     solo.step(ip.DropDatabase, request=-1, incarnation=start.incarnation)
-    assert [solo.answers[one].problem for one in (-1, request)] == [None, None]
+    assert [solo.answers[number].problem for number in (-1, request)] == [None, None]
     assert start.incarnation not in solo.node.state.replicas
     assert (solo.db.state, solo.node.state.load()) == ("active", 1)

@@ -39,15 +39,15 @@ def describe(world: Several, peer: str, incarnation: str = "") -> fx.Described |
     world.step(peer, ip.DescribeDatabase, request=request, **named)
 
     def found() -> list[fx.Described]:
-        return [one for _, one in world.described if one.request == request]
+        return [described for _, described in world.described if described.request == request]
 
     run_until(world, lambda: found() or request in world.answers)
     return found()[0] if found() else world.problem(request)
 
 
 def generations(world: Several, *peers: str) -> list[int]:
-    records = [one for peer in peers or PEERS for one in world.state(peer).records.values()]
-    return [one.token_generation for one in records]
+    records = [record for peer in peers or PEERS for record in world.state(peer).records.values()]
+    return [record.token_generation for record in records]
 
 
 def test_P24_revocation_wakes_nothing_and_survives_sleeps_and_restarts() -> None:

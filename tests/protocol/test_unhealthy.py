@@ -22,7 +22,7 @@ from tests.protocol.several import COPY_BYTES, Several
 
 def unhealthy(world: Several, peer: str = "p1") -> dict[str, str]:
     peers = views.peers(world.state(peer), world.now)
-    return {one.peer: one.unhealthy for one in peers if one.unhealthy}
+    return {view.peer: view.unhealthy for view in peers if view.unhealthy}
 
 
 def block(world: Several, *links: str) -> None:
@@ -153,7 +153,7 @@ def test_status_counts_the_databases_that_have_an_earlier_address() -> None:
     assert "p1 has a new address, and 1 database has its earlier one" in message_with(world, "p1")
     world.boot("p2")
     until(world, "reconfigured")
-    assert [one.host for one in record(world).members] == ["elsewhere", "hp2", "hp3"]
+    assert [member.host for member in record(world).members] == ["elsewhere", "hp2", "hp3"]
     assert "new address" not in message_with(world, "p1")
 
 
@@ -167,7 +167,7 @@ def test_P79_busy_database_waits_for_its_moved_member_to_fetch_what_it_has_misse
         world.query("p1")
         world.run(SECOND)
     assert not world.events("hibernated")
-    assert [one.host for one in record(world).members] == ["hp1", "hp2", "elsewhere"]
+    assert [member.host for member in record(world).members] == ["hp1", "hp2", "elsewhere"]
 
 
 def test_P79_member_at_the_former_address_of_another_is_never_taken_for_it() -> None:

@@ -35,7 +35,9 @@ def install(world: Several, release: str, *peers: str) -> None:
 
 
 def status(world: Several) -> dict[str, str]:
-    return {one.kind: str(one) for one in views.node(world.state("p1"), world.now).advice}
+    return {
+        finding.kind: str(finding) for finding in views.node(world.state("p1"), world.now).advice
+    }
 
 
 def active(world: Several) -> list[int]:
@@ -88,7 +90,7 @@ def test_status_names_a_node_with_an_incompatible_version(release: str, word: st
     expected = f"p4 was refused because of its version. Torpor {release} is too {word} for this"
     assert status(world)["version-mismatch"].startswith(expected)
     assert "version-mismatch" not in {
-        one.kind for one in views.node(world.state("p1"), world.now + MISMATCH_SHOWN).advice
+        finding.kind for finding in views.node(world.state("p1"), world.now + MISMATCH_SHOWN).advice
     }
 
 

@@ -33,7 +33,12 @@ def values(hint: Any) -> st.SearchStrategy[Any]:
     if origin is Literal:
         return st.sampled_from(arguments)
     if origin in (Union, types.UnionType):
-        return st.one_of([st.none() if one is types.NoneType else values(one) for one in arguments])
+        return st.one_of(
+            [
+                st.none() if argument is types.NoneType else values(argument)
+                for argument in arguments
+            ]
+        )
     if origin is tuple and arguments[-1] is not Ellipsis:
         return st.tuples(*map(values, arguments))
     if origin is tuple:
@@ -53,4 +58,4 @@ def values(hint: Any) -> st.SearchStrategy[Any]:
 
 def voters(incarnation: str, members: tuple[Member, ...]) -> tuple[str, ...]:
     """The node ids of these members in the first generation, as Raft's configuration has them."""
-    return tuple(sorted(one.node_id(incarnation) for one in members if one.raft))
+    return tuple(sorted(member.node_id(incarnation) for member in members if member.raft))

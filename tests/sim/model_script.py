@@ -200,7 +200,7 @@ class GroupStage:
         return ""
 
     def _followed(self) -> str:
-        leaders = {one.known_leader for one in self.running.values()}
+        leaders = {rqlited.known_leader for rqlited in self.running.values()}
         return (leaders.pop() or "")[:1] if len(leaders) == 1 else ""
 
     def _leader(self, soon: str = "") -> str:

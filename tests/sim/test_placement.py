@@ -27,7 +27,9 @@ class Cluster:
         machines = evolve(machines, hibernation_timeout=SECOND, replace_after=30 * SECOND)
         each = {name: settings(machines, name) for name in names}
         self.world = World(1, each, Checks(), keep_story=False)
-        self.running = [one for one in self.world.machines.values() if one.name not in late]
+        self.running = [
+            machine for machine in self.world.machines.values() if machine.name not in late
+        ]
         self.created, self.commands = 0, 2
         self.world.start()
         self.run(25)
@@ -50,7 +52,7 @@ class Cluster:
 
     def replicas(self) -> Counter[str]:
         """Counted from the records. Also checks the engine's own running count."""
-        counted = Counter(peer for one in self.state.records.values() for peer in one.peers)
+        counted = Counter(peer for record in self.state.records.values() for peer in record.peers)
         assert counted == self.state.catalog.per_node
         return counted
 
@@ -59,13 +61,13 @@ class Cluster:
 
     def zones(self) -> set[str]:
         """The combinations of zones that the databases have."""
-        zone = {name: one.settings.config.zone for name, one in self.world.machines.items()}
+        zone = {name: machine.settings.config.zone for name, machine in self.world.machines.items()}
         records = self.state.records.values()
-        return {"".join(sorted(zone[peer] for peer in one.peers)) for one in records}
+        return {"".join(sorted(zone[peer] for peer in record.peers)) for record in records}
 
     def warnings(self) -> list[str]:
         advice = views.node(self.state, self.world.schedule.now).advice
-        return [str(one) for one in advice if one.kind == "shared-zone"]
+        return [str(finding) for finding in advice if finding.kind == "shared-zone"]
 
     def resize(self, replicas: int) -> None:
         for request, incarnation in enumerate(self.state.records, self.commands):

@@ -302,7 +302,7 @@ def test_each_node_of_a_simulated_cluster_replays(
         outcome = play(loader.load(loader.find("failover")))
     assert outcome.held, outcome.broken
     assert len(engines) > 3  # one machine came back
-    for it in recorders.values():
-        code, output = replayed(capsys, it.directory)
+    for recorder in recorders.values():
+        code, output = replayed(capsys, recorder.directory)
         assert code == 0, output
-        assert f"steps: {it.steps};" in output
+        assert f"steps: {recorder.steps};" in output

@@ -37,7 +37,9 @@ def recorded(root: Path, peer: str, behind: int = 0) -> Path:
             recording.SHAPE, "0", 1_800_000_000 * SECOND + now - behind, now, number
         )
         data = writer.begin(header, recording.checkpoint(node))
-        data += b"".join(writer.step(one, node.step(one)) for one in inputs[first : first + STEPS])
+        data += b"".join(
+            writer.step(given, node.step(given)) for given in inputs[first : first + STEPS]
+        )
         (root / peer / f"{number + 1:06d}.rec").write_bytes(data)
     return root / peer
 
@@ -53,7 +55,9 @@ def test_R65_timeline_shows_each_decision_once_and_each_message_with_its_recipie
     places = [recorded(tmp_path, peer) for peer in peers]
     shown = command.of_recordings([*places, places[0]], "", {"p3": "third"})
     log = played(stories.replaced).log
-    decided = [(peer, one.event, one.because) for _, peer, one in log if peer in peers]
+    decided = [
+        (peer, decision.event, decision.because) for _, peer, decision in log if peer in peers
+    ]
     rows = [(row.node, row.event, row.because) for row in shown.rows if row.kind == "decision"]
     assert sorted(rows) == sorted(decided)
     (needed,) = events(shown, "ReplacementNeeded")

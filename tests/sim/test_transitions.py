@@ -15,14 +15,20 @@ from sim.world.trace import NoTrace
 
 @pytest.mark.long
 def test_every_declared_transition_is_taken_by_a_stored_scenario() -> None:
-    declared = {transition(one) for chart in CHARTS for one in chart.transitions}
+    declared = {
+        transition(declared_transition)
+        for chart in CHARTS
+        for declared_transition in chart.transitions
+    }
     taken = Counter[str]()
     scenarios = [
         loader.load(path)
         for path in sorted(loader.SCENARIOS.parent.glob("*/*.yaml"))
         if path.parent.name in ("corpus", "scenarios") and not path.stem.startswith("storm")
     ]
-    for scenario in sorted(scenarios, key=lambda one: one.lasts):  # the short ones nearly suffice
+    for scenario in sorted(
+        scenarios, key=lambda stored: stored.lasts
+    ):  # the short ones nearly suffice
         play(scenario, trace=NoTrace(), paths=taken)
         if declared <= taken.keys():
             break

@@ -93,13 +93,13 @@ def wanted(replicas: int) -> Change:
 
 def without(name: str) -> Change:
     """This node is no member any more."""
-    return recorded(members=lambda _, old: tuple(one for one in old if one.peer != name))
+    return recorded(members=lambda _, old: tuple(member for member in old if member.peer != name))
 
 
 def member(name: str, **fields: Any) -> Change:
     return recorded(
         members=lambda _, old: tuple(
-            evolve(one, **fields) if one.peer == name else one for one in old
+            evolve(member, **fields) if member.peer == name else member for member in old
         )
     )
 
@@ -107,7 +107,7 @@ def member(name: str, **fields: Any) -> Change:
 def voteless(name: str, since: int) -> Change:
     """This member has had no vote in the Raft group for so long."""
     return database(
-        voters=lambda _, old: tuple(one for one in old if not one.startswith(name)),
+        voters=lambda _, old: tuple(node_id for node_id in old if not node_id.startswith(name)),
         membership=but(partial_since=ago(since)),
     )
 

@@ -28,7 +28,7 @@ def _done(effects: Effects) -> list[Any]:
 
 
 def emitted(effects: Effects) -> set[str]:
-    named = {type(one).__name__ for one in _done(effects)}
+    named = {type(effect).__name__ for effect in _done(effects)}
     return named | {decision.event for decision in effects.decisions}
 
 
@@ -113,12 +113,16 @@ class Moment:
 
     def unless(self, *changes: Change) -> None:
         """Each of these is enough to prevent the deed."""
-        wrong = [n for n, one in enumerate(changes, 1) if self.effect in self.when(one).emitted]
+        wrong = [
+            n for n, change in enumerate(changes, 1) if self.effect in self.when(change).emitted
+        ]
         assert not wrong, f"{self.effect}, in spite of the circumstances {wrong}"
 
     def even_if(self, *changes: Change) -> None:
         """None of these prevents the deed."""
-        wrong = [n for n, one in enumerate(changes, 1) if self.effect not in self.when(one).emitted]
+        wrong = [
+            n for n, change in enumerate(changes, 1) if self.effect not in self.when(change).emitted
+        ]
         assert not wrong, f"no {self.effect} under the circumstances {wrong}"
 
 
@@ -147,7 +151,7 @@ def but(**fields: Any) -> Callable[[Trial, Any], Any]:
 
 def each(**fields: Any) -> Callable[[Trial, dict[Any, Any]], Any]:
     """The old dictionary, with other fields in all its values."""
-    return lambda trial, old: {key: but(**fields)(trial, one) for key, one in old.items()}
+    return lambda trial, old: {key: but(**fields)(trial, value) for key, value in old.items()}
 
 
 def _set(owner: Callable[[Trial], Any], fields: dict[str, Any]) -> Change:
@@ -178,11 +182,11 @@ def locate(replica: Replica, name: str) -> tuple[Any, str]:
     part, _, field = name.rpartition("__")
     if part:
         return getattr(replica, part), field
-    parts = [getattr(replica, one.name) for one in attrs.fields(Replica)]
-    parts = [one for one in parts if type(one).__name__.endswith("State")]
+    parts = [getattr(replica, attribute.name) for attribute in attrs.fields(Replica)]
+    parts = [part for part in parts if type(part).__name__.endswith("State")]
     if field in attrs.fields_dict(Replica):
         return replica, field
-    (owner,) = (one for one in parts if hasattr(one, field))
+    (owner,) = (part for part in parts if hasattr(part, field))
     return owner, field
 
 

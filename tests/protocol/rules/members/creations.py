@@ -23,7 +23,7 @@ RIVAL = Attempt(1, "p4")
 
 def creation_on(*peers: str, attempt: Attempt = EARLIER, store: str = "aaaa") -> Creation:
     """Another creation of the same name."""
-    members = tuple(Member(one, f"h{one}", 7001) for one in peers)
+    members = tuple(Member(peer, f"h{peer}", 7001) for peer in peers)
     return Creation(f"{store}-1-00", "myapp", "users", len(peers), members, attempt)
 
 

@@ -99,19 +99,19 @@ def voter(name: str) -> Change:
 
 
 def actions(trial: Trial, kind: type) -> list[Any]:
-    return [one for one in trial.effects.actions if isinstance(one, kind)]
+    return [action for action in trial.effects.actions if isinstance(action, kind)]
 
 
 def answers(trial: Trial) -> dict[int, str | None]:
     """Request → its problem."""
-    return {one.request: one.problem for one in actions(trial, fx.Answer)}
+    return {answer.request: answer.problem for answer in actions(trial, fx.Answer)}
 
 
 def rows(trial: Trial) -> dict[str, Any]:
     """What the step has made durable, by the kind of the row. None: it was erased."""
     return {
-        one.key.partition("/")[0]: one.value and codec.decode_row(one.value)
-        for one in trial.effects.writes
+        write.key.partition("/")[0]: write.value and codec.decode_row(write.value)
+        for write in trial.effects.writes
     }
 
 
@@ -120,7 +120,7 @@ def twin(trial: Trial, *members: str, **fields: Any) -> Replica:
     state, old = trial.state, trial.replica.record
     number = len(state.replicas)
     creation = evolve(old.creation, incarnation=f"{'f' * 16}-{number}-00", name=f"twin{number}")
-    listed = tuple(Member(one, f"h{one}", 7001) for one in members) or old.members
+    listed = tuple(Member(peer, f"h{peer}", 7001) for peer in members) or old.members
     record = state.records[creation.incarnation] = evolve(old, creation=creation, members=listed)
     state.catalog.put(record)
     replica = evolve(deepcopy(trial.replica), record=record)

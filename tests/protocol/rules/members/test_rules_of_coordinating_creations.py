@@ -75,7 +75,9 @@ def test_request_joins_the_running_creation_unless_its_attempt_is_higher() -> No
 def test_coordinator_never_reuses_an_attempt_number() -> None:
     def requested(*changes: Change) -> list[tuple[Attempt, int]]:
         trial = moment("p1", "CreateRequest").when(*changes, requests("p4", replicas=5))
-        return [(one.attempt, one.replication_factor) for one in trial.effects.broadcasts]
+        return [
+            (request.attempt, request.replication_factor) for request in trial.effects.broadcasts
+        ]
 
     assert requested(promised(FIRST)) == [((2, "p1"), 5)]
     assert requested(promised(LATER)) == [((6, "p1"), 5)]
@@ -165,10 +167,13 @@ def test_R44_absent_nodes_fill_the_member_list_if_a_majority_has_offered() -> No
 
 def test_R61_failed_creation_reports_the_shortage_that_ends_soonest() -> None:
     def problem(*offers: dict[str, Any]) -> str:
-        steps = [denies(f"p{number}", **one) for number, one in enumerate(offers, 2)]
+        steps = [denies(f"p{number}", **offer) for number, offer in enumerate(offers, 2)]
         return gathered(*steps, why=creation(replication_factor=5)).first(ms.CreateFailed).problem
 
-    busy, full = ({"offer": None, "shortage": it, "error": it} for it in ("busy", "max-databases"))
+    busy, full = (
+        {"offer": None, "shortage": shortage, "error": shortage}
+        for shortage in ("busy", "max-databases")
+    )
     short = {"offer": None, "error": "its disk is short"}
     assert problem(full, busy, short, {}) == "busy"
     assert problem(short, full, short, {}) == "max-databases"

@@ -92,7 +92,7 @@ def test_response_starts_a_creation_only_if_it_overtook_its_request() -> None:
 
 
 def test_P11_coordinator_also_contacts_the_nodes_that_a_response_names() -> None:
-    named = message_with(known=tuple(KnownNode(one, "", 0, True) for one in ("p8", "p9")))
+    named = message_with(known=tuple(KnownNode(peer, "", 0, True) for peer in ("p8", "p9")))
     assert moment("p1", on=ms.CreateResponse).when(named).recipients(ms.CreateRequest) == [
         "p8",
         "p9",

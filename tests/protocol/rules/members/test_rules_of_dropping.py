@@ -137,7 +137,7 @@ def test_R8_drop_is_retried_until_its_deadline_and_then_fails_for_all_operators(
     trial.take(given(request=plus(1), now=plus(limits.DROP_DEADLINE - 1)))
     assert "Answer" not in trial.emitted
     trial.take(given(now=plus(1)), passes("drop"))
-    answers = [one.problem for one in trial.effects.actions if isinstance(one, fx.Answer)]
+    answers = [action.problem for action in trial.effects.actions if isinstance(action, fx.Answer)]
     assert answers == ["members-unheard"] * 2
 
 

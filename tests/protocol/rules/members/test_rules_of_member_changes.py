@@ -140,7 +140,7 @@ def test_P6_member_removal_needs_a_majority_of_the_remaining_members() -> None:
     trial = leading(voter("p4"), database(reported=8)).take(POLLS).take(sampled())
     assert trial.due("change") == limits.REBUILD_WINDOW
     trial.take(serves("p4")).take(serves("p2"))
-    assert [one[:2] for one in trial.first(fx.RemoveVoters).node_ids] == ["p4"]
+    assert [node_id[:2] for node_id in trial.first(fx.RemoveVoters).node_ids] == ["p4"]
     assert trial.take(removed).recipients(ms.StoreMembers) == ["p2", "p3"]
     assert trial.take(stores("p2")).emitted >= {"member left", "RecordUpdate"}
 
@@ -204,7 +204,7 @@ def test_second_member_gets_time_to_copy_and_keeps_its_copy_when_it_joins_again(
     named = both(why, ALONE, candidate("p4"), candidate("p5"), member("p4", join=4))
     trial = join_requested_by("p4", named)
     assert trial.replica.membership.requested_at["p4"] == trial.now + limits.COPY_WINDOW
-    assert [one[:2] for one in trial.first(fx.RemoveVoters).node_ids] == ["p4"]
+    assert [node_id[:2] for node_id in trial.first(fx.RemoveVoters).node_ids] == ["p4"]
     assert len(actions(trial, fx.RemoveVoters)) == 1
     assert not trial.take(removed).first(ms.JoinOrder).record.counts("p4")
     assert trial.emitted == {"JoinOrder"}

@@ -64,7 +64,7 @@ def test_P62_P11_create_response_carries_the_store_life_and_the_known_nodes() ->
     stored = moment("p2", "CreationStored").when(node(life=3)).first(ms.CreationStored)
     for answer in (offered(node(life=3)).first(ms.CreateResponse), stored):
         assert answer.life == 3
-        assert {one.peer for one in answer.known} >= {"p1", "p3", "p4", "p5"}
+        assert {known.peer for known in answer.known} >= {"p1", "p3", "p4", "p5"}
     assert not offered(SYNCING, node(whole=False)).first(ms.CreateResponse).known
 
 

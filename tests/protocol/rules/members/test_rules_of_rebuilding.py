@@ -161,7 +161,7 @@ def test_P51_join_removes_the_former_voter_together_with_stray_voters() -> None:
     for hindrance in (CLOSING, down("p2")):
         assert removes.when(hindrance).replica.membership.change is None
     order = removes.when(database(voters=lambda _, old: (*old, "p9.late"))).first(fx.RemoveVoters)
-    assert [one[:2] for one in order.node_ids] == ["p3", "p9"]
+    assert [node_id[:2] for node_id in order.node_ids] == ["p3", "p9"]
 
 
 def test_P53_new_member_list_is_stored_once_and_only_after_the_voter_removal() -> None:

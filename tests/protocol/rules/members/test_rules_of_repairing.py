@@ -49,14 +49,20 @@ def another(*members: str, **fields: Any) -> Change:
 
 
 def begun(trial: Trial) -> list[str]:
-    return [one.database for one in trial.effects.decisions if one.event == "repair begun"]
+    return [
+        decision.database
+        for decision in trial.effects.decisions
+        if decision.event == "repair begun"
+    ]
 
 
 def test_R44_databases_with_the_fewest_remaining_members_are_repaired_first() -> None:
     assert begun(polled(2, another("p1"))) == ["myapp_twin1", "myapp_users"]
     for starts in (0, 1):
         trial = polled(starts, another(**AWAKE), another("p1", **AWAKE))
-        assert [one.incarnation for one in actions(trial, fx.Probe)] == [*trial.state.replicas][2:]
+        assert [probe.incarnation for probe in actions(trial, fx.Probe)] == [*trial.state.replicas][
+            2:
+        ]
 
 
 def test_busy_node_repairs_one_sleeping_database_at_a_time() -> None:

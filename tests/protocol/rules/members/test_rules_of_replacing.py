@@ -123,10 +123,10 @@ def test_every_probe_detects_queries_that_bypassed_the_gates(purpose: str) -> No
 def test_R44_replacement_offer_reports_the_nodes_free_room() -> None:
     offers = Moment(stories.replaced, "p4", "ReplacementOffer")
     offers.unless(SYNCING, UNKNOWN, member("p3", peer="p4"))
-    one = node(config=but(max_databases=1))
+    one_slot = node(config=but(max_databases=1))
     rooms = [
-        offers.when(it).first(ms.ReplacementOffer).room
-        for it in (both(), one, DECOMMISSIONING, FULL)
+        offers.when(change).first(ms.ReplacementOffer).room
+        for change in (both(), one_slot, DECOMMISSIONING, FULL)
     ]
     assert rooms == [100, 1, 0, 0]
 
@@ -188,7 +188,7 @@ def test_R44_node_with_the_most_room_is_nominated_as_candidate() -> None:
         more = {"p5": ms.ReplacementOffer("", "hp5", room)}
         done = names.when(database(change=but(offers=lambda _, old, more=more: old | more)))
         assert done.replica.record.peers[3:] == (chosen,)
-        assert [dict(one.fields) for one in done.effects.decisions] == [{"peer": chosen}]
+        assert [dict(decision.fields) for decision in done.effects.decisions] == [{"peer": chosen}]
         assert done.replica.membership.change is None
 
 
@@ -355,4 +355,6 @@ def test_R44_restarted_candidate_remembers_that_it_has_no_data() -> None:
     (candidate,) = world.events("new member")
     world.crash(candidate)
     world.boot(candidate)
-    assert [one.membership.lost for one in world.state(candidate).replicas.values()] == ["missing"]
+    assert [replica.membership.lost for replica in world.state(candidate).replicas.values()] == [
+        "missing"
+    ]

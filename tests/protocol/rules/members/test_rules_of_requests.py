@@ -76,7 +76,7 @@ def test_oldest_queued_creation_starts_when_another_ends_or_is_slow() -> None:
 
     assert queued().take(expires("next")).due("next") == limits.ROOM_POLL
     for why in (expires("request"), both(slow, expires("next"))):
-        assert [one.name for one in queued().take(why).effects.broadcasts] == ["b"]
+        assert [request.name for request in queued().take(why).effects.broadcasts] == ["b"]
     never_begun = node(pending=each(begun=-1))
     assert answers(requested().take(expires("request"), never_begun))[7] == "busy"
 
@@ -143,8 +143,8 @@ def test_name_is_unknown_when_most_nodes_are_sure_or_all_have_responded() -> Non
     def after(why: Change, **sure: bool) -> Trial:
         trial = looked_up()
         token = trial.first(ms.LookupRequest).token
-        for sender, one in sure.items():
-            why(trial.take(comes(sender, ms.LookupMiss(token, one))))
+        for sender, is_sure in sure.items():
+            why(trial.take(comes(sender, ms.LookupMiss(token, is_sure))))
         return trial
 
     most = after(AS_IT_IS, p1=True, p3=True)
@@ -158,7 +158,7 @@ def test_name_is_unknown_when_most_nodes_are_sure_or_all_have_responded() -> Non
 
 def test_lookup_token_is_unique_per_process_and_request() -> None:
     trials = looked_up(), looked_up(node(process="next")), looked_up().take(given(request=8))
-    assert len({one.first(ms.LookupRequest).token for one in trials}) == 3
+    assert len({trial.first(ms.LookupRequest).token for trial in trials}) == 3
 
 
 def test_R23_lookup_needs_a_reachable_majority_and_waits_while_the_node_is_syncing() -> None:
@@ -186,4 +186,4 @@ def test_record_answers_all_lookups_of_its_name_and_no_others() -> None:
     trial.take(
         comes("p3", ms.RecordUpdate(evolve(EXISTING, creation=evolve(OTHER, attempt=LATER))))
     )
-    assert [one.request for one in actions(trial, fx.Route)] == [7, 8]
+    assert [route.request for route in actions(trial, fx.Route)] == [7, 8]

@@ -62,9 +62,9 @@ def record(digits: str = "123", incarnation: str = ID, **fields: Any) -> Record:
 
 def replica_rows(digits: str = "123", incarnation: str = ID, **fields: Any) -> tuple[Any, ...]:
     """The rows that a member has of such a database."""
-    one = record(digits, incarnation, **fields)
-    promise = rows.EpochPromise(incarnation, one.version.epoch, "p2")
-    return one, promise, rows.ReplicaDirectory(incarnation, one.creation.internal)
+    stored = record(digits, incarnation, **fields)
+    promise = rows.EpochPromise(incarnation, stored.version.epoch, "p2")
+    return stored, promise, rows.ReplicaDirectory(incarnation, stored.creation.internal)
 
 
 def promise_request(epoch: int) -> ms.PromiseRequest:

@@ -62,7 +62,9 @@ no, without a promise of its own; abstains; yes, with a record that is later tha
 def token(digits: str, purpose: Any, left: str = "") -> Bench:
     bench = Bench(*replica_rows(digits), rows.EpochPromise(ID, NEXT, "p1")).heartbeats("2345")
     bench.replica.epochs.round = rounds.PromiseRound(NEXT, purpose, record(left) if left else None)
-    bench.replica.process.voters = tuple(one.node_id(ID) for one in bench.replica.record.joined)
+    bench.replica.process.voters = tuple(
+        member.node_id(ID) for member in bench.replica.record.joined
+    )
     return bench
 
 

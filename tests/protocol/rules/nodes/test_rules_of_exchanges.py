@@ -38,8 +38,11 @@ EMPTY = ms.SyncPage(1, 0, LEAF, "", "", ())
 
 def in_one_leaf(many: int) -> list[ms.Record]:
     """Databases of other nodes, in the order in which they are listed."""
-    found = (one for n in count(10_000) if digest.leaf_of(one := f"s3-{n}-00") == LEAF)
-    return [record("234", one, name=f"n{one[3:8]}") for one in islice(found, many)]
+    found = (candidate for n in count(10_000) if digest.leaf_of(candidate := f"s3-{n}-00") == LEAF)
+    return [
+        record("234", incarnation, name=f"n{incarnation[3:8]}")
+        for incarnation in islice(found, many)
+    ]
 
 
 def key(number: int, **fields: Any) -> ApiKey:
@@ -70,9 +73,9 @@ def test_P61_sync_needs_a_majority_in_which_only_a_whole_store_counts_itself(
 ) -> None:
     bench = Bench(evolve(IDENTITY, whole=whole), known("p9", joined=False), others=others)
     bench.does(ip.WorkerJoined, 1)
-    for one in others[:needed]:
+    for digit in others[:needed]:
         assert bench.state.syncing
-        bench.merges(one)
+        bench.merges(digit)
     assert bench.first(fx.Keys).complete
     assert (bench.due("sync"), bench.due("synced")) == (None, 0)
     beat = bench.waits(0).first(ms.Heartbeat)
@@ -130,7 +133,10 @@ def test_syncing_node_retries_and_logs_the_missing_peers_once() -> None:
     for logged in (True, False):
         bench.waits(limits.SYNC_TIMEOUT)
         assert bench.recipients(ms.SyncRequest) == bench.recipients(ms.Heartbeat) == ["p3"]
-        assert any("p4, p5 cannot" in one.because for one in bench.effects.decisions) == logged
+        assert (
+            any("p4, p5 cannot" in decision.because for decision in bench.effects.decisions)
+            == logged
+        )
 
 
 def test_P61_equal_directory_is_requested_once_and_only_while_syncing() -> None:
@@ -153,7 +159,7 @@ def test_P61_exchange_ends_with_its_last_part_despite_reordering_and_duplicates(
     parts = (EMPTY, ms.SyncKeys(1, 1, ()), ms.SyncNames(1, 2, ()), evolve(DONE, pages=3))
     for order in permutations(parts):
         bench = Bench(others="2").heartbeats("2")
-        assert [bench.gets(one).take().state.syncing for one in order] == [True] * 3 + [False]
+        assert [bench.gets(part).take().state.syncing for part in order] == [True] * 3 + [False]
 
 
 def test_P61_exchange_waits_for_every_batch_of_every_page() -> None:
@@ -162,7 +168,7 @@ def test_P61_exchange_waits_for_every_batch_of_every_page() -> None:
     for page, some in enumerate((entries[:3], entries[3:])):
         wants += bench.gets(evolve(EMPTY, page=page, entries=some)).sent(ms.SyncWant)
         assert not bench.take().emitted
-    assert [one for want in wants for one in want.want] == [*dict(entries)]
+    assert [incarnation for want in wants for incarnation in want.want] == [*dict(entries)]
     for want in wants:
         assert bench.state.syncing
         bench.gets(ms.SyncRecords(1, want.batch, (), (), ())).take()
@@ -176,10 +182,12 @@ def test_P61_sync_response_pages_are_numbered_and_complete(many: int) -> None:
     bench = Bench(*held, *keys, *names).gets(sync_request(whole=False))
     *parts, done = bench.sent(object)
     assert [part.page for part in parts] == [*range(done.pages)]
-    assert [one for part in bench.sent(ms.SyncKeys) for one in part.keys] == keys
-    assert [one for part in bench.sent(ms.SyncNames) for one in part.promises] == names
+    assert [api_key for part in bench.sent(ms.SyncKeys) for api_key in part.keys] == keys
+    assert [promise for part in bench.sent(ms.SyncNames) for promise in part.promises] == names
     pages = bench.sent(ms.SyncPage)
-    assert [one for page in pages for one, _ in page.entries] == [one.incarnation for one in held]
+    assert [incarnation for page in pages for incarnation, _ in page.entries] == [
+        database.incarnation for database in held
+    ]
     ends = [page.entries[-1].incarnation for page in pages[:-1]]
     assert [page.after for page in pages] == ["", *ends]
     assert [page.upto for page in pages] == [*ends, ""]
@@ -204,10 +212,10 @@ def test_P61_P62_directory_is_not_sent_to_a_rolled_back_or_unknown_store() -> No
 
 def test_P20_sync_page_is_compared_only_within_its_range() -> None:
     held = in_one_leaf(7)
-    after, new, dead, same, changed, upto, _ = (one.incarnation for one in held)
+    after, new, dead, same, changed, upto, _ = (database.incarnation for database in held)
     bench = Bench(held[0], *held[2:]).gets(ms.Dropped(dead)).heartbeats("2")
     short = digest.short(bench.state, same)
-    entries = tuple(ms.Entry(one, short) for one in (new, dead, same, changed))
+    entries = tuple(ms.Entry(incarnation, short) for incarnation in (new, dead, same, changed))
     assert bench.gets(ms.SyncPage(1, 0, LEAF, after, upto, entries)).sent(ms.SyncWant) == [
         ms.SyncWant(1, 1, (new,), (), (dead,)),
         ms.SyncWant(1, 2, (changed,), (upto,), ()),
@@ -265,7 +273,7 @@ def test_R24_R36_created_key_has_the_requested_fields() -> None:
 def test_revocation_affects_all_keys_with_that_id_and_no_others() -> None:
     bench = Bench(key(1, revoked=True), key(2), key(3), key(4, id="0000000b"))
     bench.does(ip.RevokeKey, -1, "0000000a")
-    assert [one.revoked for one in bench.state.keys.values()] == [True, True, True, False]
+    assert [api_key.revoked for api_key in bench.state.keys.values()] == [True, True, True, False]
 
 
 def test_P23_workers_receive_changed_keys_and_a_revocation_is_never_undone() -> None:
@@ -279,8 +287,8 @@ def test_P23_P61_new_worker_receives_all_keys_and_a_completion_flag_unless_the_n
     others: str,
 ) -> None:
     bench = Bench(key(1), key(2, revoked=True), key(3), others=others).does(ip.WorkerJoined, 1)
-    parts = [one for one in bench.effects.actions if isinstance(one, fx.Keys)]
-    assert [(len(one.keys), one.complete) for one in parts] == [
+    parts = [action for action in bench.effects.actions if isinstance(action, fx.Keys)]
+    assert [(len(part.keys), part.complete) for part in parts] == [
         (2, False),
         (1, False),
         (0, not others),

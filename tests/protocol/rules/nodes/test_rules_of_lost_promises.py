@@ -170,7 +170,7 @@ def test_P62_promising_resumes_after_all_other_voters_report_or_half_of_an_even_
     for name in peers(reports):
         bench.gets(recalled(7), name)
     answers = bench.gets(promise_request(9)).sent(ms.PromiseResponse)
-    assert any(not one.abstains for one in answers) == again
+    assert any(not answer.abstains for answer in answers) == again
 
 
 @pytest.mark.parametrize(
@@ -191,7 +191,11 @@ def test_P62_lost_promises_are_requested_repeatedly_in_batches(
 ) -> None:
     monkeypatch.setattr(limits, "LOST_PROMISES_BATCH", 2)
     ids = tuple(f"s2-{n}-00" for n in "123")
-    stored = [row for one in ids for row in replica_rows("12", one, name=f"n{one[3]}")]
+    stored = [
+        row
+        for incarnation in ids
+        for row in replica_rows("12", incarnation, name=f"n{incarnation[3]}")
+    ]
     bench = Bench(*stored, rows.Forgotten("s9-1-00"))
     assert len(
         bench.gets(ms.LostPromisesRequest(("s9-1-00", *ids)))
@@ -235,5 +239,5 @@ def test_P62_lost_promises_are_reported_and_recovered_per_database() -> None:
     bench = Bench(*replica_rows("13+2"), *other).gets(ms.LostPromisesRequest(("s3-1-00", ID)))
     assert bench.first(ms.LostPromisesResponse).promises == ((ID, EPOCH, 1),)
     bench = Bench(*replica_rows("12"), FORGOTTEN, *other).synced()
-    reports = tuple(ms.HighestPromise(one, 9) for one in bench.state.replicas)
+    reports = tuple(ms.HighestPromise(incarnation, 9) for incarnation in bench.state.replicas)
     assert not bench.gets(ms.LostPromisesResponse(reports)).state.forgotten

@@ -37,7 +37,9 @@ from tests.protocol.rules.nodes.bench import members
 def leader_of(digits: str, replicas: int, *changes: Change) -> tuple[Turn, Trial]:
     """p1, with these members, of which all vote that have joined."""
     trial = Moment(stories.created, "p1", "database created").when()
-    voters = tuple(one.node_id(trial.replica.incarnation) for one in members(digits) if one.raft)
+    voters = tuple(
+        member.node_id(trial.replica.incarnation) for member in members(digits) if member.raft
+    )
     both(recorded(members=members(digits)), wanted(replicas), database(voters=voters), *changes)(
         trial
     )
@@ -45,7 +47,9 @@ def leader_of(digits: str, replicas: int, *changes: Change) -> tuple[Turn, Trial
 
 
 def count(trial: Trial, kind: type) -> int:
-    return sum(isinstance(one, kind) for one in (*trial.effects.actions, *trial.effects.broadcasts))
+    return sum(
+        isinstance(effect, kind) for effect in (*trial.effects.actions, *trial.effects.broadcasts)
+    )
 
 
 @pytest.mark.parametrize(
@@ -57,7 +61,7 @@ def test_quorum_for_a_join_excludes_the_joiner_unless_it_is_a_candidate(
 ) -> None:
     seeks = Moment(stories.rebuilt, "p1", "PromiseRequest", ip.Probed)
     requested = seeks.when(recorded(members=members(digits)), wanted(replicas)).replica.epochs.round
-    assert requested.left.peers == tuple(one.peer for one in members(needed))
+    assert requested.left.peers == tuple(member.peer for member in members(needed))
 
 
 @pytest.mark.parametrize(

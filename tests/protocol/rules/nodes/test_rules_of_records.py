@@ -33,15 +33,15 @@ OLDER = record("234", "s3-1-00", attempt=Attempt(1, "p3"), version=Version(1, 9,
 
 
 def test_P6_R44_candidates_do_not_count_towards_a_majority() -> None:
-    one = record("123+45", replication_factor=5)
-    assert records.enough(peers("12"), one)
-    assert not records.enough(peers("1459"), one)
-    assert one.wanted == len(one.creation.members)
+    with_candidates = record("123+45", replication_factor=5)
+    assert records.enough(peers("12"), with_candidates)
+    assert not records.enough(peers("1459"), with_candidates)
+    assert with_candidates.wanted == len(with_candidates.creation.members)
 
 
 def test_membership_key_differs_with_the_members_and_the_wanted_replicas() -> None:
     kinds = record(), record("12+3"), record("124"), record(preference=Preference(replicas=4))
-    assert len({one.membership for one in kinds}) == len(kinds)
+    assert len({database.membership for database in kinds}) == len(kinds)
 
 
 def test_IPv6_member_address_has_brackets() -> None:
@@ -146,7 +146,10 @@ def test_placement_chooses_distinct_nodes_with_the_most_room(
 ) -> None:
     rejection = ms.CreateResponse(Attempt(1, "p1"), "myapp", "users", wanted, "denied")
     pairs = zip(members("12345"), rooms, strict=False)
-    answers = [rejection, *(evolve(rejection, offer=one, room=int(room)) for one, room in pairs)]
+    answers = [
+        rejection,
+        *(evolve(rejection, offer=member, room=int(room)) for member, room in pairs),
+    ]
     assert placement.choose(Bench().state, answers[::-1] * 2, wanted) == members(chosen)
 
 

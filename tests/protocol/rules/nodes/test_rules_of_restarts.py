@@ -152,11 +152,13 @@ def test_orphaned_data_is_removed_only_after_every_scan_of_the_grace_period_foun
 
 def test_all_live_peers_are_queried_about_all_unknown_data() -> None:
     unknown = [f"s9-{n}-00" for n in range(1, limits.SYNC_BATCH + 2)]
-    places = tuple((NAME, one) for one in (ID, "s3-1-00", "lost+found", *unknown))
+    places = tuple((NAME, incarnation) for incarnation in (ID, "s3-1-00", "lost+found", *unknown))
     bench = Bench(record("234"), rows.Seen("s3", 1)).merges("23").does(ip.DataFound, places)
-    assert [one for request in bench.sent(ms.SyncWant) for one in request.want] == unknown * 2
+    assert [
+        incarnation for request in bench.sent(ms.SyncWant) for incarnation in request.want
+    ] == unknown * 2
     bench.gets(ms.SyncRecords(0, 0, (), (), (unknown[0],))).does(ip.DataFound, places, after=HOUR)
-    assert {one.incarnation for one in bench.effects.actions} == {"s3-1-00", unknown[0]}
+    assert {action.incarnation for action in bench.effects.actions} == {"s3-1-00", unknown[0]}
 
 
 def test_P64_retired_node_halts_at_every_start() -> None:

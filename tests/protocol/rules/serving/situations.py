@@ -87,7 +87,7 @@ def record_of(trial: Trial) -> Record:
 
 
 def actions(trial: Trial, kind: type) -> list[Any]:
-    return [one for one in trial.effects.actions if isinstance(one, kind)]
+    return [action for action in trial.effects.actions if isinstance(action, kind)]
 
 
 def rows(trial: Trial) -> dict[str, Any]:
@@ -107,7 +107,9 @@ def fenced(trial: Trial) -> int | None:
 # --- circumstances --------------------------------------------------------------------------------
 
 ALONE = recorded(
-    members=lambda trial, old: tuple(one for one in old if one.peer == trial.state.config.peer)
+    members=lambda trial, old: tuple(
+        member for member in old if member.peer == trial.state.config.peer
+    )
 )
 ONLY_VOTER = both(member("p1", raft=0), member("p3", raft=0))
 CANDIDATE = recorded(members=lambda _, old: (*old, Member("p4", "hp4", 0)))

@@ -75,7 +75,7 @@ def test_R38_each_client_gets_one_answer() -> None:
     trial = starting(queries(1)).take(queries(2)).take(ready())
     assert (actions(trial, fx.Answer), trial.replica.waiters) == ([fx.Answer(1), fx.Answer(2)], [])
     ended = active(queries(), database(state="quarantined"))
-    assert [one.problem for one in actions(ended, fx.Answer)] == ["instance-failed"]
+    assert [answer.problem for answer in actions(ended, fx.Answer)] == ["instance-failed"]
     assert not snapshotting(queries(1)).take(queries(2)).emitted
 
 
@@ -129,7 +129,7 @@ def test_wait_for_remote_members_times_out_with_its_cause() -> None:
         assert not trial.take(queries(2), given(now=plus(1))).emitted
         assert trial.due("seek") == SECOND - 1
         trial.take(gets(ip.Tick), given(now=plus(SECOND - 1)))
-        assert [one.problem for one in actions(trial, fx.Answer)] == [problem] * 2
+        assert [answer.problem for answer in actions(trial, fx.Answer)] == [problem] * 2
     assert not outside(queries(), AWAKE_BY_RECORD, ALL_DOWN).emitted
 
 
@@ -166,7 +166,7 @@ def test_P34_replica_is_read_asleep_only_if_it_matches_the_recorded_seal() -> No
 def test_P34_start_waits_for_the_sealed_readers_of_every_worker() -> None:
     trial = asleep(reads(1), TWO_WORKERS).take(reads(2)).take(queries())
     closed = actions(trial, fx.SealedCopy)
-    assert [(one.worker, one.open) for one in closed] == [(1, False), (2, False)]
+    assert [(sealed.worker, sealed.open) for sealed in closed] == [(1, False), (2, False)]
     assert "Start" not in trial.emitted
     done = instead(ip.SealedAck, worker=2, generation=closed[1].generation, in_flight=0)
     assert not trial.take(gets(ip.WorkerLeft, 1)).emitted
@@ -180,11 +180,15 @@ def test_P35_freshness_proof_serves_only_readers_that_arrived_before_it_began() 
     first = sends("p1", ms.CurrentResponse, trial.first(ms.CurrentRequest).number, True)
     assert trial.due("current") == limits.CURRENT_TIMEOUT
     trial.take(reads(2, current=True)).take(first)
-    assert [(one.worker, one.proven) for one in actions(trial, fx.SealedCopy)] == [(1, True)]
+    assert [(sealed.worker, sealed.proven) for sealed in actions(trial, fx.SealedCopy)] == [
+        (1, True)
+    ]
     second = message_with(number=trial.first(ms.CurrentRequest).number)
     assert not trial.take(first).emitted
     trial.take(second)
-    assert [(one.worker, one.proven) for one in actions(trial, fx.SealedCopy)] == [(2, True)]
+    assert [(sealed.worker, sealed.proven) for sealed in actions(trial, fx.SealedCopy)] == [
+        (2, True)
+    ]
     assert (trial.replica.gate.current, trial.due("current")) == (None, None)
 
 
@@ -200,7 +204,7 @@ def test_P35_freshness_request_names_the_seal_and_is_denied_by_any_higher_promis
 
 def test_P35_wake_cancels_the_freshness_proof_and_notifies_all_waiting_readers() -> None:
     trial = asleep(reads(1, current=True), TWO_WORKERS).take(reads(2, current=True)).take(queries())
-    notified = [(one.worker, one.open) for one in actions(trial, fx.SealedCopy)]
+    notified = [(sealed.worker, sealed.open) for sealed in actions(trial, fx.SealedCopy)]
     assert (notified, trial.due("current")) == ([(1, False), (2, False)], None)
 
 

@@ -74,7 +74,7 @@ def test_new_worker_receives_each_gate_that_is_open_or_awaits_acknowledgement() 
 
 def test_P30_each_gate_change_needs_its_own_acknowledgements() -> None:
     swings = (closing(), closing(queries()))
-    closed, reopened = (one.first(fx.Gate).generation for one in swings)
+    closed, reopened = (trial.first(fx.Gate).generation for trial in swings)
     assert idle().replica.gate.generation < closed < reopened
     assert closing().emitted == following().emitted == {"Gate"}
     assert not closing(acks(), given(generation=plus(1))).emitted

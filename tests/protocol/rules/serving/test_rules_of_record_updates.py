@@ -52,7 +52,7 @@ from tests.protocol.rules.serving.situations import (
 
 
 def without_me(_trial: Trial, old: tuple[ms.Member, ...]) -> tuple[ms.Member, ...]:
-    return tuple(one for one in old if one.peer != "p2")
+    return tuple(member for member in old if member.peer != "p2")
 
 
 NEWER = Stamp(1, 9, 0)

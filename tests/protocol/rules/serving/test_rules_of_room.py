@@ -53,9 +53,9 @@ from tests.protocol.rules.serving.situations import (
 def four_databases() -> stories.Recorded:
     """``users`` and ``more0`` sleep. Nobody has used ``more1`` and ``more2`` for some seconds."""
     world = stories.Recorded(HOUR, more=3)
-    for one in tuple(world.state("p1").records.values()):
-        if one.creation.name in ("users", "more0"):
-            world.command("p1", ip.PutToSleep, incarnation=one.incarnation)
+    for record in tuple(world.state("p1").records.values()):
+        if record.creation.name in ("users", "more0"):
+            world.command("p1", ip.PutToSleep, incarnation=record.incarnation)
     world.begun = world.after(1).now
     return world.after(1)
 
@@ -80,7 +80,11 @@ def other(name: str, **fields: Any) -> Change:
 
 def chosen(trial: Trial, event: str) -> list[str]:
     decisions = trial.effects.decisions
-    return [one.database.removeprefix("myapp_") for one in decisions if one.event == event]
+    return [
+        decision.database.removeprefix("myapp_")
+        for decision in decisions
+        if decision.event == event
+    ]
 
 
 def waiting(*changes: Change) -> Trial:
@@ -165,7 +169,7 @@ def test_starts_run_in_turn_and_those_requested_by_clients_go_first(
     )
     for timer, name in zip(("room", "start"), order, strict=True):
         trial.take(passes(timer), settings(starts=1))
-        assert [one.internal for one in actions(trial, fx.Start)] == [f"myapp_{name}"]
+        assert [start.internal for start in actions(trial, fx.Start)] == [f"myapp_{name}"]
         assert trial.due("start") == limits.START_SHARE
 
 
@@ -190,8 +194,8 @@ def test_only_starts_that_clients_wait_for_fill_the_start_queue() -> None:
 
 def test_R4_operator_can_put_one_database_or_all_awake_ones_to_sleep() -> None:
     for node_of_operator, messages in ((crowd, 2), (after(four_databases, "p4"), 3)):
-        one = named(crowd(), "more1").incarnation
-        for incarnation, count in (("", 2), (one, 1), ("dropped", 0)):
+        awake = named(crowd(), "more1").incarnation
+        for incarnation, count in (("", 2), (awake, 1), ("dropped", 0)):
             trial = node_of_operator(gets(ip.PutToSleep, -9, incarnation))
             assert len(trial.recipients(ms.SleepRequest)) == count * messages
             assert trial.first(fx.Answer).problem is None

@@ -103,8 +103,8 @@ def test_P33_sleep_is_recorded_when_all_voters_stopped_or_a_majority_by_the_dead
 def test_P34_replicas_not_compared_in_time_are_never_sealed() -> None:
     trial = step(stories.falls_asleep, "p1", "SleepCommit").when(passes("votes"))
     trial.take(exits("stopped"), given(wal_empty=True), database(snapshot_index=6))
-    for one in ("p2", "p3"):
-        trial.take(sends(one, ms.SleepReport, SLEEP, True, 6))
+    for peer in ("p2", "p3"):
+        trial.take(sends(peer, ms.SleepReport, SLEEP, True, 6))
     assert trial.first(ms.RecordUpdate).record.seal is None
 
 

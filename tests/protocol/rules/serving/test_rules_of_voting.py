@@ -213,7 +213,7 @@ def test_P31_seal_response_before_enough_votes_commits_nothing() -> None:
 def compared(digests: str, *changes: Change) -> Trial:
     """Each letter is what the copy of one member holds, by its bytes and by its rows."""
     peers = [f"p{number + 1}" for number in range(len(digests))]
-    members = recorded(members=tuple(ms.Member(one, one, PORT) for one in peers))
+    members = recorded(members=tuple(ms.Member(peer, peer, PORT) for peer in peers))
     votes = database(sleep__round=but(votes=dict.fromkeys(peers, False)))
     trial = all_votes(members, sample(leader=True, applied=6), votes, *changes)
     for thorough in (False, True):
@@ -221,9 +221,9 @@ def compared(digests: str, *changes: Change) -> Trial:
         trial.take(
             outcome(ip.ContentsRead, thorough=thorough, applied=6, digest=digests[0].encode())
         )
-        for one, digest in zip(peers[1:], digests[1:], strict=True):
+        for peer, digest in zip(peers[1:], digests[1:], strict=True):
             assert not trial.emitted, "not all have answered yet"
-            trial.take(sends(one, ms.SealResponse, SLEEP, 6, digest.encode(), thorough))
+            trial.take(sends(peer, ms.SealResponse, SLEEP, 6, digest.encode(), thorough))
     return trial
 
 
