@@ -1,4 +1,4 @@
-"""A database on some of several nodes, where a silent machine is soon replaced."""
+"""Helpers that create a database in a cluster which soon replaces the members of a dead node."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ REPLACE_AFTER = 5 * SECOND
 
 
 def created(count: int = 4, **settings: Any) -> Several:
-    """A database on p1, p2 and p3. p1 leads its Raft group."""
+    """Return a cluster with a database on p1, p2 and p3, in which p1 is the Raft leader."""
     world = Several(
         count, 3, **{"replace_after": REPLACE_AFTER, "hibernation_timeout": 0} | settings
     )

@@ -1,5 +1,5 @@
-"""How several nodes get to where a test begins: a cluster, a database that is awake or asleep, a
-member that has lost something."""
+"""Helpers that bring several nodes into the state in which a test begins: a formed cluster, a
+database that is awake or asleep, or a member that has lost its data."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def nothing(_sender: str, _to: str, _message: Any) -> bool:
 
 
 def run_until(world: Several, so: Callable[[], object], what: str = "that") -> None:
-    """Run for at most a minute, a millisecond at a time."""
+    """Run in steps of a millisecond until ``so()`` is true. Fail after a minute."""
     for _ in range(60_000):
         if so():
             return
@@ -55,12 +55,12 @@ def run_until(world: Several, so: Callable[[], object], what: str = "that") -> N
 
 
 def until(world: Several, event: str, times: int = 1) -> None:
-    """Run until a decision was taken so often."""
+    """Run until this decision has been logged ``times`` times."""
     run_until(world, lambda: len(world.events(event)) >= times, event)
 
 
 def message_with(world: Several, peer: str = "p1") -> str:
-    """What a node tells an operator."""
+    """Return the advice in this node's status, one finding per line."""
     return "\n".join(map(str, views.node(world.state(peer), world.now).advice))
 
 
@@ -81,7 +81,7 @@ def here(world: Several, peer: str, incarnation: str) -> Replica:
 
 
 def slept_and_woken(world: Several) -> None:
-    """Two more epochs at least: a sleep and a wake."""
+    """Let the database sleep and wake, which uses at least two more epochs."""
     world.run(12 * SECOND)
     assert set(world.states().values()) == {"hibernating"}
     request = world.query("p1")
@@ -90,7 +90,7 @@ def slept_and_woken(world: Several) -> None:
 
 
 def restored(world: Several, peer: str, copy: dict[str, bytes]) -> None:
-    """The machine is put back to an older copy of its disk."""
+    """Restart the node with an older backup of its store."""
     world.crash(peer)
     world.machines[peer].rows = dict(copy)
     world.run(SECOND)
@@ -98,7 +98,7 @@ def restored(world: Several, peer: str, copy: dict[str, bytes]) -> None:
 
 
 def lose(world: Several, peer: str) -> None:
-    """Its rqlited dies, and its data is gone."""
+    """Kill this member's rqlited, and delete its data."""
     world.wiped.add(peer)
     die(world, peer)
 
@@ -115,7 +115,7 @@ def die(world: Several, peer: str) -> None:
 
 
 def order(world: Several, peer: str) -> int:
-    """An operator drops the database; the number of the request."""
+    """Request a drop of the database on this node, and return the id of the request."""
     world.requests += 1
     request = -world.requests
     world.step(peer, ip.DropDatabase, request=request, incarnation=record(world).incarnation)
@@ -123,7 +123,7 @@ def order(world: Several, peer: str) -> int:
 
 
 def drop(world: Several, peer: str) -> str:
-    """What the operator is told: the problem, or nothing."""
+    """Drop the database, and return the operator's error, or an empty string on success."""
     request = order(world, peer)
     for _ in range(60):
         if request not in world.answers:
@@ -155,7 +155,7 @@ def lag(solo: Solo, deadlines: int) -> None:
 
 
 def watch(world: Several, kind: type) -> list[tuple[str, Any]]:
-    """From now on: each action of this kind, with its node."""
+    """Return a list that collects each later action of this kind, together with its node."""
     seen, execute = list[tuple[str, Any]](), world.execute
 
     def intercept(machine: Machine, action: object) -> None:

@@ -1,6 +1,8 @@
-"""Several engines in one small world: messages take a millisecond, rqlite is a set of running
-voters. For the invariants that need more than one node; the simulator is the place for faults in
-depth."""
+"""Runs several engines in a small world, in which a message takes a millisecond and rqlite is only
+a set of running voters.
+
+It serves the tests that need more than one node. The simulator covers faults in more depth.
+"""
 
 from __future__ import annotations
 
@@ -26,41 +28,41 @@ LAG = 50 * MILLISECOND
 
 
 COPY_BYTES = 100 << 20
-"""What a copy of any database needs of the disk."""
+"""The disk space that a replica of any database needs."""
 
 
 def only(kind: type, to: str = "") -> Callable[[str, str, Any], bool]:
-    """Messages of this kind are lost, to this peer."""
+    """Return a predicate for ``lose`` that matches this kind of message, optionally to one peer."""
     return lambda _sender, receiver, message: isinstance(message, kind) and to in ("", receiver)
 
 
 @define
 class Group:
-    """The Raft group of one incarnation: who votes, who runs, since when a majority does."""
+    """The Raft group of one incarnation: its voters, its running members and its applied index."""
 
     voters: set[str] = field(factory=set)
     running: dict[str, tuple[str, int]] = field(factory=dict)
-    """Node id → (peer, run)."""
+    """The peer and the run of each running member, by node id."""
     first: set[str] = field(factory=set)
-    """Node ids of its first voters that have never run."""
+    """The node ids of the initial voters that have never run."""
     generation: int = 1
     applied: int = 3
     moved_at: int = 0
     yields: set[str] = field(factory=set)
-    """Node ids of those that lead only if no other can."""
+    """The node ids of the members that lead only if no other member can."""
     copies: dict[str, int] = field(factory=dict)
-    """Node id → its own applied index, as looked at last."""
+    """The applied index of each member when it was last read, by node id."""
 
     def applied_by(self, node_id: str, now: int) -> int:
-        """A follower applies what was committed once the leader, if there is one, has told it:
-        ``LAG`` later."""
+        """Return this member's applied index. A follower applies an entry ``LAG`` after its commit,
+        and only while the group has a leader."""
         if node_id == self.leader or (self.leader is not None and now >= self.moved_at + LAG):
             self.copies[node_id] = self.applied
         return self.copies.get(node_id, 0)
 
     def remove(self, peer: str, node_ids: tuple[str, ...]) -> tuple[bool, int]:
-        """Take these out of the configuration, if ``peer`` leads and a majority of the others runs;
-        the index after it."""
+        """Remove these voters, if ``peer`` is the leader and a majority of the others is running.
+        Return whether that succeeded, and the applied index afterwards."""
         left = self.voters - set(node_ids)
         if (
             self.leader is None
@@ -90,9 +92,11 @@ class Machine:
 
 
 class Several:
-    """N nodes, the first of which founds their cluster. ``cut``: ordered pairs (from, to) whose
-    messages are lost. ``lose``: a predicate over (from, to, message). ``up``: who is booted; None:
-    all."""
+    """A cluster of ``count`` nodes, which the first node founds.
+
+    ``up`` names the nodes that are booted at once, by default all. A message is lost if its
+    (sender, receiver) pair is in ``cut``, or if ``lose(sender, receiver, message)`` is true.
+    """
 
     def __init__(
         self, count: int, rf: int = 3, up: tuple[str, ...] | None = None, **settings: Any
@@ -127,47 +131,47 @@ class Several:
         self.cut: set[tuple[str, str]] = set()
         self.lose: Callable[[str, str, Any], bool] = lambda _from, _to, _message: False
         self.copies: Callable[[str, bool], bytes] = lambda _peer, _thorough: b"alike"
-        """The digest of a member's copy."""
+        """Returns the digest of a member's replica."""
         self.delays: Callable[[], tuple[int, ...]] = lambda: (MILLISECOND,)
-        """How long each copy of one message takes: more than one delay, more than one copy."""
+        """Returns the delay of each delivery of a message. Several delays duplicate the message."""
         self.answers: dict[int, fx.Answer | fx.Route] = {}
         self.believed: dict[str, tuple[bytes, ...]] = {}
-        """Peer → the certificates that its gateway worker was last told."""
+        """The certificates that each peer's gateway worker was last told to trust."""
         self.keys: dict[str, dict[str, bool]] = {}
-        """Peer → id of each API key that its gateway worker was told of → whether it is good."""
+        """For each peer, whether each API key that its gateway worker knows is valid, by key id."""
         self.complete: dict[str, bool] = {}
-        """Peer → whether its worker may take these for all there are."""
+        """For each peer, whether its gateway worker was told that it has all keys."""
         self.sealed_copies: dict[str, fx.SealedCopy] = {}
-        """Peer → what its gateway worker was last told of a sealed copy."""
+        """The latest ``SealedCopy`` that each peer's gateway worker has received."""
         self.described: list[tuple[str, fx.Described]] = []
         self.requests = 0
         self.log: list[tuple[int, str, Any]] = []
         self.broadcasts = 0
         self.halted: dict[str, str] = {}
-        """Machine → why its engine ended its process."""
+        """The reason for which each halted machine's engine ended its process."""
         self.sent: list[tuple[str, int]] = []
-        """(kind, bytes) of every message that was put on the wire."""
+        """The kind and the size in bytes of every message that was put on the wire."""
         self.written: list[str] = []
         """The keys of all rows that were written or deleted."""
         self.wiped: set[str] = set()
-        """Peers that have their store, and no data of any database."""
+        """Peers that still have their store, but no data of any database."""
         self.trash: set[tuple[str, str]] = set()
-        """(peer, incarnation) whose data was thrown away or set aside."""
+        """The (peer, incarnation) pairs whose data was removed or set aside."""
         self.without_origin: set[str] = set()
         """Peers that fail to fetch an origin."""
         self.fetch_slowly: set[str] = set()
         """Peers that take a second to fetch an origin."""
         self.foreign: set[str] = set()
         self.damaged: set[str] = set()
-        """Peers on whose data an rqlited of another major has worked."""
+        """Peers on whose data rqlited crashes at every restart."""
         self.stepped: set[str] = set()
-        """Peers whose rows have to be compared with their state: they took a step."""
+        """Peers that have taken a step, so that their rows must be compared with their state."""
         self.terminated: set[tuple[Any, str, int]] = set()
         """Runs that were told to stop, perhaps before they were up."""
         for peer in peers if up is None else up:
             self.boot(peer)
 
-    # The world.
+    # The simulated world.
 
     def later(self, delay: int, what: Callable[[], None]) -> None:
         self.order += 1
@@ -217,7 +221,7 @@ class Several:
         self.step(peer, ip.WorkerJoined, worker=1)
 
     def crash(self, peer: str) -> None:
-        """The machine stops: its node, and its rqlited processes."""
+        """Stop the machine, including its node and its rqlited processes."""
         self.machines[peer].node = None
         for group in self.groups.values():
             for node_id in [
@@ -456,7 +460,7 @@ class Several:
             return
         group = self.groups[start.incarnation]
         running = [node_id for node_id, where in group.running.items() if where[0] == machine.peer]
-        assert not running, f"two rqlited of {start.incarnation} on {machine.peer} (F45)"
+        assert not running, f"two rqlited of {start.incarnation} on {machine.peer}"
         group.running[start.node_id] = (machine.peer, start.run)
         (group.yields.add if start.yields else group.yields.discard)(start.node_id)
         if start.node_id in group.first:  # the first members come up together
@@ -488,7 +492,7 @@ class Several:
             http=5001,
         )
 
-    # What a test says.
+    # Methods for tests.
 
     def query(
         self, peer: str, name: str = "users", forwarded: bool = False, elsewhere: bool = False
@@ -499,13 +503,14 @@ class Several:
         return self.requests
 
     def read(self, peer: str) -> fx.SealedCopy:
-        """What the gateway worker of a node is told whose client accepts an old answer."""
+        """Request a sealed read for this node's gateway worker, and return the engine's
+        response."""
         self.step(peer, ip.ReadSealed, worker=1, app="myapp", name="users")
         return self.sealed_copies[peer]
 
     def twin(self, peer: str, copied: bool) -> str:
-        """Start a second process under this peer's id, on a copy of its store or on an empty one;
-        its name in this world."""
+        """Start a second process under this peer's id, on a copy of its store or on an empty one.
+        Return the name of its machine."""
         other = f"{peer}-twin"
         machine = self.machines[peer]
         self.machines[other] = Machine(other, machine.config, dict(machine.rows) if copied else {})
@@ -513,11 +518,11 @@ class Several:
         return other
 
     def retire(self, peer: str, whom: str) -> fx.Answer:
-        """The operator's command on ``peer``."""
+        """Retire ``whom`` by an operator's command on ``peer``, and return the answer."""
         return self.command(peer, ip.Retire, peer=whom)
 
     def command(self, peer: str, kind: Callable[..., Any], /, **fields: Any) -> fx.Answer:
-        """An operator's word to ``peer``, and the answer."""
+        """Give ``peer`` an operator's command, and return its immediate answer."""
         self.requests += 1
         self.step(peer, kind, request=-self.requests, **fields)
         answer = self.answers[-self.requests]
@@ -533,19 +538,19 @@ class Several:
         return {peer for peer, m in self.machines.items() if m.node and m.node.state.syncing}
 
     def problem(self, request: int) -> str | None:
-        """The client's error, or None if its query may go to the gate here or to one of
+        """Return the client's error, or None if its query may pass the local gate or go to one of
         :meth:`hops`."""
         assert request in self.answers, "the client has got no response"
         answer = self.answers[request]
         return answer.problem if isinstance(answer, fx.Answer) else None
 
     def hops(self, request: int) -> list[str]:
-        """The members that the query may be sent to; empty: it is answered here."""
+        """Return the members to which the query was routed, or none if it was answered locally."""
         answer = self.answers[request]
         return [hop.peer for hop in answer.hops] if isinstance(answer, fx.Route) else []
 
     def states(self) -> dict[str, str]:
-        """Peer → state of its only database."""
+        """Return the state of each member's replica, by peer. There must be only one database."""
         return {m.peer: v.state for m in self.machines.values() if m.node for v in m.node.view()}
 
     def phases(self) -> set[str]:

@@ -1,5 +1,4 @@
-"""One engine, driven by hand: effects are answered at once with their good outcome, unless a test
-takes them in hand."""
+"""Runs one engine by hand. Each effect succeeds at once, unless the test holds it back."""
 
 from __future__ import annotations
 
@@ -22,12 +21,12 @@ CONFIG = Config("p1", replication_factor=1, hibernation_timeout=2 * SECOND)
 
 @define
 class Solo:
-    """A node with one gateway worker and a well-behaved rqlited. ``hold``: effect classes that stay
-    unanswered in ``held``."""
+    """A node with one gateway worker and a well-behaved rqlited. Effects whose class is in ``hold``
+    get no outcome, and are collected in ``held``."""
 
     config: Config = CONFIG
     now: int = -1
-    """A process boots at 0."""
+    """Each step first advances the clock by one, so the process boots at 0."""
     rows: dict[str, bytes] = field(factory=dict)
     hold: set[type] = field(factory=set)
     held: list[Any] = field(factory=list)
@@ -39,14 +38,15 @@ class Solo:
     requests: int = 0
     workers: tuple[int, ...] = (1,)
     bootstraps: bool = True
-    """A bootstrap succeeds at once, and is not logged. Otherwise it is a start like any other."""
+    """If true, a bootstrap succeeds at once and is not logged. Otherwise it is an ordinary
+    start."""
     node: Node = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self.boot()
 
     def boot(self, entropy: bytes = b"e" * 32) -> Effects:
-        """A new process on the same store."""
+        """Start a new process on the same store."""
         self.node = Node(self.config)
         effects = self.step(
             ip.Boot, entropy=entropy, rows=tuple(sorted(self.rows.items())), found=not self.rows
@@ -123,14 +123,14 @@ class Solo:
                 pass
 
     def heartbeat_from(self, peer: str) -> Effects:
-        """A heartbeat of a peer that hears everyone."""
+        """Deliver a heartbeat of a peer that reaches every node."""
         known = self.config.known
         beat = ms.Heartbeat(self.config.cluster, "bb", 0, known, known, 9, b"", False)
         return self.step(ip.Received, sender=peer, message=beat)
 
     def answer_as_p2(self, message: Any) -> None:
-        """Where p2 is known beside p1: it denies names and stores creations, and is a member of
-        nothing."""
+        """Respond for p2, if it is a known node. It reports names as free and stores creations, but
+        never becomes a member."""
         if "p2" not in self.config.known:
             return
         match message:
@@ -144,7 +144,7 @@ class Solo:
                 pass
 
     def voters(self, incarnation: str) -> tuple[str, ...]:
-        """Every member of the record has its vote."""
+        """Return the voters of the Raft group, which include every joined member of the record."""
         replica = self.node.state.replicas.get(incarnation)
         return (
             voters(incarnation, replica.record.members) if replica else (f"p1.{incarnation}.1.0",)
@@ -187,7 +187,7 @@ class Solo:
         )
 
     def closed(self, copy: fx.SealedCopy, in_flight: int = 0) -> Effects:
-        """A worker has closed the sealed copy."""
+        """Report that a worker has closed the sealed replica."""
         return self.step(
             ip.SealedAck,
             worker=copy.worker,
@@ -196,10 +196,10 @@ class Solo:
             in_flight=in_flight,
         )
 
-    # What a test says.
+    # Methods for tests.
 
     def read(self, worker: int = 1) -> fx.SealedCopy:
-        """What a worker is told whose client accepts an old answer."""
+        """Request a sealed read for a worker, and return the engine's response."""
         effects = self.step(ip.ReadSealed, worker=worker, app="myapp", name="users")
         (copy,) = effects.actions
         assert isinstance(copy, fx.SealedCopy)
@@ -227,7 +227,8 @@ class Solo:
         self.now = end
 
     def release(self, kind: type) -> Any:
-        """Take the oldest held effect of this kind, unanswered."""
+        """Remove the oldest held effect of this kind, and return it without giving it an
+        outcome."""
         found = next(action for action in self.held if isinstance(action, kind))
         self.held.remove(found)
         return found

@@ -1,5 +1,4 @@
-"""A member that had nothing of its database for a while, since its disk was not there, and has it
-again (P54, F112)."""
+"""A member temporarily lacks its data, because its disk is not mounted (P54)."""
 
 from __future__ import annotations
 

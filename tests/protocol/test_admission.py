@@ -1,5 +1,5 @@
-"""How many databases start at one time, how a full node makes room, and what sleeps on after a
-restart."""
+"""How many databases start at one time, how a full node makes room, and which databases stay asleep
+after a restart."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ def test_concurrent_creations_are_limited() -> None:
     solo = Solo(FEW, hold={fx.Start})
     requested = [solo.query(f"d{number}") for number in range(limits.CREATIONS_WAITING + 2)]
     assert starts(solo) == 1
-    assert solo.answers[requested[-1]].problem == "busy", "it would wait for longer than its client"
+    assert solo.answers[requested[-1]].problem == "busy", "the creation would outlast its client"
     solo.hold = set()
     solo.execute(solo.release(fx.Start))
     assert all(solo.answers[request].problem is None for request in requested[:-1])
@@ -123,7 +123,7 @@ def test_request_waits_for_a_slot_until_its_deadline() -> None:
     assert "max_databases (1) reached: all are in use" in solo.answers[first].detail
     solo.used(in_flight=0)
     solo.wait(limits.LEAST_AWAKE // 2)
-    assert second not in solo.answers, "it was used just now"
+    assert second not in solo.answers, "the awake database was used just now"
     solo.wait(limits.LEAST_AWAKE)
     assert solo.answers[second].problem is None
 

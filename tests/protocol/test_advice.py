@@ -1,4 +1,4 @@
-"""What a node tells an operator about repairs: what is missing, what is done, and when."""
+"""What a node's status says about repairs: what is missing, what will be done, and when."""
 
 from __future__ import annotations
 
@@ -141,7 +141,7 @@ def test_status_of_the_last_replica_advises_a_recovery() -> None:
     world = created(3, hibernation_timeout=5 * SECOND)
     for peer in ("p2", "p3"):
         world.wiped.add(peer)
-    world.run(30 * SECOND)  # it falls asleep
+    world.run(30 * SECOND)  # The database falls asleep.
     world.query("p1")
     world.run(3 * SECOND)
     assert "have no replica. If it stalls: torpor recover myapp/users" in message_with(world)
@@ -181,7 +181,7 @@ def test_status_names_a_database_whose_members_cannot_promise() -> None:
 def test_status_names_the_down_member_that_a_sleeping_database_needs() -> None:
     world = created(5, hibernation_timeout=5 * SECOND, replace_after=600 * SECOND)
     world.run(30 * SECOND)
-    world.without_origin.update(("p2", "p4", "p5"))  # so that it is not repaired
+    world.without_origin.update(("p2", "p4", "p5"))  # This prevents a repair.
     lose_stores(world, "p2")
     assert "no quorum" not in message_with(world, "p2")
     world.crash("p3")

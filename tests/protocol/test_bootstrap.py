@@ -241,7 +241,7 @@ def test_P10_only_the_winner_of_competing_creations_is_acknowledged(seed: int) -
         world.run(50 * MILLISECOND)
         for peer, request in requests.items():
             if request in world.answers and world.problem(request) == "busy":
-                requests[peer] = order(world, peer, origin=EMPTY)  # as the node does
+                requests[peer] = order(world, peer, origin=EMPTY)  # The real node retries too.
     assert sorted(world.problem(request) or "" for request in requests.values()) == [
         "",
         "exists",

@@ -38,12 +38,12 @@ OTHERS_ALONE = (
     *(ReplicaStatus, ReplicaStatusRequest, WakeIntent, JoinRequest, Dropped),
     *(Heartbeat, SyncRequest, RollbackNotice, LostPromisesRequest, LostPromisesResponse),
 )
-"""What a node asks others, or tells them, because they may know what it does not. Broadcasts reach
-it too, and are not meant here."""
+"""The messages that a node sends only because its peers may know something that it does not.
+Broadcasts also reach their sender, and are not covered here."""
 
 
 def counted(world: Several) -> Counter[str]:
-    """The messages on the wire since the last look, but for heartbeats."""
+    """Count the messages since the previous call by kind, without heartbeats."""
     found = Counter(kind for kind, _size in world.sent if kind != "Heartbeat")
     world.sent.clear()
     return found
@@ -65,7 +65,7 @@ def test_R40_R42_R43_creation_sleep_and_wake_send_exactly_the_expected_messages(
     directories = {
         "SyncRequest": 6,
         "SyncDone": 6,
-    }  # the heartbeats come while the news is on its way
+    }  # Heartbeats arrive before the new record does.
     assert counted(world) == {
         **dict.fromkeys(new_database, 3),
         "RecordUpdate": 3,

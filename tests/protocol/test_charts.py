@@ -18,7 +18,7 @@ from protocol.replica.transitions import Subject
 
 
 def recorder(chart: Chart, true: tuple[str, ...]) -> Any:
-    """A subject for which these guards hold, and which records its actions."""
+    """Return a subject for which the guards in ``true`` hold, and which records its actions."""
     subject = SimpleNamespace(state=None, actions=[])
     for transition in chart.transitions:
         for name in transition.guards:

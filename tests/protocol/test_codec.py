@@ -1,5 +1,5 @@
-"""Bytes to messages and back, whatever the bytes; and the published grammar says what the codec
-does."""
+"""The codec round-trips every message, rejects invalid bytes, and agrees with the published
+grammar."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""What a node counts, and for what. A word that comes late, of another epoch, or of who may have
-forgotten counts for nothing; and what others have seen counts as much as what it has seen
-itself."""
+"""Which messages count towards a decision. A message is ignored if it is late, belongs to another
+epoch, or comes from a node that may have lost its promises. What peers report counts as much as
+what the node has seen itself."""
 
 from __future__ import annotations
 
@@ -43,13 +43,13 @@ from tests.protocol.several import Several, only
 
 
 def new_database(attempt: int) -> Creation:
-    """A creation that p2 made in this attempt, and that was not confirmed."""
+    """Return an unconfirmed creation that p2 made in this attempt."""
     members = (Member("p2", "hp2", 7009),)
     return Creation(f"aa-{attempt}-00", "myapp", "users", 1, members, Attempt(attempt, "p2"))
 
 
 def when(world: Several, holds: Callable[[], bool]) -> None:
-    """Run until that is so, 10 ms at a time, and a minute at most."""
+    """Run in steps of 10 ms until ``holds()`` is true. Fail after a minute."""
     for _ in range(6_000):
         if holds():
             return
@@ -57,7 +57,7 @@ def when(world: Several, holds: Callable[[], bool]) -> None:
     raise AssertionError(f"it never came: {world.story()}")
 
 
-# --- who coordinates ------------------------------------------------------------------------------
+# --- choice of the coordinator --------------------------------------------------------------------
 
 
 def test_node_that_reaches_only_one_peer_is_not_the_coordinator() -> None:
@@ -71,7 +71,7 @@ def test_node_that_reaches_only_one_peer_is_not_the_coordinator() -> None:
     assert sleeping >= {"p2", "p3", "p4", "p5"}, world.story()
 
 
-# --- listening ------------------------------------------------------------------------------------
+# --- syncing --------------------------------------------------------------------------------------
 
 
 def test_P61_node_keeps_syncing_until_the_missing_records_arrive() -> None:
@@ -113,7 +113,9 @@ def test_P61_P10_P11_sync_adopts_the_highest_attempt_and_the_last_creation_of_ea
         assert state.names["myapp_users"] == (both if page else high)
     world.crash("p3")
     world.boot("p3")
-    assert world.state("p3").names["myapp_users"].attempt == Attempt(9, "p1"), "it is durable"
+    assert world.state("p3").names["myapp_users"].attempt == Attempt(9, "p1"), (
+        "the promise is durable"
+    )
 
 
 def test_P61_sync_ends_when_its_last_page_arrives_after_sync_done() -> None:
@@ -133,7 +135,7 @@ def test_P61_sync_ends_when_its_last_page_arrives_after_sync_done() -> None:
     assert not state.syncing
 
 
-# --- promises that were forgotten -----------------------------------------------------------------
+# --- lost promises --------------------------------------------------------------------------------
 
 
 def test_P62_lost_promises_need_a_report_from_every_other_member_and_the_highest_is_fenced() -> (
@@ -162,13 +164,15 @@ def test_P62_lost_promises_need_a_report_from_every_other_member_and_the_highest
     notify("p1", 40)
     notify("p4", 90)
     notify("p2", 30, of="of-no-database")
-    assert set(world.state("p3").forgotten) == {incarnation}, "p4 is no member, and p2 has not told"
+    assert set(world.state("p3").forgotten) == {incarnation}, (
+        "p4 is no member, and p2 has not reported"
+    )
     notify("p2", 30)
     assert world.state("p3").forgotten == {}
     promise = here(world, "p3", incarnation).epochs.promise
     assert (promise.epoch, promise.holder) == (40, "")
     notify("p2", 99)
-    assert here(world, "p3", incarnation).epochs.promise == promise, "it was not asked"
+    assert here(world, "p3", incarnation).epochs.promise == promise, "this report was not requested"
 
 
 # --- votes and stops ------------------------------------------------------------------------------
@@ -218,7 +222,7 @@ def test_P33_member_of_two_does_not_start_on_doubt_while_the_other_is_unreachabl
     replica = here(world, "p2", incarnation)
     assert replica.record.phase == "active"
     when(world, lambda: replica.sleep.doubt != "")
-    world.run(2 * DOUBT)  # that nobody answers says nothing
+    world.run(2 * DOUBT)  # A missing response proves nothing.
     assert not world.events("started after the others")
     world.cut, world.lose = set(), nothing
     world.run(10 * SECOND)
@@ -236,7 +240,7 @@ def test_P33_sole_member_starts_again_if_its_sleep_could_not_be_recorded() -> No
     assert world.events("started after the others") == ["p1"], world.story()
 
 
-# --- how others stand -----------------------------------------------------------------------------
+# --- replica status -------------------------------------------------------------------------------
 
 
 def test_P33_P4_restarted_sleeping_members_report_their_epoch_and_are_woken() -> None:

@@ -26,12 +26,12 @@ PEERS = ("p1", "p2", "p3", "p4", "p5")
 
 
 def between(some: tuple[str, ...], others: tuple[str, ...]) -> set[tuple[str, str]]:
-    """Nothing passes between these, either way."""
+    """Return the links to cut so that no message passes between these two groups of nodes."""
     return {(a, b) for a in some for b in others} | {(b, a) for a in some for b in others}
 
 
 def one_is_created(world: Several) -> None:
-    """Of all that ever ran one is left, which nobody had to choose."""
+    """Heal the network, and assert that exactly one database was created, without a conflict."""
     world.cut, world.lose = set(), lambda *_: False
     world.run(12 * SECOND)
     assert len(world.incarnations()) == 1, world.story()
@@ -39,7 +39,7 @@ def one_is_created(world: Several) -> None:
     assert not world.events("conflict"), world.story()
 
 
-# --- who joins meanwhile --------------------------------------------------------------------------
+# --- nodes that join during a creation ------------------------------------------------------------
 
 
 def test_P11_coordinator_counts_the_nodes_named_in_a_response_despite_a_lost_heartbeat() -> None:
@@ -126,7 +126,7 @@ def test_P61_nodes_that_join_concurrently_do_not_wait_for_each_other() -> None:
     assert not world.syncing()
 
 
-# --- who loses its disk meanwhile -----------------------------------------------------------------
+# --- nodes that lose their disks during a creation ------------------------------------------------
 
 
 def test_P62_creation_stored_by_a_lost_store_no_longer_counts() -> None:
@@ -200,7 +200,7 @@ def test_P11_coordinator_that_lost_its_disk_reuses_no_attempt() -> None:
     assert len({attempt for attempt, _ in creations}) == 2, creations
 
 
-# --- who stores a creation, and who does not ------------------------------------------------------
+# --- which nodes store a creation -----------------------------------------------------------------
 
 
 def test_no_node_stores_a_creation_that_was_dropped() -> None:
@@ -279,7 +279,7 @@ def test_P61_syncing_node_does_not_report_a_replica_as_absent() -> None:
 
 
 def test_sleep_does_not_wait_for_a_member_that_has_no_replica_yet() -> None:
-    """p1 is away during the creation, and back before it has a copy."""
+    """p1 is down during the creation, and returns without a replica."""
     world = formed()
     world.crash("p1")
     world.run(5 * SECOND)

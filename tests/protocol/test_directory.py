@@ -1,5 +1,5 @@
-"""Records join, contexts cover exactly what was seen, dropped stays dropped: P5, P14, P20, F20,
-F21, F26, F31, F32."""
+"""Records merge deterministically, a causal context covers exactly the creations that were seen,
+and a dropped database stays dropped (P5, P14, P20)."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ CREATION = Creation(
 
 @st.composite
 def records(draw: st.DrawFn) -> Record:
-    """One writer per epoch (P5): the facts are a function of the version, as the members are of
-    their stamp."""
+    """Generate a record. Each epoch has one writer (P5), so the phase and the seal are a function
+    of the version, and the members are a function of the stamp."""
     version = Version(
         1, draw(st.integers(1, 4)), draw(st.integers(0, 2)), draw(st.sampled_from(["aa", "bb"]))
     )

@@ -1,7 +1,8 @@
-"""The directory as a join: F20, F21, F25, F26, F31, P20, P21. Whatever nodes do to records, and
-however news and exchanges are lost, repeated and reordered between them: once everything was
-exchanged, all directories are the one that the history says, whoever was asked first. Each natural
-mistake in the merge is switched on below, and the same properties find it.
+"""Property tests of the directory's merge (P20, P21).
+
+Nodes create, update and drop records, while their messages are lost, duplicated and reordered.
+After a complete exchange, every directory must equal the merge of the whole history. The tests at
+the end inject plausible bugs into the merge, and check that the same properties detect each.
 """
 
 from __future__ import annotations
@@ -33,14 +34,14 @@ NAMES = 6
 
 @define
 class Directories(Three):
-    """Three nodes' directories, and all that was ever written into one of them."""
+    """The directories of three nodes, and everything that was ever written to any of them."""
 
     creations: int = 0
     facts: dict[str, list[Record]] = field(factory=dict)
-    """Incarnation → every version that was ever written."""
+    """Every record that was ever written, by incarnation."""
     dropped: set[str] = field(factory=set)
 
-    # What happens.
+    # The events of a history.
 
     def create(self, peer: str, store: str, n: int) -> None:
         self.creations += 1
@@ -63,7 +64,7 @@ class Directories(Three):
         self.turn(peer, lambda turn: turn.broadcast(RecordUpdate(record)))
 
     def update(self, peer: str, pick: int, members: bool) -> None:
-        """A newer version, or newer members, by a writer of its own epoch (P5)."""
+        """Write a newer version of a record, optionally with new members, in a new epoch (P5)."""
         held = sorted(self.states[peer].records)
         if not held:
             return
@@ -86,11 +87,11 @@ class Directories(Three):
             self.dropped.add(incarnation)
             self.turn(peer, lambda turn: turn.broadcast(Dropped(incarnation)))
 
-    # What must hold.
+    # The properties that must hold.
 
     def expected(self) -> dict[str, Record]:
-        """The join of all that was ever written, less what was dropped: by the definition, not by
-        the engine's own join."""
+        """Return the merge of all records that were written and not dropped. It is computed from
+        the definition, so that it does not depend on the engine's own merge."""
         joined: dict[str, Record] = {}
         for incarnation, written in self.facts.items():
             if incarnation not in self.dropped:
@@ -108,13 +109,13 @@ class Directories(Three):
                 else:
                     assert (now.version, now.stamp) >= (record.version, record.stamp) or (
                         now.version >= record.version and now.stamp >= record.stamp
-                    ), "a record went back (F20)"
+                    ), "a record went back"
                     assert now.version >= record.version
                     assert now.stamp >= record.stamp
             assert all(dot in state.context for dot in seen[peer]), "a context forgot (P20)"
             dead = seen[peer] - {record.creation.dot for record in before[peer].values()}
             for record in state.records.values():
-                assert record.creation.dot not in dead, "what was dropped came back (F26, F31)"
+                assert record.creation.dot not in dead, "a dropped record came back"
 
 
 STEP = st.one_of(
@@ -130,7 +131,7 @@ HISTORY = st.lists(STEP, max_size=40)
 
 
 def happen(history: list[tuple[Any, ...]]) -> Directories:
-    """Play it, looking at each step whether anything went back."""
+    """Play the history, and assert after each step that no directory has regressed."""
     all_of = Directories()
     minted = dict.fromkeys(PEERS, 0)
     seen: dict[str, set[Dot]] = {peer: set() for peer in PEERS}
@@ -162,18 +163,16 @@ def happen(history: list[tuple[Any, ...]]) -> Directories:
 
 
 def converges(history: list[tuple[Any, ...]]) -> None:
-    """In the end all directories are the one that the history says, and their roots say so."""
+    """Assert that a full exchange makes all directories and root digests match the history."""
     all_of = happen(history)
     all_of.exchange()
     for peer, state in all_of.states.items():
         expected = all_of.expected()
         known = {incarnation for other in all_of.states.values() for incarnation in other.records}
-        assert set(state.records) == known, f"{peer} has another directory (F20)"
+        assert set(state.records) == known, f"{peer} has another directory"
         for incarnation, record in state.records.items():
-            assert incarnation not in all_of.dropped, "what was dropped is back (F26, F31)"
-            assert record == expected[incarnation], (
-                f"{peer} merged otherwise than the history says (F20, F21)"
-            )
+            assert incarnation not in all_of.dropped, "a dropped record is back"
+            assert record == expected[incarnation], f"{peer} merged otherwise than the history says"
     assert len({digest.root(state) for state in all_of.states.values()}) == 1, (
         "directories alike, roots not (P21)"
     )
@@ -331,17 +330,17 @@ def test_sync_messages_fit_the_size_limit_with_the_longest_names() -> None:
     )
 
 
-# --- natural mistakes -----------------------------------------------------------------------------
+# --- injected bugs --------------------------------------------------------------------------------
 
 
 def arbitrary_tie_break(patch: pytest.MonkeyPatch) -> None:
-    """Whoever is merged last wins."""
+    """Inject a bug: the record that is merged last wins."""
     patch.setattr(directory, "join", lambda _left, right: right)
     patch.setattr(directory_sync, "join", lambda _left, right: right)
 
 
 def volatile_fields_in_the_digest(patch: pytest.MonkeyPatch) -> None:
-    """What one node has seen and another need not have is hashed too."""
+    """Inject a bug: the digest includes state that differs from node to node."""
     replace = digest.replace
 
     def with_turns(state: NodeState, incarnation: str, row: bytes | None) -> None:
@@ -360,12 +359,13 @@ def context_forgotten(patch: pytest.MonkeyPatch) -> None:
 
 
 def absence_means_dropped(patch: pytest.MonkeyPatch) -> None:
-    """What is not held here was dropped here, seen or not, in a range that was compared or not."""
+    """Inject a bug: every record that the node lacks counts as dropped, even if it was never
+    seen."""
     patch.setattr(directory, "dropped", lambda state, incarnation: incarnation not in state.records)
 
 
 def clock_in_the_tie_break(patch: pytest.MonkeyPatch) -> None:
-    """What was written last by the merging node's own clock wins."""
+    """Inject a bug: the winner of a merge depends on the clock of the merging node."""
     merge, clock = directory.merge, [0]
 
     def at_this_time(turn: Turn, record: Record) -> Record | None:
@@ -377,7 +377,7 @@ def clock_in_the_tie_break(patch: pytest.MonkeyPatch) -> None:
 
 
 def half_a_hash(patch: pytest.MonkeyPatch) -> None:
-    """Two versions of one incarnation look alike in a list."""
+    """Inject a bug: all versions of a record have the same digest in a sync page."""
     patch.setattr(
         digest,
         "short",
@@ -386,7 +386,7 @@ def half_a_hash(patch: pytest.MonkeyPatch) -> None:
 
 
 def drops_by_name_of_the_number(patch: pytest.MonkeyPatch) -> None:
-    """A number above a gap counts as seen when a higher one was."""
+    """Inject a bug: a creation number counts as seen if any higher one was seen."""
     patch.setattr(
         clocks.Context,
         "__contains__",

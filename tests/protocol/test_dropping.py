@@ -1,4 +1,4 @@
-"""An operator drops a database: on all nodes or on none, and its name is free at once (R8)."""
+"""A drop takes effect on all nodes or on none, and frees the database's name at once (R8)."""
 
 from __future__ import annotations
 
@@ -161,7 +161,7 @@ def test_drop_prepared_by_only_a_minority_is_aborted() -> None:
     world.boot("p1")
     world.run(30 * SECOND)
     assert request not in world.answers
-    assert world.states()["p1"] == "dropping", "it cannot know what became of it"
+    assert world.states()["p1"] == "dropping", "p1 cannot know the outcome of the drop"
     assert not world.events("database dropped")
     world.cut.clear()
     client = world.query("p1")
@@ -190,7 +190,7 @@ def test_drop_completes_after_its_coordinator_crashes() -> None:
 
 
 def only_p1_prepares(world: Several) -> None:
-    """An operator's drop fails, since its orders are lost. Meanwhile p3 has crashed."""
+    """Start a drop that only p1 prepares, because its messages are lost, and crash p3 meanwhile."""
     world.lose = only(PrepareDrop)
     order(world, "p1")
     world.run(SECOND)
@@ -271,5 +271,5 @@ def test_member_stopping_for_a_quarantine_stores_its_prepared_drop() -> None:
         world.step(peer, ip.Received, sender="p2" if peer == "p1" else "p1", message=record_update)
     order(world, "p1")
     for _ in range(30):
-        world.run(limits.MILLISECOND)  # each run ends with a look at what is on the disks
+        world.run(limits.MILLISECOND)  # Each run ends by checking the stored rows.
     assert not world.incarnations()

@@ -1,4 +1,4 @@
-"""A drop meets a partition, and members that lack a vote or lose what they knew (F340, F344)."""
+"""Drops during a partition, and with members that lack a vote or have lost their promises."""
 
 from __future__ import annotations
 
@@ -132,7 +132,7 @@ def test_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_leaves() 
         isinstance(request, PromiseRequest) and request.purpose == "replace"
     )
     for peer in sorted(node_id.partition(".")[0] for node_id in group.voters)[3:]:
-        world.crash("p1")  # it forgets for how long the one that leaves has had no vote
+        world.crash("p1")  # p1 forgets how long the leaving member has had no vote.
         world.boot("p1")
         without_room(world, peer, then=3 * SECOND)
     assert (len(record(world).joined), len(group.voters)) == (7, 4)
@@ -144,7 +144,7 @@ def p1_prepares(world: Several) -> None:
 
 
 def is_ended_while_p2_serves(world: Several) -> bool:
-    """Whether the others write a record that ends the drop, while p1 is cut off."""
+    """Cut off p1, and return whether the others write a record that aborts its prepared drop."""
     world.partition("p1")
     world.lose = nothing
     for _ in range(30):

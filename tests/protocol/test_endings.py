@@ -1,5 +1,5 @@
-"""A round that a coordinator gives up takes its deadlines along: one that outlives it ends the next
-round (F111)."""
+"""A round that its coordinator abandons cancels its timers, which would otherwise end the next
+round."""
 
 from __future__ import annotations
 

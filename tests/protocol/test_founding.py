@@ -1,5 +1,5 @@
-"""Founding, joining and listening: P60, P61, F14, F33, F34. Who counts as a directory, whom
-majorities count, and that nothing waits for ever for what can be had."""
+"""Founding a cluster, joining it, and syncing (P60, P61). The tests check which directories and
+nodes count towards a majority, and that a node stops waiting once it has one."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def restart(world: Several, *peers: str, wiped: tuple[str, ...] = ()) -> None:
 
 
 def creates(world: Several, peer: str, name: str = "new") -> bool:
-    """Whether a new name becomes a database, wherever it is then."""
+    """Request a new name, and return whether it becomes a database on any node."""
     request = world.query(peer, name)
     world.run(12 * SECOND)
     return world.problem(request) in (None, "not-a-member")
@@ -105,7 +105,7 @@ def test_P61_peers_configured_on_a_joiner_do_not_spread_to_other_nodes() -> None
     world.run(5 * SECOND)
     assert world.syncing() == set()
     assert "typo" not in world.state("p1").known
-    assert "typo" in world.state("p2").known, "its own majorities count it, since it was told to"
+    assert "typo" in world.state("p2").known, "p2 counts the peer that its settings name"
 
 
 def test_P61_joiner_that_restarts_before_it_has_joined_is_still_fresh() -> None:
@@ -243,7 +243,7 @@ def test_wiped_founder_rejoins_its_cluster_instead_of_founding_another() -> None
     request = world.query("p1", "before")
     world.run(9 * SECOND)
     assert world.problem(request) == "members-unheard", (
-        "its only replica is lost, and no empty one takes its place (F14)"
+        "its only replica is lost, and no empty one takes its place"
     )
 
 
@@ -255,7 +255,7 @@ def test_P61_wiped_node_of_three_needs_both_others_to_sync() -> None:
     assert world.syncing() == {"p3"}, "p1 and p3 are two of three, but p3 remembers nothing"
     restart(world, "p3")
     world.run(20 * SECOND)
-    assert world.syncing() == {"p3"}, "nor does it after a restart"
+    assert world.syncing() == {"p3"}, "a restart does not make the store whole"
     world.boot("p2")
     world.run(7 * SECOND)
     assert world.syncing() == set()

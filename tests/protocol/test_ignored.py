@@ -1,6 +1,8 @@
-"""What changes nothing: outcomes of runs that are over (F22, F45), and the word of a node that is
-no member (P8), whatever is under way. Each is given while the same word of the right one is on its
-way, and the engine's whole state is compared."""
+"""Inputs that must change no state: outcomes of finished runs, and messages of non-members (P8).
+
+A non-member's message is delivered just before the same message of a member. The tests compare the
+engine's whole state before and after.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +65,7 @@ OUTSIDE = "p5"
 
 
 def kept(state: NodeState) -> bytes:
-    """All that the engine is, but for what it only tells."""
+    """Return a checkpoint of the engine's whole state, except for its log of decisions."""
     for replica in state.replicas.values():
         replica.decisions.clear()
     node = recording.Node.resumed(state, 0)
@@ -71,8 +73,8 @@ def kept(state: NodeState) -> bytes:
 
 
 def interfere(world: Several) -> set[str]:
-    """From now on the outsider says first what any member is about to say. The kinds of that, for
-    the test to see that it happened."""
+    """Make the non-member send each message of a member first, and assert that this changes no
+    state. Return a set that collects the kinds of these messages."""
     deliver, seen = world.deliver, set[str]()
 
     def twice(sender: str, to: str, message: Any) -> None:
@@ -189,7 +191,7 @@ def test_P64_rejected_peer_is_logged_only_once() -> None:
     assert world.events("node not admitted") == ["p1"]
 
 
-# --- messages that come again, or to somebody else ------------------------------------------------
+# --- replayed and misdirected messages ------------------------------------------------------------
 
 ABOUT_NODES = (
     Heartbeat,
@@ -204,7 +206,8 @@ ABOUT_NODES = (
 
 
 def capture(world: Several) -> list[tuple[str, str, Any]]:
-    """All messages about databases from now on: (sender, receiver, message)."""
+    """Return a list that collects each later message about a database, as (sender, receiver,
+    message)."""
     reachable: list[tuple[str, str, Any]] = []
     deliver = world.deliver
 

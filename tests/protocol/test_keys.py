@@ -1,6 +1,5 @@
-"""API keys as records of the directory: R36, F20, F21, F87, P23. Created and revoked anywhere,
-known everywhere; whatever becomes of the messages, a revocation reaches everybody who hears
-anybody, and never comes undone."""
+"""API keys are records of the directory (R36, P23). Any node can create or revoke a key. Whatever
+happens to the messages, a revocation reaches every connected node, and is never undone."""
 
 from __future__ import annotations
 
@@ -108,7 +107,7 @@ def test_P23_P61_new_node_has_all_keys_when_it_has_synced() -> None:
         world.command("p1", ip.CreateKey, **fields(f"{n:08x}"))
     world.run(SECOND)
     world.boot("p3")
-    assert not world.complete["p3"], "a key that it does not know may be one"
+    assert not world.complete["p3"], "an unknown key may still be valid"
     world.run(SECOND)
     assert world.complete["p3"]
     assert len(world.keys["p3"]) == limits.KEYS_PAGE + 1
@@ -210,7 +209,7 @@ def test_key_is_stored_in_the_step_that_answers_the_operator() -> None:
     assert [type(action) for action in effects.actions] == [fx.Answer, fx.Keys]
 
 
-# --- the join -------------------------------------------------------------------------------------
+# --- merging keys ---------------------------------------------------------------------------------
 
 ONE_DIGEST = st.builds(
     ApiKey,
@@ -238,7 +237,7 @@ def test_key_merge_is_commutative_associative_and_idempotent(
 
 @define
 class Rings(Three):
-    """Three nodes' keys, and what flies between them."""
+    """The keys of three nodes, and the messages in transit between them."""
 
     def play(self, step: tuple[Any, ...]) -> None:
         match step:

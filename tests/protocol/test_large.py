@@ -1,5 +1,5 @@
-"""Large databases: a start that makes progress goes on, the sealed copy is read meanwhile, and the
-times for a sleep grow with the size and with the cost of a wake."""
+"""Large databases. A start continues while it makes progress, the sealed replica is read meanwhile,
+and the timeouts of a sleep grow with the size and with the cost of a wake."""
 
 from __future__ import annotations
 

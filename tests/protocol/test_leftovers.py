@@ -1,4 +1,4 @@
-"""Data on a node that belongs to none of its databases (F80, R51)."""
+"""What a node does with data on its disk that belongs to none of its replicas (R51)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,8 @@ INTERNAL = "myapp_users"
 
 
 def poll(world: Several, peer: str, *incarnations: str) -> None:
-    """The node finds data of these. The next look comes later than the time of grace."""
+    """Let the node find data of these incarnations, and then run for longer than the grace
+    period."""
     with patch.object(limits, "ORPHAN_GRACE", SECOND):
         world.step(
             peer,
@@ -30,7 +31,7 @@ def poll(world: Several, peer: str, *incarnations: str) -> None:
 
 
 def forgetful(world: Several, peer: str) -> None:
-    """The node starts again with a store that knows its cluster, and no database."""
+    """Restart the node with a store that knows its cluster, but no database."""
     rows = world.machines[peer].rows
     world.crash(peer)
     for key in [key for key in rows if not isinstance(codec.decode_row(rows[key]), Known)]:
@@ -55,7 +56,7 @@ def test_R51_orphaned_data_of_a_dropped_database_is_removed_at_the_second_scan()
 def test_orphaned_data_is_removed_at_once_when_its_database_is_dropped() -> None:
     world = asleep()
     incarnation = record(world).incarnation
-    world.without_origin.add("p3")  # so that it is not repaired
+    world.without_origin.add("p3")  # This prevents a repair.
     forgetful(world, "p3")
     poll(world, "p3", incarnation)
     assert incarnation in world.state("p3").orphans
@@ -99,4 +100,4 @@ def test_data_of_a_former_member_is_removed_only_while_the_members_are_live(
     poll(world, "p4", incarnation)
     assert (("p4", incarnation) in world.trash) == reachable
     needed = views.scarce(world.state("p4"), world.now)
-    assert (incarnation in needed) != reachable, "what is in the trash is not deleted either"
+    assert (incarnation in needed) != reachable, "data that was set aside is kept too"

@@ -1,5 +1,5 @@
-"""The life of one database on one node: creation, sleep, wake, crash, restart, by the very code
-that more members use."""
+"""The lifecycle of one database on one node: creation, sleep, wake, crash and restart. A single
+member runs the same code as several."""
 
 from __future__ import annotations
 
@@ -289,7 +289,7 @@ def test_P32_P41_query_after_sigterm_starts_once_the_exit_is_observed() -> None:
     solo.wait(3 * SECOND)
     request = solo.query()
     assert request not in solo.answers
-    assert len(solo.actions(fx.Start)) == 1, "F45: never two processes on one directory"
+    assert len(solo.actions(fx.Start)) == 1, "never two processes on one directory"
     stop = solo.release(fx.Terminate)
     solo.exited(stop.incarnation, stop.run)
     assert solo.answers[request].problem is None
@@ -351,7 +351,9 @@ def test_failing_wake_is_retried_then_reported_and_the_database_stays_asleep() -
     assert solo.answers[request].problem == "instance-failed"
     assert "out of memory" in solo.answers[request].detail
     assert (solo.db.state, solo.db.process) == ("hibernating", "none")
-    assert health.failing(solo.node.state) == {solo.db.incarnation}, "lists count it as lacking"
+    assert health.failing(solo.node.state) == {solo.db.incarnation}, (
+        "lists count the replica as missing"
+    )
     solo.hold.clear()
     assert solo.answers[solo.query()].problem is None, "the next query tries anew"
     assert health.failing(solo.node.state) == set()
@@ -424,7 +426,7 @@ def test_rarely_crashing_rqlited_is_restarted_at_once_each_time() -> None:
     for _ in range(6):
         solo.wait(10 * SECOND)
         solo.exited(solo.db.incarnation, solo.db.run, "crashed", "signal 9")
-        assert solo.db.process == "ready", "it was not made to wait for what happened long before"
+        assert solo.db.process == "ready", "old crashes cause no backoff"
 
 
 def test_restart_that_hangs_is_ended_and_tried_again() -> None:
@@ -458,7 +460,7 @@ def test_slow_start_gets_twice_the_time_at_each_retry() -> None:
         if not solo.held:
             solo.ready(start)
             break
-        assert solo.answers[request].problem == "wake-timeout", "who waits is told"
+        assert solo.answers[request].problem == "wake-timeout", "the client gets an error"
         solo.release(fx.Terminate)
         solo.exited(start.incarnation, start.run, "killed")
         solo.wait(SECOND)
@@ -527,9 +529,9 @@ def test_single_node_receives_its_own_broadcasts() -> None:
     solo = Solo().asleep()
     kinds = {key.split("/")[0] for key in solo.rows}
     assert kinds >= {"identity", "name", "record", "promise", "instance", "seen"}, (
-        "what others would have stored of it"
+        "it stores the rows that its peers would store"
     )
-    assert solo.db.phase == "hibernating", "its own news reached it"
+    assert solo.db.phase == "hibernating", "the node received its own record"
 
 
 def test_R35_databases_are_listed_by_application() -> None:

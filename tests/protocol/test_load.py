@@ -1,5 +1,4 @@
-"""What counts against ``max_databases`` is known without going through all databases, and known
-rightly."""
+"""A node tracks its load against ``max_databases`` correctly, without scanning all databases."""
 
 from __future__ import annotations
 
@@ -38,7 +37,8 @@ def test_database_in_restart_backoff_counts_as_awake() -> None:
 
 
 def polls(databases: int) -> int:
-    """How often three nodes ask in ten seconds whether sleeping databases lack a member."""
+    """Count how often three nodes check in ten seconds whether a sleeping database lacks a
+    member."""
     world = Several(3)
     world.run(2 * SECOND)
     for number in range(databases):

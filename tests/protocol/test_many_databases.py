@@ -1,4 +1,4 @@
-"""Nothing that a node does again and again walks all databases, and a join fetches each once."""
+"""No periodic work of a node scans all databases, and a joining node fetches each record once."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def numbered(number: int, digits: str = "123", **fields: Any) -> Record:
 
 
 def calls(work: Callable[[], object]) -> Counter[str]:
-    """By function: its calls, the calls that it makes, and the items that it yields."""
+    """Run ``work``, and count for each function its calls, its own calls and its yielded items."""
     count = Counter[str]()
 
     def seen(frame: FrameType, *_: object) -> None:

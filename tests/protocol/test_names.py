@@ -1,4 +1,4 @@
-"""Names and identities: R3, R50, P14, F82."""
+"""Database names, incarnation ids and Raft node ids (R3, R50, P14)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""After an overload everything falls asleep soon, also while messages are still late."""
+"""After an overload, all databases soon fall asleep, even while messages are still late."""
 
 from __future__ import annotations
 
@@ -141,6 +141,6 @@ def test_one_application_never_gets_all_slots() -> None:
     assert "myapp_d9" not in solo.node.state.names, "nothing is stored for a name that waits"
     solo.wait(2 * SECOND)
     assert {solo.answers[request].problem for request in requests} == {None}
-    assert asleep(solo) == ["d0", "users"], "it makes room among its own"
+    assert asleep(solo) == ["d0", "users"], "an application evicts its own databases"
     assert solo.answers[solo.query("users", "other")].problem is None
     assert asleep(solo) == ["d0"]

@@ -26,8 +26,9 @@ def group(
     voteless: str = "",
     **fields: Any,
 ) -> Group:
-    """What the leader p1 knows. Nodes are digits: in ``12+4``, p1 and p2 have joined, and p4 is a
-    candidate. A dead member is down too, unless it is dead because it has no vote."""
+    """Describe a group as its leader p1 knows it. Nodes are digits: in ``12+4``, p1 and p2 have
+    joined, and p4 is a candidate. A dead member is also down, unless it is dead for lack of a
+    vote."""
     listed = record(members, phase="active", preference=Preference(1, replicas=wanted))
     unreachable = {*peers(down), *peers(dead)} - {*peers(voteless)}
     return Group(

@@ -1,4 +1,4 @@
-"""An operator says when one database falls asleep, whatever the settings of its nodes say (R4)."""
+"""An operator sets the sleep timeout of one database, overriding the settings of its nodes (R4)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Epochs, one database among its members: P1–P5, P32, P40, seen from the outside of one member."""
+"""How one member of a database promises and uses epochs, as seen by its peers (P1–P5, P32, P40)."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ STAMP = Stamp(1, 1, 1)
 
 
 def with_another_member(*more: str) -> Solo:
-    """p1 hosts a database of which p2 (and ``more``) is told to be a member too: whatever p2 asks
-    is answered to p2."""
+    """Return p1 with a database whose record also lists p2 and the peers in ``more`` as members, so
+    that p1 responds to their requests."""
     solo = Solo(TWO).awake()
     for peer in more:
         solo.heartbeat_from(peer)
@@ -63,15 +63,15 @@ def test_P1_epoch_is_promised_to_the_first_requester() -> None:
     solo = with_another_member("p3")
     assert solicit(solo, 5).granted
     assert solicit(solo, 5).granted, "asking again is answered alike"
-    assert not solicit(solo, 5, sender="p3").granted, "it is promised to p2"
+    assert not solicit(solo, 5, sender="p3").granted, "the epoch is promised to p2"
     refused = solicit(solo, 4)
     assert not refused.granted
     status = refused.status
     assert (status.promised, status.state, status.record is not None) == (
         5,
-        "replacing",  # it has more members than its replication factor
+        "replacing",  # The database has more members than its replication factor.
         True,
-    ), "P4: what it rests on"
+    ), "P4: the rejection includes the member's status"
 
 
 def test_P1_member_with_a_newer_member_list_rejects_a_promise_request() -> None:
@@ -87,7 +87,7 @@ def test_P1_member_with_a_newer_member_list_rejects_a_promise_request() -> None:
 def test_P1_promise_survives_a_node_restart() -> None:
     solo = with_another_member()
     assert solicit(solo, 5).granted
-    solo.hold.add(fx.Start)  # the restart itself spends an epoch; look before it does
+    solo.hold.add(fx.Start)  # Hold the start, which would itself fence an epoch.
     solo.boot()
     assert solo.db.promised >= 5
     assert (
@@ -135,7 +135,7 @@ def test_P8_node_that_is_no_member_is_promised_nothing() -> None:
     effects = solo.step(ip.Received, sender="p2", message=message)
     assert not effects.writes
     assert [type(send.message) for send in effects.sends] == [ReplicaStatus], (
-        "P4: it is told who the members are"
+        "P4: the requester learns the members"
     )
     assert solo.db.promised == 1
 
@@ -245,8 +245,8 @@ def test_P30_sleep_proposal_for_an_unpromised_epoch_is_rejected() -> None:
 
 
 def test_P11_P10_node_that_knows_a_live_database_stores_no_other_creation_of_its_name() -> None:
-    """The coordinator of that creation has sent it no request, or has not waited for its
-    response."""
+    """The coordinator of the other creation has sent this node no request, or has not waited for
+    its response."""
     solo = Solo(TWO).awake()
     (record,) = solo.node.state.records.values()
     held = solo.node.state.names["myapp_users"]

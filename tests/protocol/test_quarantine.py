@@ -1,5 +1,5 @@
-"""A name with two databases: their creations decide between them, alike on every node and in any
-order. The other one is stopped, kept, and reported (F11, P15)."""
+"""When two databases have one name, every node chooses the same winner from their creations, in any
+order. The loser is stopped, kept and reported (P15)."""
 
 from __future__ import annotations
 
@@ -42,7 +42,8 @@ ELSEWHERE = (Member("p4", "hp4", 7999),)
 
 
 def other(attempt: Attempt, members: tuple[Member, ...] = ELSEWHERE, name: str = "users") -> Record:
-    """Another database of the name, from a life of the cluster that this one knows nothing of."""
+    """Return the record of another database with this name, whose creation the cluster never
+    saw."""
     creation = Creation(
         incarnation_id(Dot("ff", 1), "f00d"),
         "myapp",
@@ -59,7 +60,7 @@ def notify(world: Several, record: Record, *peers: str) -> None:
 
 
 def receive(world: Several, message: object, *peers: str) -> None:
-    """Each of these nodes (none: all) hears it from another one."""
+    """Deliver the message to each of these nodes, by default to all, from some other node."""
     for peer in peers or tuple(world.machines):
         sender = next(other_peer for other_peer in world.machines if other_peer != peer)
         world.step(peer, ip.Received, sender=sender, message=message)
@@ -126,7 +127,7 @@ def test_P15_older_database_loses_a_name_conflict_despite_a_higher_version() -> 
     assert phase(world, other(EARLY).incarnation) == {"quarantined"}
     assert world.problem(world.query("p1")) is None
     world.run(20 * SECOND)
-    assert phase(world, mine) == {"hibernating"}, "it goes on as if nothing were"
+    assert phase(world, mine) == {"hibernating"}, "the winner is not affected"
 
 
 def test_P15_quarantine_survives_restarts_and_the_winners_drop_and_blocks_creation() -> None:
@@ -245,7 +246,7 @@ def test_P15_name_conflict_has_the_same_winner_in_every_merge_order(
         ]
         assert free == [chosen.incarnation]
         assert directory.chosen(state, "myapp_users") == state.records[chosen.incarnation]
-    for state in states:  # and they stay alike when they tell each other
+    for state in states:  # The nodes still agree after exchanging their records.
         for record in [
             known_record for peer in states for known_record in list(peer.records.values())
         ]:

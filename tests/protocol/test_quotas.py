@@ -96,7 +96,7 @@ def test_new_size_limit_applies_to_history_only_after_a_grace_period_that_a_rest
     limit(world, "p1", size=9)
     world.run(SECOND)
     assert (trash("shop", limits.HISTORY_GRACE // 2), trash("blog", 0)) == (0, 100)
-    limit(world, "p1", size=9)  # a script that repeats it must not extend the hour
+    limit(world, "p1", size=9)  # Repeating the command must not extend the grace period.
     world.run(SECOND // 10)
     assert trash("shop", limits.HISTORY_GRACE - SECOND // 2) == 9
     world.crash("p2")

@@ -1,5 +1,5 @@
-"""A member whose copy is gone is rebuilt from the others (F70): removed first (P51), then joined
-under a new node id (P54) and a promised epoch (P53), one at a time."""
+"""A member that has lost its data is rebuilt from the others, one member at a time. Its voter is
+removed first (P51), and it then joins under a new node id (P54) and a promised epoch (P53)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ COPYING = ("starting", "ready")
 
 
 def starts(world: Several, peer: str) -> list[fx.Start]:
-    """All starts on this machine from now on."""
+    """Return a list that collects each later start of rqlited on this machine."""
     seen: list[fx.Start] = []
     execute = world.execute
 
@@ -120,7 +120,7 @@ def test_P53_member_admitted_twice_concurrently_follows_the_record() -> None:
     anew = tuple(
         evolve(member, join=9) if member.peer == "p3" else member for member in old.members
     )
-    world.wiped.add("p3")  # what is there has the marker of another node id
+    world.wiped.add("p3")  # The data on p3 belongs to another node id.
     for peer in world.machines:
         record_update = RecordUpdate(
             evolve(old, members=anew, stamp=Stamp(1, 0, old.stamp.sequence + 1))
@@ -158,7 +158,7 @@ def test_P54_replica_that_keeps_crashing_rqlited_is_rebuilt() -> None:
     world.damaged.add("p3")
     die(world, "p3")
     for _ in range(12):
-        world.query("p1")  # while it sleeps nothing is made anew
+        world.query("p1")  # Keep the database awake for the rebuild.
         world.run(SECOND)
     assert world.events("replica unusable") == world.events("copy complete") == ["p3"]
     until(world, "sleep sealed")

@@ -68,7 +68,8 @@ class Disks:
         return self.world.state(peer).records[self.incarnation]
 
     def begin(self, peer: str, goal: Goal) -> None:
-        """What the repair of a hibernating database calls, from a handler of its own."""
+        """Begin a reconfiguration in a step of its own, as the repair of a hibernating database
+        does."""
 
         def handle(turn: Any, _tick: ip.Tick) -> None:
             assert coordinator.begin(turn, turn.state.replicas[self.incarnation], goal)

@@ -1,5 +1,5 @@
-"""Recordings as bytes: whole ones read back, a torn end is told, damage is found wherever it is,
-and nothing else than the protocol's own classes ever comes of them."""
+"""The file format of recordings. A whole recording reads back, a torn end is reported, damage is
+detected anywhere, and decoding yields only the protocol's own classes."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ HEADER = Header(recording.SHAPE, "0.1.0", 1_800_000_000_000_000, 0, 0)
 
 
 def recorded() -> tuple[bytes, list[tuple[Any, Effects]]]:
-    """A short life: a database comes, sleeps and wakes."""
+    """Record a database that is created, sleeps and wakes. Return the bytes and the steps."""
     steps: list[tuple[Any, Effects]] = []
     real = Node.step
 
@@ -99,7 +99,7 @@ def test_segment_cut_within_its_header_is_reported_as_empty(length: int) -> None
 def test_any_changed_byte_is_reported_as_damage(at: int, flip: int) -> None:
     data = bytearray(LIFE)
     data[at] ^= flip
-    assume(data[-1])  # else it looks as after a power failure
+    assume(data[-1])  # A trailing zero would look like a power failure.
     with pytest.raises(RecordingError, match=r"damaged at byte|does not begin with"):
         recording.read(bytes(data))
 

@@ -1,4 +1,4 @@
-"""A member whose machine is gone is replaced, and nobody else is (R44, P50–P53)."""
+"""A member whose machine is dead is replaced, and no other member is (R44, P50–P53)."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def test_member_whose_new_disk_is_too_small_waits_for_room() -> None:
     lose(world, "p3")
     world.run(60 * SECOND)
     assert not world.events("copy begun")
-    assert len(world.events("member readmitted")) == 1, "it asks no more"
+    assert len(world.events("member readmitted")) == 1, "the member sends no more requests"
     advice = message_with(world, "p3")
     assert "on this node's disk. A replica of myapp/users needs 100 MiB" in advice
     world.step("p3", ip.DiskChanged, short=False, spare=COPY_BYTES)
@@ -170,7 +170,7 @@ def test_P52_stray_raft_voter_is_removed() -> None:
 
 
 def test_R44_database_is_created_while_one_of_three_machines_is_down() -> None:
-    """It has two copies at first. The third node makes its own as soon as it is back."""
+    """The database has two replicas at first. The third node gets its replica when it returns."""
     world = Several(3, 3, hibernation_timeout=5 * SECOND)
     world.run(2 * SECOND)
     world.crash("p3")
@@ -245,7 +245,7 @@ def test_node_that_became_a_member_after_its_offer_is_not_added_twice() -> None:
 
 
 def test_P6_candidate_promises_nothing_before_it_is_ordered_to_join() -> None:
-    """The list that gives it a say may be known to its author alone."""
+    """The member list that makes the candidate count may be known only to its author."""
     world = created()
     world.crash("p3")
     world.lose = only(JoinOrder)
@@ -258,8 +258,8 @@ def test_P6_candidate_promises_nothing_before_it_is_ordered_to_join() -> None:
 
 
 def test_P53_dead_member_stays_listed_until_its_replacement_can_join() -> None:
-    """p4 waits beside the members when p1 dies. Only p2 and p3 have the data, and p3 is back. So p4
-    gets the place of p1."""
+    """p4 is a candidate when p1 dies. Only p2 and p3 have the data, and p3 has returned, so p4 gets
+    the place of p1."""
     world = created()
     world.crash("p3")
     until(world, "candidate nominated")
@@ -338,7 +338,8 @@ def test_database_stays_awake_while_a_replacement_replica_is_due() -> None:
 
 @pytest.mark.parametrize("leads", [False, True])
 def test_time_without_a_vote_begins_anew_for_each_repair(leads: bool) -> None:
-    """A follower does not count that time. A leader stops when it sees that all members vote."""
+    """A follower does not measure the time without a vote. A leader stops measuring it when it sees
+    that all members vote."""
     world = created()
     (replica,) = world.state("p1").replicas.values()
     voters, replica.process.leader = replica.process.voters, leads

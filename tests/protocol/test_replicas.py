@@ -13,7 +13,7 @@ from tests.protocol.several import Several
 
 
 def has(world: Several, replicas: int) -> None:
-    """The record, the Raft group and the nodes agree on this number."""
+    """Assert that the record, the Raft group and the nodes agree on this number of replicas."""
     agreed(world)
     named = {record(world).node_id(member) for member in record(world).members}
     assert len(named) == replicas
@@ -67,7 +67,7 @@ def test_R2_unsupported_replica_count_is_rejected_with_the_reason(replicas: int)
 
 
 def test_R2_database_may_keep_the_even_number_that_it_has() -> None:
-    """A change of its hibernation timeout repeats that number."""
+    """A request that changes the database's hibernation timeout repeats its number of replicas."""
     world = created_with(3, 1)
     assert want(world, 2, inherited=True) is None
     world.run(30 * SECOND)
@@ -89,7 +89,7 @@ def test_R68_database_with_one_or_two_replicas_moves_off_a_decommissioning_node(
 
 
 def test_R9_sole_member_leaves_only_after_its_replacement_is_complete() -> None:
-    """Otherwise the only copy could go while the new one is not complete."""
+    """Otherwise the only replica could be removed while the new one is incomplete."""
     world = created_with(2, 1)
     (only,) = record(world).peers
     world.command(only, ip.Decommission, peer=only, begin=True)
@@ -98,7 +98,8 @@ def test_R9_sole_member_leaves_only_after_its_replacement_is_complete() -> None:
 
 
 def test_node_that_has_room_again_gets_a_copy_at_once() -> None:
-    """Only one other node was there for two more replicas. Then it leaves, and could join again."""
+    """The replacement of p2 finds no node, which starts a pause. After p2 has left and its
+    decommission is cancelled, it must be able to join again without waiting for that pause."""
     world = created_with(2, 2)
     world.command("p2", ip.Decommission, peer="p2", begin=True)
     world.run(5 * SECOND)

@@ -1,4 +1,5 @@
-"""A cluster that is founded with the records of a lost one gives them members (F420)."""
+"""A cluster that is founded with the records of a lost cluster gives those databases new
+members."""
 
 from __future__ import annotations
 
@@ -22,7 +23,7 @@ def restored(founder: str = "p1", replicas: int = 3, *, evicted: bool = True) ->
     generation = Generation(2, origin, 9, LogEnd(1, 0, 9), evicted)
     founding = Founding((successor.unplaced(old, generation, founder, replicas),))
     world = Several(3, replicas, up=())
-    world.now, world.founder = 100 * SECOND, founder  # so that its stores get other ids
+    world.now, world.founder = 100 * SECOND, founder  # A later time gives the new stores other ids.
     world.machines[founder].rows = {row.key: row.value for row in founding.writes()}
     for peer in world.machines:
         world.boot(peer)

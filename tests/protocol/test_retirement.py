@@ -1,5 +1,5 @@
-"""Retiring a node (P64), and what heartbeats cost: bounds, and sizes that no database changes (R7,
-F75)."""
+"""Retiring a node (P64), and the size of heartbeats, which is bounded and does not depend on the
+number of databases (R7)."""
 
 from __future__ import annotations
 
@@ -238,7 +238,8 @@ def test_injected_bug_is_detected_when_an_unreachable_node_may_coordinate(
 
 
 def test_P64_retirement_removes_the_nodes_exchange_and_certificate() -> None:
-    """An exchange with it was under way, and the workers had its certificate."""
+    """When the node is retired, a sync with it is in progress, and workers trust its
+    certificate."""
     world = formed()
     directory_sync.request_round(Turn(world.state("p1"), world.now), "p3")
     assert world.machines["p3"].config.fingerprint in world.believed["p1"]

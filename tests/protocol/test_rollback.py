@@ -1,5 +1,5 @@
-"""Stores that went back: wiped, restored from an older copy, cloned (P62, F27, F32). And two
-processes under one peer id (P63)."""
+"""Stores that were wiped, restored from a backup or cloned (P62), and two processes that run under
+one peer id (P63)."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def promised(world: Several, peer: str) -> int:
     return row.epoch
 
 
-# --- what is noticed ------------------------------------------------------------------------------
+# --- detecting a rollback -------------------------------------------------------------------------
 
 
 def test_P62_rolled_back_store_takes_a_new_id_and_recovers_its_promises() -> None:
@@ -84,7 +84,7 @@ def test_P62_epoch_promised_before_a_rollback_is_not_promised_again() -> None:
     world.run(SECOND)
     copy = dict(world.machines["p3"].rows)
     incarnation = next(iter(world.incarnations()))
-    epoch = promised(world, "p3") + 5  # above what a restart spends
+    epoch = promised(world, "p3") + 5  # This is above the epochs that a restart fences.
     for peer in ("p1", "p3"):
         world.step(
             peer,
@@ -111,7 +111,7 @@ def test_P62_epoch_promised_before_a_rollback_is_not_promised_again() -> None:
         message=PromiseRequest(incarnation, epoch, "sleep", Stamp(1, 0, 0)),
     )
     assert world.syncing() == set()
-    assert not any(answer.granted for answer in answers), "p1 has not told yet"
+    assert not any(answer.granted for answer in answers), "p1 has not reported its promises yet"
     world.cut.clear()
     world.run(12 * SECOND)
     world.step(
@@ -166,7 +166,7 @@ def test_P62_promises_stay_marked_as_lost_across_a_restart() -> None:
     world.crash("p3")
     world.boot("p3")
     world.run(10 * SECOND)
-    assert set(world.state("p3").forgotten) == {incarnation}, "p2 has not told: it is down"
+    assert set(world.state("p3").forgotten) == {incarnation}, "p2 is down, and has not reported"
     world.boot("p2")
     world.run(12 * SECOND)
     assert world.state("p3").forgotten == {}
@@ -257,7 +257,7 @@ def test_P62_P5_rolled_back_sole_member_writes_above_any_version_that_it_lost() 
     (record,) = world.state(host).records.values()
     assert record.phase == lost.phase == "active"
     assert record.generation == lost.generation
-    assert record.version[:2] > lost.version[:2]  # whatever the stores are called
+    assert record.version[:2] > lost.version[:2]  # The store ids must not decide the order.
 
 
 def test_P62_P5_own_newer_record_reveals_a_rollback_that_heartbeats_missed() -> None:
@@ -379,7 +379,7 @@ def test_P63_restarted_node_is_not_taken_for_a_twin_despite_late_heartbeats() ->
         world.step("p1", ip.Received, sender="p2", message=beat)
         world.step("p3", ip.Received, sender="p2", message=beat)
         world.run(SECOND)
-    assert world.state("p2").twin, "it was told of its predecessor, more than once"
+    assert world.state("p2").twin, "p2 was notified of its predecessor"
     assert world.halted == {}
 
 

@@ -1,5 +1,4 @@
-"""What a node that hosts nothing of a database tells its gateway: where to go, once, and never in
-circles (F93, F51, F14)."""
+"""How a node without a replica routes a client: to a member, with at most one hop."""
 
 from __future__ import annotations
 
@@ -13,7 +12,7 @@ from protocol.wire.messages import Heartbeat, JoinRequest, ReplicaStatus, WakeIn
 from tests.protocol.several import Several, only
 
 OUTSIDE = "p5"
-"""Of five nodes and a replication factor of 3, with p1 asked first: no member."""
+"""A node that is not a member, if p1 creates a database with three replicas among five nodes."""
 
 
 def created() -> Several:
@@ -38,7 +37,8 @@ def members(world: Several) -> set[str]:
 
 
 def lose_intents(world: Several, count: int) -> list[str]:
-    """Lose so many intents of the node outside, all copies; the list of those that were sent."""
+    """Lose the first ``count`` wake intents of the non-member, each on the way to all four peers.
+    Return a list that collects the receiver of each intent, whether or not it is lost."""
     sent: list[str] = []
 
     def lose(sender: str, to: str, message: object) -> bool:
@@ -69,7 +69,7 @@ def test_member_that_misses_heartbeats_is_routed_to_last_and_then_not_at_all() -
     world.run(2 * SECOND)
     assert world.hops(world.query(OUTSIDE))[-1] == first
     for other in members(world) - {first}:
-        world.query(other)  # a query, or it would fall asleep
+        world.query(other)  # Keep the database awake.
     world.run(2 * SECOND)
     assert set(world.hops(world.query(OUTSIDE))) == members(world) - {first}
 
@@ -90,13 +90,13 @@ def test_forwarded_query_is_never_forwarded_again() -> None:
     unknown = world.query(OUTSIDE, "nothing", forwarded=True)
     assert world.problem(unknown) == "not-a-member"
     world.run(5 * SECOND)
-    assert set(world.states().values()) == {"hibernating"}, "nor does it wake anything"
-    assert len(world.groups) == 1, "nor create"
+    assert set(world.states().values()) == {"hibernating"}, "a forwarded query wakes nothing"
+    assert len(world.groups) == 1, "a forwarded query creates nothing"
 
 
 def test_forwarded_query_is_not_sent_on_when_its_creation_moves_away() -> None:
-    """It waits at a chosen member while the database is being created. If other nodes then finish
-    the creation, it is not sent on to them."""
+    """The query waits at a chosen member while the database is being created. If other nodes then
+    finish the creation, the query is not forwarded to them."""
     world = Several(4, 2)
     world.run(2 * SECOND)
     world.query("p3")
@@ -121,7 +121,7 @@ def test_member_with_a_stalled_rqlited_routes_to_the_others() -> None:
     world.run(5 * SECOND)
     request = world.query(still, elsewhere=True)
     assert world.problem(request) is None
-    assert not world.hops(request), "it waits for its own rqlited if nobody else is heard"
+    assert not world.hops(request), "the member keeps its client if the others are down"
 
 
 def test_many_clients_of_a_non_member_cause_one_intent_and_one_wake() -> None:
@@ -160,7 +160,7 @@ def test_wait_at_a_non_member_times_out_and_names_the_members() -> None:
     again = world.query(OUTSIDE)
     world.lose = lambda _from, _to, _message: False
     world.run(4 * SECOND)
-    assert world.hops(again), "the next one asks anew"
+    assert world.hops(again), "the next client causes a new intent"
 
 
 def test_lost_intent_is_repeated() -> None:
@@ -191,7 +191,7 @@ def test_client_waits_for_the_first_heartbeat_of_a_member() -> None:
     world = created()
     world.crash(OUTSIDE)
     world.lose = lambda _from, _to, message: isinstance(message, Heartbeat)
-    world.run(10 * MILLISECOND)  # what was under way has arrived
+    world.run(10 * MILLISECOND)  # Let the messages in transit arrive.
     world.boot(OUTSIDE)
     request = world.query(OUTSIDE)
     world.run(SECOND)
@@ -273,7 +273,7 @@ def test_P54_member_without_its_data_sends_its_clients_to_the_others(phase: str)
     if phase == "active":
         world.query(others[0])
         world.run(2 * SECOND)
-    for _ in range(2):  # the first one finds out, the second one knows
+    for _ in range(2):  # The first query discovers the loss, and the second comes after that.
         request = world.query(lost)
         world.run(2 * SECOND)
         assert sorted(world.hops(request)) == others

@@ -1,5 +1,5 @@
-"""Copies are compared before a sleep is sealed (P34), and one that differs from the others neither
-leads nor is read (P38)."""
+"""Replicas are compared before a sleep is sealed (P34). A replica that differs from the others
+neither leads nor is read (P38)."""
 
 from __future__ import annotations
 

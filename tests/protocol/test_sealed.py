@@ -1,5 +1,5 @@
-"""Reading a database while it sleeps: only a sealed copy is read, its age is right or unknown, and
-a start revokes every reader first."""
+"""Reads of a sleeping database. Only a sealed replica is read, its age is either correct or
+unknown, and a start first revokes every reader."""
 
 from __future__ import annotations
 
@@ -43,7 +43,8 @@ def test_P34_staleness_counts_from_before_the_snapshot_and_not_from_the_exit() -
     solo = Solo(hold={fx.Snapshot}).awake()
     solo.wait(3 * SECOND)
     begun = solo.now
-    solo.wait(SECOND // 2)  # a direct client may write meanwhile: that need not be in the replica
+    # A direct client may write now, and the replica need not have that write.
+    solo.wait(SECOND // 2)
     taken = solo.release(fx.Snapshot)
     solo.step(
         ip.Snapshotted, incarnation=taken.incarnation, run=taken.run, ok=True, applied=solo.applied
@@ -125,7 +126,7 @@ def test_P34_gate_is_sealed_only_for_the_first_run_after_a_seal() -> None:
 
 
 def test_P34_gate_is_not_sealed_after_a_run_that_was_never_ready() -> None:
-    """That run may have applied writes, and taken a snapshot of them."""
+    """The failed run may have applied writes, and taken a snapshot of them."""
     solo = Solo().asleep()
     solo.hold.add(fx.Start)
     solo.query()
@@ -233,7 +234,7 @@ def test_P34_member_reads_its_own_sealed_replica_and_a_non_member_routes(rf: int
         assert copy.open == (peer in members)
         assert {hop.peer for hop in copy.hops} == (set() if copy.open else members)
         assert copy.open or (copy.incarnation, copy.generation) == ("", 0), (
-            "nothing is closed by it"
+            "the route closes no sealed replica"
         )
     world.run(10 * SECOND)
     assert set(world.states().values()) == {"hibernating"}, "and nobody has woken anything"
@@ -287,7 +288,8 @@ def test_P54_member_without_its_data_routes_sealed_reads_to_the_others() -> None
     world = asleep()
     lost, *others = sorted(world.states())
     world.wiped.add(lost)
-    world.without_origin.add(lost)  # or it would be repaired while it sleeps
+    # Otherwise the member would be repaired while the database sleeps.
+    world.without_origin.add(lost)
     world.lose = only(JoinRequest)
     world.query(lost)
     world.run(20 * SECOND)
@@ -296,7 +298,7 @@ def test_P54_member_without_its_data_routes_sealed_reads_to_the_others() -> None
     assert node is not None
     (record,) = node.state.records.values()
     assert (record.seal, world.read(lost).hops) == (None, ()), (
-        "it takes part in no sleep: there is no seal"
+        "the member took no part in the sleep, so there is no seal"
     )
     (replica,) = node.state.replicas.values()
     node.state.records[record.incarnation] = replica.record = evolve(record, seal=Seal(1, 1))

@@ -86,8 +86,8 @@ def test_lost_record_is_requested() -> None:
 
 
 def test_chosen_member_that_learns_of_its_creation_from_a_response_takes_part() -> None:
-    """p2 is chosen, and receives neither the creation nor its confirm. The next attempt makes it
-    the coordinator, and p1 responds that the name exists."""
+    """p2 is chosen as a member, but receives neither the creation nor its record. The next attempt
+    makes p2 the coordinator, and p1 responds that the name exists."""
     world = formed(rf=2)
     world.lose = lambda _sender, to, message: (
         to == "p2" and not isinstance(message, CreateRequest | CreateResponse)
@@ -203,7 +203,7 @@ def test_node_that_missed_the_record_finds_the_database() -> None:
     world.cut.clear()
     late = world.query("p4")
     world.run(5 * SECOND)
-    assert set(world.hops(late)) & {"p1", "p2", "p3"}, "it knows who serves it, and makes no other"
+    assert set(world.hops(late)) & {"p1", "p2", "p3"}, "p4 routes to the existing database"
     assert len(world.incarnations()) == 1
     agreed(world)
 
@@ -231,7 +231,7 @@ def test_all_nodes_restart_at_once_and_all_databases_return() -> None:
     for peer in world.machines:
         world.boot(peer)
     world.run(15 * SECOND)
-    assert set(world.states().values()) == {"hibernating"}, "nobody has asked for it (F130)"
+    assert set(world.states().values()) == {"hibernating"}, "nobody has asked for it"
     assert world.phases() == {"hibernating"}
     request = world.query("p1")
     world.run(2 * SECOND)
@@ -319,7 +319,7 @@ def test_dead_member_does_not_keep_the_others_awake() -> None:
     )
     request = world.query("p2")
     world.run(3 * SECOND)
-    assert world.problem(request) is None, "F50: a quorum serves"
+    assert world.problem(request) is None, "a quorum serves"
 
 
 def test_lost_vote_reopens_the_gates() -> None:
@@ -334,7 +334,7 @@ def test_lost_vote_reopens_the_gates() -> None:
 
 def test_creation_does_not_wait_for_a_node_that_receives_nothing() -> None:
     world = formed(3, 1)
-    world.cut = {("p2", "p1"), ("p3", "p1")}  # p1 hears nobody
+    world.cut = {("p2", "p1"), ("p3", "p1")}  # p1 receives nothing.
     world.run(8 * SECOND)
     request = world.query("p2")
     world.run(2 * SECOND)
@@ -385,9 +385,9 @@ def test_R7_heartbeats_do_not_grow_with_databases() -> None:
 )
 @pytest.mark.slow
 def test_random_faults_end_in_agreement(seed: int) -> None:
-    """Loss, duplication, reordering, partitions and crashes, under queries; then the world heals:
-    one incarnation per name, every request answered, all directories alike, the databases answer
-    and sleep."""
+    """Queries run while messages are lost, duplicated and reordered, and nodes are partitioned or
+    crash. After the faults end, each name must have one incarnation, all directories must be equal,
+    and the databases must answer and fall asleep."""
     chance = random.Random(seed)
     nodes = chance.choice([3, 4, 5])
     world = formed(nodes, chance.choice([1, 2, 3]))

@@ -42,11 +42,11 @@ from tests.protocol.setups import (
 )
 from tests.protocol.several import ELECTION, Several, only
 
-# --- P33: nobody sleeps alone, nobody runs alone --------------------------------------------------
+# --- P33: no member sleeps alone or runs alone ----------------------------------------------------
 
 
 def isolated(sender: str, to: str, message: Any) -> bool:
-    """p2's report is lost, and everything that would tell it that the sleep is over."""
+    """Lose the stop report of p2, and every message that would tell p2 that the sleep is over."""
     if sender == "p2":
         return isinstance(message, SleepReport)
     return to == "p2" and isinstance(
@@ -89,7 +89,7 @@ def test_P33_members_wake_from_a_sleep_that_was_never_recorded() -> None:
 
 
 def test_idleness_reports_from_before_a_wake_are_discarded() -> None:
-    """Otherwise the next sleep is proposed too early. Its veto costs a whole timeout."""
+    """Otherwise the next sleep is proposed too early, and its veto costs a whole timeout."""
     world = created()
     until(world, "sleep committed", 3)
     world.query("p1")
@@ -105,8 +105,8 @@ def record_phase(world: Several) -> str:
 
 
 def test_P33_member_running_without_a_quorum_wakes_the_others() -> None:
-    """p3 misses the commit, reopens, and promises itself a newer epoch while it is cut off; it may
-    not follow the sleep then."""
+    """p3 misses the commit, reopens its gate, and promises itself a newer epoch while it is cut
+    off. After that, it may not follow the sleep."""
     world = created()
     world.lose = only(SleepCommit, to="p3")
     until(world, "sleep committed", 2)
@@ -147,7 +147,7 @@ def test_P33_member_that_returns_while_the_others_sleep_goes_to_sleep() -> None:
     world.boot("p3")
     world.run(5 * SECOND)
     all_asleep(world)
-    assert not world.events("wake intent sent"), "it wakes nobody"
+    assert not world.events("wake intent sent"), "p3 wakes no other member"
 
 
 # --- P4: stale messages are answered --------------------------------------------------------------
@@ -188,10 +188,10 @@ def test_P4_stale_message_is_answered_with_the_replica_status(stale: str) -> Non
     assert answer.promised > epoch
     assert answer.state == "active"
     assert answer.record == record(world)
-    assert world.states() == states, "F44: it changed nothing"
+    assert world.states() == states, "the stale message changed nothing"
 
 
-# --- P31, P54: who is waited for ------------------------------------------------------------------
+# --- P31, P54: which members a sleep waits for ----------------------------------------------------
 
 
 @pytest.mark.parametrize("wiped", ["p1", "p2", "p3"])
@@ -202,7 +202,7 @@ def test_P54_wake_and_sleep_do_not_wait_for_a_wiped_member(wiped: str) -> None:
     world.crash(wiped)
     world.machines[wiped].rows.clear()
     world.wiped.add(wiped)
-    world.without_origin.add(wiped)  # so that it is not repaired while it sleeps
+    world.without_origin.add(wiped)  # This prevents a repair while the database sleeps.
     world.lose = only(JoinRequest)
     world.boot(wiped)
     world.run(3 * SECOND)
@@ -256,7 +256,7 @@ def test_P31_without_a_leader_among_the_voters_there_is_no_commit() -> None:
 def test_sleep_does_not_wait_for_a_down_member() -> None:
     world = created()
     world.crash("p3")
-    world.run(4 * SECOND)  # it is not heard any more
+    world.run(4 * SECOND)  # p3 now counts as down.
     until(world, "sleep committed", 2)
     proposed = [now for now, _p, d in world.log if d.event == "database idle"][-1]
     assert world.now - proposed < SECOND, "no deadline was waited for"
@@ -273,7 +273,7 @@ def test_P2_two_members_competing_for_an_epoch_do_not_livelock() -> None:
     world.deliver("p3", "p1", intent)
     world.run(
         ELECTION // 3 - MILLISECOND // 2
-    )  # p1 waits for its second voter, and looks again just after that is up
+    )  # p1 waits for its second voter, and polls again just after that voter is up.
     world.deliver("p3", "p2", intent)
     world.run(3 * SECOND)
     assert set(world.states().values()) == {"active"}
@@ -288,7 +288,7 @@ def test_P2_two_members_competing_for_an_epoch_do_not_livelock() -> None:
     assert world.phases() == {"active"}, world.story()
 
 
-# --- counted --------------------------------------------------------------------------------------
+# --- counts of messages, and further cases --------------------------------------------------------
 
 
 @pytest.mark.parametrize("rf", [1, 2, 3, 5])
@@ -364,7 +364,7 @@ def test_P33_member_that_does_not_follow_a_sleep_fences_the_next_epoch() -> None
 
 @pytest.mark.parametrize("fenced", [False, True])
 def test_P41_member_that_stopped_serving_writes_no_active_record(fenced: bool) -> None:
-    """Its rqlited died, or its epoch was fenced, before the members had promised it."""
+    """The member's rqlited died, or its epoch was fenced, before the others promised that epoch."""
     world = created()
     (replica,) = world.state("p1").replicas.values()
     turn = Turn(world.state("p1"), world.now)
@@ -434,7 +434,7 @@ def test_P30_counter_probe_from_before_the_proposal_does_not_end_the_drain() -> 
 def test_P30_worker_that_joins_while_a_gate_is_closed_must_acknowledge_too(
     stage: str,
 ) -> None:
-    """Otherwise its acknowledgement would never come."""
+    """The worker has to be told of the closed gate, or its acknowledgement would never come."""
     world = created()
     (replica,) = world.state("p1").replicas.values()
     replica.gate.open, replica.sleep.stage, replica.sleep.epoch = False, stage, 7

@@ -1,4 +1,4 @@
-"""Named timers: each expires once, in order, when it was last set for."""
+"""Each named timer expires once, in order, at the time for which it was last set."""
 
 from __future__ import annotations
 

@@ -21,7 +21,7 @@ PEERS = ("p1", "p2", "p3")
 
 
 def revoke(world: Several, peer: str) -> fx.Answer:
-    """Runs until the response, and no further."""
+    """Revoke the database's tokens on this node, and run only until the answer arrives."""
     world.requests += 1
     request = world.requests
     world.step(peer, ip.RevokeTokens, request=request, incarnation=record(world).incarnation)
@@ -32,7 +32,7 @@ def revoke(world: Several, peer: str) -> fx.Answer:
 
 
 def describe(world: Several, peer: str, incarnation: str = "") -> fx.Described | str | None:
-    """The description of ``users``, or the problem."""
+    """Return this node's description of ``users``, or its error."""
     world.requests += 1
     request = world.requests
     named = {"app": "myapp", "name": "users", "incarnation": incarnation}

@@ -1,5 +1,5 @@
-"""Nodes that are up but cannot host replicas (P78), and the disk space that a node promises. The
-scenarios that cite F486 to F489 show the rest."""
+"""Nodes that are up but cannot host replicas (P78), and the disk space that a node offers. The
+simulator's scenarios cover the other cases."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def unhealthy(world: Several, peer: str = "p1") -> dict[str, str]:
 
 
 def block(world: Several, *links: str) -> None:
-    """``12``: p1 cannot connect to the Raft port of p2."""
+    """Block these Raft links. ``12`` means that p1 cannot connect to the Raft port of p2."""
     for source, target in links:
         world.step(f"p{source}", ip.RaftChecked, peer=f"p{target}", reached=False)
     world.run(2 * SECOND)

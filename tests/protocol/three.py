@@ -1,5 +1,5 @@
-"""Three nodes' directories without anything around them: the engine's handlers on one side, a bag
-of messages on the other, which are delivered in any order, any number of times, or never."""
+"""The directories of three nodes, with only the engine's message handlers around them. A test
+delivers their messages in any order, any number of times, or never."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ STORES = {"p1": "aa", "p2": "bb", "p3": "cc"}
 class Three:
     states: dict[str, NodeState] = field(init=False)
     flying: list[tuple[str, str, Any]] = field(factory=list)
-    """(sender, receiver, message)."""
+    """The messages in transit, as (sender, receiver, message)."""
     now: int = 0
 
     def __attrs_post_init__(self) -> None:
@@ -54,8 +54,8 @@ class Three:
         self.turn(peer, lambda turn: directory_sync.request_round(turn, other))
 
     def exchange(self) -> None:
-        """Everybody asks everybody, and nothing is lost: twice, so that what was learned last is
-        told too."""
+        """Let every node sync with every other one, without loss. This is done twice, so that what
+        a node learned last is passed on too."""
         self.flying.clear()
         for _ in range(2):
             for peer in PEERS:

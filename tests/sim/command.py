@@ -1,4 +1,4 @@
-"""``python -m sim``, with the arguments that a developer gives it."""
+"""Runs ``python -m sim`` with the arguments that a developer would give it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ ROOT = Path(__file__).parent.parent.parent
 
 
 def command(*arguments: str) -> subprocess.CompletedProcess[str]:
-    """Run it in this process, which saves a second of imports."""
+    """Run the command in this process, which saves a second of imports."""
     stdout, stderr, threshold = io.StringIO(), io.StringIO(), gc.get_threshold()
     with redirect_stdout(stdout), redirect_stderr(stderr):
         try:
@@ -29,7 +29,7 @@ def command(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 def in_new_process(*arguments: str, cwd: Path = ROOT) -> subprocess.CompletedProcess[str]:
-    """Run it in a process whose strings have other hashes than those of this one."""
+    """Run the command in a new process, whose string hashes differ from those of this one."""
     return subprocess.run(
         [sys.executable, "-m", "sim", *arguments],
         cwd=cwd,

@@ -1,4 +1,4 @@
-"""A conformance script on the model of rqlited: no engine, no node, one process at a time."""
+"""Plays a conformance script on the model of rqlited, without an engine or a node."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def _started(groups: Groups, host: Host, start: Start) -> Start:
 
 
 class Stage:
-    """One machine with one directory; each step runs until its outcome is there."""
+    """One machine with one directory. Each step of the script runs until it has an outcome."""
 
     def __init__(self, seed: int) -> None:
         self.schedule = Schedule()

@@ -28,11 +28,11 @@ TESTS = Path(__file__).parents[1]
 
 
 class Crash(Exception):
-    """A proof ended with an exception that is no verdict of a check."""
+    """A proof ended with an exception that is not the verdict of a check."""
 
 
 def detection(ablation: Ablation) -> str:
-    """How the proof fails with the guard off, or an empty string. Raises Crash."""
+    """Return how the proof fails with the guard off, or an empty string. Raises Crash."""
     proof = ablation.proof
     if isinstance(proof, UnitTest):
         # Import first, so that the module keeps no reference to a patched function.
@@ -47,7 +47,7 @@ def _failure_of(scenario: str) -> str:
     outcome = play(loader.load(loader.find(scenario)), NoTrace(), fail_fast=True)
     if outcome.crashed:
         raise Crash(outcome.broken)
-    return outcome.detected  # that a fault no longer fires shows no harm
+    return outcome.detected  # A fault that no longer fires is not a detection.
 
 
 def _failure_of_search(search: Search) -> str:

@@ -46,7 +46,8 @@ BUSY = Scenario(
         Traffic("a/b", 8 * SECOND, writes=1.0),
     ),
 )
-"""It enters while the sleep's epoch is being made durable, just before the gate closes."""
+"""The slow statement arrives while the sleep's epoch is being stored, just before the gate
+closes."""
 
 
 def broken(scenario: Scenario) -> str:
@@ -187,7 +188,7 @@ def test_database_that_never_recovers_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(process, "retry_later", lambda _turn, _replica: None)
-    # They would report the missing timer first.
+    # The deadline invariants would report the missing timer first.
     monkeypatch.setattr(deadlines, "violations", lambda _state: ())
     scenario = Scenario(
         "a start fails once",
@@ -219,7 +220,7 @@ def test_directory_that_stays_behind_is_noticed(monkeypatch: pytest.MonkeyPatch)
     real = Network._transmit
 
     def carry(self: Network, link: Any, data: bytes, ordered: bool) -> None:
-        # So that all three join.
+        # These messages pass, so that all three nodes can join.
         passing = (
             messages.Heartbeat,
             messages.SyncRequest,
@@ -248,7 +249,7 @@ def test_engine_exception_is_reported_with_its_location(monkeypatch: pytest.Monk
 
 
 def with_a_record(*names: str) -> tuple[World, str, bytes]:
-    """A world in which the first machine has stored a record; its row."""
+    """Return a world whose first machine has stored a record, and that row's key and value."""
     world = World(1, {name: settings(Machines(), name) for name in names}, Checks())
     Workload(world, (Traffic("a/b", SECOND, node=names[0]),))
     world.start()
@@ -259,7 +260,8 @@ def with_a_record(*names: str) -> tuple[World, str, bytes]:
 
 @pytest.mark.parametrize("replicated", [False, True])
 def test_P5_P62_version_may_repeat_only_if_no_peer_has_stored_it(replicated: bool) -> None:
-    """A rolled-back store cannot know what it wrote since, unless another has it."""
+    """A rolled-back store cannot know what it wrote after the backup, unless a peer has stored
+    it."""
     world, key, data = with_a_record("n1", "n2")
     one, other = world.machines["n1"], world.machines["n2"]
     before = one.disk.backup()
@@ -280,7 +282,7 @@ def test_P5_P62_version_may_repeat_only_if_no_peer_has_stored_it(replicated: boo
     world.checks.durable(one, again)
     with pytest.raises(
         Violation, match=r"P5: two records of .* have version"
-    ):  # what was under way is stored after all
+    ):  # The record that was in transit is stored after all.
         world.checks.durable(other, (effects.Write(key, codec.encode(slept)),))
 
 
@@ -295,7 +297,7 @@ def test_P5_two_writers_of_one_epoch_are_noticed() -> None:
 
 
 def test_database_that_stays_one_replica_short_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It serves and hibernates with two of three, so no other check objects."""
+    """The database serves and hibernates with two of three replicas, so no other check objects."""
     scenario = Scenario(
         "a member of a hibernating database loses its disk",
         lasts=12 * SECOND,

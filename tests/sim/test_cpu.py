@@ -9,7 +9,7 @@ from sim.schedule import Schedule
 
 
 class Bench:
-    """A CPU, and when each process finished, in ms."""
+    """A simulated CPU that records when each process finished its work, in milliseconds."""
 
     def __init__(self, cores: int) -> None:
         self.schedule = Schedule()

@@ -47,7 +47,8 @@ THREE = Scenario(
 
 
 def _victim(verb: str, target: str) -> str:
-    """A node with clients where the fault needs them, otherwise one without."""
+    """Choose the node for a fault: one with clients if the fault needs them, or else one
+    without."""
     return "n1" if verb == "repeat" or target == "worker" else "n3"
 
 
@@ -81,7 +82,7 @@ def with_fault(verb: str, target: str) -> Scenario:
 
 @cache
 def reference(scenario: Scenario) -> Outcome:
-    """Most faults share their undisturbed run."""
+    """Play a scenario without faults. The result is cached, because most faults share this run."""
     return play(scenario, trace=Trace(keep=True), until=THREE.lasts - 1)
 
 

@@ -80,7 +80,8 @@ def test_generated_scenario_round_trips_through_yaml(profile: str) -> None:
 
 
 def test_generators_wait_only_for_events_that_the_engine_has() -> None:
-    """Their faults are optional, so one that waits for a renamed decision would fail no seed."""
+    """Generated faults are optional, so one that waits for a renamed decision would fail no
+    seed."""
     engine = "".join(path.read_text("utf-8") for path in (ROOT / "protocol").rglob("*.py"))
     scenarios = [fuzz.scenario(seed, "all") for seed in range(1, 40 * len(fuzz.IN_TURN))]
     times = {item.at for scenario in scenarios for item in (*scenario.faults, *scenario.workload)}
@@ -94,7 +95,7 @@ def test_saved_seed_replays_with_the_same_digest() -> None:
 
 
 def impossible(seed: int) -> Scenario:
-    """Every third seed expects what cannot be."""
+    """Generate a scenario that fails for every third seed, because it expects the impossible."""
     wrong = Expect("never", "database created")
     expect = (wrong,) if seed % 3 == 0 else ()
     return Scenario(

@@ -1,5 +1,7 @@
-"""Conformance, the model's half: each script plays on the model of rqlited as it is written.
-``tests/rqlited/test_conformance.py`` plays the very same scripts on real processes."""
+"""Checks that the model of rqlited gives the outcomes that each conformance script lists.
+
+``tests/rqlited/test_conformance.py`` plays the same scripts on real processes.
+"""
 
 import pytest
 

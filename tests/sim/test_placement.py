@@ -51,7 +51,7 @@ class Cluster:
         assert len(self.state.records) == self.created
 
     def replicas(self) -> Counter[str]:
-        """Counted from the records. Also checks the engine's own running count."""
+        """Count each node's replicas from the records, and check the engine's running count too."""
         counted = Counter(peer for record in self.state.records.values() for peer in record.peers)
         assert counted == self.state.catalog.per_node
         return counted

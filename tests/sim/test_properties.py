@@ -130,7 +130,7 @@ def test_every_scenario_round_trips_through_yaml(scenario: Scenario) -> None:
 def test_failing_example_prints_the_command_and_the_file_that_replay_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The report itself, on a world whose rqlite forgets what it has acknowledged."""
+    """The example fails because its modelled rqlite loses an acknowledged write in a crash."""
     from sim.rqlite.disk import Directory
 
     def forget(self: Directory, rng: object) -> None:

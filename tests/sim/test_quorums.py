@@ -15,7 +15,7 @@ from sim.search import fuzz
 
 
 def noticed(name: str) -> str:
-    """The violation of a stored scenario, or of ``"profile seed"``."""
+    """Play a stored scenario, or ``"profile seed"``, and return its violation."""
     generator, _, seed = name.partition(" ")
     scenario = fuzz.scenario(int(seed), generator) if seed else loader.load(loader.find(name))
     return play(scenario).broken

@@ -1,5 +1,5 @@
-"""The model of a Raft group across machines: what a majority holds stays, and only a majority
-leads."""
+"""In the model of a Raft group, a write that a majority holds survives, and a leader needs a
+majority."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""``python -m sim replay``: what was recorded is stepped again, and whatever is not the same is
-found and shown."""
+"""``python -m sim replay`` repeats the recorded steps, and shows the first difference."""
 
 from __future__ import annotations
 
@@ -75,7 +74,7 @@ class Recorded:
 
 
 def a_life(directory: Path, length: int) -> Recorded:
-    """A database comes, sleeps, wakes; its node starts again, and a second one comes."""
+    """Record a database that is created, sleeps and wakes, then a restart and a second database."""
     it = Recorded(directory, length)
     it.directory.mkdir()
     with pytest.MonkeyPatch.context() as patch:
@@ -170,7 +169,7 @@ def test_replay_does_not_depend_on_the_order_of_hashes(recorded: Recorded) -> No
 
 
 def stays_busy(_replica: Replica) -> bool:
-    return True  # so it never falls asleep
+    return True  # The database then never falls asleep.
 
 
 def test_replay_shows_the_first_step_with_different_effects(
@@ -195,7 +194,7 @@ def test_replay_detects_a_different_state_at_the_next_segment(
 
     def step(engine: Node, given: Any) -> Effects:
         wanted = real(engine, given)
-        engine.state.rejected_peers.add("nobody")  # no effect reveals it
+        engine.state.rejected_peers.add("nobody")  # No effect reveals this change.
         return wanted
 
     monkeypatch.setattr(Node, "step", step)
@@ -286,7 +285,7 @@ def test_each_node_of_a_simulated_cluster_replays(
 ) -> None:
     """Each engine of the scenario gets its own recording."""
     recorders: dict[int, Recorded] = {}
-    engines: list[Node] = []  # kept: their ids must not be used again
+    engines: list[Node] = []  # Keep the engines alive, so that their ids are not reused.
     real = Node.step
 
     def step(engine: Node, given: Any) -> Effects:

@@ -1,4 +1,4 @@
-"""Scenarios are deterministic, mistakes in them are reported, and so is their outcome."""
+"""Scenarios are deterministic, and the command reports their outcome and any mistakes in them."""
 
 from __future__ import annotations
 
@@ -181,7 +181,7 @@ def test_processes_with_different_hash_seeds_produce_identical_traces() -> None:
 def test_hash_dependent_behaviour_is_shown_at_the_first_differing_event(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    leak = tmp_path / "sitecustomize.py"  # every Python that starts reads it
+    leak = tmp_path / "sitecustomize.py"  # Every new Python process imports this file.
     leak.write_text(
         "import sim.world.network\n"
         "sim.world.network.NORMAL = sim.world.network.Conditions(slowest=1000 + hash('a text') % 1000)\n"

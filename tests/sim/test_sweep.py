@@ -1,6 +1,5 @@
-"""SIGKILL of rqlited, of a worker and of the node, each at each step of create, sleep and wake:
-acknowledged writes are there afterwards, nothing is doubled, everything works again (F41, F60,
-F61)."""
+"""Kills rqlited, a worker or the node at each effect of a creation, a sleep and a wake. Afterwards,
+every acknowledged write must be there exactly once, and the database must serve again."""
 
 from __future__ import annotations
 

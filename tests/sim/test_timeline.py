@@ -1,4 +1,4 @@
-"""Recordings and scenarios as a timeline: its rows are what happened, and a browser shows them
+"""The timeline of a recording or a scenario lists what happened, and a browser can show it
 (R65)."""
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from tests.protocol.rules import stories
 from tests.protocol.rules.moments import played
 
 STEPS = 40
-"""In each file."""
+"""The number of steps in each recorded file."""
 
 
 def recorded(root: Path, peer: str, behind: int = 0) -> Path:
-    """What this node records while p4 takes the place of p3. Each message takes a millisecond."""
+    """Write this node's recording while p4 replaces p3. Each message takes a millisecond."""
     world = played(stories.replaced)
     node, inputs = Node(world.machines[peer].config), world.inputs[peer]
     (root / peer).mkdir()

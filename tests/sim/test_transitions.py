@@ -28,7 +28,7 @@ def test_every_declared_transition_is_taken_by_a_stored_scenario() -> None:
     ]
     for scenario in sorted(
         scenarios, key=lambda stored: stored.lasts
-    ):  # the short ones nearly suffice
+    ):  # The short scenarios take nearly all transitions.
         play(scenario, trace=NoTrace(), paths=taken)
         if declared <= taken.keys():
             break

@@ -10,7 +10,7 @@ from sim.world import wire
 
 
 def test_cached_codec_gives_the_same_results_as_the_codec() -> None:
-    for epoch in range(3 * wire.KEPT):  # more than are remembered
+    for epoch in range(3 * wire.KEPT):  # These are more messages than the cache holds.
         message = SleepProposal("s-1-x", epoch)
         data = wire.encode(message)
         assert data == codec.encode(message) == wire.encode(message)

@@ -88,7 +88,7 @@ def test_process_that_hangs_is_killed() -> None:
 @pytest.mark.slow
 def test_ctrl_c_ends_the_search_with_a_summary_and_leaves_no_process() -> None:
     command = [sys.executable, "-m", "sim", "fuzz", "--seeds", "100000", "--jobs", "2"]
-    # A shell makes its background jobs ignore it.
+    # A shell makes its background jobs ignore SIGINT.
     heeds = partial(signal.signal, signal.SIGINT, signal.default_int_handler)
     before = heeds()
     search = subprocess.Popen(
@@ -97,7 +97,7 @@ def test_ctrl_c_ends_the_search_with_a_summary_and_leaves_no_process() -> None:
     signal.signal(signal.SIGINT, before)
     with search:
         assert search.stdout is not None
-        assert search.stdout.readline()  # it is under way
+        assert search.stdout.readline()  # The search has started.
         os.killpg(search.pid, signal.SIGINT)  # as a terminal does: to every process of the group
         rest = search.stdout.read()
         assert search.wait() == 130

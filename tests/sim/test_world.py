@@ -1,5 +1,5 @@
-"""The parts of the world, each by itself: time, chance, disk, the trace and the history of
-clients."""
+"""Unit tests of the simulator's parts: time, randomness, disks, the trace and the clients'
+history."""
 
 from __future__ import annotations
 
@@ -212,7 +212,8 @@ def test_strong_read_must_include_the_rows_of_an_earlier_strong_read() -> None:
     history.sent |= {1, 2, 3}
     rows = [1, 2, 3]
     history.saw(rows, 2, begun=10, ended=20)
-    history.saw(rows, 1, begun=15, ended=30)  # it overlaps the first: it may stand before it
+    # This read overlaps the first, so it may be ordered before it.
+    history.saw(rows, 1, begun=15, ended=30)
     history.saw(rows, 1, begun=25)  # weak
     with pytest.raises(Violation, match="begun at 25 µs shows 1 rows, one ended at 20 µs 2"):
         history.saw(rows, 1, begun=25, ended=40)
@@ -252,7 +253,7 @@ def test_drop_that_failed_does_not_take_effect_later() -> None:
     history.dropping("a")
     history.dropped("a", 30, done=False)
     history.acknowledge(1, 40, ("a", 1), 35)
-    history.saw([], 0, begun=50, source=("b", 1))  # it may still have been under way
+    history.saw([], 0, begun=50, source=("b", 1))  # The drop may still have been in progress.
     history.acknowledge(2, 60 * SECOND, ("a", 1), 35)
     with pytest.raises(Violation, match="failed-drop"):
         history.saw([], 0, begun=61 * SECOND, source=("b", 1))

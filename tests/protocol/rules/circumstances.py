@@ -1,4 +1,4 @@
-"""What may be different in a step, by the names that the rules have for it."""
+"""Changes that a test can apply to a step, named after the conditions of the engine's rules."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ UNSTEADY = (
     database(state="waking"),
     database(process__state="stopping"),
 )
-"""The member does not serve, or a sleep is being prepared."""
+"""The states in which a member is not steady: it does not serve, or it is preparing a sleep."""
 SEEKS_EPOCH = database(epochs__round=PromiseRound(99, "wake"))
 RECRUITING = {"membership__stage": "recruiting", "change": rounds.Change(offers={})}
 REPLACES = database(**RECRUITING)
@@ -56,7 +56,7 @@ FULL = node(config=but(max_databases=0))
 
 
 def hibernation(*events: str, epoch: int = 0) -> Change:
-    """The hibernation chart takes these transitions, perhaps for another epoch."""
+    """Fire these events in the hibernation state machine, and optionally set its epoch."""
 
     def change(trial: Trial) -> None:
         for event in events:
@@ -75,7 +75,7 @@ def reachable(name: str) -> Change:
 
 
 def recorded(**fields: Any) -> Change:
-    """The record of the database has other fields."""
+    """Change these fields of the database's record."""
 
     def change(trial: Trial) -> None:
         (old,) = trial.state.records.values()
@@ -92,7 +92,7 @@ def wanted(replicas: int) -> Change:
 
 
 def without(name: str) -> Change:
-    """This node is no member any more."""
+    """Remove this node from the members of the database."""
     return recorded(members=lambda _, old: tuple(member for member in old if member.peer != name))
 
 
@@ -105,7 +105,7 @@ def member(name: str, **fields: Any) -> Change:
 
 
 def voteless(name: str, since: int) -> Change:
-    """This member has had no vote in the Raft group for so long."""
+    """Make this member lack its vote in the Raft group for the last ``since`` microseconds."""
     return database(
         voters=lambda _, old: tuple(node_id for node_id in old if not node_id.startswith(name)),
         membership=but(partial_since=ago(since)),
@@ -113,7 +113,7 @@ def voteless(name: str, since: int) -> Change:
 
 
 def instead(kind: type, **fields: Any) -> Change:
-    """Another input about the same database comes."""
+    """Replace the step's input with another input about the same database."""
 
     def change(trial: Trial) -> None:
         trial.given = kind(now=trial.now, incarnation=trial.replica.incarnation, **fields)
@@ -122,7 +122,7 @@ def instead(kind: type, **fields: Any) -> Change:
 
 
 def prepare_drop(sender: str, epoch: int) -> Change:
-    """The order to withdraw the database comes, and its sender has just confirmed it."""
+    """Replace the step's input with a ``PrepareDrop`` that its sender has just confirmed."""
 
     def change(trial: Trial) -> None:
         comes(sender, PrepareDrop(trial.replica.incarnation, epoch, trial.now + 1))(trial)
@@ -131,7 +131,7 @@ def prepare_drop(sender: str, epoch: int) -> Change:
 
 
 def comes(sender: str, message: Any) -> Change:
-    """This message comes, in place of what was to come."""
+    """Replace the step's input with this message."""
 
     def change(trial: Trial) -> None:
         trial.given = ip.Received(trial.now, sender, message)
@@ -140,13 +140,13 @@ def comes(sender: str, message: Any) -> Change:
 
 
 def exits(cause: str = "crashed") -> Change:
-    """Its rqlited ends, in place of what was to come."""
+    """Replace the step's input with the exit of the replica's rqlited."""
     ended = {"code": 1, "cause": cause, "wal_empty": False}
     return lambda trial: instead(ip.ProcessExited, run=trial.replica.process.run, **ended)(trial)
 
 
 def passes(timer: str) -> Change:
-    """This deadline passes, in place of what was to come."""
+    """Replace the step's input with the expiry of this timer, whether or not it was set."""
 
     def change(trial: Trial) -> None:
         trial.given = ip.Tick(trial.now)

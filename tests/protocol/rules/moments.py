@@ -1,9 +1,11 @@
-"""One step of a real story, taken again with one circumstance changed.
+"""Replays one step of a recorded story with one circumstance changed.
 
-Whole runs forgive much: if a node acts when it should not, or the other way round, the next try
-repairs it. So each condition of a rule is shown here by itself. A test names the step in which a node
-does something, and then all circumstances under which it must not do it, or must do it all the
-same. A *deed* is the name of an action, of a message to another node, or of a decision."""
+Whole runs hide many bugs: if a node acts when it should not, or fails to act, a retry usually
+repairs the damage. So the rule tests check each condition of a rule in isolation. A test names the
+step in which a node emits an effect. It then lists the circumstances that must prevent the effect,
+and those that must not. An *effect* is named by the class of an action or of a message to another
+node, or by the event of a decision.
+"""
 
 from __future__ import annotations
 
@@ -33,12 +35,12 @@ def emitted(effects: Effects) -> set[str]:
 
 
 def content(given: Any) -> Any:
-    """The message, if the input brings one."""
+    """Return the message of a ``Received`` input, and any other input unchanged."""
     return given.message if isinstance(given, ip.Received) else given
 
 
 class Trial:
-    """An engine, the input that it gets, and afterwards what it has done."""
+    """An engine, its next input, and the effects of its latest step."""
 
     def __init__(self, checkpoint: bytes, given: Any) -> None:
         self.node = recording.restored(checkpoint)
@@ -65,17 +67,17 @@ class Trial:
         return emitted(self.effects)
 
     def first(self, kind: type) -> Any:
-        """The first action or message of this kind."""
+        """Return the first action or message of this kind in the latest step."""
         found = [effect for effect in _done(self.effects) if isinstance(effect, kind)]
         assert found, f"the step has no {kind.__name__}"
         return found[0]
 
     def recipients(self, kind: type) -> list[str]:
-        """Who gets a message of this kind."""
+        """Return the peers to which the latest step sent a message of this kind."""
         return [send.to for send in self.effects.sends if isinstance(send.message, kind)]
 
     def due(self, timer: str) -> int | None:
-        """In how many µs this deadline passes."""
+        """Return the microseconds until this timer expires, or None if it is not set."""
         times = [at for (kind, _), (at, _) in self.state.timers._due.items() if kind == timer]
         return min(times) - self.now if times else None
 
@@ -89,8 +91,8 @@ def played(story: Story) -> Recorded:
 
 
 class Moment:
-    """The first step of the story in which ``peer`` does ``deed``, or gets something of the kind
-    ``on``, or both."""
+    """The first step of a story in which ``peer`` emits ``effect`` for an input or message of the
+    kind ``on``. Either condition may be omitted."""
 
     def __init__(self, story: Story, peer: str, effect: str = "", on: type = object) -> None:
         self.effect = effect
@@ -108,18 +110,18 @@ class Moment:
         raise AssertionError(f"{peer} has no such step:\n{world.story()}")
 
     def when(self, *changes: Change) -> Trial:
-        """The step, with all of these changes."""
+        """Take the step again, with all of these changes applied."""
         return Trial(*self._before).take(*changes)
 
     def unless(self, *changes: Change) -> None:
-        """Each of these is enough to prevent the deed."""
+        """Assert that each of these changes alone prevents the effect."""
         wrong = [
             n for n, change in enumerate(changes, 1) if self.effect in self.when(change).emitted
         ]
         assert not wrong, f"{self.effect}, in spite of the circumstances {wrong}"
 
     def even_if(self, *changes: Change) -> None:
-        """None of these prevents the deed."""
+        """Assert that none of these changes alone prevents the effect."""
         wrong = [
             n for n, change in enumerate(changes, 1) if self.effect not in self.when(change).emitted
         ]
@@ -145,12 +147,12 @@ def _values(trial: Trial, owner: Any, fields: dict[str, Any]) -> dict[str, Any]:
 
 
 def but(**fields: Any) -> Callable[[Trial, Any], Any]:
-    """The old value with other fields."""
+    """Replace these fields of the old value."""
     return lambda trial, old: evolve(old, **_values(trial, old, fields))
 
 
 def each(**fields: Any) -> Callable[[Trial, dict[Any, Any]], Any]:
-    """The old dictionary, with other fields in all its values."""
+    """Replace these fields in every value of the old dictionary."""
     return lambda trial, old: {key: but(**fields)(trial, value) for key, value in old.items()}
 
 
@@ -163,12 +165,12 @@ def _set(owner: Callable[[Trial], Any], fields: dict[str, Any]) -> Change:
 
 
 def given(**fields: Any) -> Change:
-    """Other fields in the input."""
+    """Change these fields of the step's input."""
     return _set(lambda trial: trial, {"given": but(**fields)})
 
 
 def message_with(**fields: Any) -> Change:
-    """Other fields in the message."""
+    """Change these fields of the message that the step receives."""
     return given(message=but(**fields))
 
 
@@ -177,8 +179,8 @@ def node(**fields: Any) -> Change:
 
 
 def locate(replica: Replica, name: str) -> tuple[Any, str]:
-    """The replica or the part that has this field, and the field's name. Where several parts have
-    it, the name is ``part__field``."""
+    """Return the object that has this field, which is the replica or one of its parts, and the
+    field's name. If several parts have the field, ``name`` must be ``part__field``."""
     part, _, field = name.rpartition("__")
     if part:
         return getattr(replica, part), field
@@ -203,7 +205,7 @@ def database(**fields: Any) -> Change:
 
 
 def peer(name: str, **fields: Any) -> Change:
-    """The node knows something else of this peer."""
+    """Change these fields of what the node knows about this peer."""
     return _set(lambda trial: trial.state.peers[name], fields)
 
 

@@ -1,5 +1,7 @@
-"""Short stories of one database, in which every input of every node is kept. The database has the
-members p1, p2 and p3, and p1 leads its Raft group. p4 and p5 have no copy."""
+"""Short runs of one database, called *stories*, which record every input of every node.
+
+The database has the members p1, p2 and p3, and p1 leads its Raft group. p4 and p5 have no replica.
+"""
 
 from __future__ import annotations
 
@@ -15,11 +17,12 @@ from tests.protocol.setups import drop, lose, order, record
 from tests.protocol.several import Several, only
 
 TIMEOUT = 5 * SECOND
-"""Of hibernation, in the stories in which the database sleeps."""
+"""The hibernation timeout of the stories in which the database sleeps."""
 
 
 class Recorded(Several):
-    """``more``: so many other databases have the same members. For that, p4 and p5 drain."""
+    """A cluster that records its inputs. It has ``more`` additional databases, and p4 and p5 are
+    then decommissioned so that all databases get the same members."""
 
     def __init__(self, timeout: int = 0, replicas: int = 3, more: int = 0) -> None:
         super().__init__(5, replicas, (), replace_after=REPLACE_AFTER, hibernation_timeout=timeout)
@@ -34,7 +37,7 @@ class Recorded(Several):
             self.query("p1", name)
         self.run(2 * SECOND + SECOND // 7)
         self.begun = self.now
-        """What came before is the same in many stories."""
+        """Moments are searched from this time on, because the setup is the same in many stories."""
 
     def step(self, peer: str, kind: Callable[..., Any], /, **fields: Any) -> None:
         if self.machines[peer].node is not None:
@@ -136,12 +139,12 @@ def put_to_sleep() -> Recorded:
 
 
 def shrunk() -> Recorded:
-    """From five members to four."""
+    """The database shrinks from five members to four."""
     return Recorded(replicas=5).resized(4)
 
 
 def grown() -> Recorded:
-    """From one member to two."""
+    """The database grows from one member to two."""
     world = Recorded(replicas=1)
     for peer in ("p4", "p5", "p3"):
         world.command(peer, ip.Decommission, peer=peer, begin=True)

@@ -18,11 +18,11 @@ from tests.protocol.rules.moments import Change, Moment, Trial, each, node
 NAME = "myapp_users"
 EARLIER, FIRST, LATER = Attempt(0, "p1"), Attempt(1, "p1"), Attempt(5, "p1")
 RIVAL = Attempt(1, "p4")
-"""Above the first attempt, though it has the same number."""
+"""An attempt that is higher than ``FIRST``, although it has the same number."""
 
 
 def creation_on(*peers: str, attempt: Attempt = EARLIER, store: str = "aaaa") -> Creation:
-    """Another creation of the same name."""
+    """Return another creation of the same name, with these nodes as its members."""
     members = tuple(Member(peer, f"h{peer}", 7001) for peer in peers)
     return Creation(f"{store}-1-00", "myapp", "users", len(peers), members, attempt)
 
@@ -46,7 +46,7 @@ def creation(**fields: Any) -> Change:
 
 
 def received(message: Any) -> Change:
-    """This has come from p5, just before the step."""
+    """Deliver this message from p5 just before the step."""
 
     def change(trial: Trial) -> None:
         given = trial.given
@@ -67,7 +67,8 @@ def requests(sender: str, attempt: Attempt = FIRST, replicas: int = 3) -> Change
 
 
 def denies(sender: str, **fields: Any) -> Change:
-    """This node answers the first attempt with an offer, unless the fields say otherwise."""
+    """Replace the step's input with this node's response to the first attempt. By default, the
+    response reports the name as free (a *denial*) and includes an offer."""
     offer = Member(sender, f"h{sender}", 7001)
     usual = ms.CreateResponse(FIRST, "myapp", "users", 3, "denied", offer, room=100)
     return comes(sender, evolve(usual, **fields))

@@ -1,4 +1,4 @@
-"""More that may come in a step, and more that can be seen of it."""
+"""Further inputs for a step, and helpers that inspect its effects."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from tests.protocol.rules.moments import Change, Moment, Trial, both, but, updat
 from tests.protocol.values import voters
 
 at = cache(Moment)
-"""Many tests begin at the same moment."""
+"""Moments are cached, because many tests begin at the same one."""
 
 AS_IT_IS = both()
 POLLS = passes("repairs")
 
 
 def expires(timer: str) -> Change:
-    """This deadline was set, and passes."""
+    """Assert that this timer is set, and replace the step's input with its expiry."""
 
     def change(trial: Trial) -> None:
         assert trial.due(timer) is not None, f"no deadline {timer!r} is set"
@@ -36,7 +36,7 @@ def expires(timer: str) -> Change:
 
 
 def happens(kind: type, **fields: Any) -> Change:
-    """This input comes, in place of what was to come."""
+    """Replace the step's input with an input of this kind."""
 
     def change(trial: Trial) -> None:
         trial.given = kind(now=trial.now, **fields)
@@ -49,7 +49,7 @@ def client(request: int, name: str = "users", app: str = "myapp", creates: bool 
 
 
 def record_update(**fields: Any) -> Change:
-    """p5 sends a later record of the database, with these fields."""
+    """Replace the step's input with a later record from p5, which has these fields."""
 
     def change(trial: Trial) -> None:
         old = trial.replica.record
@@ -60,7 +60,7 @@ def record_update(**fields: Any) -> Change:
 
 
 def promises(sender: str, state: str = "active", granted: bool = True, **status: Any) -> Change:
-    """This member answers the question for an epoch."""
+    """Replace the step's input with this member's response to the current promise request."""
 
     def change(trial: Trial) -> None:
         about = trial.replica.incarnation, trial.replica.epochs.round.epoch
@@ -71,7 +71,7 @@ def promises(sender: str, state: str = "active", granted: bool = True, **status:
 
 
 def sampled(**fields: Any) -> Change:
-    """Its rqlited answers the last probe."""
+    """Replace the step's input with the result of the latest probe of rqlited."""
 
     def change(trial: Trial) -> None:
         replica = trial.replica
@@ -88,7 +88,7 @@ def candidate(name: str) -> Change:
 
 
 def voter(name: str) -> Change:
-    """The database has this member too, and it has a vote."""
+    """Add this node to the members of the database, and to the voters of its Raft group."""
 
     def change(trial: Trial) -> None:
         new = Member(name, f"h{name}", 7001)
@@ -103,12 +103,12 @@ def actions(trial: Trial, kind: type) -> list[Any]:
 
 
 def answers(trial: Trial) -> dict[int, str | None]:
-    """Request → its problem."""
+    """Map each request that the step has answered to its error, or to None on success."""
     return {answer.request: answer.problem for answer in actions(trial, fx.Answer)}
 
 
 def rows(trial: Trial) -> dict[str, Any]:
-    """What the step has made durable, by the kind of the row. None: it was erased."""
+    """Return the rows that the step has written, by kind. A deleted row is None."""
     return {
         write.key.partition("/")[0]: write.value and codec.decode_row(write.value)
         for write in trial.effects.writes
@@ -116,7 +116,7 @@ def rows(trial: Trial) -> dict[str, Any]:
 
 
 def twin(trial: Trial, *members: str, **fields: Any) -> Replica:
-    """Let the node host one more database like its first, perhaps with other members."""
+    """Give the node another database like its first one, optionally with other members."""
     state, old = trial.state, trial.replica.record
     number = len(state.replicas)
     creation = evolve(old.creation, incarnation=f"{'f' * 16}-{number}-00", name=f"twin{number}")

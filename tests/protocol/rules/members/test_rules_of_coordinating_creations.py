@@ -1,4 +1,4 @@
-"""What the coordinator of a creation makes of each answer, and of each silence (P10–P14)."""
+"""How the coordinator of a creation handles responses and timeouts (P10–P14)."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ CLOSES = expires("offers")
 
 
 def gathered(*steps: Change, why: Change = AS_IT_IS) -> Trial:
-    """p1 has its own offer, and then takes these steps."""
+    """Let the coordinator p1 receive its own offer, and then take these steps."""
     trial = moment("p1", "create request received").when()
     why(trial)
     for step in steps:

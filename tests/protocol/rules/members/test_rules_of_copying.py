@@ -1,4 +1,4 @@
-"""What a member without a copy asks for, remembers and forgets (P51–P54)."""
+"""How a member without data requests a copy, and which state it keeps meanwhile (P51–P54)."""
 
 from __future__ import annotations
 
@@ -49,7 +49,8 @@ def copying(*changes: Change) -> Trial:
 
 
 def others_lack(*processes: str, requested: int = HOUR) -> Change:
-    """The node lacks the copies of more databases, for which it has asked so long ago."""
+    """Add a database without data for each of these process states. The node requested their copies
+    ``requested`` microseconds ago."""
 
     def change(trial: Trial) -> None:
         for process in processes:

@@ -1,4 +1,4 @@
-"""Each condition of a creation (P10–P13)."""
+"""The conditions for each step of a creation (P10–P13)."""
 
 from __future__ import annotations
 

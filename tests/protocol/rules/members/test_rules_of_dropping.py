@@ -1,4 +1,4 @@
-"""Each condition of a drop (R8, F164, F165)."""
+"""The conditions for each step of a drop (R8)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who gets which place among the members, and whose word is needed for it (P6, P50–P53)."""
+"""Which node gets which place among the members, and which members must agree (P6, P50–P53)."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ from tests.protocol.rules.moments import (
 
 
 def dead(name: str) -> Change:
-    """It is retired, and nobody hears it."""
+    """Make this node retired, and unreachable for every other node."""
     isolated = node(peers=each(reachable=lambda _, old: old - {name}))
     return both(down(name), isolated, node(retired=lambda _, old: old | {name}))
 
@@ -66,7 +66,7 @@ def is_decommissioning(name: str) -> Change:
 
 
 def leading(*changes: Change) -> Trial:
-    """p1 leads, all is well with the database, and then these things change."""
+    """Return p1 as the leader of a healthy database, with these changes applied."""
     trial = at(stories.falls_asleep, "p1", on=ip.Probed).when()
     both(*changes)(trial)
     return trial
@@ -77,7 +77,7 @@ def turn_of(trial: Trial) -> Turn:
 
 
 def join_requested_by(name: str, *changes: Change, raft: int = 7001, join: int = 0) -> Trial:
-    """This member wants to be taken in, and p1 asks for the epoch 9."""
+    """Let this member request a join, so that the leader p1 requests epoch 9."""
     trial = leading(*changes, database(reported=8))
     offer, stamp = Member(name, f"h{name}", raft, join), trial.replica.record.member(name).join
     request = ms.JoinRequest(trial.replica.incarnation, "a", offer, stamp)
@@ -223,7 +223,7 @@ def test_P52_stray_voters_are_removed_under_an_epoch_and_a_deadline() -> None:
 
 def test_R44_unneeded_candidate_is_removed_from_the_member_list() -> None:
     trial = leading(candidate("p4")).take(POLLS).take(sampled())
-    assert trial.emitted == {"PromiseRequest", "replacing"}, "it waits for no offers"
+    assert trial.emitted == {"PromiseRequest", "replacing"}, "the leader waits for no offers"
     trial.take(serves("p2"))
     assert trial.first(ms.RecordUpdate).record.peers == ("p1", "p2", "p3")
 

@@ -1,4 +1,5 @@
-"""What a node promises, stores and starts for the creation of another one (P10–P13, F2)."""
+"""What a node promises, stores and starts for a creation that another node coordinates
+(P10–P13)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a member keeps of a drop, and how one that was interrupted ends (R8, F164, F165)."""
+"""What a member stores when it prepares a drop, and how an interrupted drop ends (R8)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each condition under which a member without a copy is taken in again (P51–P54)."""
+"""The conditions under which a member without data is readmitted (P51–P54)."""
 
 from __future__ import annotations
 
@@ -209,7 +209,7 @@ def test_P52_leader_answers_only_the_current_joiner_while_its_order_is_valid() -
             "Probe"
         }
         earlier = message_with(token=token, stamp=stamp - 1)
-        assert orders.when().take(again, earlier).emitted == {"ReplicaStatus"}, "F337"
+        assert orders.when().take(again, earlier).emitted == {"ReplicaStatus"}
     other = both(given(sender="p2"), message_with(token="other", offer=but(peer="p2")))
     assert not orders.when().take(again, other).emitted
 

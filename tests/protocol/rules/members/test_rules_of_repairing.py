@@ -1,4 +1,4 @@
-"""Which of many databases is repaired first, how many at once, and on which node (R44, F68)."""
+"""The order of repairs, how many run at once, and which nodes get the new replicas (R44)."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ AWAKE = {"state": "active", "process__state": "ready", "leader": True}
 
 
 def polled(starts: int, *twins: Change) -> Trial:
-    """p3 is gone, and p1 looks at the sleeping database and at these others."""
+    """With p3 down, let p1 poll the sleeping database and these others for repairs."""
     begins = at(stories.replaced_asleep, "p1", "repair begun")
     return begins.when(node(config=but(starts=starts)), *twins)
 
@@ -98,7 +98,7 @@ def test_R44_replacement_offer_reports_free_room_and_is_withheld_while_the_old_r
 
 def test_R44_replacements_spread_over_nodes_with_equal_room() -> None:
     def chosen(number: int) -> str:
-        """p2 has one replica, and p4 is just getting one."""
+        """Return the node that is chosen when p2 has one replica and p4 is just getting one."""
         trial = polled(9, *[another("p1", **AWAKE)] * number)
         probe = actions(trial, fx.Probe)[-1]
         replica = trial.state.replicas[probe.incarnation]

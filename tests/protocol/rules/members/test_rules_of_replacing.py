@@ -1,4 +1,4 @@
-"""Each condition under which a database gets another member, or lets one go (R44, R9, R68)."""
+"""The conditions under which a database gains or loses a member (R44, R9, R68)."""
 
 from __future__ import annotations
 

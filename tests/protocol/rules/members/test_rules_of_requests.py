@@ -38,7 +38,7 @@ from tests.protocol.rules.moments import (
 
 
 def requested(*changes: Change) -> Trial:
-    """The clients 7 and 8 of p2 wait for the name, of which no other node has asked before."""
+    """Let clients 7 and 8 of p2 request a name that no other node has requested before."""
     return moment("p2", "CreateResponse").when(*changes, client(7)).take(client(8))
 
 

@@ -1,5 +1,8 @@
-"""The node p1 by itself, started on a store that the test has written. The test speaks for all
-other nodes, so it can say what a real story brings only once in a long while."""
+"""Runs the node p1 alone, on a store that the test has written.
+
+The test sends the messages of all other nodes, so it can produce situations that are rare in a
+whole run.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ from tests.protocol.rules.moments import Change, Trial
 
 ID, NAME = "s2-1-00", "myapp_users"
 EPOCH = 5
-"""Of the record, and of the promise."""
+"""The epoch of the default record, and of the member's promise."""
 ALL = ("p1", "p2", "p3", "p4", "p5")
 CONFIG = Config("p1", "hp1", 7001)
 IDENTITY = rows.Identity("p1", "s1", 4, 1, "before", 7, (), whole=True, decommissioning=False)
@@ -37,7 +40,7 @@ KEYS = {
     rows.PreparedDrop: "withdrawn/{0.incarnation}",
     ApiKey: "key/{0.digest}",
 }
-"""Other rows are stored under their kind and their incarnation."""
+"""The store key of each kind of row. Other rows are stored under their kind and incarnation."""
 
 
 def peers(digits: str) -> tuple[str, ...]:
@@ -45,13 +48,13 @@ def peers(digits: str) -> tuple[str, ...]:
 
 
 def members(digits: str) -> tuple[Member, ...]:
-    """``12+4``: p1 and p2 have joined, and p4 is a candidate."""
+    """Parse a member list. In ``12+4``, p1 and p2 have joined, and p4 is a candidate."""
     joined = digits.partition("+")[0]
     return tuple(Member(f"p{n}", f"hp{n}", 7001 * (n in joined)) for n in digits.replace("+", ""))
 
 
 def record(digits: str = "123", incarnation: str = ID, **fields: Any) -> Record:
-    """A database that sleeps. The fields may be those of its creation too."""
+    """Return the record of a sleeping database. ``fields`` may also name fields of its creation."""
     creation = Creation(incarnation, "myapp", "users", 3, members("123"), Attempt(2, "p2"))
     creation = evolve(
         creation, **{key: fields.pop(key) for key in [*fields] if hasattr(creation, key)}
@@ -61,7 +64,7 @@ def record(digits: str = "123", incarnation: str = ID, **fields: Any) -> Record:
 
 
 def replica_rows(digits: str = "123", incarnation: str = ID, **fields: Any) -> tuple[Any, ...]:
-    """The rows that a member has of such a database."""
+    """Return the rows that a member stores for the database of ``record()``."""
     stored = record(digits, incarnation, **fields)
     promise = rows.EpochPromise(incarnation, stored.version.epoch, "p2")
     return stored, promise, rows.ReplicaDirectory(incarnation, stored.creation.internal)
@@ -72,7 +75,7 @@ def promise_request(epoch: int) -> ms.PromiseRequest:
 
 
 def sync_request(**fields: Any) -> ms.SyncRequest:
-    """Of p2, whose directory is empty."""
+    """Return a sync request of p2, whose directory is empty."""
     return evolve(ms.SyncRequest(8, b"", b"", "s2", 1, "first", 3, (), whole=True), **fields)
 
 
@@ -81,8 +84,11 @@ def known(name: str, **fields: Any) -> rows.Known:
 
 
 class Bench(Trial):
-    """p1 has just started, and knows the ``others``. Of two rows with one key the later is stored.
-    After each step, the disk must have all that a restart needs (F24)."""
+    """The node p1 just after its start. It knows the nodes in ``others``.
+
+    If two of the ``stored`` rows have the same key, the later one wins. After each step, the bench
+    asserts that the disk has everything that a restart needs.
+    """
 
     def __init__(self, *stored: Any, others: str = "2345", **settings: Any) -> None:
         self.disk: dict[str, bytes] = {}
@@ -114,7 +120,7 @@ class Bench(Trial):
         return self
 
     def does(self, kind: type, *values: Any, after: int = 0) -> Self:
-        """An input of this kind comes, so many µs later."""
+        """Advance the clock by ``after`` microseconds, and give the node an input of this kind."""
         self.given = kind(self.now + after, *values)
         return self.take()
 
@@ -125,14 +131,16 @@ class Bench(Trial):
         return self.does(ip.Received, sender, message)
 
     def heartbeats(self, digits: str, **fields: Any) -> Self:
-        """Heartbeats of nodes that hear everybody, and have another directory."""
+        """Deliver heartbeats of these nodes, which reach every node and have a different
+        directory."""
         for n in digits:
             beat = ms.Heartbeat("", f"s{n}", 0, (), ALL, 9, b"", False, process="first", promised=3)
             self.gets(evolve(beat, **fields), f"p{n}")
         return self
 
     def merges(self, digits: str, **fields: Any) -> Self:
-        """These nodes are heard, and answer that they have nothing to list."""
+        """Complete a sync with each of these nodes, which respond that they have nothing to
+        list."""
         for n in digits:
             number = self.heartbeats(n).state.exchanges[f"p{n}"].number
             self.gets(evolve(ms.SyncDone(number, 0, True, f"s{n}"), **fields), f"p{n}")
@@ -145,7 +153,7 @@ class Bench(Trial):
         return [send.message for send in self.effects.sends if isinstance(send.message, kind)]
 
     def beat(self) -> ms.Heartbeat:
-        """What it tells a node that connects."""
+        """Return the heartbeat that the node sends to a peer that connects."""
         return self.does(ip.PeerConnected, "p2").sent(ms.Heartbeat)[-1]
 
     @property

@@ -1,4 +1,4 @@
-"""Who asks for an epoch, who promises it, and when it is won or lost (P1–P5)."""
+"""Which member requests an epoch, which members promise it, and when it is won or lost (P1–P5)."""
 
 from __future__ import annotations
 
@@ -55,8 +55,10 @@ ANSWERS = {
         ms.ReplicaStatus(ID, NEXT, "active", record=record(version=Version(1, NEXT + 1, 0, ""))),
     ),
 }
-"""Yes; no; yes and ready; yes but withdrawn; no and withdrawn; withdrawn for a drop that is over;
-no, without a promise of its own; abstains; yes, with a record that is later than the drop."""
+"""The responses to a promise request, by letter. y: granted. n: rejected. r: granted and ready. w:
+granted, with a prepared drop. x: rejected, with a prepared drop. o: granted, with a drop that is
+already over. s: rejected, without a promise for this epoch. a: abstains. l: granted, with a record
+that is later than the drop."""
 
 
 def token(digits: str, purpose: Any, left: str = "") -> Bench:
@@ -69,7 +71,8 @@ def token(digits: str, purpose: Any, left: str = "") -> Bench:
 
 
 def outcome(bench: Bench, answers: str) -> str:
-    """What follows from the answers of p1, p2 and so on. A dot is one that does not come."""
+    """Deliver the responses of p1, p2 and so on, and return the callbacks that they trigger. A dot
+    stands for a response that never arrives."""
     calls: list[str] = []
     purpose = bench.replica.epochs.round.purpose
     won = {"drop": lambda *_: calls.append("drop"), purpose: lambda *_: calls.append("won")}

@@ -1,4 +1,4 @@
-"""How two directories are compared, and when a node has listened enough (P20, P23, P61)."""
+"""How two nodes compare their directories, and when a node has finished syncing (P20, P23, P61)."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ EMPTY = ms.SyncPage(1, 0, LEAF, "", "", ())
 
 
 def in_one_leaf(many: int) -> list[ms.Record]:
-    """Databases of other nodes, in the order in which they are listed."""
+    """Return records of other nodes' databases in one digest leaf, in the order of a sync page."""
     found = (candidate for n in count(10_000) if digest.leaf_of(candidate := f"s3-{n}-00") == LEAF)
     return [
         record("234", incarnation, name=f"n{incarnation[3:8]}")

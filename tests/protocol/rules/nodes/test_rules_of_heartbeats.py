@@ -1,4 +1,5 @@
-"""What a heartbeat says, and whom a node counts, hears and believes for it (P60–P64, R68)."""
+"""What a heartbeat contains, and how it changes which nodes are known, live and trusted (P60–P64,
+R68)."""
 
 from __future__ import annotations
 
@@ -260,7 +261,7 @@ def test_R68_cancelled_decommission_adopts_the_databases_assigned_meanwhile() ->
 def test_P63_twin_is_reported_when_an_old_process_reappears_or_names_a_new_twin(
     beats: str, reported: bool, whole: bool
 ) -> None:
-    """``ab``: the process a names b as its twin."""
+    """Each word is a heartbeat. In ``ab``, process a names process b as its twin."""
     bench, word = Bench(), ""
     for word in beats.split():
         bench.heartbeats("2", process=word[0], twin=word[1:], whole=whole)

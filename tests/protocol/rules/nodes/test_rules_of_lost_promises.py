@@ -1,4 +1,5 @@
-"""How a store that went back is noticed, and what its node may do until it knows enough (P62)."""
+"""How a rolled-back store is detected, and what its node may do until it has recovered its promises
+(P62)."""
 
 from __future__ import annotations
 

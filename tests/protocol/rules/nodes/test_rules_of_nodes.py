@@ -1,4 +1,5 @@
-"""Each condition in what nodes know of each other, and of their own promises (P6, P62, R68)."""
+"""The conditions on what nodes know about each other and about their own promises (P6, P62,
+R68)."""
 
 from __future__ import annotations
 
@@ -85,7 +86,7 @@ def test_P62_recovered_promise_is_the_highest_that_the_other_members_report() ->
         assert reported(everybody, other).state.forgotten
     assert not reported(everybody, lost).state.forgotten
     four = recorded(members=lambda _, old: (*old, Member("p4", "hp4", 7001)))
-    assert not reported(everybody, four).state.forgotten, "F170"
+    assert not reported(everybody, four).state.forgotten
     assert reported({"p1": 7}, four).state.forgotten
 
 
@@ -136,7 +137,7 @@ def test_R68_decommission_is_announced_at_once_and_reports_the_database_count() 
 
 
 def test_P21_differing_digest_leaf_is_sent_even_if_empty() -> None:
-    """An empty page tells the node that asks which of its records the other one lacks."""
+    """An empty page tells the requester which of its records the responder lacks."""
     knows = Moment(stories.rolled_back, "p1", on=ms.SyncRequest)
     nothing = node(records={}, in_leaf={}, leaves={})
     assert knows.when(nothing).first(ms.SyncPage).entries == ()

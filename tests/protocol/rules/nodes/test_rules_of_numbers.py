@@ -1,7 +1,8 @@
 """Rules that depend on how many members a database has, or how many databases a node has.
 
-Most stories have one database with three members, where many a wrong formula gives the right
-number."""
+Most stories have one database with three members, for which many wrong formulas give the right
+number.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +36,7 @@ from tests.protocol.rules.nodes.bench import members
 
 
 def leader_of(digits: str, replicas: int, *changes: Change) -> tuple[Turn, Trial]:
-    """p1, with these members, of which all vote that have joined."""
+    """Return the leader p1 with these members. Every member that has joined is a voter."""
     trial = Moment(stories.created, "p1", "database created").when()
     voters = tuple(
         member.node_id(trial.replica.incarnation) for member in members(digits) if member.raft

@@ -1,4 +1,4 @@
-"""What a record says, how two of them are joined, and which one a name stands for (P15–P22)."""
+"""What a record contains, how two records are merged, and which database owns a name (P15–P22)."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from tests.protocol.rules.nodes.bench import (
 )
 
 OLDER = record("234", "s3-1-00", attempt=Attempt(1, "p3"), version=Version(1, 9, 0, "s3"))
-"""Another database of the same name."""
+"""An older database with the same name as the default record."""
 
 
 def test_P6_R44_candidates_do_not_count_towards_a_majority() -> None:

@@ -1,4 +1,4 @@
-"""What a node makes of the rows and the data that an earlier process has left (F24, F80)."""
+"""How a restarted node handles the rows and the data that its previous process has left."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What each step keeps in order: deadlines, who waits, who reads, and what takes room."""
+"""What each step keeps consistent: timers, waiting clients, sealed readers and occupied slots."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def test_P7_expired_timers_run_to_completion_before_the_input() -> None:
     bench = Bench(*replica_rows(), rows.PreparedDrop(ID, EPOCH)).synced()
     bench.does(ip.Received, "p2", promise_request(EPOCH + 1), after=CONFIG.health_interval)
     assert "Heartbeat" in bench.emitted
-    assert not bench.first(ms.PromiseResponse).granted, "it has just taken this epoch itself"
+    assert not bench.first(ms.PromiseResponse).granted, "the node has just taken this epoch itself"
 
 
 @pytest.mark.parametrize(

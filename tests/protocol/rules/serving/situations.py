@@ -1,7 +1,9 @@
-"""Where a member may stand in the life of its database, and what may come next.
+"""The states of a member during the lifecycle of its database, and the inputs that may follow.
 
-A *situation* is a node just after a step of a story. Called with changes, it takes one more step:
-``voted(asks())``. The node is p2, unless the situation names another one; p1 coordinates."""
+A *situation* is a node just after a step of a story. When it is called with changes, it takes one
+more step, as in ``voted(queries())``. The node is p2 unless the situation names another one, and p1
+is the coordinator.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +27,7 @@ SLEEP = 2
 PORT = 7001
 """The Raft port of each member."""
 CLIENT = 77
-"""The number of a request."""
+"""The default id of a client's request."""
 
 Situation = Callable[..., Trial]
 step = cache(Moment)
@@ -47,39 +49,39 @@ voted = after(stories.falls_asleep, "p2", "SleepVote")
 snapshotting = after(stories.falls_asleep, "p2", "Snapshot")
 stopping = after(stories.falls_asleep, "p2", "Terminate")
 stopped = after(stories.falls_asleep, "p2", "SleepReport")
-"""No record says yet that the database sleeps."""
+"""rqlited has exited, but no record says yet that the database sleeps."""
 asleep = after(stories.falls_asleep, "p2", on=ms.RecordUpdate)
 starting = after(stories.woken, "p2", "Start")
 woken = after(stories.woken, "p2", "woken")
-"""The record still says that the database sleeps."""
+"""The member serves, but the record still says that the database sleeps."""
 outside = after(stories.falls_asleep, "p4", on=ms.RecordUpdate)
-"""The database sleeps, and this node is no member."""
+"""The database sleeps, and this node is not a member."""
 
 
 def launches(*changes: Change) -> Trial:
-    """The step in which the member is called to wake, with these changes."""
+    """Take the step in which the member receives a wake intent, with these changes applied."""
     return step(stories.woken, "p2", "Start").when(*changes)
 
 
 def queued(*changes: Change) -> Trial:
-    """Its start waits for its turn."""
+    """The member's start is waiting in the start queue."""
     trial = launches(settings(starts=0))
     return trial.take(*changes) if changes else trial
 
 
 def requesting(*changes: Change) -> Trial:
-    """It has no data, and waits for a join order."""
+    """The member has no data, and waits for a join order."""
     trial = step(stories.rebuilt, "p3", "JoinRequest").when()
     return trial.take(*changes) if changes else trial
 
 
 def following(*changes: Change) -> Trial:
-    """The others have fallen asleep without its vote, and its gate is not drained yet."""
+    """The others have fallen asleep without this member's vote, and its gate is not drained yet."""
     trial = active(record_update("hibernating", SLEEP))
     return trial.take(*changes) if changes else trial
 
 
-# --- what is seen ---------------------------------------------------------------------------------
+# --- inspecting a step ----------------------------------------------------------------------------
 
 
 def record_of(trial: Trial) -> Record:
@@ -91,7 +93,7 @@ def actions(trial: Trial, kind: type) -> list[Any]:
 
 
 def rows(trial: Trial) -> dict[str, Any]:
-    """What the step has written, by the kind of the row. None: it was erased."""
+    """Return the rows that the step has written, by kind. A deleted row is None."""
     return {
         write.key.partition("/")[0]: write.value and codec.decode_row(write.value)
         for write in trial.effects.writes
@@ -99,7 +101,7 @@ def rows(trial: Trial) -> dict[str, Any]:
 
 
 def fenced(trial: Trial) -> int | None:
-    """The epoch that the step has durably promised to nobody."""
+    """Return the epoch that the step has fenced (durably promised to no node), or None."""
     row = rows(trial).get("promise")
     return row.epoch if row and not row.holder else None
 
@@ -157,12 +159,12 @@ def acks(worker: int = 1, in_flight: int = 0) -> Change:
 
 
 def sends(sender: str, kind: type, *values: Any, **fields: Any) -> Change:
-    """A message about the database."""
+    """Replace the step's input with a message about the database."""
     return lambda trial: comes(sender, kind(record_of(trial).incarnation, *values, **fields))(trial)
 
 
 def record_update(phase: str, epoch: int, kind: type = ms.RecordUpdate, **fields: Any) -> Change:
-    """p1 sends a record of this epoch."""
+    """Replace the step's input with a record of this phase and epoch from p1."""
 
     def change(trial: Trial) -> None:
         old = record_of(trial)
@@ -173,7 +175,7 @@ def record_update(phase: str, epoch: int, kind: type = ms.RecordUpdate, **fields
 
 
 def outcome(kind: type, **fields: Any) -> Change:
-    """An outcome of the present run."""
+    """Replace the step's input with an outcome of the current rqlited run."""
     return lambda trial: instead(kind, run=trial.replica.process.run, **fields)(trial)
 
 
@@ -182,7 +184,8 @@ def ready(**fields: Any) -> Change:
 
 
 def sample(*, ok: bool = True, **fields: Any) -> Change:
-    """The outcome of the last probe. Unless told otherwise, every member has its vote."""
+    """Replace the step's input with the result of the latest probe. By default, every member is a
+    voter."""
 
     def change(trial: Trial) -> None:
         replica = trial.replica

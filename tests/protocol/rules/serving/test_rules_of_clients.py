@@ -1,4 +1,4 @@
-"""Whether a client is served, waits, is sent on, or reads the sealed copy (F51, F93, P34, P35)."""
+"""When a client is served, waits, is routed elsewhere, or reads the sealed replica (P34, P35)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A sleep that leaves a doubt about the copies, and wakes that meet the record of their sleep."""
+"""Sleeps after which the replicas may differ, and wakes that receive the record of their sleep."""
 
 from __future__ import annotations
 

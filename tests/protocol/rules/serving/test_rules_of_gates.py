@@ -1,4 +1,4 @@
-"""When the gates of a database open and close, and when it counts as used (P30, R41)."""
+"""When the gates of a database open and close, and when the database counts as used (P30, R41)."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ from tests.protocol.rules.serving.situations import (
 
 
 def poll(trial: Trial, *changes: Change) -> Trial:
-    """The node reads the counters of its rqlited."""
+    """Let the idle timer expire, and deliver the counters that the node then reads from rqlited."""
     return trial.take(passes("idle")).take(sample(), *changes)
 
 

@@ -1,4 +1,4 @@
-"""The start, the deadline and the exit of an rqlited (P41, F46, F60)."""
+"""How a node handles the start, the wake deadline and the exit of an rqlited (P41)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which start goes first, and which database gives up its place (F49, F129)."""
+"""Which start goes first, and which database is evicted to free a slot."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ from tests.protocol.rules.serving.situations import (
 
 
 def four_databases() -> stories.Recorded:
-    """``users`` and ``more0`` sleep. Nobody has used ``more1`` and ``more2`` for some seconds."""
+    """``users`` and ``more0`` sleep. ``more1`` and ``more2`` have been unused for some seconds."""
     world = stories.Recorded(HOUR, more=3)
     for record in tuple(world.state("p1").records.values()):
         if record.creation.name in ("users", "more0"):
@@ -61,7 +61,7 @@ def four_databases() -> stories.Recorded:
 
 
 crowd = after(four_databases, "p3")
-"""p3 is the member that may give up its Raft ports."""
+"""The member p3 of the four databases."""
 NO_PLACE = settings(max_databases=2)
 CALLED = sends("p1", ms.WakeIntent, SLEEP)
 
@@ -88,12 +88,12 @@ def chosen(trial: Trial, event: str) -> list[str]:
 
 
 def waiting(*changes: Change) -> Trial:
-    """A start that was queued gets its turn, under these circumstances."""
+    """Let a queued start get its turn, with these changes applied."""
     return crowd(CALLED, settings(starts=0)).take(passes("room"), settings(starts=4), *changes)
 
 
 def second_start(trial: Trial) -> Trial:
-    """A client of p1 wakes ``more0`` too."""
+    """Deliver a wake intent of p1 for ``more0`` too."""
     second = named(trial, "more0")
     return trial.take(CALLED, message_with(incarnation=second.incarnation))
 

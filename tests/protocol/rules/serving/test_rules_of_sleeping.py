@@ -1,4 +1,4 @@
-"""Each condition on the way into a sleep, and of a read during it (P30–P35)."""
+"""The conditions for each step of a sleep, and for a read during the sleep (P30–P35)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""From the commit of a sleep to its record, and members that have missed either (P32–P34)."""
+"""The steps from the commit of a sleep to its record, also for members that missed either
+(P32–P34)."""
 
 from __future__ import annotations
 

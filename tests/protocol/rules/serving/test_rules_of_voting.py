@@ -1,4 +1,4 @@
-"""From the proposal of a sleep to its commit or its end (P31, P32, P34, P38)."""
+"""The steps from the proposal of a sleep to its commit or abort (P31, P32, P34, P38)."""
 
 from __future__ import annotations
 
@@ -73,9 +73,7 @@ def test_P31_P54_sleep_coordinator_waits_for_each_live_member_that_has_a_replica
         sends("p3", ms.ReplicaStatusRequest),
         sends("p3", ms.ReplicaStatus, 1, "active"),
     ):
-        assert first_idle(sign, database(absent={"p2", "p3"})).replica.membership.absent == {
-            "p2"
-        }, "F112"
+        assert first_idle(sign, database(absent={"p2", "p3"})).replica.membership.absent == {"p2"}
 
 
 def test_P31_absence_reported_before_the_proposal_excludes_no_member_from_the_vote() -> None:
@@ -211,7 +209,7 @@ def test_P31_seal_response_before_enough_votes_commits_nothing() -> None:
 
 
 def compared(digests: str, *changes: Change) -> Trial:
-    """Each letter is what the copy of one member holds, by its bytes and by its rows."""
+    """Compare the replicas, first by bytes and then by rows. Each letter is one member's digest."""
     peers = [f"p{number + 1}" for number in range(len(digests))]
     members = recorded(members=tuple(ms.Member(peer, peer, PORT) for peer in peers))
     votes = database(sleep__round=but(votes=dict.fromkeys(peers, False)))

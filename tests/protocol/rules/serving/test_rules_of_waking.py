@@ -1,4 +1,4 @@
-"""Each condition of a start, also of one that fails (P40, P41)."""
+"""The conditions for starting rqlited, and for retrying a start that fails (P40, P41)."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ def test_P2_members_try_to_record_a_wake_in_rank_order() -> None:
     assert trial.due("activate") == limits.RANK_DELAY
     for timeout in (2, 4, 8, 8):
         trial.take(passes("activate"))
-        assert trial.due("promise") == timeout * SECOND, "F179"
+        assert trial.due("promise") == timeout * SECOND
         assert trial.due("activate") == 2 * timeout * SECOND + limits.RANK_DELAY
         trial.take(passes("promise"))
         assert not trial.replica.epochs.promise.holder, "P3"
@@ -135,7 +135,7 @@ def test_P33_member_with_the_older_epoch_follows_the_other_into_a_wake() -> None
     assert starting.when(sleeps).recipients(ms.WakeIntent) == ["p1"]
     assert starting.when(sleeps, message_with(state="absent")).recipients(ms.WakeIntent) == ["p1"]
     again = both(sleeps, database(hung=1, waiters=[]), down("p1"), down("p3"))
-    assert not starting.when(again).emitted, "F350"
+    assert not starting.when(again).emitted
     for reason in (
         database(waiters=[1]),
         message_with(slept=plus(2)),
