@@ -286,7 +286,7 @@ class Several:
                 self.trash.add((peer, action.incarnation))
             case fx.Fetch(request, _, incarnation):
                 error = "history lacks it" if peer in self.without_origin else ""
-                delay = START + SECOND * (peer in self.fetch_slowly)
+                delay = START + SECOND if peer in self.fetch_slowly else START
                 back(delay, ip.Fetched, request=request, incarnation=incarnation, error=error)
             case fx.ReadLogEnd(request, _, incarnation, generation):
                 group, end = self.groups.get(incarnation), None

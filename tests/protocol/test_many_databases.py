@@ -164,9 +164,9 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Several:
     world.run(5 * SECOND)
     for peer in ("p1", "p2", "p3"):
         world.crash(peer)
-        for record in map(numbered, range(MANY)):
-            promise = rows.NamePromise(record.creation.internal, Attempt(2, "p2"))
-            world.machines[peer].rows[f"record/{record.incarnation}"] = codec.encode(record)
+        for stored in map(numbered, range(MANY)):
+            promise = rows.NamePromise(stored.creation.internal, Attempt(2, "p2"))
+            world.machines[peer].rows[f"record/{stored.incarnation}"] = codec.encode(stored)
             world.machines[peer].rows[f"name/{promise.internal}"] = codec.encode(promise)
         world.boot(peer)
     world.run(3 * SECOND)

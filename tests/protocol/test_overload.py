@@ -120,7 +120,7 @@ def test_background_wakes_leave_room_for_a_wake_that_a_client_waits_for() -> Non
 
 @pytest.mark.parametrize("exist", [True, False], ids=["wakes", "creations"])
 def test_another_application_passes_a_full_queue(exist: bool) -> None:
-    solo = with_databases(12 * exist, starts=1)
+    solo = with_databases(12 if exist else 0, starts=1)
     if exist:
         solo.query("users", "other")
     solo.wait(700 * SECOND)

@@ -50,7 +50,9 @@ def peers(digits: str) -> tuple[str, ...]:
 def members(digits: str) -> tuple[Member, ...]:
     """Parse a member list. In ``12+4``, p1 and p2 have joined, and p4 is a candidate."""
     joined = digits.partition("+")[0]
-    return tuple(Member(f"p{n}", f"hp{n}", 7001 * (n in joined)) for n in digits.replace("+", ""))
+    return tuple(
+        Member(f"p{n}", f"hp{n}", 7001 if n in joined else 0) for n in digits.replace("+", "")
+    )
 
 
 def record(digits: str = "123", incarnation: str = ID, **fields: Any) -> Record:

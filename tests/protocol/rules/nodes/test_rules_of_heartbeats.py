@@ -265,7 +265,8 @@ def test_P63_twin_is_reported_when_an_old_process_reappears_or_names_a_new_twin(
     bench, word = Bench(), ""
     for word in beats.split():
         bench.heartbeats("2", process=word[0], twin=word[1:], whole=whole)
-    assert bench.effects.broadcasts == (ms.Twin("p2", word[0], word[1:]),) * reported
+    expected = (ms.Twin("p2", word[0], word[1:]),) if reported else ()
+    assert bench.effects.broadcasts == expected
 
 
 def test_P63_process_halts_only_when_its_twin_names_it() -> None:

@@ -72,7 +72,8 @@ def test_P62_heartbeat_of_a_rolled_back_store_gets_a_notice_and_any_other_is_rec
 ) -> None:
     before = known("p2", life=2)
     bench = Bench(before).heartbeats("2", **{"life": 2, **fields})
-    assert bench.sent(ms.RollbackNotice) == [ms.RollbackNotice("s2", 2, "first", 3)] * behind
+    notices = [ms.RollbackNotice("s2", 2, "first", 3)] if behind else []
+    assert bench.sent(ms.RollbackNotice) == notices
     newest = evolve(before, **{name: fields[name] for name in fields.keys() - {"trail"}})
     assert bench.state.nodes["p2"] == (before if behind else newest)
 

@@ -205,7 +205,9 @@ def test_P54_member_requests_a_copy_only_if_one_helps_and_is_available(
     digits: str, fields: dict[str, Any], needs: bool
 ) -> None:
     record, *others = replica_rows(digits)
-    stamped = tuple(evolve(member, join=4 * (member.peer == "p1")) for member in record.members)
+    stamped = tuple(
+        evolve(member, join=4 if member.peer == "p1" else 0) for member in record.members
+    )
     bench = Bench(evolve(record, members=stamped), *others, rows.Joining(ID, 4))
     replica = bench.having(database(**fields)).replica
     assert replica.needs_copy == needs
