@@ -113,7 +113,7 @@ def test_no_file_cites_a_failure_by_number() -> None:
     for path in _files():
         inside = path.relative_to(ROOT)
         written_by_hand = path.suffix in (*TEXTS, ".js") and "vendor" not in inside.parts
-        if not written_by_hand or path.name == "package-lock.json" or inside.parts[0] == "tests":
+        if not written_by_hand or path.name == "package-lock.json":
             continue
         # The linter's codes have the same form. A script also passes it the one for unused imports.
         text = re.sub(r"# noqa: [A-Z0-9, ]+|F401", "", path.read_text("utf-8"))
