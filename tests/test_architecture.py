@@ -100,6 +100,8 @@ OWNERS = {
     "fence": "reconfigure",
 }
 """A part of :class:`protocol.state.replica.Replica` → the folder that writes it."""
+SHARED_WRITERS = {"drop": "endings"}
+"""For a part, the one file outside its folder through which other folders change it."""
 MUTATORS = {"add", "discard", "remove", "clear", "pop", "update", "append", "setdefault"}
 MUTATORS |= {"keep", "admit", "close", "acknowledge"}  # of its readers
 
@@ -128,7 +130,12 @@ def test_each_part_of_a_replica_is_written_in_one_folder() -> None:
         for part, node in written(ast.parse(path.read_text(encoding="utf-8")))
     ]
     assert {part for part, _, _ in writes} == OWNERS.keys()
-    assert [f"{p}:{n.lineno}" for part, p, n in writes if p.parent.name != OWNERS[part]] == []
+    misplaced = [
+        f"{path}:{node.lineno}"
+        for part, path, node in writes
+        if path.parent.name != OWNERS[part] and path.stem != SHARED_WRITERS.get(part)
+    ]
+    assert misplaced == []
     states = [n for _, _, n in writes if getattr(n, "attr", "") in ("state", "stage")]
     of_replica = len(CHARTS) - 1  # a reconfiguration's state belongs to its coordinator's round
     assert len(states) == of_replica, "only the function that fires a chart assigns its state"

@@ -166,6 +166,12 @@ def trusted_gateways(turn: Turn) -> tuple[bytes, ...]:
     )
 
 
+def notify_worker(turn: Turn, worker: int) -> None:
+    """Tell a worker that has just joined which gateways of other nodes it may trust."""
+    if fingerprints := trusted_gateways(turn):
+        turn.act(TrustGateways(worker, fingerprints))
+
+
 def retire(turn: Turn, *peers: Peer, because: str) -> None:
     """Remove these nodes permanently. This node stops if it is one of them."""
     state = turn.state

@@ -75,7 +75,3 @@ def none_could_serve(record: Record, without: set[Peer]) -> bool:
     rest = sum(one.peer not in without for one in record.joined)
     fewest_voters = (len(record.joined) + 1) // 2
     return rest <= fewest_voters // 2
-
-
-def end_round(replica: Replica) -> None:
-    replica.drop.round = None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from protocol.cluster import promises
-from protocol.drop import quorum
 from protocol.effects import Problem
 from protocol.hibernate import machine as hibernation
 from protocol.membership import machine as membership
@@ -31,4 +30,4 @@ def end_all(turn: Turn, replica: Replica) -> None:
     hibernation.end_round(turn, replica)
     membership.end(turn, replica)
     promises.end_round(turn, replica)
-    quorum.end_round(replica)
+    replica.drop.round = None

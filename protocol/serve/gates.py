@@ -6,8 +6,7 @@ with no query in flight (P30)."""
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import known_nodes
-from protocol.effects import Forget, Gate, TrustGateways
+from protocol.effects import Forget, Gate
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 
@@ -84,9 +83,6 @@ def busy(replica: Replica) -> bool:
 
 def on_worker_joined(turn: Turn, worker: int) -> None:
     turn.state.workers.add(worker)
-
-    if fingerprints := known_nodes.trusted_gateways(turn):
-        turn.act(TrustGateways(worker, fingerprints))
     for replica in turn.state.replicas.values():
         if replica.gate.open or replica.closing or replica.following:
             _notify(turn, replica, worker)

@@ -9,12 +9,11 @@ from __future__ import annotations
 
 from typing import Literal
 
-from attrs import Factory, define
+from attrs import Factory, define, frozen
 
 from protocol.effects import Problem
 from protocol.ids import Peer
 from protocol.inputs import CreateFrom
-from protocol.membership.plan import Step
 from protocol.wire import messages
 from protocol.wire.records import Attempt, Creation, Member, Position, Record
 
@@ -87,6 +86,30 @@ class SleepRound:
     thorough: bool = False
     """The files differ in their bytes, so their rows are compared too."""
     reports: dict[Peer, messages.SleepReport] = Factory(dict[Peer, messages.SleepReport])
+
+
+@frozen
+class Step:
+    """One change of a database's members, as :mod:`protocol.membership.plan` decides it.
+
+    ``kind`` is one of:
+
+    - ``admit``: ``joiner`` gets a slot, perhaps that of ``leaver``, and joins the Raft group.
+    - ``purge``: Raft has voters that the record does not list (P52).
+    - ``remove``: ``leaver`` is one member too many.
+    - ``step down``: this leader has to leave, and cannot remove its own vote.
+    - ``recruit``: a slot is free; request offers from the other nodes.
+    - ``nominate``: write the candidates into the record, without ``leaver``."""
+
+    kind: Literal["admit", "purge", "remove", "step down", "recruit", "nominate"]
+    members: tuple[Member, ...]
+    """The members after the step."""
+    remove_voters: tuple[str, ...] = ()
+    """These leave Raft's configuration before any record omits them (P51, P53)."""
+    quorum_of: Record | None = None
+    """Most of its members must be ready, or clients would wait. None: the current ones."""
+    joiner: Member | None = None
+    leaver: Peer = ""
 
 
 @define

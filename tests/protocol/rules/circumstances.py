@@ -9,9 +9,8 @@ from attrs import evolve
 from protocol import inputs as ip
 from protocol.hibernate import machine
 from protocol.limits import SECOND
-from protocol.membership.plan import Step
 from protocol.state import rounds
-from protocol.state.rounds import PromiseRound, SleepRound
+from protocol.state.rounds import PromiseRound, SleepRound, Step
 from protocol.turn import Turn
 from protocol.wire.messages import PrepareDrop
 from protocol.wire.records import Member, Preference
