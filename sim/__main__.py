@@ -14,7 +14,7 @@ from pathlib import Path
 
 from attrs import evolve
 
-from protocol.report.recording import RecordingError
+from protocol.recording import RecordingError
 from sim import bench, replay
 from sim.explore import command
 from sim.generators import cluster

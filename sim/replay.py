@@ -16,11 +16,11 @@ from typing import Any, Final, cast
 import attrs
 from attrs import define
 
+from protocol import recording
 from protocol.effects import Effects
 from protocol.inputs import Input
 from protocol.node import Node
-from protocol.report import recording
-from protocol.report.recording import EmptySegment, RecordingError, Segment, Step
+from protocol.recording import EmptySegment, RecordingError, Segment, Step
 from sim.scenario import report
 from sim.world.environment import StoryLine
 from sim.world.trace import INPUTS, Trace

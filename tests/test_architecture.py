@@ -100,8 +100,15 @@ OWNERS = {
     "fence": "reconfigure",
 }
 """A part of :class:`protocol.state.replica.Replica` → the folder that writes it."""
-SHARED_WRITERS = {"drop": "endings"}
-"""For a part, the one file outside its folder through which other folders change it."""
+OTHER_WRITERS = {
+    "process": {"local/bootstrap", "membership/startup", "dispatch/outcomes"},
+    "epochs": {"local/promises"},
+    "gate": {"local/gates", "hibernate/current", "dispatch/requests"},
+    "sleep": {"local/hibernation"},
+    "membership": {"local/membership", "planner/observe", "reconfigure/sleepers"},
+    "drop": {"local/endings"},
+}
+"""The files that also write a part, and that the engine's layers place outside its folder."""
 MUTATORS = {"add", "discard", "remove", "clear", "pop", "update", "append", "setdefault"}
 MUTATORS |= {"keep", "admit", "close", "acknowledge"}  # of its readers
 
@@ -123,7 +130,7 @@ def written(tree: ast.AST) -> Iterator[tuple[str, ast.expr]]:
                     yield found[1], node
 
 
-def test_each_part_of_a_replica_is_written_in_one_folder() -> None:
+def test_each_part_of_a_replica_is_written_only_by_its_owners() -> None:
     writes = [
         (part, path, node)
         for path in modules("protocol")
@@ -133,7 +140,8 @@ def test_each_part_of_a_replica_is_written_in_one_folder() -> None:
     misplaced = [
         f"{path}:{node.lineno}"
         for part, path, node in writes
-        if path.parent.name != OWNERS[part] and path.stem != SHARED_WRITERS.get(part)
+        if path.parent.name != OWNERS[part]
+        and f"{path.parent.name}/{path.stem}" not in OTHER_WRITERS.get(part, ())
     ]
     assert misplaced == []
     states = [n for _, _, n in writes if getattr(n, "attr", "") in ("state", "stage")]
@@ -184,7 +192,7 @@ def test_every_module_has_a_descriptive_name_and_a_docstring(path: Path) -> None
 
 DECOMPRESSING = {
     "runtime/compression.py",
-    "protocol/report/recording.py",  # has its own limit, since the engine imports nothing of ours
+    "protocol/recording.py",  # has its own limit, since the engine imports nothing of ours
     "runtime/cli/importing/sources.py",  # unpacks the user's own file to the user's disk
 }
 

@@ -1,4 +1,4 @@
-"""A member's part in one attempt to hibernate. :mod:`protocol.hibernate.machine` sends the events.
+"""A member's part in one attempt to hibernate. :mod:`protocol.local.hibernation` sends the events.
 
 The state is never stored, because a vote must not outlive its process (P32).
 """

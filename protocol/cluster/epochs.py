@@ -12,9 +12,10 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from protocol import limits
-from protocol.cluster import liveness, promises, replica_status
-from protocol.drop import quorum
+from protocol.cluster import drop_quorum as quorum
+from protocol.cluster import liveness, replica_status
 from protocol.ids import Peer
+from protocol.local import promises
 from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn

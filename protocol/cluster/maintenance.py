@@ -2,7 +2,7 @@
 
 A node that shuts down announces it, and is not replaced before ``maintenance`` is over. A node that
 is being decommissioned gets no new replicas, and others take over those that it has
-(:mod:`protocol.membership.observe`). It keeps serving clients, and can be retired once it is empty.
+(:mod:`protocol.planner.observe`). It keeps serving clients, and can be retired once it is empty.
 Only the node itself declares either, in its heartbeats, so no two nodes can disagree.
 """
 

@@ -22,10 +22,9 @@ from typing import Final
 from attrs import evolve
 
 from protocol import limits
-from protocol.cluster import known_nodes, promises
+from protocol.cluster import known_nodes
 from protocol.ids import Peer, derived
-from protocol.replica import bootstrap, endings
-from protocol.serve import gates
+from protocol.local import bootstrap, endings, gates, promises
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.turn import Turn

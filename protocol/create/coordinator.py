@@ -20,7 +20,7 @@ from protocol.cluster.known_nodes import majority
 from protocol.effects import Problem
 from protocol.ids import DatabaseName, Dot, InvalidName, Peer, derived, incarnation_id
 from protocol.inputs import CreateFrom
-from protocol.replica import endings
+from protocol.local import endings
 from protocol.state.rounds import CreationRound
 from protocol.turn import Turn
 from protocol.wire.messages import (

@@ -9,12 +9,13 @@ from __future__ import annotations
 from attrs import evolve
 
 from protocol import limits
-from protocol.cluster import directory, health, known_nodes, promises
+from protocol.cluster import directory, health, known_nodes
 from protocol.create import coordinator, requester
 from protocol.effects import Fetch
 from protocol.ids import DatabaseName, Peer
 from protocol.inputs import Fetched
-from protocol.replica import admission, bootstrap, origin, process
+from protocol.local import bootstrap, promises
+from protocol.replica import admission, origin, process
 from protocol.replica.transitions import Subject, fire
 from protocol.state.replica import EpochState, Replica
 from protocol.state.rounds import Lease

@@ -24,13 +24,13 @@ has lost its store announces the drop itself, once it is sure to have the newest
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import directory_sync, epochs, known_nodes, promises, replica_status
-from protocol.drop import quorum
-from protocol.hibernate import machine as hibernation
+from protocol.cluster import directory_sync, epochs, known_nodes, replica_status
+from protocol.cluster import drop_quorum as quorum
 from protocol.hibernate import wake
 from protocol.ids import Peer
 from protocol.inputs import DropDatabase
-from protocol.replica import endings, orphans, process
+from protocol.local import endings, hibernation, promises
+from protocol.replica import orphans, process
 from protocol.replica.transitions import fire, reject_waiters, set_error
 from protocol.state.replica import Replica
 from protocol.state.rounds import Dropping, DropRound, PromiseRound

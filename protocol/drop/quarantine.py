@@ -9,10 +9,10 @@ sent to it. The quarantine is in the record, so it outlasts the winner. Only an 
 from __future__ import annotations
 
 from protocol.cluster import directory
-from protocol.hibernate import machine as hibernation
-from protocol.replica import endings, process
+from protocol.local import endings, gates, hibernation
+from protocol.replica import process
 from protocol.replica.transitions import fire, set_error
-from protocol.serve import gates, sealed
+from protocol.serve import sealed
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 

@@ -18,12 +18,12 @@ from collections import Counter
 
 from protocol import limits
 from protocol.cluster import replica_status
-from protocol.cluster.promises import holds
 from protocol.effects import Contents
 from protocol.hibernate import voting
 from protocol.ids import Peer
 from protocol.inputs import ContentsRead, Probed
-from protocol.membership import observe
+from protocol.local.promises import holds
+from protocol.planner import observe
 from protocol.replica import process
 from protocol.state.replica import Replica
 from protocol.state.rounds import SleepRound

@@ -9,15 +9,16 @@
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import epochs, promises, replica_status
-from protocol.hibernate import machine, wake
-from protocol.history import archive
+from protocol.cluster import epochs, replica_status
+from protocol.hibernate import wake
 from protocol.ids import Peer
 from protocol.inputs import ProcessExited, Snapshotted
-from protocol.membership import observe
-from protocol.replica import process
+from protocol.local import gates, promises
+from protocol.local import hibernation as machine
+from protocol.planner import observe
+from protocol.replica import archive, process
 from protocol.replica.transitions import fire
-from protocol.serve import gates, sealed
+from protocol.serve import sealed
 from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn

@@ -12,15 +12,16 @@ from __future__ import annotations
 from typing import Final
 
 from protocol import limits
-from protocol.cluster import epochs, promises, replica_status
-from protocol.cluster.promises import holds
-from protocol.hibernate import machine, stopping, wake
+from protocol.cluster import epochs, replica_status
+from protocol.hibernate import stopping, wake
 from protocol.ids import Peer
 from protocol.inputs import Probed
-from protocol.membership import observe
+from protocol.local import gates, promises
+from protocol.local import hibernation as machine
+from protocol.local.promises import holds
+from protocol.planner import observe
 from protocol.replica import admission, process
 from protocol.replica.transitions import fire
-from protocol.serve import gates
 from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound, SleepRound
 from protocol.turn import Turn

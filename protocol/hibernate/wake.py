@@ -8,10 +8,11 @@
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import directory, epochs, health, promises, replica_status
+from protocol.cluster import directory, epochs, health, replica_status
 from protocol.create import requester
-from protocol.hibernate import machine
 from protocol.ids import Peer
+from protocol.local import hibernation as machine
+from protocol.local import promises
 from protocol.replica import admission, process
 from protocol.replica.transitions import fire, reject_waiters, set_error
 from protocol.serve import room, sealed

@@ -15,10 +15,10 @@ from __future__ import annotations
 from protocol import limits
 from protocol.cluster import epochs
 from protocol.effects import Evict
-from protocol.history import archive
 from protocol.inputs import Uploaded
+from protocol.local import bootstrap
 from protocol.reconfigure import coordinator
-from protocol.replica import bootstrap
+from protocol.replica import archive
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import Goal

@@ -10,8 +10,7 @@ from __future__ import annotations
 from protocol import limits
 from protocol.cluster import health
 from protocol.hibernate import wake
-from protocol.history import archive
-from protocol.replica import admission
+from protocol.replica import admission, archive
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.records import enough

@@ -26,15 +26,14 @@ wait."""
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import epochs, health, promises, replica_status, rollback
+from protocol.cluster import epochs, health, replica_status, rollback
 from protocol.effects import RemoveReplica
-from protocol.hibernate import machine as hibernation
 from protocol.hibernate import wake
 from protocol.ids import Peer
 from protocol.inputs import Probed, ProcessExited
-from protocol.membership import machine
+from protocol.local import gates, hibernation, promises
+from protocol.local import membership as machine
 from protocol.replica import process
-from protocol.serve import gates
 from protocol.state.replica import EpochState, Lost, MembershipState, Replica
 from protocol.state.rounds import Backoff
 from protocol.turn import Turn

@@ -22,11 +22,10 @@ from collections.abc import Collection
 from protocol import limits
 from protocol.cluster import rollback
 from protocol.effects import KeepAside, KeepTail
-from protocol.hibernate import machine as hibernation
 from protocol.ids import Peer
+from protocol.local import gates, hibernation
 from protocol.membership import join
 from protocol.replica import process
-from protocol.serve import gates
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import KeepAsideOrder

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from protocol import limits
 from protocol.cluster import health
+from protocol.local import gates
 from protocol.membership import join
 from protocol.replica import process
-from protocol.serve import gates
 from protocol.state.node import OfferedSpace
 from protocol.state.replica import Replica
 from protocol.turn import Turn

@@ -23,12 +23,12 @@ from attrs import evolve
 
 from protocol import limits
 from protocol.charts.reconfiguration import RECONFIGURATION
-from protocol.cluster import epochs, health, maintenance, placement, promises
+from protocol.cluster import epochs, health, maintenance, placement
 from protocol.drop import dropping
 from protocol.effects import Problem
 from protocol.ids import Peer
+from protocol.local import bootstrap, promises
 from protocol.reconfigure import fence, member, successor
-from protocol.replica import bootstrap
 from protocol.replica.transitions import reject_waiters, set_error
 from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound, ReconfigurationRound

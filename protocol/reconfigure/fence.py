@@ -12,15 +12,14 @@ is live."""
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import epochs, promises, rollback
+from protocol.cluster import epochs, rollback
 from protocol.effects import Fetch, ReadLogEnd
-from protocol.hibernate import machine as hibernation
 from protocol.hibernate import wake
-from protocol.history import archive
+from protocol.local import bootstrap, endings, gates, hibernation, promises
 from protocol.membership import join
-from protocol.replica import bootstrap, endings, origin, process
+from protocol.replica import archive, origin, process
 from protocol.replica.transitions import fire
-from protocol.serve import gates, sealed
+from protocol.serve import sealed
 from protocol.state.replica import EpochState, Replica
 from protocol.state.rounds import Task
 from protocol.turn import Turn

@@ -7,14 +7,14 @@ running task is answered with ``Reconfiguring``, so that a long fetch is not tak
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import health, promises, replica_status, rollback
+from protocol.cluster import health, replica_status, rollback
 from protocol.create import offers
 from protocol.effects import Fetch
-from protocol.history import archive
 from protocol.ids import Peer
 from protocol.inputs import Fetched, LogEndRead
+from protocol.local import bootstrap, promises
 from protocol.reconfigure import fence
-from protocol.replica import bootstrap
+from protocol.replica import archive
 from protocol.state.replica import Replica
 from protocol.state.rounds import Task
 from protocol.turn import Turn

@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from attrs import evolve
 
 from protocol import limits
-from protocol.drop import quorum
+from protocol.cluster import drop_quorum as quorum
 from protocol.ids import Peer
 from protocol.wire.messages import FenceResponse, Goal
 from protocol.wire.records import (

@@ -19,11 +19,11 @@ from typing import Final
 from attrs import evolve
 
 from protocol import limits
-from protocol.hibernate import machine as hibernation
 from protocol.ids import Peer
 from protocol.inputs import PutToSleep, SetPreference
+from protocol.local import gates, hibernation
 from protocol.replica import process
-from protocol.serve import gates, room, sealed
+from protocol.serve import room, sealed
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.turn import Turn

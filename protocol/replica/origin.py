@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from protocol import limits
 from protocol.effects import Fetch
-from protocol.history import archive
 from protocol.inputs import Fetched
-from protocol.replica import bootstrap
+from protocol.local import bootstrap
+from protocol.replica import archive
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.records import EMPTY

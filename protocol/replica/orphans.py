@@ -22,7 +22,7 @@ from protocol.cluster import directory, epochs
 from protocol.effects import RemoveReplica
 from protocol.ids import dot_of
 from protocol.inputs import DataFound
-from protocol.replica import bootstrap
+from protocol.local import bootstrap
 from protocol.state.node import NodeState, OrphanedData
 from protocol.turn import Turn
 from protocol.wire.messages import SyncWant

@@ -11,7 +11,7 @@ from typing import Final
 
 from protocol import limits
 from protocol.charts.process import PROCESS
-from protocol.cluster import maintenance, promises
+from protocol.cluster import maintenance
 from protocol.effects import (
     Mode,
     Probe,
@@ -19,9 +19,8 @@ from protocol.effects import (
     Start,
     Terminate,
 )
-from protocol.history import archive
-from protocol.membership import machine as membership
-from protocol.replica import bootstrap
+from protocol.local import bootstrap, membership, promises
+from protocol.replica import archive
 from protocol.serve import sealed
 from protocol.state.replica import ProbeFor, Replica
 from protocol.state.rounds import Election

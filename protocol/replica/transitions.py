@@ -12,9 +12,8 @@ from attrs import define
 from protocol import limits
 from protocol.charts.lifecycle import LIFECYCLE
 from protocol.effects import Problem, Snapshot
-from protocol.hibernate import machine as hibernation
+from protocol.local import gates, hibernation
 from protocol.replica import process
-from protocol.serve import gates
 from protocol.state.replica import SERVING, STARTING, Replica
 from protocol.turn import Turn
 

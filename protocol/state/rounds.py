@@ -90,7 +90,7 @@ class SleepRound:
 
 @frozen
 class Step:
-    """One change of a database's members, as :mod:`protocol.membership.plan` decides it.
+    """One change of a database's members, as :mod:`protocol.planner.plan` decides it.
 
     ``kind`` is one of:
 

@@ -18,7 +18,7 @@ import structlog
 import trio
 
 from protocol.ids import Peer
-from protocol.replica import bootstrap
+from protocol.local import bootstrap
 from protocol.state.node import NodeState
 from protocol.wire.records import Generation, LogEnd, Origin, Position, Record
 from runtime.history import search

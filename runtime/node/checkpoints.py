@@ -12,8 +12,8 @@ import signal
 import warnings
 from typing import Final, NoReturn
 
+from protocol import recording
 from protocol.node import Node
-from protocol.report import recording
 
 _NICE: Final = 5
 

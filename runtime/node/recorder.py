@@ -30,10 +30,10 @@ import structlog
 import trio
 from attrs import Factory, define
 
+from protocol import recording
 from protocol.effects import Effects
 from protocol.inputs import Input
 from protocol.node import Node
-from protocol.report import recording
 from runtime.node.checkpoints import ForkedCheckpoint
 from runtime.node.driver import monotonic
 

@@ -34,7 +34,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from protocol.ids import DatabaseName, Peer
-from protocol.replica import bootstrap
+from protocol.local import bootstrap
 from protocol.state.node import NodeState
 from protocol.wire.records import Record, Version, initial_record
 from runtime.gateway.file_stat import is_sealed

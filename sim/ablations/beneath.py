@@ -16,14 +16,15 @@ from protocol.cluster import (
     directory_sync,
     epochs,
     known_nodes,
-    promises,
     replica_status,
     rollback,
 )
 from protocol.create import coordinator
+from protocol.dispatch import requests
 from protocol.hibernate import voting, wake
 from protocol.ids import Peer
-from protocol.serve import requests, sealed
+from protocol.local import promises
+from protocol.serve import sealed
 from protocol.turn import Turn
 from protocol.wire.messages import CreateRequest, ReplicaStatusRequest, SyncDone
 from sim.ablations.ablation import Ablation, UnitTest

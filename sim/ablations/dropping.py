@@ -8,8 +8,9 @@ from unittest.mock import patch
 from attrs import evolve
 
 from protocol import limits
+from protocol.cluster import drop_quorum as quorum
 from protocol.cluster import epochs
-from protocol.drop import dropping, quorum
+from protocol.drop import dropping
 from protocol.replica import orphans
 from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound

@@ -14,8 +14,9 @@ from unittest.mock import patch
 from protocol import limits
 from protocol.create import coordinator as creation
 from protocol.effects import Upload
-from protocol.history import archive, eviction, tail
+from protocol.history import eviction, tail
 from protocol.inputs import Uploaded
+from protocol.replica import archive
 from protocol.state.replica import Replica
 from protocol.wire.records import LogEnd, Position
 from sim.ablations.ablation import Ablation

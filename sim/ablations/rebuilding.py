@@ -7,11 +7,14 @@ from unittest.mock import patch
 
 from protocol import limits
 from protocol.cluster import epochs, liveness, maintenance, rollback
+from protocol.dispatch import reconcile, schedule
 from protocol.hibernate import seal, voting, wake
 from protocol.ids import Peer
 from protocol.inputs import VotersRemoved
-from protocol.membership import change, join, observe, plan, schedule, sleepers, stale, unhealthy
-from protocol.replica import orphans, reconcile, startup
+from protocol.membership import change, join, stale, startup, unhealthy
+from protocol.planner import observe, plan
+from protocol.reconfigure import sleepers
+from protocol.replica import orphans
 from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn

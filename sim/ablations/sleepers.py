@@ -6,8 +6,7 @@ from typing import Final
 
 from protocol.cluster import epochs
 from protocol.ids import Peer
-from protocol.membership import rebalance, sleepers
-from protocol.reconfigure import coordinator
+from protocol.reconfigure import coordinator, rebalance, sleepers
 from protocol.turn import Turn
 from protocol.wire.records import Record
 from sim.ablations.ablation import Ablation

@@ -13,11 +13,9 @@ from unittest.mock import patch
 from attrs import evolve
 
 from protocol import ids, limits, node
-from protocol.cluster import promises
 from protocol.cluster.liveness import majority
 from protocol.create import coordinator, offers
 from protocol.effects import Forget
-from protocol.hibernate import machine as hibernation
 from protocol.hibernate import stopping, voting, wake
 from protocol.inputs import (
     Probed,
@@ -28,7 +26,9 @@ from protocol.inputs import (
     Snapshotted,
     Tick,
 )
-from protocol.replica import process, startup
+from protocol.local import hibernation, promises
+from protocol.membership import startup
+from protocol.replica import process
 from protocol.replica.transitions import Subject, fire
 from protocol.serve import routing, sealed
 from protocol.state.node import NodeState, Seeking

@@ -24,11 +24,12 @@ from protocol.cluster import (
     replica_status,
 )
 from protocol.create import coordinator
-from protocol.hibernate import machine as hibernation
-from protocol.hibernate import stopping, voting
+from protocol.dispatch import outcomes
+from protocol.hibernate import current, stopping, voting
+from protocol.local import bootstrap, gates, hibernation
 from protocol.membership import join
-from protocol.replica import bootstrap, outcomes, process
-from protocol.serve import current, gates, routing, sealed
+from protocol.replica import process
+from protocol.serve import routing, sealed
 from protocol.state.clocks import Context
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica

@@ -7,11 +7,12 @@ from unittest.mock import patch
 
 from protocol import limits
 from protocol.cluster import health
+from protocol.dispatch import requests
 from protocol.ids import Peer
-from protocol.membership import observe, unhealthy
+from protocol.membership import unhealthy
+from protocol.planner import observe
 from protocol.reconfigure import successor
 from protocol.replica import election, process
-from protocol.serve import requests
 from protocol.turn import Turn
 from protocol.wire.records import Member, Record
 from sim.ablations.ablation import Ablation, UnitTest

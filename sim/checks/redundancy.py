@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from protocol.replica import bootstrap
+from protocol.local import bootstrap
 from protocol.state.node import NodeState
 from protocol.wire.records import Record
 from sim.checks import data_loss, quiescence

@@ -6,7 +6,7 @@ import argparse
 from pathlib import Path
 from typing import Final
 
-from protocol.report.recording import RecordingError
+from protocol.recording import RecordingError
 from sim.scenario import report
 from sim.scenario.play import Outcome
 from sim.timeline import recordings

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from protocol.report import recording
-from protocol.report.recording import RecordingError, Segment
+from protocol import recording
+from protocol.recording import RecordingError, Segment
 from sim import replay
 from sim.timeline.story import Row, Story
 

@@ -16,11 +16,11 @@ import pytest
 import trio
 import trio.testing
 
+from protocol import recording
 from protocol.effects import Effects
 from protocol.inputs import Boot, DatabaseRequest, Input, Probed, Tick
 from protocol.limits import SECOND
 from protocol.node import Config, Node
-from protocol.report import recording
 from protocol.wire import codec
 from runtime.node.driver import Driver, EngineFailed
 from runtime.node.recorder import LAST_FLUSH, PAUSE, Recorder

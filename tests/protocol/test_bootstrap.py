@@ -12,7 +12,7 @@ from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import MILLISECOND, SECOND
-from protocol.replica import bootstrap
+from protocol.local import bootstrap
 from protocol.wire.messages import CreationStored, FetchOrigin
 from protocol.wire.records import EMPTY, Origin, Position
 from tests.protocol.setups import drop, formed, nothing, record, restored, until, watch

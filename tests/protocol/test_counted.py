@@ -7,8 +7,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from protocol import inputs as ip
-from protocol.hibernate import machine as hibernation
 from protocol.limits import DOUBT, MILLISECOND, SECOND
+from protocol.local import hibernation
 from protocol.turn import Turn
 from protocol.wire.messages import (
     CreateRequest,

@@ -9,10 +9,10 @@ from attrs import evolve
 from protocol import inputs as ip
 from protocol.cluster import directory_sync, known_nodes, liveness
 from protocol.cluster.known_nodes import majority
+from protocol.dispatch import boot
 from protocol.effects import Answer
 from protocol.limits import SECOND
 from protocol.node import _MESSAGES, Config, Node
-from protocol.replica import boot
 from protocol.turn import Turn
 from protocol.wire.messages import CreateRequest, Heartbeat, SyncDone, SyncNames, SyncRequest
 from protocol.wire.records import Attempt

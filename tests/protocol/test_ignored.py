@@ -14,10 +14,9 @@ from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
-from protocol import limits
+from protocol import limits, recording
 from protocol.cluster import liveness
 from protocol.limits import SECOND
-from protocol.report import recording
 from protocol.state.node import NodeState
 from protocol.turn import Turn
 from protocol.wire.messages import (

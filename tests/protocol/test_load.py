@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 from protocol.invariants import violations
 from protocol.limits import SECOND
-from protocol.membership import sleepers
+from protocol.reconfigure import sleepers
 from tests.protocol.several import Several
 from tests.protocol.solo import Solo
 

@@ -9,7 +9,7 @@ from typing import Any, get_args, get_type_hints
 
 import pytest
 
-from protocol.membership.plan import Group, plan, staying
+from protocol.planner.plan import Group, plan, staying
 from protocol.state.rounds import Step
 from protocol.wire.records import Member, Preference, enough
 from tests.protocol.rules.nodes.bench import ID, peers, record

@@ -7,8 +7,8 @@ from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
-from protocol.cluster import promises
 from protocol.limits import COMPARE_WINDOW, MILLISECOND, SECOND
+from protocol.local import promises
 from protocol.node import Config
 from protocol.turn import Turn
 from protocol.wire.messages import (

@@ -10,12 +10,11 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from protocol import inputs
+from protocol import inputs, recording
 from protocol.effects import NOTHING, Effects
 from protocol.limits import SECOND
 from protocol.node import Config, Node
-from protocol.report import recording
-from protocol.report.recording import EmptySegment, Header, RecordingError, Segment, Writer
+from protocol.recording import EmptySegment, Header, RecordingError, Segment, Writer
 from protocol.wire.structure import CodecError, decoder, encoder
 from tests.protocol.solo import Solo
 from tests.protocol.values import values

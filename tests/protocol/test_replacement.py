@@ -10,7 +10,7 @@ from attrs import evolve
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
-from protocol.membership import observe
+from protocol.planner import observe
 from protocol.replica import process
 from protocol.turn import Turn
 from protocol.wire.messages import (

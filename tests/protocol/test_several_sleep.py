@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 
 from protocol import inputs as ip
-from protocol.cluster import epochs, promises
+from protocol.cluster import epochs
 from protocol.effects import Gate, Probe
 from protocol.hibernate import wake
 from protocol.limits import MILLISECOND, SECOND
+from protocol.local import gates, promises
 from protocol.replica import process
 from protocol.replica.transitions import Subject
-from protocol.serve import gates
 from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn
 from protocol.wire.messages import (

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
+from protocol import recording
 from protocol.effects import Effects
 from protocol.invariants import violations
 from protocol.node import Node
-from protocol.report import recording
 from protocol.state.node import NodeState
 from sim.generators.basic import scenario as alone
 from sim.generators.basic import together

@@ -8,13 +8,13 @@ import pytest
 from attrs import evolve
 
 from protocol import deadlines, effects, inputs
-from protocol.cluster import keys, promises
+from protocol.cluster import keys
 from protocol.drop import dropping
 from protocol.hibernate import voting, wake
 from protocol.limits import MILLISECOND, SECOND
-from protocol.membership import sleepers
-from protocol.replica import bootstrap, process
-from protocol.serve import gates
+from protocol.local import bootstrap, gates, promises
+from protocol.reconfigure import sleepers
+from protocol.replica import process
 from protocol.wire import codec, messages
 from protocol.wire.rows import EpochPromise
 from sim.checks.invariants import Checks

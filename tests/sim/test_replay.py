@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
+from protocol import recording
 from protocol.effects import Effects
 from protocol.hibernate import voting
+from protocol.local import gates
 from protocol.node import Node
-from protocol.report import recording
-from protocol.report.recording import Header, Writer
-from protocol.serve import gates
+from protocol.recording import Header, Writer
 from protocol.state.replica import Replica
 from sim.__main__ import main
 from sim.scenario import loader

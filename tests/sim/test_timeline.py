@@ -9,11 +9,11 @@ import pytest
 from attrs import evolve
 from playwright.sync_api import expect, sync_playwright
 
+from protocol import recording
 from protocol.effects import Effects, Send
 from protocol.inputs import Received, Tick
 from protocol.limits import MILLISECOND, SECOND
 from protocol.node import Node
-from protocol.report import recording
 from protocol.wire.messages import ReplicaStatusRequest
 from sim.__main__ import main
 from sim.timeline import command, page

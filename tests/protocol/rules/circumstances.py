@@ -7,8 +7,8 @@ from typing import Any
 from attrs import evolve
 
 from protocol import inputs as ip
-from protocol.hibernate import machine
 from protocol.limits import SECOND
+from protocol.local import hibernation as machine
 from protocol.state import rounds
 from protocol.state.rounds import PromiseRound, SleepRound, Step
 from protocol.turn import Turn

@@ -18,9 +18,9 @@ import attrs
 from attrs import evolve
 
 from protocol import inputs as ip
+from protocol import recording
 from protocol.effects import NOTHING, Effects
 from protocol.node import Node
-from protocol.report import recording
 from protocol.state.replica import Replica
 from tests.protocol.rules.stories import Recorded, Story
 

@@ -7,7 +7,7 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.membership import observe
+from protocol.planner import observe
 from protocol.turn import Turn
 from protocol.wire import messages as ms
 from protocol.wire.records import Member

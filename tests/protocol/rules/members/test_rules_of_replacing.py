@@ -8,7 +8,8 @@ from attrs import evolve
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
-from protocol.membership import join, observe
+from protocol.membership import join
+from protocol.planner import observe
 from protocol.turn import Turn
 from protocol.wire import messages as ms
 from tests.protocol.replaced import REPLACE_AFTER

@@ -11,8 +11,8 @@ from typing import Any, Self
 from attrs import evolve
 
 from protocol import inputs as ip
+from protocol import recording
 from protocol.node import Config, Node
-from protocol.report import recording
 from protocol.state import durable
 from protocol.turn import Turn
 from protocol.wire import codec, rows

@@ -8,8 +8,9 @@ import pytest
 from attrs import evolve
 
 from protocol import limits
-from protocol.cluster import epochs, promises
-from protocol.drop import quorum
+from protocol.cluster import drop_quorum as quorum
+from protocol.cluster import epochs
+from protocol.local import promises
 from protocol.state import rounds
 from protocol.wire import messages as ms
 from protocol.wire import rows

@@ -23,10 +23,9 @@ from protocol import limits
 from protocol.cluster import rollback
 from protocol.effects import CheckRestore
 from protocol.hibernate import wake
-from protocol.history import archive
 from protocol.ids import Peer
 from protocol.inputs import ReadSealed, RestoreChecked, SealedReadServed
-from protocol.replica import admission
+from protocol.replica import admission, archive
 from protocol.serve import sealed
 from protocol.state.replica import Replica
 from protocol.state.rounds import CurrentRound

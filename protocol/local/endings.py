@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from protocol.cluster import promises
 from protocol.effects import Problem
-from protocol.hibernate import machine as hibernation
-from protocol.membership import machine as membership
+from protocol.local import hibernation, membership, promises
 from protocol.state.replica import Replica
 from protocol.state.rounds import CreationRound
 from protocol.turn import Turn

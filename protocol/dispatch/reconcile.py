@@ -10,15 +10,15 @@ from __future__ import annotations
 from protocol.cluster import directory, directory_sync, epochs, replica_status, rollback
 from protocol.create import coordinator as creation
 from protocol.create import offers
+from protocol.dispatch import requests, schedule
 from protocol.drop import dropping, quarantine
-from protocol.hibernate import machine as hibernation
 from protocol.hibernate import stopping, voting, wake
 from protocol.ids import Peer
-from protocol.membership import change, join, observe, schedule, stale
+from protocol.local import bootstrap, endings, gates, hibernation
+from protocol.membership import change, join, stale
+from protocol.planner import observe
 from protocol.reconfigure import coordinator, fence, orders
-from protocol.replica import bootstrap, endings
 from protocol.replica.transitions import Subject, fire
-from protocol.serve import gates, requests
 from protocol.state.replica import SERVING, Replica
 from protocol.turn import Turn
 from protocol.wire.messages import (

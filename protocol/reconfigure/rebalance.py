@@ -12,7 +12,8 @@ from typing import NamedTuple
 from protocol import limits
 from protocol.cluster import liveness, placement
 from protocol.ids import Peer
-from protocol.membership import observe, sleepers
+from protocol.planner import observe
+from protocol.reconfigure import sleepers
 from protocol.state.catalog import Group
 from protocol.state.rounds import Backoff
 from protocol.turn import Turn

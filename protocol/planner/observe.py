@@ -1,4 +1,4 @@
-"""Turns what a node knows into the input of :mod:`protocol.membership.plan`.
+"""Turns what a node knows into the input of :mod:`protocol.planner.plan`.
 
 Every timeout and backoff of a membership change is evaluated here, so the planner needs no clock.
 A node is *down* when its heartbeats stop, and *dead* after ``replace_after``, or once an operator
@@ -15,8 +15,8 @@ from protocol.cluster import epochs, health, liveness, maintenance, placement
 from protocol.cluster.epochs import voteless
 from protocol.ids import Peer, derived
 from protocol.inputs import Probed
-from protocol.membership import plan
-from protocol.membership.plan import Group
+from protocol.planner import plan
+from protocol.planner.plan import Group
 from protocol.state.replica import Replica
 from protocol.state.rounds import Backoff
 from protocol.turn import Turn

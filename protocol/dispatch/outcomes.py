@@ -5,8 +5,8 @@ An outcome names its effect's run or token. One of an older run is ignored."""
 from __future__ import annotations
 
 from protocol import limits
+from protocol.dispatch import requests, schedule
 from protocol.drop import dropping
-from protocol.hibernate import machine as hibernation
 from protocol.hibernate import seal, stopping, voting, wake
 from protocol.inputs import (
     ContentsRead,
@@ -16,11 +16,13 @@ from protocol.inputs import (
     Snapshotted,
     VotersRemoved,
 )
-from protocol.membership import change, join, observe, schedule, stale
+from protocol.local import bootstrap, gates, hibernation
+from protocol.membership import change, join, stale, startup
+from protocol.planner import observe
 from protocol.reconfigure import fence
-from protocol.replica import bootstrap, process, startup
+from protocol.replica import process
 from protocol.replica.transitions import fire
-from protocol.serve import gates, requests, sealed
+from protocol.serve import sealed
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 

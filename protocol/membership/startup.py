@@ -13,7 +13,8 @@ from protocol import limits
 from protocol.effects import ExtendWake
 from protocol.ids import Peer
 from protocol.inputs import ProcessExited, StartProgressed
-from protocol.membership import join, observe
+from protocol.membership import join
+from protocol.planner import observe
 from protocol.replica import admission, process
 from protocol.replica.transitions import fire, reject_waiters, set_error
 from protocol.serve import room, sealed

@@ -24,7 +24,7 @@ from protocol.cluster import epochs
 from protocol.effects import Archive, BeginGeneration, Upload
 from protocol.ids import Peer
 from protocol.inputs import Archived, Uploaded
-from protocol.replica import bootstrap
+from protocol.local import bootstrap
 from protocol.state.replica import Replica
 from protocol.state.rounds import UploadRound
 from protocol.turn import Turn

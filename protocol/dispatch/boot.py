@@ -19,13 +19,12 @@ from protocol.cluster import (
 )
 from protocol.drop import dropping, quarantine
 from protocol.effects import RemoveReplica
-from protocol.hibernate import machine as hibernation
-from protocol.history import archive
 from protocol.ids import derived
 from protocol.inputs import Boot
+from protocol.local import hibernation
 from protocol.membership import stale
 from protocol.reconfigure import fence
-from protocol.replica import origin
+from protocol.replica import archive, origin
 from protocol.replica.transitions import fire
 from protocol.state.replica import (
     DropState,

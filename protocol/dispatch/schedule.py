@@ -1,7 +1,7 @@
 """Decides which databases are repaired next, and how many at once (R44).
 
 Those in use come first, and among them those with the fewest live members. Their repair is in
-:mod:`protocol.membership.change`, that of hibernating ones in :mod:`protocol.membership.sleepers`.
+:mod:`protocol.membership.change`, that of hibernating ones in :mod:`protocol.reconfigure.sleepers`.
 """
 
 from __future__ import annotations
@@ -9,7 +9,9 @@ from __future__ import annotations
 from protocol import limits
 from protocol.cluster import epochs, health, liveness
 from protocol.ids import Peer
-from protocol.membership import change, observe, rebalance, sleepers, stale, unhealthy
+from protocol.membership import change, stale, unhealthy
+from protocol.planner import observe
+from protocol.reconfigure import rebalance, sleepers
 from protocol.replica import process
 from protocol.replica.transitions import fire
 from protocol.state.node import PeerView

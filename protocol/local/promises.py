@@ -6,8 +6,8 @@ epoch by promising it to nobody (P3). So an epoch has at most one writer, a fenc
 
 from __future__ import annotations
 
-from protocol.hibernate import machine as hibernation
 from protocol.ids import Peer
+from protocol.local import hibernation
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.records import Phase, Record, Seal, Version

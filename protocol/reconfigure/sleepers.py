@@ -19,7 +19,7 @@ from itertools import islice
 from protocol import limits
 from protocol.cluster import epochs, health, liveness, maintenance, placement, replica_status
 from protocol.ids import Peer, derived
-from protocol.membership import observe
+from protocol.planner import observe
 from protocol.reconfigure import coordinator
 from protocol.replica import admission
 from protocol.state.replica import Replica

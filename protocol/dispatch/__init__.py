@@ -1,0 +1,10 @@
+"""Handles the inputs that concern several features, by calling the feature whose turn it is.
+
+These files stand above the features: they import several of them, and none imports them.
+
+- ``boot`` rebuilds the node's state from its stored rows after a restart.
+- ``requests`` handles a worker's request for a database: it serves, wakes, creates or routes.
+- ``outcomes`` passes the result of an effect to the phase that waits for it.
+- ``reconcile`` brings the local replica in line with a record or another member's status.
+- ``schedule`` decides which databases are repaired next, whether they are awake or not.
+"""
