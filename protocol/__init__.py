@@ -4,19 +4,27 @@
 number, so ``runtime`` and ``sim`` run the same code, and any run can be replayed. Begin with
 ``node`` (which handler gets what), ``inputs`` and ``effects``. Then read ``charts`` and ``state``.
 
-- ``charts``: the declared state machines of a replica
-- ``state``: what a node holds in memory
-- ``wire``: messages, durable rows, and their encoding
-- ``cluster``: liveness, epochs, the directory of databases, API keys, placement
-- ``create``: the creation of a database
-- ``serve``: gates, routing, and reads of hibernating databases
-- ``hibernate``: the vote, the seal, the stop and the wake
-- ``history``: when logs are archived and uploaded, and eviction
-- ``membership``: the replacement of lost replicas, rebuilds, decommissioning and resizing
+The folders are layers. Each one imports only from those that follow it in this list, which
+import-linter checks (``pyproject.toml``):
+
+- ``dispatch``: the handlers of inputs that concern several features, such as a restart
+- ``report``: the status, and the generated pages
+- ``history``: the eviction of databases to the bucket, and the wakes that complete their history
 - ``reconfigure``: the end of a generation, for restores, recoveries and repairs without a wake
-- ``replica``: one rqlited process, its admission and elections
+- ``membership``: the replacement of lost replicas, rebuilds, decommissioning and resizing
 - ``drop``: the drop of a database, and quarantine
-- ``report``: status, recordings and generated pages
+- ``hibernate``: the vote, the seal, the stop and the wake
+- ``create``: the creation of a database
+- ``replica``: one rqlited process, its admission, its elections and the archiving of its log
+- ``serve``: routing, and reads of hibernating databases
+- ``planner``: which members a database should have next
+- ``cluster``: liveness, epochs, the directory of databases, API keys, placement
+- ``local``: promises, gates, and the other small changes to a replica that every feature makes
+- ``state``: what a node holds in memory
+- ``charts``: the declared state machines of a replica
+- ``wire``: messages, durable rows, and their encoding
+
+``recording``, the format of the flight recorder, stands above ``node``.
 
 A *record* is a database's entry in the directory: its members and its phase. Its members change it
 as in Paxos: an *epoch* is a ballot number (not Raft's term), and a *promise* rejects lower ones. A

@@ -1,8 +1,11 @@
 """What nodes agree on, apart from the life of any one database. Begin with ``liveness``.
 
-- Nodes: ``liveness`` (heartbeats), ``known_nodes`` (who counts for majorities), ``maintenance``,
-  ``twins`` (duplicate peer ids), ``rollback`` (restored stores), ``placement``.
-- Epochs: ``promises`` (the member's side), ``epochs`` (the coordinator's), ``replica_status``.
-- The directory: ``directory``, ``keys``, ``tokens``, ``quotas``; ``digest`` and ``directory_sync``
-  replicate it.
+- Nodes: ``liveness`` (heartbeats), ``known_nodes`` (who counts for majorities), ``health``,
+  ``maintenance``, ``twins`` (duplicate peer ids), ``rollback`` (restored stores), ``upgrade``,
+  ``placement``.
+- Epochs: ``epochs`` is the coordinator's side, and :mod:`protocol.local.promises` the member's.
+  ``replica_status`` informs nodes that are behind, and ``drop_quorum`` tells a new coordinator how
+  an interrupted drop has ended.
+- The directory: ``directory``, ``keys``, ``tokens``, ``bookmarks``, ``quotas``; ``digest`` and
+  ``directory_sync`` replicate it.
 """

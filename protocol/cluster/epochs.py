@@ -12,8 +12,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from protocol import limits
-from protocol.cluster import drop_quorum as quorum
-from protocol.cluster import liveness, replica_status
+from protocol.cluster import drop_quorum, liveness, replica_status
 from protocol.ids import Peer
 from protocol.local import promises
 from protocol.state.replica import Replica
@@ -149,12 +148,12 @@ def on_promise_response(
     else:
         (ballot.granted if message.granted else ballot.rejected).add(sender)
         ballot.statuses[sender] = message.status
-    known = _others_serve(replica, ballot) and quorum.outcome_known(turn, replica, ballot)
+    known = _others_serve(replica, ballot) and drop_quorum.outcome_known(turn, replica, ballot)
     if enough(ballot.granted, replica.record) and known:
         promises.end_round(turn, replica)
         replica.epochs.late_answers = 0
         if promises.next_version(turn, replica, ballot.epoch) is not None:
-            if quorum.prepared(replica, ballot) and ballot.purpose != "drop":
+            if drop_quorum.prepared(replica, ballot) and ballot.purpose != "drop":
                 _give_up(turn, replica, ballot, lost)
                 won["drop"](turn, replica, ballot)
             else:

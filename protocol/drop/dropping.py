@@ -24,8 +24,7 @@ has lost its store announces the drop itself, once it is sure to have the newest
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import directory_sync, epochs, known_nodes, replica_status
-from protocol.cluster import drop_quorum as quorum
+from protocol.cluster import directory_sync, drop_quorum, epochs, known_nodes, replica_status
 from protocol.hibernate import wake
 from protocol.ids import Peer
 from protocol.inputs import DropDatabase
@@ -166,11 +165,11 @@ def _force_drop(turn: Turn, record: Record, because: str) -> None:
 def drop(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
     """A majority has promised the epoch, so no older record can be written any more. The epoch was
     requested for a drop, or the responses to another request have shown prepared members."""
-    if ballot.purpose != "drop" and quorum.can_abort(replica, ballot):
+    if ballot.purpose != "drop" and drop_quorum.can_abort(replica, ballot):
         _abort(turn, replica, ballot)
         return
     _prepare(turn, replica, ballot.epoch)
-    replica.drop.round = DropRound(ballot.epoch, quorum.excluded(turn, ballot))
+    replica.drop.round = DropRound(ballot.epoch, drop_quorum.excluded(turn, ballot))
     _send_prepares(turn, replica, replica.drop.round)
     _report(turn, replica)
 
@@ -222,7 +221,7 @@ def lease_wait(turn: Turn) -> int:
 def _stopped(replica: Replica, work: DropRound) -> bool:
     """Whether the drop is decided, and nobody can write to the database any more."""
     decided = enough(work.prepared, replica.record)
-    return decided and quorum.none_could_serve(replica.record, work.prepared | work.excluded)
+    return decided and drop_quorum.none_could_serve(replica.record, work.prepared | work.excluded)
 
 
 def _announce(turn: Turn, replica: Replica) -> None:
@@ -349,7 +348,7 @@ def on_prepared_timeout(turn: Turn, replica: Replica) -> None:
         detail = "an operator drops it, and whether enough members have prepared that is not known"
         then = "start or retire those that are down"
         live = {*epochs.live(turn, replica.record.peers), *turn.state.retired}
-        if quorum.none_could_serve(replica.record, live):
+        if drop_quorum.none_could_serve(replica.record, live):
             then += ", or drop it again"
         set_error(turn, replica, "members-unheard", f"{detail}: {then}")
         reject_waiters(turn, replica)

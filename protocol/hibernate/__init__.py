@@ -4,4 +4,7 @@
 - ``seal`` compares the replicas between the votes and the commit.
 - ``stopping`` stops rqlited after the commit, and writes the record.
 - ``wake`` starts it again, for a client or because other members run.
-- ``machine`` holds a member's state in all this."""
+- ``current`` proves, without a wake, that a hibernating replica is up to date for a read.
+
+:mod:`protocol.local.hibernation` holds a member's state in all this.
+"""

@@ -13,8 +13,7 @@ from protocol.cluster import epochs, replica_status
 from protocol.hibernate import wake
 from protocol.ids import Peer
 from protocol.inputs import ProcessExited, Snapshotted
-from protocol.local import gates, promises
-from protocol.local import hibernation as machine
+from protocol.local import gates, hibernation, promises
 from protocol.planner import observe
 from protocol.replica import archive, process
 from protocol.replica.transitions import fire
@@ -68,7 +67,7 @@ def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
         return
     replica.sleep.compared = message.index >= 0
     if replica.process.state == "ready" and fire(turn, replica, "commit", message.epoch):
-        machine.fire(turn, replica, "stop")
+        hibernation.fire(turn, replica, "stop")
         _note_comparison(turn, replica, message)
         because = f"every {'member' if message.index >= 0 else 'live member'} voted for it"
         turn.decide("sleep committed", replica, because, "P31", epoch=message.epoch)
@@ -206,7 +205,7 @@ def unrecorded(replica: Replica) -> bool:
 def _conclude(turn: Turn, replica: Replica) -> None:
     assert replica.sleep.round is not None
     ended = replica.sleep.round
-    machine.end_round(turn, replica)
+    hibernation.end_round(turn, replica)
     reports = ended.reports.values()
     sealed = (
         len(reports) == len(replica.record.members)

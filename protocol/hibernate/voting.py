@@ -16,8 +16,7 @@ from protocol.cluster import epochs, replica_status
 from protocol.hibernate import stopping, wake
 from protocol.ids import Peer
 from protocol.inputs import Probed
-from protocol.local import gates, promises
-from protocol.local import hibernation as machine
+from protocol.local import gates, hibernation, promises
 from protocol.local.promises import holds
 from protocol.planner import observe
 from protocol.replica import admission, process
@@ -209,7 +208,7 @@ def on_proposal(turn: Turn, sender: Peer, message: SleepProposal) -> None:
         stay(turn, replica, f"{sender} runs it in epoch {message.epoch}")
         _refuse(turn, replica, sender, message.epoch, OVERTAKEN)
         return
-    machine.begin(turn, replica, "propose", message.epoch)
+    hibernation.begin(turn, replica, "propose", message.epoch)
     turn.cancel("idle", replica.incarnation)
     turn.after("drain", replica.incarnation, limits.DRAIN_WINDOW)
     gates.close(turn, replica)
@@ -247,7 +246,7 @@ def on_vote_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
         replica.sleep.counter = sample.counter
         used(turn, replica, "a query passed while the gate was closing")
     else:
-        machine.fire(turn, replica, "vote")
+        hibernation.fire(turn, replica, "vote")
         replica.sleep.voted_at = turn.now
         turn.after("drain", replica.incarnation, limits.VOTE_WINDOW)
         vote = SleepVote(replica.incarnation, replica.vote, True, leader=sample.leader)
@@ -258,7 +257,7 @@ def veto(turn: Turn, replica: Replica, because: str) -> None:
     """Reopen the gate and fence the epoch, so that a late commit cannot stop this member (P3, P32).
     A veto is no use of the database, so the next try does not wait a whole timeout."""
     epoch, holder = replica.closing, replica.epochs.promise.holder
-    machine.reset(turn, replica)
+    hibernation.reset(turn, replica)
     promises.fence(turn, replica, epoch)
     gates.open(turn, replica)
     gates.schedule_idle_check(turn, replica)
@@ -331,7 +330,7 @@ def abort(turn: Turn, replica: Replica, because: str, odd: tuple[Peer, ...] = ()
     """Give up the sleep. ``odd`` names the members whose replicas differ from the others (P38)."""
     assert replica.sleep.round is not None
     epoch = replica.sleep.round.epoch
-    machine.end_round(turn, replica)
+    hibernation.end_round(turn, replica)
     for peer in replica.record.peers:
         turn.send(peer, SleepAbort(replica.incarnation, epoch, because, odd))
 
@@ -373,7 +372,7 @@ def follow(turn: Turn, replica: Replica) -> None:
         return
     if replica.following != replica.record.version.epoch:
         # If this member was about to vote on another proposal, that one is over.
-        machine.begin(turn, replica, "follow", replica.record.version.epoch)
+        hibernation.begin(turn, replica, "follow", replica.record.version.epoch)
         turn.cancel("idle", replica.incarnation)
         turn.after("drain", replica.incarnation, limits.DRAIN_WINDOW)
         gates.close(turn, replica)
@@ -385,7 +384,7 @@ def _consider_stop(turn: Turn, replica: Replica) -> None:
         return
     epoch, replica.sleep.compared = replica.following, False
     if fire(turn, replica, "followed"):
-        machine.fire(turn, replica, "stop")
+        hibernation.fire(turn, replica, "stop")
         turn.decide(
             "asleep after the others", replica, f"they have slept since epoch {epoch}", "P33"
         )
@@ -396,7 +395,7 @@ def _consider_stop(turn: Turn, replica: Replica) -> None:
 def stay(turn: Turn, replica: Replica, because: str) -> None:
     """A client still needs this member, so fence the next epoch and wake the others (P33, P41)."""
     epoch = replica.following
-    machine.reset(turn, replica)
+    hibernation.reset(turn, replica)
     promises.fence(turn, replica, epoch + 1)
     gates.open(turn, replica)
     gates.schedule_idle_check(turn, replica)
@@ -429,7 +428,7 @@ def replay_log(turn: Turn, replica: Replica, because: str, *, outvoted: bool) ->
     if not replica.sleep.diverged:
         turn.decide("log replayed", replica, because, "P38")
     epoch = replica.closing
-    machine.reset(turn, replica)
+    hibernation.reset(turn, replica)
     promises.fence(turn, replica, epoch)
     replica.sleep.replayed = True
     process.stop(turn, replica)

@@ -11,8 +11,7 @@ from protocol import limits
 from protocol.cluster import directory, epochs, health, replica_status
 from protocol.create import requester
 from protocol.ids import Peer
-from protocol.local import hibernation as machine
-from protocol.local import promises
+from protocol.local import hibernation, promises
 from protocol.replica import admission, process
 from protocol.replica.transitions import fire, reject_waiters, set_error
 from protocol.serve import room, sealed
@@ -95,7 +94,7 @@ def _end_sleep(turn: Turn, replica: Replica) -> None:
     before = replica.epochs.promise.epoch if replica.sleep.resting else 0
     promises.fence(turn, replica, max(replica.sleep_epoch, before) + 1)
     # Its epoch is fenced, so a report of it can no longer be recorded.
-    machine.end_round(turn, replica)
+    hibernation.end_round(turn, replica)
     if not fire(turn, replica, "wake"):
         replica.sleep.wake_pending = True  # after SIGTERM: the start follows the observed exit
         process.kill_soon(turn, replica)

@@ -1,4 +1,8 @@
-"""Decides when a database's history is archived, uploaded and evicted (decision 0064).
+"""Acts on the history of a hibernating database (decision 0064).
 
-The engine knows positions, never bytes. Read ``archive`` first, then ``tail``.
+- ``tail`` wakes a database whose log ends with writes that are not known to be committed.
+- ``eviction`` leaves a database that has slept for long only in the bucket.
+
+The engine knows positions, never bytes. Read :mod:`protocol.replica.archive` first, which decides
+when a replica's log is archived and uploaded.
 """

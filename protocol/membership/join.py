@@ -31,8 +31,7 @@ from protocol.effects import RemoveReplica
 from protocol.hibernate import wake
 from protocol.ids import Peer
 from protocol.inputs import Probed, ProcessExited
-from protocol.local import gates, hibernation, promises
-from protocol.local import membership as machine
+from protocol.local import gates, hibernation, membership, promises
 from protocol.replica import process
 from protocol.state.replica import EpochState, Lost, MembershipState, Replica
 from protocol.state.rounds import Backoff
@@ -261,7 +260,7 @@ def begin_anew(turn: Turn, replica: Replica) -> None:
 
 def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bool) -> None:
     """Note what data is left. An incomplete copy is kept. ``starting``: it was never ready."""
-    machine.end(turn, replica)
+    membership.end(turn, replica)
     process.end_join_requests(turn, replica)
     if replica.membership.lost == "stale":
         return

@@ -5,4 +5,7 @@ or the repair of a database that hibernates.
 - ``successor`` chooses the next generation from what the fenced members report.
 - ``member`` responds to the coordinator.
 - ``fence`` stops a replica whose generation has ended, and resumes it in the next one.
-- ``orders`` takes an operator's restore or recovery to a coordinator, and answers it."""
+- ``orders`` takes an operator's restore or recovery to a coordinator, and answers it.
+- ``sleepers`` changes the members of a hibernating database, and stores their new addresses.
+- ``rebalance`` uses ``sleepers`` to even out the nodes' replica counts.
+"""

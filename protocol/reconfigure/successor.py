@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from attrs import evolve
 
 from protocol import limits
-from protocol.cluster import drop_quorum as quorum
+from protocol.cluster import drop_quorum
 from protocol.ids import Peer
 from protocol.wire.messages import FenceResponse, Goal
 from protocol.wire.records import (
@@ -48,7 +48,9 @@ def dormant(record: Record, end: LogEnd | None) -> bool:
 def stop_it(record: Record, peers: Collection[Peer], retired: Collection[Peer], idle: bool) -> bool:
     """Whether these members intersect every Raft quorum. With five members a majority may not,
     because some may have lost their vote, unless the database is ``idle``."""
-    return enough(peers, record) and (idle or quorum.none_could_serve(record, {*peers, *retired}))
+    return enough(peers, record) and (
+        idle or drop_quorum.none_could_serve(record, {*peers, *retired})
+    )
 
 
 def choose(

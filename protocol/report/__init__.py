@@ -1,2 +1,4 @@
-"""Describes the engine to operators and tools, and changes nothing: ``views`` and ``advice`` (the
-status), ``recording`` (the flight recorder's format), ``describe`` (generated pages)."""
+"""Describes the engine to operators and tools, and changes nothing.
+
+``views`` and ``advice`` make up the status, and ``describe`` writes the generated pages.
+"""

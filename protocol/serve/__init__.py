@@ -1,7 +1,11 @@
 """Tells the gateway workers where and when a query may run. Queries never pass through the engine.
 
-- ``requests`` handles a worker's request for a database: serve, wake, create or route.
-- ``gates`` opens and closes the path to the local rqlited, and knows when it is drained.
+:mod:`protocol.dispatch.requests` receives a worker's request for a database, and calls these files.
+
 - ``routing`` sends clients to the members if this node has no usable replica.
 - ``lookup`` confirms with a majority that a name does not exist.
-- ``sealed`` permits reads of a hibernating database, and ``current`` proves them up to date."""
+- ``room`` queues the requests that wait for a slot of ``max_databases``.
+- ``sealed`` permits reads of a hibernating database.
+
+Queries reach a running rqlited through :mod:`protocol.local.gates`.
+"""

@@ -1,8 +1,9 @@
 """This node's replica of one database.
 
-A :class:`Replica` has one part for each concern. Any code may read a part, but only one folder
-writes it, which its docstring names; ``tests/test_architecture.py`` checks that. Times are in
-microseconds on the node's clock. A field is volatile unless it is marked as durable.
+A :class:`Replica` has one part for each concern. Any code may read a part, but only the folder
+that its docstring names writes it, and a few files of other layers. ``tests/test_architecture.py``
+lists those files, and checks the rule. Times are in microseconds on the node's clock. A field is
+volatile unless it is marked as durable.
 """
 
 from __future__ import annotations

@@ -8,8 +8,7 @@ from unittest.mock import patch
 from attrs import evolve
 
 from protocol import limits
-from protocol.cluster import drop_quorum as quorum
-from protocol.cluster import epochs
+from protocol.cluster import drop_quorum, epochs
 from protocol.drop import dropping
 from protocol.replica import orphans
 from protocol.state.replica import Replica
@@ -70,13 +69,13 @@ DROPPING: Final[tuple[Ablation, ...]] = (
     Ablation(
         "failed-drop",
         "a failed drop takes effect later",
-        replaced(quorum, "can_abort", never),
+        replaced(drop_quorum, "can_abort", never),
         "drop_half_way",
     ),
     Ablation(
         "failed-drop",
         "no member takes over a drop whose coordinator is dead",
-        replaced(quorum, "prepared", nobody),
+        replaced(drop_quorum, "prepared", nobody),
         "drop_taken_over",
     ),
     Ablation(
@@ -94,7 +93,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
     Ablation(
         "drop-resolution",
         "a member that once had no data is left out when a drop is resolved",
-        replaced(quorum, "excluded", ever_absent),
+        replaced(drop_quorum, "excluded", ever_absent),
         "drop_with_a_full_disk",
     ),
     Ablation(
@@ -106,7 +105,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
     Ablation(
         "rejected-drop-epoch",
         "a member that rejects an epoch counts as one that may have prepared the drop",
-        lambda: patch.multiple(quorum, _bound=only_granted, excluded=all_that_answered),
+        lambda: patch.multiple(drop_quorum, _bound=only_granted, excluded=all_that_answered),
         "drop_resolved_despite_a_rejection",
     ),
     Ablation(
@@ -118,7 +117,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
     Ablation(
         "uncommitted-members",
         "a list that has never counted spares a dropped database",
-        replaced(quorum, "_just_changed", never),
+        replaced(drop_quorum, "_just_changed", never),
         "drop_while_it_grows",
     ),
     Ablation(
@@ -138,7 +137,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
     Ablation(
         "drop-needs-voters",
         "members without a vote drop what the others still serve",
-        replaced(quorum, "none_could_serve", always),
+        replaced(drop_quorum, "none_could_serve", always),
         UnitTest(
             "test_dropping_half_way",
             "test_drop_does_not_start_while_unreachable_members_could_serve",

@@ -8,8 +8,7 @@ import pytest
 from attrs import evolve
 
 from protocol import limits
-from protocol.cluster import drop_quorum as quorum
-from protocol.cluster import epochs
+from protocol.cluster import drop_quorum, epochs
 from protocol.local import promises
 from protocol.state import rounds
 from protocol.wire import messages as ms
@@ -164,7 +163,7 @@ def test_R8_interrupted_drop_is_resolved_first_and_only_when_its_outcome_is_know
     bench = token(digits, "wake").having(change)
     requested = bench.replica.epochs.round
     assert outcome(bench, answers) == result
-    assert quorum.can_abort(bench.replica, requested) == spared
+    assert drop_quorum.can_abort(bench.replica, requested) == spared
     assert bench.replica.epochs.promise.holder == ("" if result == "lost" else "p1")
 
 
@@ -345,7 +344,7 @@ def test_P2_leaving_member_still_counts_towards_the_majority_of_promises() -> No
 
 def test_promise_of_a_former_member_cannot_abort_a_drop() -> None:
     requested = rounds.PromiseRound(NEXT, "wake", granted={"p1", "p4"})
-    assert not quorum.can_abort(Bench(*replica_rows()).replica, requested)
+    assert not drop_quorum.can_abort(Bench(*replica_rows()).replica, requested)
 
 
 @pytest.mark.parametrize("purpose", get_args(ms.Purpose))
