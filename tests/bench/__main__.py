@@ -48,8 +48,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
         failures = list(_failures(failed))
         if not failures:
             raise
-        for each in failures:
-            console.print(f"torpor: {each or type(each).__name__}", soft_wrap=True, markup=False)
+        for failure in failures:
+            console.print(
+                f"torpor: {failure or type(failure).__name__}", soft_wrap=True, markup=False
+            )
         return 1
     finally:
         shutil.rmtree(directory, ignore_errors=True)
@@ -163,8 +165,8 @@ def _failures(error: Exception) -> Iterator[Exception]:
     elif isinstance(error, ExceptionGroup):
         several = cast("ExceptionGroup[Exception]", error)
         if several.split(_FAILURES)[1] is None:
-            for each in several.exceptions:
-                yield from _failures(each)
+            for failure in several.exceptions:
+                yield from _failures(failure)
 
 
 if __name__ == "__main__":

@@ -89,14 +89,14 @@ async def lifecycle(directory: Path, runs: int, replicas: int, console: Console)
             with console.status(f"turn {turn} of {runs}" if turn else "warming up"):
                 one = await _turn(ours, turn, directory, timers)
             if turn:
-                for each, (own, plain, limit) in zip(turns.values(), one, strict=True):
-                    each.ours.append(own)
-                    each.raw.append(plain)
-                    each.limit.append(limit)
+                for times, (own, plain, limit) in zip(turns.values(), one, strict=True):
+                    times.ours.append(own)
+                    times.raw.append(plain)
+                    times.limit.append(limit)
         with console.status("counting messages"):
             messages = await counted(ours)
     cold = await cold_reads(directory / "cold", runs, replicas, console)
-    timed = [figure for name, each in turns.items() for figure in each.figures(name)]
+    timed = [figure for name, times in turns.items() for figure in times.figures(name)]
     return [*timed, *cold, *messages]
 
 

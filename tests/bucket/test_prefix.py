@@ -236,7 +236,7 @@ def test_missing_journal_object_is_reported_unless_it_was_compacted(
     assert survey(prefix, tmp_path) == ({}, [])
     prefix.objects.delete([objects[1].name])
     losses = survey(prefix, tmp_path)[1]
-    assert ["the journal lacks" in loss for loss in losses] == [True] * (compacted < 2)
+    assert ["the journal lacks" in loss for loss in losses] == ([True] if compacted < 2 else [])
 
 
 def test_restore_lists_all_missing_data_and_continues_only_if_partial_is_allowed(

@@ -57,7 +57,7 @@ def main(address: str) -> None:
     assert todos.filter(due__year=2026).count() == 13
     assert todos.filter(due__date=dt.date(2026, 12, 25)).get().title == "t5"
     months = todos.annotate(month=TruncMonth("due")).values("month").annotate(n=Count("id"))
-    assert [each["n"] for each in months.order_by("month")] == [13, 8]
+    assert [month["n"] for month in months.order_by("month")] == [13, 8]
     assert todos.annotate(week=ExtractWeek("due")).get(title="write").week == 51
     todos.filter(owner=ada).update(price=F("price") + 1)
     assert todos.get(owner__username="ada").price == 13.5

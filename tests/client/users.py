@@ -14,8 +14,8 @@ from tests.gateway.gateway_world import World, gateway, rqliteds
 async def users(directory: Path, workers: int = 1, **config: Any) -> AsyncIterator[World]:
     """A gateway of two applications, each with a database ``users``."""
     with rqliteds(directory, "one", "two") as running:
-        for each in running.values():
-            await each.ready()
-        urls = {(app, "users"): each.url for app, each in running.items()}
+        for rqlited in running.values():
+            await rqlited.ready()
+        urls = {(app, "users"): rqlited.url for app, rqlited in running.items()}
         async with gateway(urls, workers=workers, **config) as world:
             yield world

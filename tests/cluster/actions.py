@@ -60,7 +60,9 @@ async def two_replicas(nodes: list[Node]) -> None:
     """Give the database ``users`` a replica on both nodes, as earlier versions allowed."""
     await node_rpc(nodes[0], "resize", app=nodes[0].app, name="users", replicas=2)
     for node in nodes:
-        await until_one(node, lambda view: sum(bool(it["raft"]) for it in view["members"]) == 2)
+        await until_one(
+            node, lambda view: sum(bool(member["raft"]) for member in view["members"]) == 2
+        )
     for node in nodes:  # The record lists the new member a moment before it has its vote.
         await until_one(node, lambda view: view["state"] in ("active", "idle"))
 

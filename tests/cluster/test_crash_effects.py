@@ -37,7 +37,9 @@ def kinds(nodes: list[Node], since: dict[str, int]) -> list[str]:
         for line in node.lines[since.get(node.peer, 0) :]
         if line.get("event") == "action"
     ]
-    return [*dict.fromkeys(line["kind"] for line in sorted(lines, key=lambda it: it["timestamp"]))]
+    return [
+        *dict.fromkeys(line["kind"] for line in sorted(lines, key=lambda line: line["timestamp"]))
+    ]
 
 
 def spread(found: list[str], most: int) -> list[str]:

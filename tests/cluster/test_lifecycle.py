@@ -43,18 +43,18 @@ async def test_R1_R2_R3_R40_R41_R42_R43_two_databases_are_created_used_hibernate
         for app in (APP, ELSE):
             view = await until_asleep(
                 nodes, app=app, sealed=True
-            )  # all stopped cleanly, at one index
+            )  # all stopped cleanly, at latest index
             assert sorted(member["peer"] for member in view["members"]) == sorted(
                 node.peer for node in nodes
             )
             for node in nodes:
-                one = await inspected(node, app=app)
-                assert (one["seal"], one["epoch"], one["state"]) == (
+                latest = await inspected(node, app=app)
+                assert (latest["seal"], latest["epoch"], latest["state"]) == (
                     view["seal"],
                     view["epoch"],
                     "hibernating",
                 )
-                assert "sleep committed" in [why["event"] for why in one["decisions"]]
+                assert "sleep committed" in [why["event"] for why in latest["decisions"]]
         assert [port for port in ports if listening(port)] == []
         for node in nodes:
             status = await node_rpc(node, "status")
@@ -66,7 +66,7 @@ async def test_R1_R2_R3_R40_R41_R42_R43_two_databases_are_created_used_hibernate
             woken = await node.until(event("woken", database="shop_users"), since=seen)
             before = await node.until(event("instance started", database="shop_users"))
             assert woken["http_port"] == before["http_port"]  # R43: the original ports
-            assert node.rqliteds("bakery_users") == []  # nobody requested that one
+            assert node.rqliteds("bakery_users") == []  # nobody requested that latest
             async with node.client() as client:
                 assert (await client.get("/v1/database/list")).json() == {"databases": ["users"]}
 

@@ -123,7 +123,7 @@ class Fleet:
         return self.folder
 
     def torpor(self, command: str, *more: str, code: int = 0, node: int = 0) -> str:
-        folder = [str(self.folder)] * (command in ("push", "check"))
+        folder = [str(self.folder)] if command in ("push", "check") else []
         arguments = ("migrate", command, *folder, "--match", f"{self.app}/t-*", *more)
         result = CliRunner().invoke(main, [*self.on(node), *arguments], catch_exceptions=False)
         assert result.exit_code == code, result.output

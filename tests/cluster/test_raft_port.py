@@ -86,8 +86,8 @@ async def test_attacker_gets_nothing_from_any_open_port(tmp_path: Path) -> None:
             await nodes[0].execute("other", "CREATE TABLE t (n)")
             await nodes[0].execute("users", f"CREATE TABLE t AS SELECT '{value}' AS n")
             await node_rpc(nodes[0], "restore", app=APP, name="users")  # begins generation 2
-            for each in nodes:
-                assert await each.rows("users", "SELECT n FROM t") == [{"n": value}]
+            for member_node in nodes:
+                assert await member_node.rows("users", "SELECT n FROM t") == [{"n": value}]
             await until_all(nodes, lambda view: view["open"])
             secret = identity.load(nodes[0].data).secret
             users = (await inspected(nodes[0]))["incarnation"]
@@ -100,7 +100,7 @@ async def test_attacker_gets_nothing_from_any_open_port(tmp_path: Path) -> None:
 
             def processes() -> set[psutil.Process]:
                 """Those that serve the ports."""
-                relays = [children(each.pid, relay_server.__name__) for each in nodes]
+                relays = [children(member_node.pid, relay_server.__name__) for member_node in nodes]
                 others = [[psutil.Process(n.pid), *n.workers(), *n.rqliteds()] for n in nodes]
                 return {process for group in (*relays, *others) for process in group}
 
@@ -123,8 +123,8 @@ async def test_attacker_gets_nothing_from_any_open_port(tmp_path: Path) -> None:
                             nursery.start_soon(check, (machine.host, port), how, what)
 
             assert processes() == before
-            for each in nodes:
-                assert await each.rows("users", "SELECT n FROM t") == [{"n": value}]
+            for member_node in nodes:
+                assert await member_node.rows("users", "SELECT n FROM t") == [{"n": value}]
             # The attack is real: with the present identity, it does get the database.
             member, name = holder(users, 2), tls.server_name(users)
             stolen = await attack((cables[0].host, RAFT), member, name, ATTACKS["backup"])
@@ -166,7 +166,8 @@ async def test_P79_databases_keep_working_when_nodes_change_their_raft_ports(
                     nursery.start_soon(node.start)
             ports = {node.settings["node"]["raft_port"] for node in nodes}
             await until_all(
-                nodes, lambda view, ports=ports: {it["raft"] for it in view["members"]} == ports
+                nodes,
+                lambda view, ports=ports: {member["raft"] for member in view["members"]} == ports,
             )
             await nodes[0].execute("users", "INSERT INTO t VALUES (?)", [number])
             for node in nodes:

@@ -86,7 +86,7 @@ async def test_all_databases_are_recovered_from_one_replica_while_clients_keep_s
         for node in lost:
             await others[0].until(event("node retired", peer=node.peer))
         listed = await answer(others[0], "recover", "--all", "--dry-run")
-        assert [(it["name"], it["recovered"]) for it in listed] == [
+        assert [(result["name"], result["recovered"]) for result in listed] == [
             ("asleep", False),
             ("users", False),
         ]
@@ -176,7 +176,9 @@ async def test_only_node_with_the_last_writes_cannot_be_retired_and_recovery_use
         await again(behind)
         await lose_stores(first, last)
         await until_live([behind, first, last])
-        first, last = sorted((first, last), key=lambda it: end_of(*Directories(it.data).replicas()))
+        first, last = sorted(
+            (first, last), key=lambda node: end_of(*Directories(node.data).replicas())
+        )
 
         await answer(behind, "node", "retire", first.peer, "--yes", "--force")
         code, text = await torpor(behind, "node", "retire", last.peer, "--yes", "--force")

@@ -18,8 +18,8 @@ pytestmark = pytest.mark.real
 async def test_R9_one_replica_becomes_three_under_writes_and_the_first_machine_may_die(
     tmp_path: Path,
 ) -> None:
-    one = {"replication_factor": 1}
-    async with cluster(tmp_path, 3, hibernation_timeout="0", roomy=True, database=one) as nodes:
+    single = {"replication_factor": 1}
+    async with cluster(tmp_path, 3, hibernation_timeout="0", roomy=True, database=single) as nodes:
         first = nodes[0]
         await first.execute("users", "CREATE TABLE t (n INT)")
         view = await until_one(first, lambda seen: seen["phase"] == "active")

@@ -86,7 +86,10 @@ async def raft_ports(view: dict[str, Any], secret: bytes, directory: Path) -> li
     await trio.Path(file).write_bytes(raft_tls.derive(secret, view["incarnation"], 1))
     name, blind = raft_tls.server_name(view["incarnation"]), client_context(file)
     blind.check_hostname, blind.verify_mode = False, ssl.CERT_NONE
-    return [await responds(f"{it['host']}:{it['raft']}", blind, name) for it in view["members"]]
+    return [
+        await responds(f"{member['host']}:{member['raft']}", blind, name)
+        for member in view["members"]
+    ]
 
 
 async def forwards(machine: Node, to: Node) -> bool:

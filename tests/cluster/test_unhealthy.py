@@ -233,7 +233,9 @@ async def test_a_node_behind_a_firewall_is_named_and_gets_no_replica(tmp_path: P
         for node in (one, other, closed):
             await until_unhealthy(node, {closed.peer: "raft-ports"})
         await create(closed, "orders")
-        assert sum(bool(it["raft"]) for it in (await inspected(one, "orders"))["members"]) == 2
+        assert (
+            sum(bool(member["raft"]) for member in (await inspected(one, "orders"))["members"]) == 2
+        )
         await closed.execute("users", "INSERT INTO t VALUES (2)")
 
         ip("rule del pref 10")

@@ -50,7 +50,7 @@ class Metrics:
     def __init__(self, text: str) -> None:
         self.text = text
         self.samples = [
-            sample for it in text_string_to_metric_families(text) for sample in it.samples
+            sample for family in text_string_to_metric_families(text) for sample in family.samples
         ]
 
     def __call__(self, name: str, **labels: str) -> float:

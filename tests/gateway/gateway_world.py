@@ -185,12 +185,12 @@ def rqliteds(directory: Path, *names: str, plain: bool = False) -> Iterator[dict
     """Started, one for each name; killed at the end."""
     running = {name: Rqlited(directory / name, plain=plain) for name in names}
     try:
-        for each in running.values():
-            each.start()
+        for rqlited in running.values():
+            rqlited.start()
         yield running
     finally:
-        for each in running.values():
-            each.kill()
+        for rqlited in running.values():
+            rqlited.kill()
 
 
 @define(eq=False)

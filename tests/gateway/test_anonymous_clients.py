@@ -88,7 +88,7 @@ def test_request_with_too_many_headers_or_chunks_is_rejected(sent: bytes, told: 
 
 def test_ordinary_request_overtakes_many_requests_that_are_costly_to_parse() -> None:
     """All bytes have arrived before the server reads any, and the ordinary request arrives last."""
-    one = b"POST /0 HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n" + b"1\r\na\r\n" * 4000
+    costly = b"POST /0 HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n" + b"1\r\na\r\n" * 4000
     parsed: list[int] = []
 
     async def noting(scope: Scope, receive: Receive, send: Send) -> None:
@@ -105,7 +105,7 @@ def test_ordinary_request_overtakes_many_requests_that_are_costly_to_parse() -> 
         sent = threading.Event()
         served.call(sent.wait)
         for client in crowd:
-            client.sendall(one + b"0\r\n\r\n")
+            client.sendall(costly + b"0\r\n\r\n")
         ordinary.sendall(b"GET /1 HTTP/1.1\r\n\r\n")
         sent.set()
         for client in (ordinary, *crowd):

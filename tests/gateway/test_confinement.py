@@ -191,7 +191,8 @@ def forked() -> list[psutil.Process]:
     living = []
     for child in server.children():
         with suppress(psutil.NoSuchProcess):
-            living += [child] * (child.status() != psutil.STATUS_ZOMBIE)
+            if child.status() != psutil.STATUS_ZOMBIE:
+                living.append(child)
     return living
 
 

@@ -113,7 +113,7 @@ def test_pipelined_requests_are_answered_in_order() -> None:
             b"".join(posts[:2]) + posts[2].replace(b"Host: x", b"Host: x\r\nConnection: close")
         )
         answers = rest(client).split(b"HTTP/1.1 200 OK")[1:]
-        assert [each[-1:] for each in answers] == [b"1", b"2", b"3"]
+        assert [response[-1:] for response in answers] == [b"1", b"2", b"3"]
 
 
 def test_request_body_times_out_only_below_the_minimum_rate(

@@ -223,8 +223,11 @@ async def test_real_node_rejects_a_gateway_that_no_heartbeat_has_named(
         unsigned = certificate(tmp_path, "unsigned", secret)
         hello = call_frame()
         context = tls.client(str(unsigned.file), unsigned.authority)
-        for each in (context, None):
-            assert await trio.to_thread.run_sync(exchange, "127.0.0.1", port, hello, each) == b""
+        for client_context in (context, None):
+            assert (
+                await trio.to_thread.run_sync(exchange, "127.0.0.1", port, hello, client_context)
+                == b""
+            )
         assert await node.rows("orders", "SELECT count(*) AS n FROM t") == [{"n": 0}]
 
 

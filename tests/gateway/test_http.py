@@ -29,8 +29,8 @@ pytestmark = pytest.mark.real
 async def served(tmp_path: Path) -> AsyncIterator[World]:
     """Database ``users`` of application ``one``, and ``users`` of ``two``, each with a table."""
     with rqliteds(tmp_path, "one", "two") as running:
-        for each in running.values():
-            await each.ready()
+        for rqlited in running.values():
+            await rqlited.ready()
         async with gateway({(app, "users"): r.url for app, r in running.items()}) as world:
             for app in running:
                 async with world.client(app) as client:

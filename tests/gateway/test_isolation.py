@@ -75,8 +75,8 @@ PATHS = (
 @pytest.fixture
 async def served(tmp_path: Path) -> AsyncIterator[tuple[World, dict[str, Rqlited]]]:
     with rqliteds(tmp_path, "one", "two") as running:
-        for each in running.values():
-            await each.ready()
+        for rqlited in running.values():
+            await rqlited.ready()
         async with gateway(
             {(app, "users"): r.url for app, r in running.items()}, within=300
         ) as world:

@@ -22,9 +22,9 @@ async def test_every_endpoint_is_described_with_its_problems() -> None:
         document = answer.json()
     assert document["openapi"] == "3.1.0"
     paths = {
-        f"{method} {path}": each
+        f"{method} {path}": operation
         for path, item in document["paths"].items()
-        for method, each in item.items()
+        for method, operation in item.items()
     }
     below = "/v1/database/"
     assert set(paths) == {

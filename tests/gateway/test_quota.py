@@ -31,8 +31,8 @@ GROWS = "INSERT INTO t(v) VALUES (zeroblob(5000))"
 async def served(tmp_path: Path) -> AsyncIterator[World]:
     """One rqlited for each of two applications."""
     with rqliteds(tmp_path, "one", "two") as running:
-        for each in running.values():
-            await each.ready()
+        for rqlited in running.values():
+            await rqlited.ready()
         urls = {("one", "users"): running["one"].url, ("two", "users"): running["two"].url}
         async with gateway(urls) as world:
             for app in ("one", "two"):

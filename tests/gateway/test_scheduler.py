@@ -242,7 +242,7 @@ def test_large_requests_that_come_together_take_one_loop_iteration_each() -> Non
         async def step(app: str, size: int) -> None:
             await scheduler.yield_if_large(app, bytes(size))
             order.append(app)
-            time.sleep(2 * module.STEPS_S * (size > module.SMALL))  # noqa: ASYNC251
+            time.sleep(2 * module.STEPS_S if size > module.SMALL else 0)  # noqa: ASYNC251
 
         flood = [asyncio.create_task(step("bad", module.SMALL + 1)) for _ in range(10)]
         await asyncio.gather(step("bad", 1), step("good", module.SMALL + 1))

@@ -83,8 +83,8 @@ schemathesis.openapi.media_type(
 @pytest.mark.long
 async def test_R31_gateway_conforms_to_its_openapi_document(tmp_path: Path) -> None:
     with rqliteds(tmp_path, "users", "empty") as running:
-        for each in running.values():
-            await each.ready()
+        for rqlited in running.values():
+            await rqlited.ready()
         async with gateway(
             {("one", name): r.url for name, r in running.items()}, query_timeout_s=5.0, within=600
         ) as world:

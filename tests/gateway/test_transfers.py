@@ -26,8 +26,8 @@ EXPORT = "/v1/database/export?database=users"
 async def served(tmp_path: Path) -> AsyncIterator[World]:
     """Two empty databases, ``users`` of two applications."""
     with rqliteds(tmp_path, "one", "two") as running:
-        for each in running.values():
-            await each.ready()
+        for rqlited in running.values():
+            await rqlited.ready()
         urls = {(app, "users"): r.url for app, r in running.items()}
         async with gateway(urls, import_bytes=300_000) as world:
             yield world

@@ -175,7 +175,7 @@ def test_slots_are_granted_in_order_and_cancellation_loses_none() -> None:
         pool.leave()
         waiting[1].cancel()  # it has got a slot, and has not resumed yet
         await asyncio.wait(waiting[:3])
-        assert [each.cancelled() for each in waiting[:3]] == [True, True, False]
+        assert [task.cancelled() for task in waiting[:3]] == [True, True, False]
         assert not waiting[3].done()
         late = asyncio.create_task(pool.acquire())
         pool.leave()

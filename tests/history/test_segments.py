@@ -40,11 +40,11 @@ TAIL = Segment("h", 1, 10, 14, "tail", 1, term=3)
 
 
 @pytest.mark.parametrize(
-    "one",
+    "segment",
     [writes(1, 9), TAIL, checkpoint(5, 2, 1), link(1, 1), link(2, 14, at(7), LogEnd(1, 3, 14))],
 )
-def test_segment_is_parsed_back_from_its_file_name(one: Segment) -> None:
-    assert Segment.parse(one.name) == one
+def test_segment_is_parsed_back_from_its_file_name(segment: Segment) -> None:
+    assert Segment.parse(segment.name) == segment
 
 
 @pytest.mark.parametrize(
@@ -56,18 +56,18 @@ def test_malformed_segment_names_are_ignored(name: str) -> None:
 
 def test_every_changed_byte_and_every_truncation_of_a_segment_is_detected(tmp_path: Path) -> None:
     written = [Write(3, 70, b"first"), Write(8, 60, b"second" * 9)]
-    one = segments.write_entries(tmp_path, "h", 1, 2, 9, written)
-    file = tmp_path / one.name
-    assert (one.time, [*segments.read_entries(file)]) == (70, written)
+    segment = segments.write_entries(tmp_path, "h", 1, 2, 9, written)
+    file = tmp_path / segment.name
+    assert (segment.time, [*segments.read_entries(file)]) == (70, written)
     intact = file.read_bytes()
-    assert segments.pack_entries("h", 1, 2, 9, written) == (one, intact)
+    assert segments.pack_entries("h", 1, 2, 9, written) == (segment, intact)
     with pytest.raises(Damaged, match="another segment"):
         segments.verify(file, writes(2, 10))
     for n in range(len(intact)):
         for damaged in (intact[:n], intact[:n] + bytes([intact[n] ^ 4]) + intact[n + 1 :]):
             file.write_bytes(damaged)
             with pytest.raises(Damaged):
-                segments.verify(file, one)
+                segments.verify(file, segment)
 
 
 def test_each_checkpoint_of_a_chain_reproduces_its_file(tmp_path: Path) -> None:

@@ -32,7 +32,7 @@ def test_R50_replica_directory_is_laid_out_by_name_and_incarnation(
 ) -> None:
     place = directories.create(NAME, INCARNATION, NODE)
     assert place.path == directories.data_dir / "my__app_users" / "s1-7-00ff"
-    assert sorted(each.name for each in place.path.iterdir()) == ["marker", "rqlite"]
+    assert sorted(entry.name for entry in place.path.iterdir()) == ["marker", "rqlite"]
     assert json.loads(place.marker.read_bytes()) == {
         "format": 1,
         "incarnation": INCARNATION,
@@ -78,7 +78,7 @@ def test_a_directory_is_set_aside_whole_and_its_name_is_free_again(
     assert aim is not None
     assert not path.parent.exists()
     assert (aim / "rqlite" / "raft.db").read_bytes() == b"raft"
-    assert [(it.files.name, it.files.incarnation) for it in directories.aside()] == [
+    assert [(aside.files.name, aside.files.incarnation) for aside in directories.aside()] == [
         (NAME, INCARNATION)
     ]
     again = with_raft_state(directories)
@@ -97,7 +97,7 @@ def test_directory_counts_as_a_replica_only_with_a_matching_marker(
     directories: Directories,
 ) -> None:
     path = with_raft_state(directories)
-    assert [directories.replica(*each).path for each in directories.marked()] == [path]
+    assert [directories.replica(*names).path for names in directories.marked()] == [path]
     path.rename(path.with_name("s1-8-0000"))
     assert directories.marked() == [], "its marker names another one"
     (path.with_name("s1-8-0000") / "marker").unlink()
@@ -110,7 +110,7 @@ def test_listing_of_replicas_ignores_unrelated_files_and_links(directories: Dire
     (directories.data_dir / "node.sqlite").write_text("hello")
     (directories.data_dir / "elsewhere").symlink_to("/")
     (directories.data_dir / NAME / "note.md").write_text("hello")
-    assert [(each.name, each.incarnation) for each in directories.replicas()] == [
+    assert [(files.name, files.incarnation) for files in directories.replicas()] == [
         (NAME, INCARNATION)
     ]
 

@@ -19,23 +19,23 @@ ALL = tuple(Migration(f"m{number}", str(number), ()) for number in range(1, 5))
 def after(story: str) -> MigrationSet:
     """``3``: a push of three migrations, ``3e`` with --eager, ``3f`` with --force. ``wave``: one
     ends. ``waves``: all do."""
-    one = MigrationSet("t-*")
+    of_set = MigrationSet("t-*")
     for step in story.split():
         if step[0].isdigit():
             how = {"eager": "e" in step, "force": "f" in step}
-            one = changes.pushed((one,), one.match, ALL[: int(step[0])], **how)
+            of_set = changes.pushed((of_set,), of_set.match, ALL[: int(step[0])], **how)
         elif step == "waves":
-            while one.state in ("rolling", "undoing"):
-                one = changes.advanced(one)
+            while of_set.state in ("rolling", "undoing"):
+                of_set = changes.advanced(of_set)
         else:
-            one = {
+            of_set = {
                 "wave": changes.advanced,
                 "fails": lambda now: changes.failed(now, {"t-1": Fault("sql-error", 2)}),
                 "pause": changes.paused,
                 "resume": lambda now: changes.resumed(now, force=False),
                 "undo": lambda now: changes.withdrawn(now, force=False),
-            }[step](one)
-    return one
+            }[step](of_set)
+    return of_set
 
 
 @pytest.mark.parametrize(
@@ -67,8 +67,8 @@ def after(story: str) -> MigrationSet:
 def test_R95_each_sequence_of_commands_gives_the_expected_state_and_required_schema(
     story: str, state: str, target: int, allowed: int
 ) -> None:
-    one = after(f"1 waves {story}")
-    assert (one.state, one.target, one.allowed) == (state, target, allowed)
+    of_set = after(f"1 waves {story}")
+    assert (of_set.state, of_set.target, of_set.allowed) == (state, target, allowed)
 
 
 @pytest.mark.parametrize(

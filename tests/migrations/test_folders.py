@@ -125,7 +125,9 @@ def test_a_checkout_with_other_line_endings_has_the_same_checksums(tool: str) ->
     migration."""
     files = migration_files(FOLDERS / tool)
     windows = {name: text.replace("\n", "\r\n") for name, text in files.items()}
-    assert [each.checksum for each in parse(windows)] == [each.checksum for each in parse(files)]
+    assert [migration.checksum for migration in parse(windows)] == [
+        migration.checksum for migration in parse(files)
+    ]
 
 
 @pytest.mark.parametrize(

@@ -126,8 +126,8 @@ async def test_driver_ticks_at_deadlines_and_timestamps_each_input_at_its_step(
             with trio.fail_after(10):
                 await answered.wait()
             nursery.cancel_scope.cancel()
-    assert [type(each) for each in seen] == [Boot, DatabaseRequest, Tick]
-    assert [each.now for each in seen] == [1_000_000, 1_000_000, 2_000_000 + WAKE_DEADLINE]
+    assert [type(given) for given in seen] == [Boot, DatabaseRequest, Tick]
+    assert [given.now for given in seen] == [1_000_000, 1_000_000, 2_000_000 + WAKE_DEADLINE]
 
 
 async def test_exception_in_the_engine_stops_the_driver(tmp_path: Path) -> None:

@@ -26,7 +26,13 @@ def test_dropped_databases_beyond_the_limit_of_their_application_are_deleted_ear
     sizes: dict[str, int], limit: float, living: str, needed: str, deleted: str, by: str
 ) -> None:
     kept = [
-        Kept(name[0], name, at, MIB * size * (by == "size"), MIB * size * FILES * (by == "files"))
+        Kept(
+            name[0],
+            name,
+            at,
+            MIB * size if by == "size" else 0,
+            MIB * size * FILES if by == "files" else 0,
+        )
         for at, (name, size) in enumerate(sizes.items())
     ]
     found = over_limit(kept, lambda _: int(limit * MIB), {*living.split()}, {*needed.split()})

@@ -81,7 +81,9 @@ class Model:
             )
         )
         # A small cache makes SQLite write pages before it knows whether they will be committed.
-        return ["PRAGMA cache_size = 10"] * (self.random.random() < 0.4) + texts
+        if self.random.random() < 0.4:
+            return ["PRAGMA cache_size = 10", *texts]
+        return texts
 
     def commit(self, *group: list[str], sandbox: Sandbox | None = None) -> None:
         reply = (sandbox or self.sandbox()).write(*(request(*texts) for texts in group))

@@ -52,7 +52,8 @@ def test_transaction_and_vacuum_may_be_larger_than_the_memory(tmp_path: Path, sp
         *("BEGIN", "SAVEPOINT a", "UPDATE t SET i = -1000000", "CREATE INDEX x ON t (i)", "COMMIT"),
         "VACUUM",
     )
-    command = [sys.executable, "-c", WITHIN_MEMORY, str(tmp_path) * spills, *statements]
+    scratch = str(tmp_path) if spills else ""
+    command = [sys.executable, "-c", WITHIN_MEMORY, scratch, *statements]
     printed = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     if spills:
         assert int(printed) * PAGE > 60_000_000

@@ -97,8 +97,8 @@ class Group:
         with trio.fail_after(WITHIN):
             while True:
                 await trio.lowlevel.checkpoint()
-                for member, each in enumerate(self.worlds):
-                    if (await each.supervisor.probe(self.incarnation)).leader:
+                for member, member_world in enumerate(self.worlds):
+                    if (await member_world.supervisor.probe(self.incarnation)).leader:
                         return member
 
     async def insert(self, n: int, member: int = 0) -> None:

@@ -110,7 +110,7 @@ async def test_second_rqlited_is_not_started_while_an_orphan_uses_the_directory(
         assert (ended.cause, ended.code) == ("crashed", None)
         assert f"process {pid} already runs" in ended.detail
         assert alive(pid)
-        assert [each.pid for each in await w.supervisor.sweep_orphans()] == [pid]
+        assert [orphan.pid for orphan in await w.supervisor.sweep_orphans()] == [pid]
 
 
 async def test_two_starts_of_one_directory_run_only_one_process(tmp_path: Path) -> None:

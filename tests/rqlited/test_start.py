@@ -154,8 +154,8 @@ async def test_a_directory_that_rqlited_cannot_use_is_a_fault_of_the_disk(
         run = await w.start("bootstrap")
         await run.stop()
         snapshots = run.files.rqlite / "rsnapshots"
-        for each in sorted(snapshots.rglob("*"), reverse=True):
-            each.unlink() if each.is_file() else each.rmdir()
+        for entry in sorted(snapshots.rglob("*"), reverse=True):
+            entry.unlink() if entry.is_file() else entry.rmdir()
         snapshots.rmdir()
         snapshots.write_text("a file where a directory has to be")
         ended = await w.launch(w.spec("restart")).until_ended()

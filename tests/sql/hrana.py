@@ -195,9 +195,10 @@ def batch_on(connection: Any, steps: list[Json]) -> list[Json | str | None]:
         except apsw.Error as error:
             return f"SQLite error: {error}"
         verb = sql.partition(" ")[0]
+        writes = verb in ("INSERT", "UPDATE", "DELETE")
         return {
             "rows": [[*map(value, row)] for row in rows],
-            "affected_row_count": connection.changes() * (verb in ("INSERT", "UPDATE", "DELETE")),
+            "affected_row_count": connection.changes() if writes else 0,
             "last_insert_rowid": str(connection.last_insert_rowid()) if verb == "INSERT" else None,
         }
 

@@ -90,38 +90,38 @@ def given(result: dict[str, Any]) -> Any:
     return rows_of(result), result.get("rows_affected")
 
 
-def interactive(db: Database, one: Transaction, begin: str) -> None:
+def interactive(db: Database, transaction: Transaction, begin: str) -> None:
     session = Session(db)
-    one.committed = False
+    transaction.committed = False
     session.run(begin)
-    for step in one.steps:
+    for step in transaction.steps:
         answer = session.step(step)
         if not answer["in_transaction"]:
             return
-        one.given.append(
+        transaction.given.append(
             answer["error"]["code"] if "error" in answer else given(answer["results"][0])
         )
     for again in range(20):
-        one.committed = None
+        transaction.committed = None
         try:
-            one.committed = "error" not in session.step("COMMIT", again=bool(again))
+            transaction.committed = "error" not in session.step("COMMIT", again=bool(again))
             return
         except Problem as problem:
             if problem.type == "transaction-gone" and not problem.may_have_committed:
-                one.committed = False
+                transaction.committed = False
                 return
 
 
-def batch(db: Database, one: Transaction, key: bool) -> None:
-    headers = {"Idempotency-Key": one.id} if key else None
+def batch(db: Database, transaction: Transaction, key: bool) -> None:
+    headers = {"Idempotency-Key": transaction.id} if key else None
     try:
         answer = db.must(
-            "database/transaction", headers, format="rows", queries=[*map(query, one.steps)]
+            "database/transaction", headers, format="rows", queries=[*map(query, transaction.steps)]
         )
     except Problem as problem:
-        one.committed = None if problem.may_have_committed else False
+        transaction.committed = None if problem.may_have_committed else False
     else:
-        one.given, one.committed = [*map(given, answer["results"])], True
+        transaction.given, transaction.committed = [*map(given, answer["results"])], True
 
 
 def client(
@@ -132,13 +132,15 @@ def client(
         while not stop.is_set():
             id_ = secrets.token_hex(8)
             steps = [statement(random) for _ in range(random.randint(1, 4))]
-            one = Transaction(id_, [*steps, ("INSERT INTO commits (id) VALUES (?)", [id_])], [])
+            transaction = Transaction(
+                id_, [*steps, ("INSERT INTO commits (id) VALUES (?)", [id_])], []
+            )
             with suppress(Problem, httpx.TransportError):
                 if (kind := random.randrange(4)) < 2:
-                    interactive(db, one, ("BEGIN", "BEGIN IMMEDIATE")[kind])
+                    interactive(db, transaction, ("BEGIN", "BEGIN IMMEDIATE")[kind])
                 else:
-                    batch(db, one, key=kind == 2)
-            done.append(one)
+                    batch(db, transaction, key=kind == 2)
+            done.append(transaction)
 
 
 def by_sqlite(connection: Any, step: Step) -> Any:

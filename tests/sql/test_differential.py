@@ -51,7 +51,7 @@ def sqlite() -> Iterator[Any]:
 def by_sqlite(connection: Any, step: Step) -> dict[str, Any]:
     sql, args = (step, ()) if isinstance(step, str) else step
     cursor, described = connection.cursor(), []
-    cursor.exec_trace = lambda it, *_: described.extend(it.get_description()) or True
+    cursor.exec_trace = lambda traced, *_: described.extend(traced.get_description()) or True
     try:
         rows = cursor.execute(sql, args).fetchall()
     except apsw.BindingsError:

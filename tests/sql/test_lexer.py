@@ -33,8 +33,8 @@ def test_texts_are_split_and_classified_as_by_sqlite(parts: list[tuple[str, str]
     with closing(plain()) as connection:
         connection.execute("CREATE TABLE t (a)")
         cursor = connection.cursor()
-        cursor.exec_trace = lambda it, *_: (
-            (it.has_vdbe and writes.append(not it.is_readonly)) or True
+        cursor.exec_trace = lambda traced, *_: (
+            (traced.has_vdbe and writes.append(not traced.is_readonly)) or True
         )
         cursor.execute(script).fetchall()
     found = lexer.split(script, 1000)

@@ -158,7 +158,8 @@ def test_foreign_keys_can_be_switched_off_for_a_rebuild(db: Database, how: str) 
         session.run(steps[0], implicit=True)
         session.run(*steps[1:], "COMMIT", implicit=True)
     else:
-        db.batch(*["UPDATE p SET n = n"] * (how != "batch"), *steps)
+        earlier_write = [] if how == "batch" else ["UPDATE p SET n = n"]
+        db.batch(*earlier_write, *steps)
     assert db.run(CHILDREN) == [(2,)]
     assert db.run("DELETE FROM p", CHILDREN) == [(0,)]
 

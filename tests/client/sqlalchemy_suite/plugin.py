@@ -34,9 +34,9 @@ def pytest_sessionstart(session: pytest.Session) -> None:
     """What some tests do in a second schema, whether there may be one or not, they do in ours under
     its name."""
     started(session)
-    for each in config.Config.all_configs():
-        each.test_schema = "main"
-        each.set_as_current(each, testing)
+    for configuration in config.Config.all_configs():
+        configuration.test_schema = "main"
+        configuration.set_as_current(configuration, testing)
 
 
 def pytest_collection_modifyitems(

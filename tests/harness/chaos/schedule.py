@@ -118,7 +118,7 @@ def _transient(
     kind = chance.choices(list(WEIGHTS), list(WEIGHTS.values()))[0]
     seconds = min(room, chance.choice(SHORT_OR_LONG) * chance.uniform(0.1, 1))
     target = chance.choices(list(TARGETS), list(TARGETS.values()))[0]
-    others = tuple(sorted(chance.sample([each for each in present if each != one], 2)))
+    others = tuple(sorted(chance.sample([machine for machine in present if machine != one], 2)))
     if kind == "flip":
         return Fault(at, kind, (present[0],), seconds)
     if kind == "partition":
