@@ -22,7 +22,6 @@ from functools import partial
 from typing import Final, cast
 
 import uvloop
-from attrs import frozen
 
 from runtime.gateway import tls
 from runtime.gateway.api.app import Gateway
@@ -99,87 +98,61 @@ from runtime.machine.saturation import CpuSaturation
 from runtime.settings import tls_pair
 
 
-@frozen
 class Components:
-    """The parts of a worker that handle frames from the node, and the application built on them."""
+    """The parts of a worker. ``send`` queues a frame for the node."""
 
-    gates: Gates
-    queues: Queues
-    sealed_reader: SealedReader
-    sandboxes: Sandboxes
-    exports: Exports
-    upstream: Upstream
-    router: Router
-    stalls: StallDetector
-    forwarding: Forwarding
-    callers: Callers
-    sessions: Sessions
-    siblings: Siblings
-    metrics: RequestMetrics
-    gateway: Gateway
-    member_port: MemberPort
+    def __init__(
+        self,
+        config: WorkerConfig,
+        send: Callable[[FromWorker | ToHost], None],
+        log: Log,
+        storage: Storage,
+        sets: KnownSets,
+    ) -> None:
+        # The ways to a database.
+        self.gates = gates = Gates(config.worker, config.lease_s, send, time.monotonic)
+        routes = Routes(time.monotonic)
+        self.queues = queues = Queues(config, gates, routes, send)
+        self.sealed_reader = sealed = SealedReader(config, gates, routes, send)
+        self.upstream = Upstream(config.connections, stalled=gates.stalled)
+        self.stalls = StallDetector(gates, queues, self.upstream)
+        context = tls.client(config.identity, config.authority) if config.identity else None
+        self.forwarding = Forwarding(context, time.monotonic)
+        self.siblings = Siblings(self._forwarded)
+        self.member_port = MemberPort(self._forwarded)
 
+        # Running statements.
+        self.sandboxes = Sandboxes(config.of_sessions)
+        peers = DivergenceCheck(config.worker, queues, self.forwarding, send, log)
+        services = Services(gates, self.sandboxes, storage, peers, round(config.idempotency_ttl_s))
+        self.router = router = Router(
+            config, services, queues, self.upstream, routes, self.forwarding, self.siblings, send
+        )
+        self.sessions = Sessions(config, services, router, self.siblings)
+        self.metrics = RequestMetrics(config, send, log)
+        gate = SchemaGate(sets, router, queues, config.migration_timeout_s)
+        executor = Executor(
+            config, queues, router, self.sandboxes, sealed, self.sessions, gate, self.metrics.record
+        )
 
-def assemble(
-    config: WorkerConfig,
-    send: Callable[[FromWorker | ToHost], None],
-    log: Log,
-    storage: Storage,
-    sets: KnownSets,
-) -> Components:
-    """Build a worker's components. ``send`` queues a frame for the node."""
-    gates = Gates(config.worker, config.lease_s, send, time.monotonic)
-    routes = Routes(time.monotonic)
-    queues = Queues(config, gates, routes, send)
-    sealed_reader = SealedReader(config, gates, routes, send)
-    upstream = Upstream(config.connections, stalled=gates.stalled)
-    context = tls.client(config.identity, config.authority) if config.identity else None
-    forwarding = Forwarding(context, time.monotonic)
-    callers = Callers(config, time.time, queues.describe)
-    scheduler = Scheduler(config.of_one_application, CpuSaturation(time.monotonic).saturated)
-    sandboxes = Sandboxes(config.of_sessions)
+        # Clients.
+        self.callers = Callers(config, time.time, queues.describe)
+        scheduler = Scheduler(config.of_one_application, CpuSaturation(time.monotonic).saturated)
+        rate_limits = RateLimits(
+            config.requests_per_second,
+            config.concurrent_requests,
+            time.monotonic,
+            lambda app: storage.limits.rates.get(app, 0),
+        )
+        past = Past(queues, storage, Slots(config.transfers * 4))
+        self.exports = Exports(Slots(config.transfers), router, sealed, past)
+        sql = Handlers(config, executor, queues, storage, self.exports, scheduler, past)
+        self.gateway = Gateway(
+            config, gates, sql, self.callers, rate_limits, log, self.metrics, send
+        )
 
-    def answer(call: Call, work: Work) -> Awaitable[object]:
-        return gateway.forwarded(call, work)
-
-    siblings = Siblings(answer)
-    peers = DivergenceCheck(config.worker, queues, forwarding, send, log)
-    services = Services(gates, sandboxes, storage, peers, round(config.idempotency_ttl_s))
-    router = Router(config, services, queues, upstream, routes, forwarding, siblings, send)
-    past = Past(queues, storage, Slots(config.transfers * 4))
-    exports = Exports(Slots(config.transfers), router, sealed_reader, past)
-    rate_limits = RateLimits(
-        config.requests_per_second,
-        config.concurrent_requests,
-        time.monotonic,
-        lambda app: storage.limits.rates.get(app, 0),
-    )
-    gate = SchemaGate(sets, router, queues, config.migration_timeout_s)
-    sessions = Sessions(config, services, router, siblings)
-    metrics = RequestMetrics(config, send, log)
-    executor = Executor(
-        config, queues, router, sandboxes, sealed_reader, sessions, gate, metrics.record
-    )
-    sql = Handlers(config, executor, queues, storage, exports, scheduler, past)
-    gateway = Gateway(config, gates, sql, callers, rate_limits, log, metrics, send)
-    member_port = MemberPort(gateway.forwarded)
-    return Components(
-        gates,
-        queues,
-        sealed_reader,
-        sandboxes,
-        exports,
-        upstream,
-        router,
-        StallDetector(gates, queues, upstream),
-        forwarding,
-        callers,
-        sessions,
-        siblings,
-        metrics,
-        gateway,
-        member_port,
-    )
+    def _forwarded(self, call: Call, work: Work) -> Awaitable[object]:
+        return self.gateway.forwarded(call, work)
 
 
 _UNPIN_TRIES: Final = 200
@@ -258,7 +231,7 @@ class Worker:
         async with asyncio.timeout(10):  # a node that sends nothing is dead
             config = await self._configured
         self._log = Log(config.log_level, config.worker, access=config.access)
-        self._parts = parts = assemble(
+        self._parts = parts = Components(
             config, self._channel.send, self._log, self._storage, self._sets
         )
         if self._token_keys is not None:
@@ -322,37 +295,33 @@ class Worker:
 
     def on_frame(self, frame: object) -> None:
         """Apply one frame from the node."""
-        if isinstance(frame, WorkerConfig):
-            if not self._configured.done():
+        match frame:
+            case WorkerConfig():
                 self._storage.takes_writes, self._storage.full = frame.writes, frame.full
                 self._storage.limits = frame.limits
                 if not frame.awaits_sets:
                     self._sets.loaded.set()
                 self._configured.set_result(frame)
-            return
-        if isinstance(frame, MigrationSets):
-            self._sets.learn(frame)
-            return
-        if isinstance(frame, SetsLoaded):
-            self._sets.loaded.set()
-            return
-        if isinstance(frame, Writes):
-            self._storage.takes_writes = frame.taken
-            return
-        if isinstance(frame, Full):
-            self._storage.full = frame
-            return
-        if isinstance(frame, AppLimits):
-            self._storage.limits = frame
-            return
-        if isinstance(frame, NewCertificate):  # this may also come before the worker is ready
-            self._public = tls_pair.context(tls_pair.Pair(frame.certificate, frame.key))
-            return
-        if isinstance(frame, TokenKeys):  # and so may this
-            self._token_keys = frame
-        parts = self._parts
-        if parts is None:  # leases may come before the worker is ready
-            return
+            case MigrationSets():
+                self._sets.learn(frame)
+            case SetsLoaded():
+                self._sets.loaded.set()
+            case Writes():
+                self._storage.takes_writes = frame.taken
+            case Full():
+                self._storage.full = frame
+            case AppLimits():
+                self._storage.limits = frame
+            case NewCertificate():
+                self._public = tls_pair.context(tls_pair.Pair(frame.certificate, frame.key))
+            case _ if self._parts is not None:
+                self._apply(self._parts, frame)
+            case TokenKeys():
+                self._token_keys = frame
+            case _:
+                pass  # leases may come before the worker is ready
+
+    def _apply(self, parts: Components, frame: object) -> None:
         parts.gates.renew()
         match frame:
             case Lease():

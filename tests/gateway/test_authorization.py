@@ -27,7 +27,7 @@ from runtime.gateway.api.examples import EXAMPLES
 from runtime.gateway.api.hrana import http as hrana_http
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.log import Log
-from runtime.gateway.main import assemble
+from runtime.gateway.main import Components
 from runtime.gateway.routing.schema_gate import KnownSets
 from runtime.gateway.routing.storage import Storage
 from runtime.gateway.worker_config import WorkerConfig
@@ -154,7 +154,7 @@ CASES = [
 async def routes() -> set[str]:
     """All routes that a client can reach. The static files of a directory count as one."""
     log = Log("error", 0)
-    gateway = assemble(WorkerConfig({}), lambda _frame: None, log, Storage(), KnownSets()).gateway
+    gateway = Components(WorkerConfig({}), lambda _frame: None, log, Storage(), KnownSets()).gateway
     found = {f"{method} {path}" for method, path in gateway._at}
     found |= {re.sub("^(GET /(docs|console)/).*", r"\1*", f"GET {path}") for path in gateway._open}
     for route in gateway._platform._router.routes:

@@ -16,7 +16,7 @@ from typing import Any
 import jwt
 import pytest
 import trio
-from attrs import define
+from attrs import define, evolve
 from cryptography.hazmat.primitives.asymmetric.ec import SECP256R1, generate_private_key
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
@@ -208,13 +208,13 @@ def test_public_key_is_never_used_as_an_hmac_secret() -> None:
 
 def test_R36_verified_token_is_cached_only_until_it_expires() -> None:
     clock = Clock()
-    tokens = Tokens((SHARED,), clock)
+    made = callers(clock=clock, issuers=(SHARED,))
     short = token(exp=NOW + 5)
     for second in range(5):
         clock.now = NOW + second
-        assert tokens.verified(short).caller.app == "shop"
+        assert of(made, short).app == "shop"
     clock.now = NOW + 5
-    assert problem(lambda: tokens.verified(short).caller) == "the token has expired"
+    assert problem(lambda: of(made, short)) == "the token has expired"
 
 
 def test_R36_old_and_new_issuer_keys_are_both_trusted_during_a_rollover() -> None:
@@ -318,6 +318,30 @@ def test_a_request_that_names_two_applications_is_refused() -> None:
         headers = {b"x-torpor-application": b", ".join(names)}
         with pytest.raises(ApiError, match="forbidden"):
             check_application(headers, Caller("shop"))
+
+
+def test_R36_remembered_caller_ends_with_its_expiry_or_revocation() -> None:
+    (text, digest), clock = new_key(), Clock()
+    key = Key(bytes.fromhex(digest), "shop", "read", int(NOW) + 60, False)
+    made = callers(key, clock=clock, token_keys=(TokenKey("", SECRET),))
+    database = Described(None, "incarnation", "active", 0)
+    made.described(database)
+    issued, _ = made.tokens.issue("shop", "users", database, "read", None)
+
+    def rejection(credential: str, change: Callable[[], None]) -> str:
+        assert of(made, credential).app == "shop"
+        change()
+        return problem(lambda: of(made, credential))
+
+    assert "expired" in rejection(text, lambda: setattr(clock, "now", NOW + 60))
+    clock.now = NOW
+    assert "revoked" in rejection(
+        text, lambda: made.learn(Keys((evolve(key, revoked=True),), True))
+    )
+    revoked = evolve(database, token_generation=1)
+    assert "revoked" in rejection(issued, lambda: made.described(revoked))
+    issued, _ = made.tokens.issue("shop", "users", revoked, "read", None)
+    assert "signed neither" in rejection(issued, lambda: made.rotated((TokenKey("", bytes(32)),)))
 
 
 def test_R36_unknown_key_gives_unavailable_while_the_key_list_is_incomplete() -> None:

@@ -20,7 +20,7 @@ from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.listener import Listener
 from runtime.gateway.frames import Gate
 from runtime.gateway.log import Log
-from runtime.gateway.main import assemble
+from runtime.gateway.main import Components
 from runtime.gateway.routing.schema_gate import KnownSets
 from runtime.gateway.routing.storage import Storage
 from runtime.gateway.worker_config import WorkerConfig
@@ -43,7 +43,7 @@ async def calls_of_a_read(url: str, path: str) -> Counter[str]:
     key, digest = new_key()
     config, log, sets = WorkerConfig({digest: "shop"}, lease_s=60), Log("info", 0), KnownSets()
     sets.loaded.set()
-    parts = assemble(config, lambda _frame: None, log, Storage(), sets)
+    parts = Components(config, lambda _frame: None, log, Storage(), sets)
     parts.gates.update(Gate("incarnation", "shop", "users", 1, True, url, databases[url]))
     body = json.dumps(READS[path])
     head = (

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from runtime.gateway.upstream.client import Upstream
-from runtime.gateway.upstream.connection import Attempt, Broken, Connection, NotSent
+from runtime.gateway.upstream.connection import Broken, Connection, NotSent
 from runtime.gateway.upstream.pool import Pool
 
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nsaid"
@@ -62,9 +62,9 @@ def test_R37_read_that_times_out_closes_its_connection_and_frees_its_slot() -> N
     async def story(server: Server, upstream: Upstream, url: str) -> None:
         soon = asyncio.get_running_loop().time() + 0.05
         with pytest.raises(TimeoutError):
-            await upstream.send(url, "/", b"body", 99, Attempt(), until=soon)
+            await upstream.send(url, "/", b"body", 99, until=soon)
         server.answer()
-        assert (await upstream.send(url, "/", b"body", 99, Attempt())).body == b"said"
+        assert (await upstream.send(url, "/", b"body", 99)).body == b"said"
         assert server.connections == 2
 
     against(story)
@@ -77,21 +77,17 @@ def test_P30_abandoned_write_continues_and_reports_when_it_is_done(
     async def story(server: Server, upstream: Upstream, url: str) -> None:
         loop = asyncio.get_running_loop()
         done = asyncio.Event()
-        attempt = Attempt()
         until = loop.time() + 0.05 if given_up == "late" else None
-        write = loop.create_task(
-            upstream.send(url, "/", b"body", 99, attempt, until=until, done=done.set)
-        )
+        write = loop.create_task(upstream.send(url, "/", b"body", 99, until=until, done=done.set))
         await server.asked.wait()
         if given_up == "cancelled":
             write.cancel()
         with pytest.raises((TimeoutError, asyncio.CancelledError)):
             await write
-        assert attempt.sent
         assert not done.is_set(), "rqlited has it still"
         server.answer()
         await done.wait()
-        assert (await upstream.send(url, "/", b"body", 99, Attempt())).body == b"said"
+        assert (await upstream.send(url, "/", b"body", 99)).body == b"said"
         assert server.connections == 1, "its connection is of use again"
 
     against(story)
@@ -100,15 +96,12 @@ def test_P30_abandoned_write_continues_and_reports_when_it_is_done(
 def test_R37_request_that_times_out_waiting_for_a_slot_has_sent_nothing() -> None:
     async def story(server: Server, upstream: Upstream, url: str) -> None:
         loop = asyncio.get_running_loop()
-        first = loop.create_task(upstream.send(url, "/", b"body", 99, Attempt()))
+        first = loop.create_task(upstream.send(url, "/", b"body", 99))
         await server.asked.wait()
-        attempt, done = Attempt(), asyncio.Event()
-        with pytest.raises(TimeoutError):
-            await upstream.send(
-                url, "/", b"body", 99, attempt, until=loop.time() + 0.05, done=done.set
-            )
-        assert not attempt.sent
-        assert not done.is_set()
+        done = asyncio.Event()
+        with pytest.raises(NotSent):
+            await upstream.send(url, "/", b"body", 99, until=loop.time() + 0.05, done=done.set)
+        assert done.is_set()
         server.answer()
         assert (await first).status == 200
 
@@ -150,16 +143,15 @@ def test_a_connection_that_breaks_reports_that_it_is_done_once() -> None:
 
         async with await asyncio.start_server(breaks, "127.0.0.1", 0) as listening:
             port = listening.sockets[0].getsockname()[1]
-            with pytest.raises((Broken, NotSent)) as broken:
+            with pytest.raises((Broken, NotSent)):
                 await upstream.send(
                     f"http://127.0.0.1:{port}",
                     "/",
                     b"no",
                     99,
-                    Attempt(),
                     done=lambda: calls.append("done"),
                 )
-        assert calls == (["done"] if broken.type is Broken else [])
+        assert calls == ["done"]
 
     against(story)
 

@@ -99,8 +99,10 @@ class Gateway:
         )
         pages = [healthz, readyz, *Description((*public, healthz, readyz)).pages(bounds)]
         self._open = {page.path: _router([page], str) for page in pages} | console.pages()
-        self._by_path = {endpoint.path: endpoint for endpoint in public}
-        self._platform = platform.Platform(config, callers, sql.queues, self._by_path)
+        by_path = {endpoint.path: endpoint for endpoint in public}
+        migrate = Endpoint(schema_gate.ENDPOINT, (), "admin", self._migrate, bounds)
+        self._submittable = by_path | {migrate.path: migrate}
+        self._platform = platform.Platform(config, callers, sql.queues, by_path)
         self._keyed = _router(public, public_path)
         self._at = {
             (method, public_path(endpoint.path)): endpoint.answer
@@ -108,7 +110,7 @@ class Gateway:
             for method in endpoint.methods
         }
         runs = Runs(config, sql.executor, sql.scheduler)
-        self._hrana = hrana.Http(runs, callers, self._by_path["import"])
+        self._hrana = hrana.Http(runs, callers, by_path["import"])
         self.sockets = Sockets(runs, callers, self.serve, Slots(config.of_one_application))
         self._rqlite = RqliteInterface(sql, callers, self._ready)
         self._paths = {*self._open, *hrana.PATHS, *self._rqlite.handlers}
@@ -210,8 +212,7 @@ class Gateway:
         """Answer a request of the node itself. It is retried as one with an idempotency key."""
         if not frame.endpoint:
             return Submitted(self._worker, frame.number)
-        request_id, endpoint = new_request_id(), self._by_path.get(frame.endpoint)
-        writes = endpoint is None or endpoint.writes
+        request_id, endpoint = new_request_id(), self._submittable[frame.endpoint]
         call = Call(
             Caller(frame.app, key_id=operations.LOCAL),
             request_id,
@@ -219,14 +220,12 @@ class Gateway:
             frame.body,
             frame.timeout_s,
             self._clock() + frame.timeout_s,
-            writes,
-            request_id if writes else "",
-            creates=writes,
+            endpoint.writes,
+            request_id if endpoint.keyed else "",
+            creates=endpoint.writes,
             migrates=False,
         )
-        run: Any = (
-            self._migrate if frame.endpoint == schema_gate.ENDPOINT else endpoint and endpoint.run
-        )
+        run: Any = endpoint.run
         try:
             return Submitted(self._worker, frame.number, await run(call))
         except Exception as error:  # noqa: BLE001 (as for a client)

@@ -49,8 +49,7 @@ GENERATIONS: Final = 100_000
 """Databases whose token generation a worker caches."""
 
 REMEMBERED: Final = 4_096
-_REMEMBERED_BYTES: Final = 2_048
-"""A worker caches the callers of so many credentials, of at most this size."""
+"""Credentials whose caller a worker caches."""
 
 Describe = Callable[[str, str, float, str], Awaitable[Described]]
 """:meth:`runtime.gateway.routing.queues.Queues.describe`."""
@@ -67,9 +66,9 @@ class Callers:
         self._describe = describe
         self._generations = OrderedDict[str, int | None]()
         """By incarnation. None: it was dropped."""
-        self._known: dict[tuple[bytes | None, bytes | None, bytes, str], tuple[Caller, float]] = {}
-        """The callers of recent headers, and when each expires. Every frame that could revoke one
-        replaces this by an empty dictionary."""
+        self._known: dict[str, tuple[Caller, float]] = {}
+        """The callers of recent credentials, and when each expires. Every frame that could revoke
+        one replaces this by an empty dictionary."""
         self._synced = asyncio.Event()
         self._wall = wall
         self._keys_arrived = asyncio.Event()
@@ -93,11 +92,13 @@ class Callers:
     def described(self, frame: Described) -> None:
         """Cache a token generation. Call it in the order of the frames, so that a response never
         overwrites a later revocation."""
-        self._generations[frame.incarnation] = frame.token_generation if frame.phase else None
-        self._known = {}
-        self._generations.move_to_end(frame.incarnation)
+        generation = frame.token_generation if frame.phase else None
+        if self._generations.pop(frame.incarnation, generation) != generation:
+            self._known = {}
+        self._generations[frame.incarnation] = generation
         if len(self._generations) > GENERATIONS:
             self._generations.popitem(last=False)
+            self._known = {}  # a revocation of that database would go unnoticed
 
     async def complete(self) -> bool:
         """Whether the node has finished syncing (P61). Waits for its first report."""
@@ -108,26 +109,24 @@ class Callers:
             return False
         return self._synced.is_set()
 
-    async def of(self, headers: ByName, app: str = "") -> Caller:
+    def of(self, headers: ByName, app: str = "") -> Awaitable[Caller]:
         """The caller with these headers. An operator key acts for ``app``, or else for the
         application that they name. Raises :class:`ApiError`."""
-        named = headers.get(APPLICATION, b"")
-        given = headers.get(b"authorization"), headers.get(b"x-api-key"), named, app
-        known = self._known  # a frame that arrives during the check discards its result
-        if (found := known.get(given)) is None or found[1] <= self._wall():
-            found = await self._authenticated(presented(headers), app or named.decode("latin-1"))
-            if len(known) >= REMEMBERED:
-                known.clear()
-            if sum(map(len, filter(None, given))) <= _REMEMBERED_BYTES:
-                known[given] = found
-        return found[0]
+        return self.who(presented(headers), app or headers.get(APPLICATION, b"").decode("latin-1"))
 
     async def who(self, text: str, app: str = "") -> Caller:
         """The caller with this key or token. An operator key acts for ``app``. Raises
         :class:`ApiError`."""
-        return (await self._authenticated(text, app))[0]
+        known = self._known  # a frame that arrives during the check discards its result
+        if (found := known.get(text)) is None or found[1] <= self._wall():
+            found = await self._authenticated(text)
+            if len(known) >= REMEMBERED:
+                known.clear()
+            known[text] = found
+        caller = found[0]
+        return replace(caller, app=_acted_for(app)) if caller.operator else caller
 
-    async def _authenticated(self, text: str, app: str) -> tuple[Caller, float]:
+    async def _authenticated(self, text: str) -> tuple[Caller, float]:
         """The caller, and when its credential expires in Unix seconds."""
         credential = digest_of(f"credential {text}")[:24]
         if is_token(text):
@@ -157,7 +156,7 @@ class Callers:
             raise unauthorized(f"the API key {key_id} has expired")
         if key.scope == "operator":
             key_id = LOCAL if key.sha256 == self._local else key_id
-            caller = Caller(_acted_for(app), "admin", key_id, operator=True)
+            caller = Caller(NO_APP, "admin", key_id, operator=True)
         else:
             caller = _of_tenant(Caller(key.app, key.scope, key_id, databases=key.databases))
         return replace(caller, credential=credential), key.expires or math.inf

@@ -2,7 +2,7 @@
 
 - An issuer has one algorithm and one key of the right kind for it, both fixed when the worker
   starts. So a token cannot choose how it is verified.
-- A token must be meant for us. A verified token is remembered only as long as it is valid.
+- A token must be meant for us.
 - The cluster is an issuer too, with a key derived from its secret. Its tokens name an incarnation
   and a token generation, by which they are revoked (P24). Nothing revokes those of other issuers,
   so they must have an expiry.
@@ -18,7 +18,6 @@ import hmac
 import importlib
 import math
 import secrets
-from collections import OrderedDict
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
@@ -39,7 +38,6 @@ ALGORITHMS: Final = ("EdDSA", "HS256")
 LEAST_SECRET: Final = 32
 """The shortest secret for HS256, in bytes (RFC 7518, 3.2)."""
 _LONGEST: Final = 8_192
-_REMEMBERED: Final = 1_024
 BY_TOKEN: Final = "jwt"
 """Used in place of a key's id: an application's tokens with the same database claim have the
 limits of one key."""
@@ -122,12 +120,10 @@ class Tokens:
         ]
         self._keys = keys
         self._wall = wall
-        self._verified: OrderedDict[str, Verified] = OrderedDict()
 
     def use(self, keys: tuple[TokenKey, ...]) -> None:
         """Replace the cluster's own keys."""
         self._keys = keys
-        self._verified.clear()
 
     def issue(
         self, app: str, name: str, database: Described, scope: str, lifetime_s: float | None
@@ -155,18 +151,6 @@ class Tokens:
     def verified(self, token: str) -> Verified:
         """What this token says. Whether it was revoked is not checked. Raises :class:`ApiError` and
         :class:`UnknownSecret`."""
-        known = self._verified.get(token)
-        if known is not None and self._wall() < known.expires:
-            return known
-        if known is not None:
-            del self._verified[token]
-        verified = self._verify(token)
-        while len(self._verified) >= _REMEMBERED:
-            self._verified.popitem(last=False)
-        self._verified[token] = verified
-        return verified
-
-    def _verify(self, token: str) -> Verified:
         if len(token) > _LONGEST:
             raise unauthorized(f"the token is longer than {_LONGEST} characters")
         import jwt

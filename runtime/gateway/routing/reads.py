@@ -19,8 +19,7 @@ from typing import Final
 from msgspec import Struct
 
 from runtime.gateway.calls import Call
-from runtime.gateway.problems import ApiError, Retry
-from runtime.gateway.routing.sandboxes import Crashed, Sandboxes, Source, restrict
+from runtime.gateway.routing.sandboxes import Sandboxes, Source, restrict
 from runtime.gateway.sql.messages import GROUP, QUICK_S, Outcome, Reply, Request, Run
 
 _GROUP_S: Final = 1.0
@@ -104,7 +103,7 @@ class Reads:
         outcomes: list[Outcome | None]
         try:
             reply = await self._sandboxes.run(self._tenant, self._source, run, deadline)
-        except (Crashed, Retry, ApiError):
+        except Exception:  # noqa: BLE001 (whichever read has caused it raises it again)
             group += self._queue  # they must not wait for one failure after another
             self._queue.clear()
             outcomes = [None] * len(group)

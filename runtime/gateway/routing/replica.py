@@ -36,7 +36,7 @@ from runtime.gateway.sql import batch
 from runtime.gateway.sql.messages import Outcome, Reply, Request
 from runtime.gateway.sql.responses import results_of
 from runtime.gateway.upstream.client import Upstream
-from runtime.gateway.upstream.connection import Attempt, Broken, NotSent, Response, TooLarge
+from runtime.gateway.upstream.connection import Broken, NotSent, Response, TooLarge
 
 LEASE_S: Final = 0.02
 """Less than any election takes."""
@@ -104,21 +104,17 @@ class Replica:
         """It may have missed a batch: it has been a follower, or a batch has failed on it."""
         self._suspicions += 1
 
-    async def post(
-        self, permit: Permit, target: str, body: bytes, deadline: float, attempt: Attempt
-    ) -> Response:
+    async def post(self, permit: Permit, target: str, body: bytes, deadline: float) -> Response:
         """One request to rqlited. It keeps the database awake until rqlited is done with it, even
         if nobody waits any more (P30). Raises what :meth:`Upstream.send` raises."""
         own = self._gates.again(permit)
         leave = functools.partial(self._gates.leave, own)
         try:
             response = await self._upstream.send(
-                own.url, target, body, _ANSWER_BYTES, attempt, until=deadline, done=leave
+                own.url, target, body, _ANSWER_BYTES, until=deadline, done=leave
             )
         except BaseException:
             self.doubt()
-            if not attempt.sent:
-                leave()
             raise
         if response.served_by:
             self.doubt()
@@ -130,7 +126,7 @@ class Replica:
         """A request that may be repeated. Returns its results, and whether this replica has given
         them, rather than its leader. Raises :class:`Retry`."""
         try:
-            response = await self.post(permit, target, body, deadline, Attempt())
+            response = await self.post(permit, target, body, deadline)
             return results_of(response, write=False), not response.served_by
         except (NotSent, Broken, TooLarge, TimeoutError) as error:
             raise Retry(ApiError("unavailable", str(error) or "rqlited did not answer")) from error
@@ -259,7 +255,7 @@ class Replica:
 
     async def _report(self, permit: Permit, target: str, deadline: float) -> Any:
         """One of rqlited's JSON documents about itself. Raises one of :data:`_NO_REPORT`."""
-        get = self._upstream.send(permit.url, target, None, _ANSWER_BYTES, Attempt(), deadline)
+        get = self._upstream.send(permit.url, target, None, _ANSWER_BYTES, deadline)
         return orjson.loads((await get).body)
 
     async def _check(self, permit: Permit, *, strong: bool) -> Retry | None:

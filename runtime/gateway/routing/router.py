@@ -401,8 +401,14 @@ class Router:
     async def way(self, call: Call, name: str, tries: int) -> Permit | tuple[Hop, ...]:
         """Where the call can go: a permit to the local replica, or the gateways of the nodes that
         serve the database. ``tries``: how many have led nowhere. Raises :class:`ApiError`."""
-        if not self._room(call.caller.app):
-            raise ApiError("busy", f"{self._in_flight} queries are in flight: retry shortly")
+        # Queries whose clients have left may stay for ever. They must not keep out an application
+        # that has only a few of them.
+        in_flight, limit = (
+            self._gates.in_flight + self._forwarding.in_flight,
+            self._config.in_flight,
+        )
+        if in_flight >= limit and self._gates.in_flight_of(call.caller.app) >= limit // 4:
+            raise ApiError("busy", f"{in_flight} queries are in flight: retry shortly")
         storage = self._storage
         if not tries and (permit := self._gates.enter(call.caller.app, name)) is not None:
             return self._if_reached(call, permit)
@@ -442,13 +448,3 @@ class Router:
         if call.caller.forwarded:  # either node may be behind, so another member may still serve
             raise ApiError("not-a-member", "the database of this name here is not the token's")
         raise unauthorized(DROPPED)
-
-    @property
-    def _in_flight(self) -> int:
-        return self._gates.in_flight + self._forwarding.in_flight
-
-    def _room(self, app: str) -> bool:
-        """Queries whose clients have left may stay for ever. They must not keep out an application
-        that has only a few of them."""
-        limit = self._config.in_flight
-        return self._in_flight < limit or self._gates.in_flight_of(app) < limit // 4

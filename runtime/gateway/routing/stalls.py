@@ -20,7 +20,7 @@ from runtime.gateway.frames import Gate
 from runtime.gateway.routing.gates import Gates
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.upstream.client import Upstream
-from runtime.gateway.upstream.connection import Attempt, Broken, NotSent
+from runtime.gateway.upstream.connection import Broken, NotSent
 
 SLOW_S: Final = 0.25
 """A query that has waited this long triggers a probe. Also the interval between probes."""
@@ -94,7 +94,7 @@ class StallDetector:
 
     async def _probe(self, url: str) -> bool:
         try:
-            await self._probes.send(url, PROBE, None, _PROBE_BYTES, Attempt())
+            await self._probes.send(url, PROBE, None, _PROBE_BYTES)
         except (NotSent, Broken):
             return False
         return True

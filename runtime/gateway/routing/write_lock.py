@@ -58,7 +58,7 @@ from runtime.gateway.sql.messages import (
     encode,
 )
 from runtime.gateway.sql.responses import results_of
-from runtime.gateway.upstream.connection import Attempt, Broken, NotSent, TooLarge
+from runtime.gateway.upstream.connection import Broken, NotSent, TooLarge
 from runtime.machine.quota import NOTHING
 
 FINAL: Final = ("sql-error", "sql-refused", "transaction-gone")
@@ -456,14 +456,14 @@ class Writer:
         now = asyncio.get_running_loop().time()
         deadline = max(deadline, now + _COMMIT_S)
         target = f"/db/execute?{_OPTIONS}&transaction&timeout={round(deadline - now)}s"
-        attempt = Attempt()
         try:
-            response = await self._replica.post(permit, target, body, deadline, attempt)
+            response = await self._replica.post(permit, target, body, deadline)
             results = results_of(response, write=True)
         except (NotSent, Broken, TooLarge, TimeoutError, ApiError) as error:
             self._replica.doubt()
             detail = error.detail if isinstance(error, ApiError) else str(error) or "no answer came"
-            doubtful = error.may_have_committed if isinstance(error, ApiError) else attempt.sent
+            sent = not isinstance(error, NotSent)
+            doubtful = error.may_have_committed if isinstance(error, ApiError) else sent
             happened = await self._resolve(permit, position, deadline) if doubtful else False
             if happened is None:
                 detail = f"{detail}; it may still happen: repeat it only with its key"

@@ -17,7 +17,7 @@ from base64 import b64encode
 from collections.abc import Callable, Container
 from typing import Final
 
-from runtime.gateway.upstream.connection import Attempt, Connection, NotSent, Response
+from runtime.gateway.upstream.connection import Connection, NotSent, Response
 from runtime.gateway.upstream.pool import Pool
 
 CONNECT_S: Final = 5.0
@@ -61,7 +61,6 @@ class Upstream:
         target: str,
         body: bytes | None,
         max_bytes: int,
-        attempt: Attempt,
         until: float | None = None,
         done: Callable[[], None] | None = None,
     ) -> Response:
@@ -71,24 +70,22 @@ class Upstream:
         Args:
             url: ``http://[user:password@]host:port``.
             until: The deadline, in loop time. A timeout or cancellation closes the connection.
-            done: Keep the connection open instead, and call this when the server has finished.
+            done: Keep the connection open instead, and call this when the server has finished,
+                or will never get the request.
 
         Raises:
             NotSent: Nothing has reached the server.
-            Broken, TooLarge, TimeoutError: The request may have run; see ``attempt``.
+            Broken, TooLarge, TimeoutError: The request may have run.
         """
-        if url in self._stalled:
-            raise NotSent(_STALLED)
         pool = self._pools.get(url) or self._pool(url)
         # Make the request before taking a connection, so that a failure here leaves none taken.
         request = _request(pool, target, body)
-        connection = pool.take_idle()
-        if connection is None:
-            async with asyncio.timeout_at(until):
-                connection = await self._taken(pool)
-            if url in self._stalled:
-                self._give_back(pool, connection)
-                raise NotSent(_STALLED)
+        try:
+            connection = await self._taken(pool, until)
+        except BaseException:
+            if done is not None:
+                done()
+            raise
         connection.kept = done is not None
 
         def over() -> None:
@@ -102,7 +99,6 @@ class Upstream:
         self._sent.add(connection)
         if until is not None and self._sweep_timer is None:
             self._sweep_timer = self._loop.call_later(SWEEP_S, self._sweep)
-        attempt.sent = True
         answer = connection.send(request, max_bytes)
         try:
             return await answer
@@ -168,16 +164,30 @@ class Upstream:
         self._pools[url] = pool
         return pool
 
-    async def _taken(self, pool: Pool) -> Connection:
-        """Wait for a slot, and take a connection, which must be released."""
-        await pool.acquire()
+    async def _taken(self, pool: Pool, until: float | None) -> Connection:
+        """Wait for a slot, and take a connection, which must be given back.
+
+        Raises :class:`NotSent`."""
+        if pool.url in self._stalled:
+            raise NotSent(_STALLED)
+        if (connection := pool.take_idle()) is not None:
+            return connection
         try:
-            return pool.last_idle() or await self._made(pool)
-        except BaseException as error:
-            if isinstance(error, NotSent):  # the others that wait would find the same
-                pool.fail_waiters(error)
-            pool.leave()
-            raise
+            async with asyncio.timeout_at(until):
+                await pool.acquire()
+                try:
+                    connection = pool.last_idle() or await self._made(pool)
+                except BaseException as error:
+                    if isinstance(error, NotSent):  # the others that wait would find the same
+                        pool.fail_waiters(error)
+                    pool.leave()
+                    raise
+        except TimeoutError:
+            raise NotSent("no connection to rqlited was free in time") from None
+        if pool.url in self._stalled:
+            self._give_back(pool, connection)
+            raise NotSent(_STALLED)
+        return connection
 
     async def _made(self, pool: Pool) -> Connection:
         try:

@@ -16,7 +16,6 @@ from collections.abc import Callable
 from typing import Final, cast
 
 import httptools
-from attrs import define
 from msgspec import Struct
 
 
@@ -48,14 +47,6 @@ class Response(Struct, frozen=True):
 
 
 _SERVED_BY: Final = re.compile(rb"\r\nx-rqlite-served-by:[ \t]*([^\r]*)", re.IGNORECASE)
-
-
-@define
-class Attempt:
-    """What is known of one request while it runs."""
-
-    sent: bool = False
-    """Some of its bytes may have reached the other side."""
 
 
 class Connection(asyncio.Protocol):

@@ -19,12 +19,12 @@ def without_fence(body: bytes) -> bytes:
 def in_worker() -> None:
     from runtime.gateway.routing.replica import Replica
     from runtime.gateway.routing.write_lock import Writer
-    from runtime.gateway.upstream.connection import Attempt, Broken
+    from runtime.gateway.upstream.connection import Broken
 
     post, resolve, compare = Replica.post, Writer._resolve, Replica.compare
     lost, late = set(), set()
 
-    async def faulty_post(self, permit, target, body, deadline, attempt):
+    async def faulty_post(self, permit, target, body, deadline):
         name = self.gate.name
         if "without-fence" in name:
             body = without_fence(body)
@@ -32,19 +32,18 @@ def in_worker() -> None:
             (marker for marker in (b"lose the answer", b"delay the batch") if marker in body), None
         )
         if fault is None or name in lost:
-            return await post(self, permit, target, body, deadline, attempt)
+            return await post(self, permit, target, body, deadline)
         lost.add(name)
         if fault == b"lose the answer":
-            await post(self, permit, target, body, deadline, attempt)
+            await post(self, permit, target, body, deadline)
         else:
 
             async def deliver(own):
                 await asyncio.sleep(1)
-                await post(self, own, target, body, deadline, Attempt())
+                await post(self, own, target, body, deadline)
                 self._gates.leave(own)
                 print('{"event": "delayed batch delivered"}', file=sys.stderr, flush=True)
 
-            attempt.sent = True
             late.add(asyncio.create_task(deliver(self._gates.again(permit))))
         raise Broken("the test has cut the connection")
 
