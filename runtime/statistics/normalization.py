@@ -23,6 +23,8 @@ from typing import Final, Protocol
 
 from attrs import frozen
 
+from runtime.statistics.tally import NO_STATEMENT
+
 READ: Final = 4096
 """So many characters of a statement are read. No further statement of a request is read once the
 earlier ones have this many."""
@@ -80,6 +82,10 @@ class Normalized:
     """It has the names of tables and columns. Show it only if SQLite has run the statements."""
     shape: str
     """The text with ``_`` for each name."""
+
+
+UNKNOWN: Final = Normalized(NO_STATEMENT, "", "")
+"""Stands for statements that were not normalized."""
 
 
 def normalized(statements: Sequence[Statement]) -> Normalized:

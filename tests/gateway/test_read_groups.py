@@ -19,7 +19,7 @@ from runtime.gateway.routing.sandboxes import Sandboxes, Source
 from runtime.gateway.sql import lexer
 from runtime.gateway.sql.messages import Form, Reply, Request, Run, State, Statement
 from runtime.gateway.worker_config import WorkerConfig
-from tests.gateway.gateway_world import ENDLESS, ONE_STEP, post
+from tests.gateway.gateway_world import ENDLESS, ONE_STEP, one_database, post
 from tests.gateway.proxy import behind_proxy
 
 pytestmark = pytest.mark.real
@@ -104,6 +104,35 @@ def test_slow_statement_is_not_grouped_until_it_has_run_quickly_again() -> None:
         assert sandboxes.runs[-1].quick
 
     with_sandboxes(story)
+
+
+def test_waiting_reads_of_a_text_that_has_turned_out_slow_join_no_group() -> None:
+    """Each would take the time of a whole group, and quick reads would wait behind them."""
+
+    async def story(sandboxes: Counted) -> None:
+        slow = [asyncio.create_task(sandboxes.value(ENDLESS)) for _ in range(3)]
+        assert await asyncio.create_task(sandboxes.value("SELECT 1")) == 1
+        assert [len(run.requests) for run in sandboxes.runs if run.quick] == [4, 1]
+        for task in slow:
+            task.cancel()
+        await asyncio.wait(slow)
+
+    with_sandboxes(story)
+
+
+async def test_read_of_a_virtual_table_that_is_interrupted_in_its_group_gets_its_rows(
+    tmp_path: Path,
+) -> None:
+    """sqlite-vec reports the interruption of one of its own statements as another error."""
+    numbers = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 5000)"
+    schema = (
+        "CREATE VIRTUAL TABLE v USING vec0(e float[1], title text)",
+        f"{numbers} INSERT INTO v (rowid, e, title) SELECT x, json_array(x), 'the title of document ' || x FROM c",
+    )
+    async with one_database(tmp_path, *schema) as world, world.client() as client:
+        for number in range(4):
+            answer = await post(client, "query", sql=f"SELECT title, {number} FROM v")
+            assert answer.json().get("count") == 5000, answer.text
 
 
 def test_no_state_of_a_read_reaches_the_next_one_in_its_group() -> None:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import cProfile
 import json
+import math
 from types import CodeType
 
 import pytest
 
 from runtime.gateway import frames
+from runtime.gateway.api import metrics
 from runtime.gateway.api.metrics import STATEMENTS_OF_DATABASE, TALLIES, RequestMetrics
 from runtime.gateway.calls import Call, Caller
 from runtime.gateway.log import Log
@@ -17,6 +19,12 @@ from runtime.gateway.worker_config import WorkerConfig
 from runtime.statistics.tally import Tally
 
 CALL = Call(Caller("shop"), "0" * 16, "query", b"", 30, 30)
+
+
+@pytest.fixture(autouse=True)
+def unlimited(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the counts would depend on the speed of the machine."""
+    monkeypatch.setattr(metrics, "_CACHED_S", math.inf)
 
 
 class Worker:
@@ -78,3 +86,18 @@ def test_a_known_statement_is_recorded_with_two_python_calls() -> None:
     profile.runcall(record, CALL, "d", statements, 0.1, "")
     calls = [entry.callcount for entry in profile.getstats() if isinstance(entry.code, CodeType)]
     assert sum(calls) == 2
+
+
+def test_application_that_spends_its_time_for_normalizing_counts_only_by_database(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """New texts take milliseconds each, which would hold up the other applications."""
+    monkeypatch.setattr(metrics, "_CACHED_S", 0.0)
+    monkeypatch.setattr(metrics, "NORMALIZING", 1e-12)
+    worker = Worker()
+    for column in "abc":
+        worker.record(f"SELECT {column}")
+    other = Call(Caller("blog"), "0" * 16, "query", b"", 30, 30)
+    worker.metrics.record(other, "d", [Statement("SELECT d", "select")], 0.5, "")
+    counts = [(tally.text, tally.requests) for tally in worker.reported()]
+    assert counts == [("SELECT a", 1), ("", 2), ("SELECT d", 1)]

@@ -17,13 +17,20 @@ from runtime.gateway.log import Log
 from runtime.gateway.sql.messages import Statement
 from runtime.gateway.worker_config import WorkerConfig
 from runtime.histogram import Histogram
-from runtime.statistics.normalization import normalized
+from runtime.rates import Rates
+from runtime.statistics.normalization import UNKNOWN, normalized
 from runtime.statistics.tally import NO_STATEMENT, DatabaseTallies, Tally
 
 STATEMENTS_OF_DATABASE: Final = 64
 """In one report. The requests with further statements count only towards their database."""
 TALLIES: Final = 500
 """A report is sent early when it has so many, which bounds the worker's memory and the frame."""
+NORMALIZING: Final = 0.05
+"""The fraction of a worker's time for normalizing one application's texts. Beyond it, and after a
+burst of as many seconds, its requests count only towards their database."""
+_CACHED_S: Final = 20e-6
+"""A text that is normalized within this time was in the cache, and is not charged."""
+_APPLICATIONS: Final = 10_000
 
 
 class RequestMetrics:
@@ -32,6 +39,8 @@ class RequestMetrics:
         self._slow_s = config.slow_query_s or float("inf")
         self._send = send
         self._log = log
+        self._budgets = Rates[str](NORMALIZING, NORMALIZING, _APPLICATIONS)
+        self._spent_until: dict[str, float] = {}
         self._clear()
 
     def _clear(self) -> None:
@@ -65,7 +74,11 @@ class RequestMetrics:
         if one has failed or was skipped, even if the response reports that with the status 200:
         the words of a text that SQLite has not accepted may be values.
         """
-        form, app = normalized(statements), call.caller.app
+        app, began, form = call.caller.app, time.monotonic(), UNKNOWN
+        if began >= self._spent_until.get(app, 0.0):
+            form = normalized(statements)
+            if (took := time.monotonic() - began) > _CACHED_S:
+                self._spent_until[app] = began + self._budgets.owed(app, began, took)
         if seconds >= self._slow_s:
             self._log.slow_query(call.request_id, f"{app}/{database}", form, seconds, error)
         tallies = self._statements[app, database]
@@ -98,4 +111,6 @@ class RequestMetrics:
                 self._since,
             )
             self._send(served)
+        now = time.monotonic()
+        self._spent_until = {app: until for app, until in self._spent_until.items() if until > now}
         self._clear()

@@ -68,7 +68,7 @@ _ANSWERING: Final = 3
 def _target(url: bytes) -> tuple[str, bytes]:
     """The path of a request, and its query string."""
     parsed = httptools.parse_url(url)
-    path: bytes = parsed.path
+    path: bytes = parsed.path or b"/"
     return urllib.parse.unquote(path.decode("ascii")), parsed.query or b""
 
 

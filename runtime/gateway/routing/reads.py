@@ -19,6 +19,7 @@ from typing import Final
 from msgspec import Struct
 
 from runtime.gateway.calls import Call
+from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.sandboxes import Sandboxes, Source, restrict
 from runtime.gateway.sql.messages import GROUP, QUICK_S, Outcome, Reply, Request, Run
 
@@ -55,16 +56,21 @@ class Reads:
     async def run(self, call: Call, request: Request, batches: int = 0) -> Reply:
         """Run a request that needs no write lock, on a state that is at least as new as this call
         and has at least so many ``batches``. Raises :class:`Retry` and :class:`ApiError`."""
-        if not batches and not (self._slow and request.texts() in self._slow):
+        if not batches and not self._is_slow(request):
             answer = self._loop.create_future()
             self._queue.append(_Read(call, request, answer))
             if not self._draining:
                 self._draining.add(self._loop.create_task(self._drain()))
             if (outcome := await answer) is not None:
                 return Reply("done", [outcome])
+            if self._loop.time() >= call.deadline:
+                raise ApiError("query-timeout", call.too_late)
         reply = await self._sandboxes.read(call, request, self._source, batches)
         self._remember(request, reply)
         return reply
+
+    def _is_slow(self, request: Request) -> bool:
+        return bool(self._slow) and request.texts() in self._slow
 
     def _remember(self, last: Request, reply: Reply) -> None:
         """Note whether the last request of a reply was slow. No request begins in a group that has
@@ -82,7 +88,8 @@ class Reads:
                 group = self._next_group()
                 if self._queue and len(self._draining) < _PARALLEL:
                     self._draining.add(self._loop.create_task(self._drain()))
-                await self._run_group(group)
+                if group:
+                    await self._run_group(group)
         finally:
             self._draining.discard(asyncio.current_task(self._loop))
 
@@ -92,8 +99,11 @@ class Reads:
         while self._queue and len(group) < self._size and size < _GROUP_BYTES:
             read = self._queue.popleft()
             restrict(read.request, read.call)
-            group.append(read)
-            size += len(read.call.body)
+            if read.request.seconds > 0 and not self._is_slow(read.request):
+                group.append(read)
+                size += len(read.call.body)
+            elif not read.answer.done():
+                read.answer.set_result(None)
         return group
 
     async def _run_group(self, group: list[_Read]) -> None:

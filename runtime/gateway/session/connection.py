@@ -21,7 +21,7 @@ from msgspec.structs import astuple
 from runtime.gateway.session import parameters, pragmas
 from runtime.gateway.session.alter_column import AlterColumn
 from runtime.gateway.session.changed_rows import ChangedRows
-from runtime.gateway.session.errors import Aborted, Failed, NeedsLock, failed
+from runtime.gateway.session.errors import TIMEOUT, Aborted, Failed, NeedsLock, failed
 from runtime.gateway.session.migration import Migrator
 from runtime.gateway.session.migration_record import MigrationRecord
 from runtime.gateway.session.rebuilds import Rebuilds
@@ -126,12 +126,15 @@ class Connection:
         self._permitted = self._denied = ""
         self._description: Description = ()
         self._compiled = 0
+        self._interrupted = False
         db.authorizer = self._authorize
 
     def _is_late(self) -> bool:
         if self.deadline == math.inf:  # a statement of ours, such as a rollback
             return False
-        return time.monotonic() > self.deadline or time.thread_time() > self.cpu_deadline
+        late = time.monotonic() > self.deadline or time.thread_time() > self.cpu_deadline
+        self._interrupted = self._interrupted or late
+        return late
 
     def close(self) -> None:
         self.deadline = math.inf
@@ -410,7 +413,7 @@ class Connection:
 
         cursor = self._db.cursor()
         cursor.exec_trace = prepared
-        self._client = self._preparing = True
+        self._client, self._preparing, self._interrupted = True, True, False
         try:
             cursor.execute(sql, [None] * len(names) if sql else (), can_cache=False)
         except apsw.ExecTraceAbort:
@@ -498,20 +501,20 @@ class Connection:
         cursor = self._db.cursor()
         cursor.exec_trace = self._on_prepared
         self._description, self._compiled = (), 0 if statement.verb else 1
-        self._client = self._preparing = True
+        self._client, self._preparing, self._interrupted = True, True, False
         try:
             # No statement of ours begins with a comment, so a client never gets one from the cache.
             cursor.execute(f"/*{self._age}*/{sql}", statement.args or (), can_cache=cached)
             if not self._description:
                 cursor.fetchall()
-                return None
+            self._check_interruption()
         except Exception as error:  # noqa: BLE001 (it is raised again)
             cursor.close(True)
             raise self._translated(error) from None
         finally:
             self._client = self._preparing = False
             self._permitted = ""
-        return Cursor(cursor, self._description, form)
+        return Cursor(cursor, self._description, form) if self._description else None
 
     def read(self, cursor: Cursor, max_rows: int, max_bytes: int, *, page: bool) -> bytes:
         """:meth:`Cursor.read`, with errors as in :meth:`run`. A cursor that fails is closed."""
@@ -522,17 +525,27 @@ class Connection:
         return self._stepping(cursor, lambda: cursor.repeats(earlier))
 
     def _stepping(self, cursor: Cursor, step: Callable[[], T]) -> T:
-        self._client = True
+        self._client, self._interrupted = True, False
         try:
-            return step()
+            result = step()
+            self._check_interruption()
+            return result
         except Exception as error:  # noqa: BLE001 (it is raised again)
             cursor.close()
             raise self._translated(error) from None
         finally:
             self._client = False
 
+    def _check_interruption(self) -> None:
+        """A virtual table may take an interruption for another error, or for the end of its rows.
+        So nothing of such a statement counts, and SQLite may not have rolled it back."""
+        if self._interrupted:
+            raise Aborted(*astuple(TIMEOUT))
+
     def _translated(self, error: BaseException) -> BaseException:
         denied, self._denied = self._denied, ""
+        if isinstance(error, apsw.Error) and not isinstance(error, apsw.InterruptError):
+            self._check_interruption()
         if isinstance(error, apsw.Error):
             return Failed("sql-refused", denied, "SQLITE_AUTH") if denied else failed(error)
         if isinstance(error, KeyError):

@@ -9,6 +9,9 @@ import apsw
 from runtime.gateway.sql.messages import Failure
 from runtime.pages.vfs import NoRoom
 
+TIMEOUT: Final = Failure(
+    "query-timeout", "the statement was ended by its timeout", "SQLITE_INTERRUPT"
+)
 NO_MEMORY: Final = Failure(
     "limit-exceeded",
     "it needs more memory than gateway.max_session_memory allows: do less at a time",
@@ -54,7 +57,7 @@ def failed(error: apsw.Error) -> Failed:
     names = apsw.mapping_extended_result_codes, apsw.mapping_result_codes
     code = str(names[0].get(number) or names[1].get(number & 0xFF, ""))
     if isinstance(error, apsw.InterruptError):
-        return Failed("query-timeout", "the statement was ended by its timeout", code)
+        return Failed(TIMEOUT.type, TIMEOUT.detail, code)
     if isinstance(error, apsw.NoMemError):
         return Aborted(NO_MEMORY.type, NO_MEMORY.detail, code)
     if isinstance(error, apsw.FullError):
