@@ -220,7 +220,8 @@ def test_invariants_that_end_a_simulated_run_are_on_the_page_of_invariants() -> 
     page = set(
         shown.NUMBER.findall((ROOT / "specs" / "design" / "invariants.md").read_text("utf-8"))
     )
-    code = "".join(path.read_text("utf-8") for path in (ROOT / "sim").rglob("*.py"))
+    files = [*(ROOT / "sim").rglob("*.py"), *(ROOT / "tests" / "explore").glob("*.py")]
+    code = "".join(path.read_text("utf-8") for path in files)
     raised = set(re.findall(r'Violation\(\s*"([RPH]\d+)"', code))
     checks = set(
         re.findall(

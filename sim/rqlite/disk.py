@@ -401,7 +401,7 @@ class Disk:
         self.lose_power()
 
 
-# Each of these is a guard that ``sim.ablations.history`` switches off.
+# Each of these is a guard that ``tests.ablations.history`` switches off.
 
 
 def may_cut(applied: int, archived: int) -> int:

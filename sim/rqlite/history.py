@@ -178,7 +178,7 @@ class History:
         return copy
 
 
-# A guard that ``sim.ablations.history`` switches off.
+# A guard that ``tests.ablations.history`` switches off.
 
 
 def complete(log: Log, after: int, through: int) -> bool:

@@ -62,7 +62,7 @@ class SealedFiles:
         return same_seal(kept[0], copy.seal) and same_stamp(kept[1], directory)
 
 
-# Each of these is a guard that ``sim.ablations.sealing`` switches off.
+# Each of these is a guard that ``tests.ablations.sealing`` switches off.
 
 
 def sync(directory: Directory) -> None:

@@ -16,13 +16,13 @@ from pathlib import Path
 import pytest
 
 from protocol.node import Node
-from sim.ablations.ablation import Ablation, Search, UnitTest
-from sim.ablations.switches import replaced
-from sim.ablations.table import ABLATIONS
-from sim.explore import command
 from sim.scenario import loader
 from sim.scenario.play import play
 from sim.world.trace import NoTrace
+from tests.ablations.ablation import Ablation, Search, UnitTest
+from tests.ablations.switches import replaced
+from tests.ablations.table import ABLATIONS
+from tests.explore import command
 
 TESTS = Path(__file__).parents[1]
 
@@ -62,10 +62,15 @@ def _failure_of_test(test: Callable[..., None]) -> str:
             test(**arguments)
         except Exception as error:
             raised_in = Path(traceback.extract_tb(error.__traceback__)[-1].filename)
-            if not isinstance(error, AssertionError) or not raised_in.is_relative_to(TESTS):
+            if not isinstance(error, AssertionError) or not _is_test_code(raised_in):
                 raise Crash(repr(error)) from error
             return repr(error)
     return ""
+
+
+def _is_test_code(file: Path) -> bool:
+    """A switch stands in for the engine, so an assertion that fails in it is no detection."""
+    return file.is_relative_to(TESTS) and not file.is_relative_to(TESTS / "ablations")
 
 
 def _cases(test: Callable[..., None]) -> Iterator[dict[str, object]]:

@@ -7,12 +7,12 @@ import pytest
 from protocol.inputs import Boot, Received
 from protocol.node import Config, Node
 from protocol.wire.messages import Heartbeat
-from sim.__main__ import main
-from sim.explore import command
-from sim.explore.search import search
-from sim.explore.steps import canonical
-from sim.explore.stories import STORIES, Story, acceptor_served, idle
-from sim.explore.world import Bounds
+from tests.explore import command
+from tests.explore.__main__ import main
+from tests.explore.search import search
+from tests.explore.steps import canonical
+from tests.explore.stories import STORIES, Story, acceptor_served, idle
+from tests.explore.world import Bounds
 
 pytestmark = pytest.mark.slow
 
@@ -103,10 +103,10 @@ def test_distinguishable_states_are_not_merged() -> None:
 def test_explore_command_reports_its_result_by_exit_code(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    assert main(["explore", "stale_node", "--depth", "4"]) == 0
+    assert main(["stale_node", "--depth", "4"]) == 0
     assert "no invariant is violated" in capsys.readouterr().out
-    assert main(["explore", "stale_node", "--without", "P20"]) == 1
+    assert main(["stale_node", "--without", "P20"]) == 1
     assert "is back" in capsys.readouterr().out
-    assert main(["explore", "no_story"]) == 2
-    assert main(["explore", "--without", "no invariant"]) == 2
+    assert main(["no_story"]) == 2
+    assert main(["--without", "no invariant"]) == 2
     assert "can be switched off" in capsys.readouterr().err

@@ -10,8 +10,8 @@ from collections.abc import Callable
 
 from attrs import frozen
 
-from sim.explore.world import Action, State, World
 from sim.violation import Violation
+from tests.explore.world import Action, State, World
 
 
 @frozen

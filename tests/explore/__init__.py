@@ -1,4 +1,4 @@
-"""A bounded model checker for the real engine: ``python -m sim explore``.
+"""A bounded model checker for the real engine: ``python -m tests.explore``.
 
 Random seeds miss rare interleavings, so this tries every order and loss of messages, and crashes,
 in a few small *stories*.

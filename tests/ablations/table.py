@@ -42,23 +42,23 @@ from protocol.wire.messages import (
     StoreCreation,
     WakeIntent,
 )
-from sim.ablations import switches as off
-from sim.ablations.ablation import Ablation, Search, UnitTest
-from sim.ablations.beneath import BENEATH
-from sim.ablations.creation import count_nobody, named_as_member
-from sim.ablations.dropping import DROPPING
-from sim.ablations.election import ELECTION
-from sim.ablations.gateway import GATEWAY
-from sim.ablations.history import HISTORY
-from sim.ablations.overload import OVERLOAD
-from sim.ablations.rebuilding import REBUILDING, REPLACEMENT
-from sim.ablations.reconfiguration import RECONFIGURATION
-from sim.ablations.sealing import SEALING
-from sim.ablations.sleepers import SLEEPERS
-from sim.ablations.tokens import TOKENS
-from sim.ablations.unhealthy import UNHEALTHY
-from sim.ablations.upgrades import UPGRADES
 from sim.world.execute import Executor
+from tests.ablations import switches as off
+from tests.ablations.ablation import Ablation, Search, UnitTest
+from tests.ablations.beneath import BENEATH
+from tests.ablations.creation import count_nobody, named_as_member
+from tests.ablations.dropping import DROPPING
+from tests.ablations.election import ELECTION
+from tests.ablations.gateway import GATEWAY
+from tests.ablations.history import HISTORY
+from tests.ablations.overload import OVERLOAD
+from tests.ablations.rebuilding import REBUILDING, REPLACEMENT
+from tests.ablations.reconfiguration import RECONFIGURATION
+from tests.ablations.sealing import SEALING
+from tests.ablations.sleepers import SLEEPERS
+from tests.ablations.tokens import TOKENS
+from tests.ablations.unhealthy import UNHEALTHY
+from tests.ablations.upgrades import UPGRADES
 
 
 @contextmanager

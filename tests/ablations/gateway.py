@@ -9,13 +9,13 @@ from __future__ import annotations
 from typing import Final
 
 from sim import timings
-from sim.ablations.ablation import Ablation
-from sim.ablations.sleepers import nobody
-from sim.ablations.switches import always, never, replaced
 from sim.rqlite.entries import Batch
 from sim.world.forwarding import Hops
 from sim.world.sessions import Writer
 from sim.world.worker import Worker
+from tests.ablations.ablation import Ablation
+from tests.ablations.sleepers import nobody
+from tests.ablations.switches import always, never, replaced
 
 
 def assume_not_applied(writer: Writer, _batch: Batch, _deadline: int) -> None:

@@ -19,10 +19,10 @@ from protocol.inputs import Uploaded
 from protocol.replica import archive
 from protocol.state.replica import Replica
 from protocol.wire.records import LogEnd, Position
-from sim.ablations.ablation import Ablation
-from sim.ablations.switches import always, never, nothing, replaced
 from sim.rqlite import disk, history
 from sim.rqlite.history import History, Tail
+from tests.ablations.ablation import Ablation
+from tests.ablations.switches import always, never, nothing, replaced
 
 
 def archive_tail(own: History, end: LogEnd, tail: Tail) -> None:

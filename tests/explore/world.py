@@ -13,7 +13,7 @@ Left to the simulator (``sim.world``): late responses from gates and probes, que
 flight in a worker, and followers that lag.
 
 There are three reductions, all lossless: a message that changes nothing is not delivered,
-indistinguishable states are merged (``sim.explore.steps``), and equal messages in flight are one.
+indistinguishable states are merged (``tests.explore.steps``), and equal messages in flight are one.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ from protocol import effects as fx
 from protocol import inputs as ip
 from protocol.node import Config
 from protocol.wire.records import LogEnd
-from sim.explore.group import NOTHING, Group
-from sim.explore.history import History, called_current, newest, record_event, written
-from sim.explore.steps import WORKER, Step, StepCache
 from sim.violation import Violation
+from tests.explore.group import NOTHING, Group
+from tests.explore.history import History, called_current, newest, record_event, written
+from tests.explore.steps import WORKER, Step, StepCache
 
 APP: Final = "myapp"
 NAME: Final = "users"

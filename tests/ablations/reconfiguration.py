@@ -14,8 +14,8 @@ from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import FenceResponse
 from protocol.wire.records import LogEnd, Record
-from sim.ablations.ablation import Ablation, Search, UnitTest
-from sim.ablations.switches import TIMERS, always, never, nothing, replaced, write_nothing
+from tests.ablations.ablation import Ablation, Search, UnitTest
+from tests.ablations.switches import TIMERS, always, never, nothing, replaced, write_nothing
 
 
 def oldest(responses: Collection[FenceResponse]) -> LogEnd | None:

@@ -16,8 +16,8 @@ from protocol.limits import SECOND
 from protocol.node import Config, Node
 from protocol.wire.messages import Dropped, Heartbeat, Message
 from protocol.wire.records import Origin, Position
-from sim.explore.steps import NEVER
-from sim.explore.world import FOUNDS, Action, Bounds, World
+from tests.explore.steps import NEVER
+from tests.explore.world import FOUNDS, Action, Bounds, World
 
 CLUSTER: Final = "c"
 ENOUGH: Final = Bounds(timers=1000, crashes=1000, failures=1000, direct=1000)

@@ -14,8 +14,8 @@ from protocol.state.replica import Replica
 from protocol.state.rounds import Election
 from protocol.turn import Turn
 from protocol.wire.messages import PreVoteResponse
-from sim.ablations.ablation import Ablation
-from sim.ablations.switches import given_to, nothing, replaced
+from tests.ablations.ablation import Ablation
+from tests.ablations.switches import given_to, nothing, replaced
 
 
 def campaign_at_once(turn: Turn, replica: Replica, state: Election) -> None:

@@ -11,9 +11,9 @@ from protocol.state.replica import Replica
 from protocol.state.rounds import SleepRound
 from protocol.turn import Turn
 from protocol.wire.messages import SealResponse
-from sim.ablations.ablation import Ablation
-from sim.ablations.switches import INPUTS, Switch, always, nothing, replaced
 from sim.world import sealed_files
+from tests.ablations.ablation import Ablation
+from tests.ablations.switches import INPUTS, Switch, always, nothing, replaced
 
 
 def seal_whatever_it_holds(turn: Turn, replica: Replica, attempt: SleepRound) -> None:

@@ -1,6 +1,6 @@
 """The functions that replace the guards of a creation during an ablation.
 
-The others are in ``sim.ablations.switches``, which says what a switch is.
+The others are in ``tests.ablations.switches``, which says what a switch is.
 """
 
 from __future__ import annotations

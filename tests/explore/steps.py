@@ -27,8 +27,8 @@ from protocol.state.clocks import Context
 from protocol.state.node import NodeState
 from protocol.timers import Timers
 from protocol.wire.messages import Message
-from sim.explore import invariants
 from sim.violation import Violation
+from tests.explore import invariants
 
 TIMES: Final = frozenset(
     {
@@ -171,7 +171,7 @@ class StepCache:
     def _engine(self, node: int, snapshot: NodeSnapshot) -> Node:
         if not snapshot.blob:
             return Node(self.configs[node])
-        return Node.resumed(pickle.loads(snapshot.blob), snapshot.now)  # noqa: S301 (our own bytes)
+        return Node.resumed(pickle.loads(snapshot.blob), snapshot.now)
 
     def _run(self, node: int, was: NodeSnapshot, make: Callable[[int], ip.Input]) -> Step:
         engine = self._engine(node, was)
@@ -283,7 +283,7 @@ class _Plain:
 
     def _timers(self, timers: Timers) -> Any:
         """The timers in the order in which they expire."""
-        copy: Timers = pickle.loads(pickle.dumps(timers))  # noqa: S301 (our own bytes)
+        copy: Timers = pickle.loads(pickle.dumps(timers))
         order: list[tuple[int, str, Any]] = []
         while (at := copy.deadline) is not None:
             expired = copy.expired(at)

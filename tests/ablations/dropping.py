@@ -15,8 +15,8 @@ from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn
 from protocol.wire.messages import DropRequest, PrepareDrop
-from sim.ablations.ablation import Ablation, UnitTest
-from sim.ablations.switches import MESSAGES, always, never, replaced
+from tests.ablations.ablation import Ablation, UnitTest
+from tests.ablations.switches import MESSAGES, always, never, replaced
 
 
 def nobody(*_: object) -> set[str]:

@@ -23,8 +23,8 @@ from protocol.wire.messages import (
     SleepCommit,
     SleepProposal,
 )
-from sim.explore.builder import Builder, Lost
-from sim.explore.world import FOUNDS, Action, Bounds
+from tests.explore.builder import Builder, Lost
+from tests.explore.world import FOUNDS, Action, Bounds
 
 
 @frozen

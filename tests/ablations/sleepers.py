@@ -9,8 +9,8 @@ from protocol.ids import Peer
 from protocol.reconfigure import coordinator, rebalance, sleepers
 from protocol.turn import Turn
 from protocol.wire.records import Record
-from sim.ablations.ablation import Ablation
-from sim.ablations.switches import never, nothing, replaced
+from tests.ablations.ablation import Ablation
+from tests.ablations.switches import never, nothing, replaced
 
 
 def nobody(*_: object) -> tuple[Peer, ...]:

@@ -1,4 +1,4 @@
-"""Runs the explorer and reports its coverage: ``python -m sim explore``.
+"""Runs the explorer and reports its coverage: ``python -m tests.explore``.
 
 A bounded search is not a proof, so each line gives the number of states, the depth, and whether the
 bounds were exhausted. For a violation it prints the shortest counterexample.
@@ -12,11 +12,11 @@ from typing import Final
 
 from attrs import fields, frozen
 
-from sim.ablations import table as ablations
-from sim.explore.counterexample import narration
-from sim.explore.search import Found, search
-from sim.explore.stories import STORIES, Story
-from sim.explore.world import Bounds, State, World
+from tests.ablations import table as ablations
+from tests.explore.counterexample import narration
+from tests.explore.search import Found, search
+from tests.explore.stories import STORIES, Story
+from tests.explore.world import Bounds, State, World
 
 Echo = Callable[[str], None]
 STATES: Final = 40_000

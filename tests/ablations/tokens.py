@@ -12,8 +12,8 @@ from protocol.serve import lookup
 from protocol.turn import Turn
 from protocol.wire.messages import TokenGenerationResponse
 from protocol.wire.records import Record, join
-from sim.ablations.ablation import Ablation, UnitTest
-from sim.ablations.switches import always, handled_by, never, nothing, replaced
+from tests.ablations.ablation import Ablation, UnitTest
+from tests.ablations.switches import always, handled_by, never, nothing, replaced
 
 
 def read_only_own(turn: Turn, sender: Peer, message: TokenGenerationResponse) -> None:

@@ -2,7 +2,7 @@
 
 These are ``protocol.invariants``, P20 (a dropped incarnation never returns), P31 (the votes for a
 commit) and P32 (a member stops only after voting, in the same process, and promising nothing
-newer). Steps also yield events, which ``sim.explore.history`` checks across nodes.
+newer). Steps also yield events, which ``tests.explore.history`` checks across nodes.
 
 The checks share no code with the engine's guards, because the explorer disables those.
 """

@@ -1,4 +1,4 @@
-"""The type of an entry in ``sim.ablations.table``."""
+"""The type of an entry in ``tests.ablations.table``."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from attrs import frozen
 
-from sim.ablations.switches import Switch
+from tests.ablations.switches import Switch
 
 
 @frozen
@@ -20,7 +20,7 @@ class UnitTest:
 
 @frozen
 class Search:
-    """The explorer's search of a story of ``sim.explore.stories``."""
+    """The explorer's search of a story of ``tests.explore.stories``."""
 
     story: str
 

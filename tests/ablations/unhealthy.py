@@ -15,9 +15,9 @@ from protocol.reconfigure import successor
 from protocol.replica import election, process
 from protocol.turn import Turn
 from protocol.wire.records import Member, Record
-from sim.ablations.ablation import Ablation, UnitTest
-from sim.ablations.sleepers import nobody
-from sim.ablations.switches import Switch, always, never, nothing, replaced
+from tests.ablations.ablation import Ablation, UnitTest
+from tests.ablations.sleepers import nobody
+from tests.ablations.switches import Switch, always, never, nothing, replaced
 
 
 def anyone(count: int, _of: int) -> bool:

@@ -8,8 +8,8 @@ from protocol.cluster import upgrade
 from protocol.ids import Peer
 from protocol.state.node import NodeState
 from protocol.wire.versions import UNKNOWN
-from sim.ablations.ablation import Ablation
-from sim.ablations.switches import replaced
+from tests.ablations.ablation import Ablation
+from tests.ablations.switches import replaced
 
 
 def unable(state: NodeState) -> list[Peer]:

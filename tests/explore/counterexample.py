@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from protocol.effects import Decision
-from sim.explore.search import Found
-from sim.explore.world import Action, State, World
 from sim.violation import Violation
+from tests.explore.search import Found
+from tests.explore.world import Action, State, World
 
 
 def narration(world: World, start: State, found: Found) -> Iterator[str]:

@@ -19,9 +19,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from protocol.wire.records import Attempt, Generation
-from sim.explore.group import AWAKE, NOTHING, Group
-from sim.explore.invariants import Event
 from sim.violation import Violation
+from tests.explore.group import AWAKE, NOTHING, Group
+from tests.explore.invariants import Event
 
 
 class History(NamedTuple):

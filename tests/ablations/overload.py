@@ -8,8 +8,8 @@ from protocol.config import Config
 from protocol.replica import admission
 from protocol.state.replica import Replica
 from protocol.turn import Turn
-from sim.ablations.ablation import Ablation, UnitTest
-from sim.ablations.switches import nothing, replaced
+from tests.ablations.ablation import Ablation, UnitTest
+from tests.ablations.switches import nothing, replaced
 
 MANY: Final = 10_000
 

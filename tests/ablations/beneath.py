@@ -27,9 +27,9 @@ from protocol.local import promises
 from protocol.serve import sealed
 from protocol.turn import Turn
 from protocol.wire.messages import CreateRequest, ReplicaStatusRequest, SyncDone
-from sim.ablations.ablation import Ablation, UnitTest
-from sim.ablations.creation import as_requested
-from sim.ablations.switches import (
+from tests.ablations.ablation import Ablation, UnitTest
+from tests.ablations.creation import as_requested
+from tests.ablations.switches import (
     all_members,
     always,
     commit_with_any_promise,

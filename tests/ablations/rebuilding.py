@@ -20,8 +20,8 @@ from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn
 from protocol.wire.messages import JoinRequest
 from protocol.wire.records import Record
-from sim.ablations.ablation import Ablation, UnitTest
-from sim.ablations.switches import (
+from tests.ablations.ablation import Ablation, UnitTest
+from tests.ablations.switches import (
     Switch,
     always,
     handled_by,
